@@ -17,7 +17,7 @@ from setuptools_rust import RustBin, RustExtension, build_rust
 
 ROOT = Path(__file__).parent
 VERSIONS = runpy.run_path(str(ROOT / "flightmode" / "version.py"))
-VERSION = VERSIONS["of_source"](ROOT)
+VERSION = VERSIONS["version_from_source"](ROOT)
 FAILED = """
 Flightmode's proxy and fence did not compile: cargo's message is above. They need a C compiler and
 Rust 1.85 or newer. To manage servers from this machine, you need neither of them here:

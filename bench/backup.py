@@ -28,17 +28,17 @@ import clean_exit
 import typer
 
 from chaos.cpu_throttle import Slow
-from flightmode.api.routes.backups import Backups, backups_of
+from flightmode.api.routes.backups import Backups, build_backups_answer
 from flightmode.config import etcd_endpoints
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import NODES
-from flightmode.demo.lab.commands import run
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.demo.load.direct import Workload
-from flightmode.demo.load.ledger import Attempt, Outcome, check
+from flightmode.demo.cluster.host_names import NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.demo.lab.run_commands import run
+from flightmode.demo.load.direct_workload import DirectWorkload
+from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome, check_ledger
 from flightmode.pki import client_context
-from flightmode.postgres.system.os_user import system_user
-from flightmode.provision.units import STEWARD_WEIGHT
+from flightmode.postgres.system.os_user import look_up_system_user
+from flightmode.provision.systemd_units import STEWARD_WEIGHT
 from flightmode.store.etcd import EtcdStore
 
 POSTGRES = Path("/usr/lib/postgresql/15/bin")
@@ -55,12 +55,12 @@ class Bed:
     cluster: DemoCluster
     lab: LoopbackLab
     store: EtcdStore
-    workload: Workload
+    workload: DirectWorkload
     times: int
     seconds: float
 
     async def backups(self) -> Backups:
-        return await backups_of(self.store, "demo", time.time())
+        return await build_backups_answer(self.store, "demo", time.time())
 
     async def backed_up(self) -> None:
         """Until something can be restored."""
@@ -70,7 +70,7 @@ class Bed:
             await asyncio.sleep(0.5)
 
     def command(self, *words: str) -> list[str]:
-        toml = str(self.cluster.operator_toml())
+        toml = str(self.cluster.write_operator_toml())
         return [sys.executable, "-m", "flightmode.cli.main", *words, "--config", toml]
 
     async def types(self, *words: str) -> str:
@@ -107,10 +107,10 @@ def _row(what: str, figure: str) -> None:
 @asynccontextmanager
 async def _bed(megabytes: int, times: int, seconds: float) -> AsyncIterator[Bed]:
     async with LoopbackLab(NODES) as lab:
-        repository = lab.scratch / "repository"
+        repository = lab.scratch_dir / "repository"
         repository.mkdir(mode=0o700)
         if os.geteuid() == 0:
-            owner = system_user("postgres")
+            owner = look_up_system_user("postgres")
             os.chown(repository, owner.pw_uid, owner.pw_gid)
         # With the product's own times: those of a demo are shorter.
         section = f'[backup]\nkind = "directory"\npath = "{repository}"\n'
@@ -119,9 +119,9 @@ async def _bed(megabytes: int, times: int, seconds: float) -> AsyncIterator[Bed]
             await cluster.make_database()
             tls = client_context(cluster.directory / "operator", "client")
             store = EtcdStore(etcd_endpoints(cluster.config), tls, clock=time.monotonic)
-            nodes = {name: cluster.conninfo(name) for name in cluster.policy.databases}
-            async with Workload(nodes) as workload:
-                await workload.prepare()
+            nodes = {name: cluster.conninfo(name) for name in cluster.policy.database_nodes}
+            async with DirectWorkload(nodes) as workload:
+                await workload.create_tables()
                 bed = Bed(cluster, lab, store, workload, times, seconds)
                 leader = await _leader(cluster)
                 rows = f"generate_series(1, {megabytes * 1000}) AS n"
@@ -137,7 +137,7 @@ async def _bed(megabytes: int, times: int, seconds: float) -> AsyncIterator[Bed]
 
 
 async def _leader(cluster: DemoCluster) -> str:
-    return (await cluster.until(lambda p: p.whole, "the cluster to be whole")).state.leader
+    return (await cluster.wait_until(lambda p: p.is_healthy, "the cluster to be whole")).state.leader
 
 
 async def _sql(where: str, query: str) -> None:
@@ -183,14 +183,12 @@ class Commits:
 @asynccontextmanager
 async def _committing(bed: Bed, *words: str) -> AsyncIterator[Commits]:
     """One row a commit, from 16 clients at the primary."""
-    script, prefix = bed.lab.scratch / "small.sql", bed.lab.scratch / "commits"
+    script, prefix = bed.lab.scratch_dir / "small.sql", bed.lab.scratch_dir / "commits"
     script.write_text("INSERT INTO small VALUES (1);\n")
     where = bed.cluster.conninfo(await _leader(bed.cluster))
     argv = (str(POSTGRES / "pgbench"), "-n", "-c16", "-T86400", f"-f{script}", "-l", *words)
-    with (bed.lab.scratch / "pgbench.log").open("ab") as said:
-        process = await asyncio.create_subprocess_exec(
-            *argv, f"--log-prefix={prefix}", where, stdout=said, stderr=said
-        )
+    with (bed.lab.scratch_dir / "pgbench.log").open("ab") as said:
+        process = await asyncio.create_subprocess_exec(*argv, f"--log-prefix={prefix}", where, stdout=said, stderr=said)
     commits = Commits(prefix.with_name(f"{prefix.name}.{process.pid}"))
     try:
         yield commits
@@ -224,8 +222,8 @@ async def load(bed: Bed) -> None:
     """
     assert Slow.missing() is None, Slow.missing()
     with Slow(f"flightmode-bench-{os.getpid()}", os.cpu_count() or 1, STEWARD_WEIGHT) as group:
-        for name in bed.cluster.policy.databases:
-            group.hold(bed.cluster.process(name, "steward").pid)
+        for name in bed.cluster.policy.database_nodes:
+            group.hold(bed.cluster.find_process(name, "steward").pid)
         await _beside_backups(bed, f"at {RATE} commits/s", f"--rate={RATE}")
         await _beside_backups(bed, "at full speed")
 
@@ -257,7 +255,7 @@ async def speed(bed: Bed) -> None:
     size = (await bed.backups()).backups[-1].database_bytes / 1e6
     home = bed.cluster.config.postgres.data_dir
     room = Path(str(home).replace("{node}", leader)).with_name("data.restored")
-    where, dump = f"host={room} port=5432 user=postgres", bed.lab.scratch / "ledger.dump"
+    where, dump = f"host={room} port=5432 user=postgres", bed.lab.scratch_dir / "ledger.dump"
     ours, theirs = list[float](), list[float]()
     for _ in range(RESTORES):
         ours.append(await _timed(bed.types("restore", "--node", leader)))
@@ -287,14 +285,14 @@ async def loss(bed: Bed) -> None:
     bed.workload.start()
     await asyncio.sleep(bed.seconds)
     size = (await bed.backups()).backups[-1].database_bytes / 1e6
-    await asyncio.gather(*(bed.lab.power_loss(name) for name in NODES))
+    await asyncio.gather(*(bed.lab.power_off(name) for name in NODES))
     lost_s = time.clock_gettime(time.CLOCK_BOOTTIME)
     for name in NODES:
         for room in ("data", "etcd", "state"):
             shutil.rmtree(cluster.directory / name / room, ignore_errors=True)
-        cluster.make_room(name, "etcd")
-        cluster.make_room(name, "state")
-    await cluster.expect_new_etcd()
+        cluster.recreate_directory(name, "etcd")
+        cluster.recreate_directory(name, "state")
+    await cluster.reconnect_to_new_etcd()
     began_s = time.clock_gettime(time.CLOCK_BOOTTIME)
     theirs_s = await _first_data(bed)
     for name in NODES:
@@ -303,7 +301,7 @@ async def loss(bed: Bed) -> None:
     serving_s = await _first_commit(bed, began_s)
     await bed.workload.stop()
     before = [each for each in history if each.ended_s <= lost_s]
-    rows = set(check(before, await bed.workload.rows()).lost)
+    rows = set(check_ledger(before, await bed.workload.read_ledger_rows()).lost)
     since_s = min((each.ended_s for each in before if each.row in rows), default=lost_s)
     told = f"{len(rows)} of {len(_acknowledged(before))}, the last {lost_s - since_s:.1f} s"
     _row("acknowledged rows lost with both database hosts in the same instant", told)
@@ -345,8 +343,8 @@ async def _first_commit(bed: Bed, since_s: float) -> float:
     raise AssertionError("nobody could write")
 
 
-def _acknowledged(history: Sequence[Attempt]) -> list[Attempt]:
-    return [each for each in history if each.outcome is Outcome.ACKNOWLEDGED]
+def _acknowledged(history: Sequence[CommitAttempt]) -> list[CommitAttempt]:
+    return [each for each in history if each.outcome is CommitOutcome.ACKNOWLEDGED]
 
 
 PARTS = {"lag": lag, "load": load, "speed": speed, "loss": loss}

@@ -27,14 +27,14 @@ import typer
 from chaos.lab import ChaosLab
 from flightmode.agent.clock import SystemClock
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.demo.lab.port import Lab
-from flightmode.demo.load.direct import Workload
-from flightmode.demo.load.ledger import Attempt, Gap, Outcome, Verdict, check
-from flightmode.demo.load.proxied import Application
-from flightmode.model.cluster import ClusterState, Mode
+from flightmode.demo.load.direct_workload import DirectWorkload
+from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome, LedgerVerdict, WriteGap, check_ledger
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
+from flightmode.model.cluster_state import ClusterState, CommitMode
 
 POSTGRES = Path("/usr/lib/postgresql/15/bin")
 STALL_S = 1.0
@@ -59,8 +59,8 @@ class Watched:
     """What a run showed."""
 
     states: list[ClusterState]
-    verdict: Verdict
-    gaps: list[Gap]
+    verdict: LedgerVerdict
+    gaps: list[WriteGap]
     """From each acknowledged commit to the next."""
     took_s: list[float]
     """The length of each acknowledged transaction."""
@@ -95,11 +95,11 @@ def main(
         seen = asyncio.run(_watch(lab, Wish(minutes, clients, hogs, backups, timeline)))
     print(f"{minutes:g} minutes, {clients} clients, {hogs} hogs, {distance or 'no distance'}")
     _report(seen)
-    sys.exit(0 if seen.verdict.sound and not seen.failovers and not seen.errors else 1)
+    sys.exit(0 if seen.verdict.is_consistent and not seen.failovers and not seen.errors else 1)
 
 
 def _report(seen: Watched) -> None:
-    alone = sum(a.mode is Mode.SYNC and b.mode is Mode.SOLO for a, b in pairwise(seen.states))
+    alone = sum(a.mode is CommitMode.SYNC and b.mode is CommitMode.SOLO for a, b in pairwise(seen.states))
     stalls = [gap for gap in seen.gaps if gap.length_s >= STALL_S]
     print(f"{seen.verdict.acknowledged} acknowledged, {len(seen.verdict.lost)} lost")
     if len(seen.took_s) > 1:
@@ -127,38 +127,38 @@ async def _watch(lab: Lab, wish: Wish) -> Watched:
         await cluster.start()
         await cluster.make_database()
         async with _clients(cluster, wish.clients, clock) as workload:
-            await workload.prepare()
+            await workload.create_tables()
             workload.start()
             await _each_has_written(workload, wish.clients)
             began_s = clock.now_s()
             states = await _beside_hogs(cluster, wish)
             ended_s = clock.now_s()
             await workload.stop()
-            imbalance = await workload.imbalance()
-            verdict = check(workload.history, await workload.rows(), imbalance=imbalance)
+            imbalance = await workload.read_imbalance()
+            verdict = check_ledger(workload.history, await workload.read_ledger_rows(), imbalance=imbalance)
         written = [each for each in _written(workload) if began_s < each.ended_s < ended_s]
         moments = sorted((began_s, *(each.ended_s for each in written), ended_s))
-        gaps = [Gap(a, b) for a, b in pairwise(moments)]
+        gaps = [WriteGap(a, b) for a, b in pairwise(moments)]
         if wish.timeline:
             print(failover_timeline.around(cluster, max(gaps, key=lambda g: g.length_s), clock))
-    faults = workload.faults if isinstance(workload, Application) else []
+    faults = workload.faults if isinstance(workload, ProxiedWorkload) else []
     errors = [f"{each.sqlstate or 'connection lost'}: {each.message}" for each in faults]
     return Watched(states, verdict, gaps, [a.ended_s - a.began_s for a in written], errors)
 
 
-def _clients(cluster: DemoCluster, clients: int, clock: SystemClock) -> Application | Workload:
+def _clients(cluster: DemoCluster, clients: int, clock: SystemClock) -> ProxiedWorkload | DirectWorkload:
     """Writers behind the proxy if the lab has a host for it, else directly on the nodes."""
     if APP in cluster.lab.hosts:
-        return Application(cluster.proxied(), writers=clients, clock=clock)
-    nodes = {name: cluster.conninfo(name) for name in cluster.policy.databases}
-    return Workload(nodes, clients=clients, clock=clock)
+        return ProxiedWorkload(cluster.proxy_conninfo(), writers=clients, clock=clock)
+    nodes = {name: cluster.conninfo(name) for name in cluster.policy.database_nodes}
+    return DirectWorkload(nodes, clients=clients, clock=clock)
 
 
-def _written(workload: Application | Workload) -> list[Attempt]:
-    return [each for each in workload.history if each.outcome is Outcome.ACKNOWLEDGED]
+def _written(workload: ProxiedWorkload | DirectWorkload) -> list[CommitAttempt]:
+    return [each for each in workload.history if each.outcome is CommitOutcome.ACKNOWLEDGED]
 
 
-async def _each_has_written(workload: Application | Workload, clients: int) -> None:
+async def _each_has_written(workload: ProxiedWorkload | DirectWorkload, clients: int) -> None:
     """Wait for the first logins, which are no stall."""
     async with asyncio.timeout(60):
         while len({each.row.client for each in _written(workload)}) < clients:  # noqa: ASYNC110
@@ -184,7 +184,7 @@ async def _states(cluster: DemoCluster, until_s: float) -> list[ClusterState]:
     """Each state that says something new."""
     states: list[ClusterState] = []
     while time.monotonic() < until_s:
-        picture = await cluster.picture()
+        picture = await cluster.read_state()
         if picture is not None:
             state = picture.state
             known = states and (states[-1].term, states[-1].mode) == (state.term, state.mode)

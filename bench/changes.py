@@ -17,12 +17,12 @@ import clean_exit
 import typer
 from postgres_servers import BIN, HOST, Server, give, room, server_user
 
-from flightmode.model.archive import Segment
+from flightmode.model.backup_archive import WalSegment
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History
-from flightmode.parts.undo.changes.ranking import Question, Ranking
-from flightmode.parts.undo.changes.scan import Scan, copy_segment
-from flightmode.parts.undo.changes.today import read_catalogs
+from flightmode.model.timeline import TimelineHistory
+from flightmode.parts.undo.changes.current_names import read_catalogs
+from flightmode.parts.undo.changes.ranking import ChangesQuery, TransactionRanking
+from flightmode.parts.undo.changes.wal_scan import WalScan, copy_segment
 from flightmode.postgres.settings import PostgresConfig
 
 SEGMENT = 16 << 20
@@ -85,16 +85,16 @@ async def _measure(server: Server, begin: Lsn) -> str:
     give(spool)
 
     async def provide(number: int, into: Path) -> None:
-        segment = Segment(1, number)
-        source = server.data / "pg_wal" / segment.name(SEGMENT)
-        assert await asyncio.to_thread(copy_segment, config, source, into, segment.begin(SEGMENT))
+        segment = WalSegment(1, number)
+        source = server.data / "pg_wal" / segment.file_name(SEGMENT)
+        assert await asyncio.to_thread(copy_segment, config, source, into, segment.start_lsn(SEGMENT))
 
     began_s, cpu_s = time.monotonic(), _cpu_s()
     catalogs = await read_catalogs(config, print)
-    ranking = Ranking(Question(0), catalogs)
-    scan = Scan(config, spool, SEGMENT, catalogs, provide, ranking.offer, lambda _: None)
-    await scan.read(begin // SEGMENT, end)
-    assert ranking.transactions(History(1))
+    ranking = TransactionRanking(ChangesQuery(0), catalogs)
+    scan = WalScan(config, spool, SEGMENT, catalogs, provide, ranking.consider_commit, lambda _: None)
+    await scan.read_segments(begin // SEGMENT, end)
+    assert ranking.list_transactions(TimelineHistory(1))
     assert not scan.holes
     took_s, cpu_s, size = time.monotonic() - began_s, _cpu_s() - cpu_s, end - begin
     memory_kb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss

@@ -19,10 +19,10 @@ import psutil
 import typer
 
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.files import give_away
-from flightmode.demo.cluster.names import NODES
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.model.record import FILE
+from flightmode.demo.cluster.config_files import chown_to_node_user
+from flightmode.demo.cluster.host_names import NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.model.history_record import FILE
 from tests.browser import browser
 from tests.dashboard_page import forwarded, show_month
 from tests.record_month import fill_month
@@ -37,18 +37,18 @@ def main(rounds: Annotated[int, typer.Option(min=1, max=100)] = 5) -> None:
 
 async def _measure(rounds: int) -> None:
     async with LoopbackLab(NODES) as lab, DemoCluster(lab, POSTGRES) as cluster:
-        fill_month(lab.scratch / FILE, time.time(), old_every_s=10)
+        fill_month(lab.scratch_dir / FILE, time.time(), old_every_s=10)
         for name in NODES:
-            shutil.copy(lab.scratch / FILE, cluster.directory / name / "state")
-            give_away(cluster.directory / name / "state")
+            shutil.copy(lab.scratch_dir / FILE, cluster.directory / name / "state")
+            chown_to_node_user(cluster.directory / name / "state")
         await cluster.start()
         before, times_s = _memory(cluster), []
         async with (
-            forwarded(cluster.operator_toml()) as session,
+            forwarded(cluster.write_operator_toml()) as session,
             browser(f"http://{session.host}") as page,
         ):
             for _ in range(rounds):
-                await page.goto(session.new_link())
+                await page.goto(session.new_login_link())
                 times_s.append(await show_month(page))
         print(f"a month: median {statistics.median(times_s):.2f} s, most {max(times_s):.2f} s")
         for name, after in _memory(cluster).items():
@@ -60,7 +60,7 @@ def _memory(cluster: DemoCluster) -> dict[str, float]:
     return {
         name: child.memory_full_info().pss / 1e6
         for name in NODES
-        for child in psutil.Process(cluster.process(name, "agent").pid).children()
+        for child in psutil.Process(cluster.find_process(name, "agent").pid).children()
         if "flightmode.daemon.api" in child.cmdline()
     }
 

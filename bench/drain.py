@@ -20,7 +20,7 @@ import typer
 from web_cluster import TTL_S, WebCluster, web_cluster
 from web_customers import Customers, Orders, failures, summary
 
-from flightmode.demo.cluster.names import DATABASES
+from flightmode.demo.cluster.host_names import DATABASES
 
 
 def main(
@@ -48,9 +48,7 @@ async def _measure(rounds: int, count: int) -> bool:
     return not (failures(customers.requests) or orders.lost or orders.twice or sum(strays))
 
 
-async def _round(
-    web: WebCluster, customers: Customers, number: int, took_s: dict[str, list[float]]
-) -> int:
+async def _round(web: WebCluster, customers: Customers, number: int, took_s: dict[str, list[float]]) -> int:
     """Return how many requests the machine's application answered while it was drained."""
     machine, options = DATABASES[number % 2], ("--app-only",) if number // 2 % 2 else ()
     await _until_it_answers(customers, machine)

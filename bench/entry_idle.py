@@ -19,7 +19,7 @@ from web_cluster import plain_cluster, web_cluster
 
 from chaos.entries import Entries
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import WITNESS
+from flightmode.demo.cluster.host_names import WITNESS
 
 GOAL = 0.005
 ROLES = ("primary", "standby", "witness")
@@ -55,20 +55,17 @@ async def _measure(for_s: float, settle_s: float) -> None:
     for what in PROCESSES:
         cells = (f"{without.get((r, what), 0):.2%} > {with_.get((r, what), 0):.2%}" for r in ROLES)
         print(f"| {what} | {' | '.join(cells)} |")
-    growth = (
-        sum(share - without.get(key, 0) for key, share in with_.items() if key[0] == role)
-        for role in ROLES
-    )
+    growth = (sum(share - without.get(key, 0) for key, share in with_.items() if key[0] == role) for role in ROLES)
     print(f"| growth (goal: {GOAL:.1%}) | {' | '.join(f'{each:+.2%}' for each in growth)} |")
     print(f"\nthe primary's steward: {memory[0]:.0f} > {memory[1]:.0f} MB resident")
 
 
 async def _processes(cluster: DemoCluster, entries: Entries | None) -> Processes:
-    picture = await cluster.until(lambda picture: picture.whole, "a healthy cluster")
+    picture = await cluster.wait_until(lambda picture: picture.is_healthy, "a healthy cluster")
     found: Processes = {}
-    for role, node in zip(ROLES, (picture.state.leader, picture.standby, WITNESS), strict=True):
+    for role, node in zip(ROLES, (picture.state.leader, picture.standby_name, WITNESS), strict=True):
         for what in ("agent", "steward", "etcd"):
-            found[role, what] = [psutil.Process(cluster.process(node, what).pid)]
+            found[role, what] = [psutil.Process(cluster.find_process(node, what).pid)]
         children = found[role, "agent"][0].children()
         found[role, "API"] = [e for e in children if "flightmode.daemon.api" in e.cmdline()]
         if entries is not None and node != WITNESS:

@@ -36,8 +36,8 @@ from rich.table import Table
 from chaos.lab import ChaosLab
 from flightmode.agent.clock import SystemClock
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.failures import (
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.failure_scenarios import (
     AGENT_LOST,
     ETCD_LOST,
     HUNG,
@@ -47,31 +47,31 @@ from flightmode.demo.failures import (
     STANDBY_LOST,
     SWITCHOVER,
     WITNESS_LOST,
-    Rehearsal,
-    Result,
-    Stage,
-    rehearse,
+    FailureScenario,
+    ScenarioResult,
+    ScenarioStage,
+    run_scenario,
 )
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.port import Lab
-from flightmode.demo.load.direct import Workload
-from flightmode.demo.load.ledger import Verdict, check
-from flightmode.demo.load.proxied import Application
+from flightmode.demo.load.direct_workload import DirectWorkload
+from flightmode.demo.load.lost_commit_check import LedgerVerdict, check_ledger
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
 
 
-async def stall(stage: Stage, primary: str) -> str:
+async def stall(stage: ScenarioStage, primary: str) -> str:
     """No write reaches the disk of the primary."""
     assert isinstance(stage.cluster.lab, ChaosLab)
     await asyncio.to_thread(stage.cluster.lab.disks.freeze, primary)
     return ""
 
 
-async def nothing(stage: Stage, primary: str) -> str:
+async def nothing(stage: ScenarioStage, primary: str) -> str:
     """The gaps of a busy machine: those of the other faults are held against them."""
     return ""
 
 
-async def thaw(stage: Stage, primary: str) -> str:
+async def thaw(stage: ScenarioStage, primary: str) -> str:
     """They all do."""
     assert isinstance(stage.cluster.lab, ChaosLab)
     await asyncio.to_thread(stage.cluster.lab.disks.thaw, primary)
@@ -84,12 +84,12 @@ FAULTS = {
     "power": POWER,
     "partition": PARTITION,
     "hung": HUNG,
-    "stall": Rehearsal("stalled disk of the primary", stall, thaw),
+    "stall": FailureScenario("stalled disk of the primary", stall, thaw),
     "standby": STANDBY_LOST,
     "witness": WITNESS_LOST,
     "etcd": ETCD_LOST,
     "agent": AGENT_LOST,
-    "nothing": Rehearsal("nothing for a minute", nothing, None, fails_over=False, lasts_s=60.0),
+    "nothing": FailureScenario("nothing for a minute", nothing, None, fails_over=False, lasts_s=60.0),
 }
 GOALS_S = {
     "kill": 0.25,
@@ -144,23 +144,21 @@ def main(
             console.print(f"{name}: {_errors(results)}")
     console.print(
         f"ledger: {verdict.acknowledged} acknowledged, {len(verdict.lost)} lost, "
-        f"{verdict.unknown} unknown, {verdict.rejected} refused"
+        f"{verdict.unknown_commit_count} unknown, {verdict.rejected} refused"
     )
-    sys.exit(0 if verdict.sound else 1)
+    sys.exit(0 if verdict.is_consistent else 1)
 
 
 async def _measure(
     lab: Lab, chosen: list[str], times: int, clients: int, timeline: bool, backups: bool
-) -> tuple[dict[str, list[Result]], Verdict]:
+) -> tuple[dict[str, list[ScenarioResult]], LedgerVerdict]:
     clock = SystemClock()
-    results: dict[str, list[Result]] = {name: [] for name in chosen}
+    results: dict[str, list[ScenarioResult]] = {name: [] for name in chosen}
     # The guard against a crash loop would, rightly, end a series of crashes.
     guards = {"crashes_max": 100}
     async with (
         lab,
-        DemoCluster(
-            lab, POSTGRES, guards=guards, backups=backups and far.backups_in(lab)
-        ) as cluster,
+        DemoCluster(lab, POSTGRES, guards=guards, backups=backups and far.backups_in(lab)) as cluster,
     ):
         if isinstance(lab, ChaosLab):
             for name in NODES:
@@ -169,34 +167,34 @@ async def _measure(
         await cluster.make_database()
         workload = _clients(cluster, clients, clock)
         async with workload:
-            await workload.prepare()
+            await workload.create_tables()
             workload.start()
-            stage = Stage(cluster, workload, clock, _silent)
+            stage = ScenarioStage(cluster, workload, clock, _silent)
             for turn in range(times):
                 for name in chosen:
-                    result = await rehearse(FAULTS[name], stage)
+                    result = await run_scenario(FAULTS[name], stage)
                     results[name].append(result)
-                    print(f"{turn + 1:3d} {name:12s} {result.gap_s:.3f} s", file=sys.stderr)
-                    if result.errors is not None and not result.errors.unnoticed:
+                    print(f"{turn + 1:3d} {name:12s} {result.write_gap_s:.3f} s", file=sys.stderr)
+                    if result.errors is not None and not result.errors.is_failure_hidden:
                         print(f"    {_errors([result])}", file=sys.stderr)
                     if timeline:
                         # Draw it now: a later power loss would take the logs' last lines.
                         print(failover_timeline.timeline(cluster, result, clock), end="\n\n")
             await workload.stop()
-            imbalance = await workload.imbalance()
-            verdict = check(workload.history, await workload.rows(), imbalance=imbalance)
+            imbalance = await workload.read_imbalance()
+            verdict = check_ledger(workload.history, await workload.read_ledger_rows(), imbalance=imbalance)
     return results, verdict
 
 
-def _clients(cluster: DemoCluster, clients: int, clock: SystemClock) -> Application | Workload:
+def _clients(cluster: DemoCluster, clients: int, clock: SystemClock) -> ProxiedWorkload | DirectWorkload:
     """Writers behind the proxy if the lab has a host for it, else directly on the nodes."""
     if APP in cluster.lab.hosts:
-        return Application(cluster.proxied(), writers=clients, clock=clock)
-    nodes = {name: cluster.conninfo(name) for name in cluster.policy.databases}
-    return Workload(nodes, clients=clients, clock=clock)
+        return ProxiedWorkload(cluster.proxy_conninfo(), writers=clients, clock=clock)
+    nodes = {name: cluster.conninfo(name) for name in cluster.policy.database_nodes}
+    return DirectWorkload(nodes, clients=clients, clock=clock)
 
 
-def _errors(results: list[Result]) -> str:
+def _errors(results: list[ScenarioResult]) -> str:
     """The errors that clients of the proxy saw in all rounds of one fault."""
     seen = [result.errors for result in results if result.errors is not None]
     others = sorted({message for each in seen for message in each.others})
@@ -212,13 +210,13 @@ def _silent(text: str) -> None:
     """The table tells it."""
 
 
-def _table(gaps: dict[str, list[Result]], direct: bool) -> Table:
+def _table(gaps: dict[str, list[ScenarioResult]], direct: bool) -> Table:
     way = "without the proxy" if direct else "through the proxy"
     table = Table(title=f"write gap {way}, in seconds", title_justify="left")
     for heading in ("fault", "n", "goal", "median", "max", "min", "old primary back", "each"):
         table.add_column(heading, justify="left" if heading in ("fault", "each") else "right")
     for name, results in gaps.items():
-        figures = [result.gap_s for result in results]
+        figures = [result.write_gap_s for result in results]
         back_s = statistics.median(result.back_s for result in results)
         table.add_row(
             name,

@@ -14,12 +14,12 @@ from pathlib import Path
 
 from chaos.lab import ChaosLab
 from flightmode.agent.clock import Clock
-from flightmode.agent.replay import records
-from flightmode.config.derive import locations_of
+from flightmode.agent.journal_replay import read_journal_records
+from flightmode.config.derived_values import locations_of
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, DATABASES
-from flightmode.demo.failures import Result
-from flightmode.demo.load.ledger import Gap
+from flightmode.demo.cluster.host_names import APP, DATABASES
+from flightmode.demo.failure_scenarios import ScenarioResult
+from flightmode.demo.load.lost_commit_check import WriteGap
 
 _WIDTH = 110
 _OF_POSTGRES = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+) \S+ \[\d+\] LOG:  (.*)")
@@ -34,7 +34,7 @@ class Event:
     what: str
 
 
-def timeline(cluster: DemoCluster, result: Result, clock: Clock) -> str:
+def timeline(cluster: DemoCluster, result: ScenarioResult, clock: Clock) -> str:
     """Return what happened from the fault until the cluster was healthy, one event a line.
 
     Each line has the milliseconds since the fault, and those since the line before it.  A bar marks
@@ -51,19 +51,19 @@ def timeline(cluster: DemoCluster, result: Result, clock: Clock) -> str:
         Event(whole_s - result.back_s, "bench", "THE RETURN BEGINS"),
         Event(whole_s, "bench", "A STANDBY CAN TAKE OVER"),
     ]
-    title = f"{result.title}: gap {result.gap_s:.3f} s, back after {result.back_s:.1f} s"
-    return _drawn(title, events, fault_s, Gap(from_s, to_s))
+    title = f"{result.title}: gap {result.write_gap_s:.3f} s, back after {result.back_s:.1f} s"
+    return _drawn(title, events, fault_s, WriteGap(from_s, to_s))
 
 
-def around(cluster: DemoCluster, gap: Gap, clock: Clock) -> str:
+def around(cluster: DemoCluster, gap: WriteGap, clock: Clock) -> str:
     """Return what happened in a gap that no fault explains, and in the second before it."""
     ahead_s = time.time() - clock.now_s()
-    wall = Gap(gap.from_s + ahead_s, gap.to_s + ahead_s)
+    wall = WriteGap(gap.from_s + ahead_s, gap.to_s + ahead_s)
     events = [each for each in _recorded(cluster) if wall.from_s - 1 <= each.wall_s <= wall.to_s]
     return _drawn(f"no commit for {gap.length_s:.3f} s", events, wall.from_s, wall)
 
 
-def _drawn(title: str, events: list[Event], fault_s: float, gap: Gap) -> str:
+def _drawn(title: str, events: list[Event], fault_s: float, gap: WriteGap) -> str:
     lines, from_s, to_s = [title], gap.from_s, gap.to_s
     before_s = min(fault_s, from_s)
     for each in sorted(events, key=lambda each: each.wall_s):
@@ -91,7 +91,7 @@ def _log_of(cluster: DemoCluster, host: str, process: str) -> Path:
 
 def _decisions(node: str, journal: Path) -> Iterator[Event]:
     """Yield each decision at the time it was made, with the time that its observation took."""
-    for _, record in records(journal):
+    for _, record in read_journal_records(journal):
         view, decision = record.view, record.decision
         actions = " ".join(type(action).__name__ for action in decision.actions)
         looked = f"looked for {(view.now_s - view.looked_s) * 1e3:.0f} ms"

@@ -118,9 +118,7 @@ _lock_row = _choose_of(
         for mode in ("UPDATE", "NO KEY UPDATE", "SHARE", "UPDATE NOWAIT")
     )
 )
-_lock_table = _choose_of(
-    *(f"LOCK items# IN {mode} MODE" for mode in ("SHARE", "EXCLUSIVE", "ACCESS EXCLUSIVE"))
-)
+_lock_table = _choose_of(*(f"LOCK items# IN {mode} MODE" for mode in ("SHARE", "EXCLUSIVE", "ACCESS EXCLUSIVE")))
 _lock_advisory = _choose_of(
     "SELECT pg_advisory_xact_lock(#)",
     "SELECT pg_advisory_xact_lock(#)",
@@ -270,9 +268,7 @@ def _generate_block(dice: random.Random, rules: Sequence[_Rule]) -> list[tuple[s
     starts = [[begin], [(f"BEGIN {level}", Role.BEGIN)], [begin, set_level]]
     (block,) = dice.choices(starts, [7, 2, 1])
     for _ in range(dice.choice([1, 2, 2, 3])):
-        work = [
-            (sql, Role.PROBE if "_try_" in sql else Role.WORK) for sql in dice.choice(rules)(dice)
-        ]
+        work = [(sql, Role.PROBE if "_try_" in sql else Role.WORK) for sql in dice.choice(rules)(dice)]
         if dice.random() < 0.12:
             undo = ("ROLLBACK TO s", Role.WORK)
             ends = [[("RELEASE s", Role.LOCAL)], [undo], [("SELECT 1 / 0", Role.WORK), undo]]
@@ -286,9 +282,7 @@ def _generate_block(dice: random.Random, rules: Sequence[_Rule]) -> list[tuple[s
     return block + end
 
 
-def _label_steps(
-    client: str, units: Sequence[Sequence[tuple[str, Role]]], *, is_extended: bool = False
-) -> list[Step]:
+def _label_steps(client: str, units: Sequence[Sequence[tuple[str, Role]]], *, is_extended: bool = False) -> list[Step]:
     """Turn a client's transactions into steps.  A statement may start with `aside: `."""
     steps: list[Step] = []
     for unit in units:

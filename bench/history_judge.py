@@ -13,17 +13,7 @@ from pathlib import Path
 
 from history_connection import PATIENCE_S, Connection, Memory, connect, settle, wait_readable
 from history_grammar import RESET, SCHEMA, STORED, number_sql
-from history_rules import (
-    Answer,
-    Fault,
-    History,
-    Move,
-    compare_values,
-    format_stored,
-    is_alike,
-    list_ready,
-    plan_moves,
-)
+from history_rules import Answer, Fault, History, Move, compare_values, format_stored, is_alike, list_ready, plan_moves
 from postgres_servers import Server, room
 
 SCENARIOS = 5

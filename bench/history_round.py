@@ -117,9 +117,7 @@ class Stage:
 class Round:
     """Plays once."""
 
-    def __init__(
-        self, stage: Stage, dice: random.Random, stack: ExitStack, subject: str | None
-    ) -> None:
+    def __init__(self, stage: Stage, dice: random.Random, stack: ExitStack, subject: str | None) -> None:
         self._stage, self._pair, self._dice, self._stack = stage, stage.pair, dice, stack
         self._clock = itertools.count()
         self._plays: list[_Play] = []

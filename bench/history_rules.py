@@ -93,9 +93,7 @@ class History:
         return [
             unit
             for unit in sorted(worked)
-            if all(
-                each.answered > self.crash for each in self.list_unit(unit) if each.answer.is_idle
-            )
+            if all(each.answered > self.crash for each in self.list_unit(unit) if each.answer.is_idle)
         ]
 
 
@@ -185,9 +183,7 @@ def _blank_values(answer: Answer) -> Answer:
     def blank(result: Result) -> Result:
         generated = [kind in (KEY, CLOCK) for _, kind in result.columns]
         rows = tuple(
-            tuple(
-                "" if hides and cell else cell for hides, cell in zip(generated, row, strict=True)
-            )
+            tuple("" if hides and cell else cell for hides, cell in zip(generated, row, strict=True))
             for row in result.rows
         )
         return replace(result, rows=rows)
@@ -210,9 +206,7 @@ class _Value:
     """When a client received it."""
 
 
-def compare_values(
-    history: History, pairs: Sequence[tuple[Move, Answer]], stored: Answer
-) -> Fault | None:
+def compare_values(history: History, pairs: Sequence[tuple[Move, Answer]], stored: Answer) -> Fault | None:
     """Compare keys and times by equality and order, given that all answers are alike."""
     values = list(_pair_values(history.stored, stored, math.inf))
     for move, plain in pairs:

@@ -68,9 +68,7 @@ def main(
     failovers: Annotated[int, typer.Option(min=0, max=1000)] = 50,
     after: Annotated[float, typer.Option(min=0, max=60)] = 5.0,
     limit: Annotated[float, typer.Option(min=2, max=120)] = 30.0,
-    faults: Annotated[str, typer.Option(help="Comma-separated; empty: no matrix.")] = ",".join(
-        FAULTS
-    ),
+    faults: Annotated[str, typer.Option(help="Comma-separated; empty: no matrix.")] = ",".join(FAULTS),
     pgbouncer: Annotated[Path | None, typer.Option(help="Instead of Debian's.")] = None,
     ours: Annotated[bool, typer.Option(help="With Flightmode.")] = True,
     peers: Annotated[bool, typer.Option(help="With the others.")] = True,
@@ -117,9 +115,7 @@ async def _scene(make: Maker, fault: str, times: Times) -> Row:
             await _prepared(scene, len(watched))
         with dropping(servers["ams"].port) if fault == "vanished" else contextlib.nullcontext():
             scene.strike()
-            writable_at_s = await asyncio.to_thread(
-                _fault, fault, servers, checks, peer, times, scene
-            )
+            writable_at_s = await asyncio.to_thread(_fault, fault, servers, checks, peer, times, scene)
             outcomes = {state: await task for state, task in watched}
     return Row(outcomes, writable_at_s - scene.fault_s)
 

@@ -86,9 +86,7 @@ async def _failover(series: Series, peer: Peer, old: Server, new: Server) -> Non
             series.answered_s.append(max(0.0, answered_at_s - writable_at_s))
 
 
-async def _ask(
-    scene: Scene, client: psycopg.AsyncConnection[tuple[Any, ...]] | None
-) -> tuple[float, str]:
+async def _ask(scene: Scene, client: psycopg.AsyncConnection[tuple[Any, ...]] | None) -> tuple[float, str]:
     """One write, some time in the outage; when it was answered, or the error."""
     await asyncio.sleep(random.uniform(0.0, OUTAGE_S * 0.8))
     try:

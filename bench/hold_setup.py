@@ -57,18 +57,14 @@ Maker = Callable[[Front, Checks], Peer]
 
 
 @contextmanager
-def stage(
-    make: Maker, tables: tuple[str, ...], *, pool_size: int
-) -> Iterator[tuple[dict[str, Server], Checks, Peer]]:
+def stage(make: Maker, tables: tuple[str, ...], *, pool_size: int) -> Iterator[tuple[dict[str, Server], Checks, Peer]]:
     with room("fm-hold-") as base, ExitStack() as stack:
         servers = _pair(base, stack, tables)
         checks = Checks()
         stack.callback(checks.close)
         checks.primary = "ams"
         ports = {name: server.port for name, server in servers.items()}
-        front = Front(
-            base, ports, "ams", pool_size=pool_size, secrets={"postgres": "", "admin": ""}
-        )
+        front = Front(base, ports, "ams", pool_size=pool_size, secrets={"postgres": "", "admin": ""})
         peer = make(front, checks)
         stack.callback(peer.stop)
         peer.start()
@@ -83,9 +79,7 @@ def _pair(base: Path, stack: ExitStack, tables: tuple[str, ...]) -> dict[str, Se
         stack.callback(server.kill)
     servers["ams"].create()
     servers["ams"].start()
-    servers["ams"].sql(
-        *tables, "ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()"
-    )
+    servers["ams"].sql(*tables, "ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
     servers["fra"].copy(servers["ams"])
     servers["fra"].start()
     return servers
@@ -100,9 +94,7 @@ def _answers(port: int) -> bool:
 
 
 def _is_standby(port: int) -> bool:
-    with psycopg.connect(
-        host=HOST, port=port, user="postgres", dbname="postgres", sslmode="disable"
-    ) as connection:
+    with psycopg.connect(host=HOST, port=port, user="postgres", dbname="postgres", sslmode="disable") as connection:
         row = connection.execute("SELECT pg_is_in_recovery()").fetchone()
     return row is None or bool(row[0])
 

@@ -33,8 +33,8 @@ from rich.table import Table
 
 import flightmode
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import DATABASES, NODES
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.cluster.host_names import DATABASES, NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 
 ROOT = Path(__file__).resolve().parent.parent
 POSTGRES = Path("/usr/lib/postgresql/15/bin")
@@ -100,9 +100,7 @@ def _in_turns(commit: str, rounds: int, options: list[str]) -> tuple[list[Run], 
 
 
 def _copy_both(commit: str, old: Path, new: Path) -> None:
-    packed = subprocess.run(
-        ["git", "archive", commit, "flightmode"], cwd=ROOT, stdout=subprocess.PIPE, check=False
-    )
+    packed = subprocess.run(["git", "archive", commit, "flightmode"], cwd=ROOT, stdout=subprocess.PIPE, check=False)
     if packed.returncode:
         raise typer.BadParameter(f"git can't read {commit}", param_hint="--against")
     old.mkdir()
@@ -171,7 +169,7 @@ async def _measure(for_s: float, settle_s: float) -> Run:
         await cluster.start_steward(witness)
         # The first backup, and what else is done once.
         await asyncio.sleep(settle_s)
-        state = (await cluster.until(lambda now: now.whole, "a whole cluster", 60)).state
+        state = (await cluster.wait_until(lambda now: now.is_healthy, "a whole cluster", 60)).state
         assert state is not None
         (standby,) = {*DATABASES} - {state.leader}
         nodes = zip(ROLES, (state.leader, standby, witness), strict=True)
@@ -193,10 +191,10 @@ async def _measure(for_s: float, settle_s: float) -> Run:
 def _ours(cluster: DemoCluster, node: str) -> dict[str, psutil.Process]:
     """A node's processes.  The API is a child of its agent."""
     started = ("agent", "steward", "etcd", *(("fence",) if node in DATABASES else ()))
-    found = {what: psutil.Process(cluster.process(node, what).pid) for what in started}
+    found = {what: psutil.Process(cluster.find_process(node, what).pid) for what in started}
     (found["api"],) = found["agent"].children()
     if node in DATABASES:
-        found["postgres"] = psutil.Process(cluster.postmaster(node))
+        found["postgres"] = psutil.Process(cluster.postmaster_pid(node))
     return found
 
 

@@ -18,7 +18,7 @@ import time
 import psycopg
 from postgres_servers import BIN
 
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from tests.integration.import_bed import PASSWORD, Managed, managed, over_ssh
 from tests.integration.live_cluster import SLOW_DETECTION, Live, live
 
@@ -46,9 +46,7 @@ async def timed(here: Live, *words: str) -> None:
     """Run `flightmode import`, and print its output and its duration."""
     began_s = time.monotonic()
     ran = await here.types("import", *words, within_s=_COMMAND_S)
-    print(
-        f"{ran.err}{ran.out}== import {words[-1]}: {time.monotonic() - began_s:.1f} s", flush=True
-    )
+    print(f"{ran.err}{ran.out}== import {words[-1]}: {time.monotonic() - began_s:.1f} s", flush=True)
     if ran.status != 0:
         raise SystemExit(ran.status)
 

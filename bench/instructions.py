@@ -43,8 +43,7 @@ def main(
         for mode in modes.split(","):
             for what, script in SCRIPTS.items():
                 counts = {
-                    each: _per_transaction(front, counting, each, "-M", mode, *script)
-                    for each in replay.split(",")
+                    each: _per_transaction(front, counting, each, "-M", mode, *script) for each in replay.split(",")
                 }
                 print(f"{what}, {mode}: {_compared(counts)}", flush=True)
 

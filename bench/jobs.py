@@ -23,12 +23,12 @@ import psycopg
 import tomlkit
 import typer
 
-from flightmode.config.derive import jobs_of
-from flightmode.config.schedule import next_due
+from flightmode.config.cron_schedule import next_due_time
+from flightmode.config.derived_values import jobs_of
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, DATABASES, NODES
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.model.jobs import DATABASE, RunnerSettings
+from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.model.jobs import DATABASE, JobRunnerSettings
 from flightmode.parts.app.provision.units import RUN_SCRIPT
 from flightmode.store import codec
 
@@ -78,15 +78,15 @@ async def _measure(rounds: int) -> bool:
 
 async def _start_runners(cluster: DemoCluster) -> Path:
     """Return the directory that stands for both machines' release."""
-    room = cluster.lab.scratch / "release"
+    room = cluster.lab.scratch_dir / "release"
     room.mkdir()
     (room / "run").write_text(RUN_SCRIPT)
     (room / "run").chmod(0o755)
     for name in ("one", "two"):
-        settings = RunnerSettings(name, jobs_of(cluster.config), str(room), str(room / "run"))
+        settings = JobRunnerSettings(name, jobs_of(cluster.config), str(room), str(room / "run"))
         (room / name).write_bytes(codec.dump(settings))
         argv = [sys.executable, "-m", "flightmode.daemon.jobs", str(room / name)]
-        environment = {"DATABASE_URL": cluster.proxied_url()}
+        environment = {"DATABASE_URL": cluster.proxy_url()}
         await cluster.lab.spawn(APP, argv, log=room / f"{name}.log", env=environment)
     return room
 
@@ -100,8 +100,8 @@ def _starts(release: Path) -> list[tuple[int, float]]:
 
 async def _round(cluster: DemoCluster, *, after_claim: bool) -> tuple[int, str]:
     """Return the due time that the failover has hit, and what `flightmode jobs` says of it."""
-    leader = (await cluster.until(lambda x: x.whole, "a healthy cluster", 120)).state.leader
-    due_s = next_due(jobs_of(cluster.config)[0], time.time() + 0.5)
+    leader = (await cluster.wait_until(lambda x: x.is_healthy, "a healthy cluster", 120)).state.leader
+    due_s = next_due_time(jobs_of(cluster.config)[0], time.time() + 0.5)
     async with await psycopg.AsyncConnection.connect(
         cluster.conninfo(leader), dbname=DATABASE, autocommit=True
     ) as link:
@@ -109,11 +109,11 @@ async def _round(cluster: DemoCluster, *, after_claim: bool) -> tuple[int, str]:
         query = "SELECT 1 FROM flightmode.runs WHERE due = %s"
         while after_claim and not await (await link.execute(query, (due_s,))).fetchone():
             await link.execute("SELECT pg_sleep(0.001)")
-    await cluster.lab.power_loss(leader)
-    await cluster.until(lambda x: x.state.leader != leader, "a failover")
+    await cluster.lab.power_off(leader)
+    await cluster.wait_until(lambda x: x.state.leader != leader, "a failover")
     await cluster.power_on(leader)
     await cluster.start_steward(leader)
-    await cluster.until(lambda x: x.whole, "a healthy cluster", 120)
+    await cluster.wait_until(lambda x: x.is_healthy, "a healthy cluster", 120)
     while (state := await _state(cluster, due_s)) == "running":  # noqa: ASYNC110 - it polls
         await asyncio.sleep(1)
     return due_s, state
@@ -126,10 +126,8 @@ async def _state(cluster: DemoCluster, due_s: int) -> str:
 
 
 async def _typed(cluster: DemoCluster, *words: str) -> str:
-    argv = ["-m", "flightmode.cli.main", *words, "--config", str(cluster.operator_toml())]
-    done = await asyncio.create_subprocess_exec(
-        sys.executable, *argv, stdout=asyncio.subprocess.PIPE
-    )
+    argv = ["-m", "flightmode.cli.main", *words, "--config", str(cluster.write_operator_toml())]
+    done = await asyncio.create_subprocess_exec(sys.executable, *argv, stdout=asyncio.subprocess.PIPE)
     return (await done.communicate())[0].decode()
 
 

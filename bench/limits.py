@@ -17,12 +17,12 @@ import clean_exit
 import psutil
 from postgres_servers import BIN, HOST, Server, eventually, room, server_user
 
-from flightmode.model.limits import LimitsReport, Measured
+from flightmode.health.resource_trends import HOUR_S, merge_with_history
+from flightmode.model.resource_limits import LimitMeasurements, LimitsReport
 from flightmode.postgres.limits import server as whole_server
-from flightmode.postgres.limits.database import Database
+from flightmode.postgres.limits.database import DatabaseLimits
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.preflight.limit_trends import HOUR_S, continued
-from flightmode.steward.monitors.limits import EVERY_S
+from flightmode.steward.monitors.resource_limits import EVERY_S
 from flightmode.store import codec
 
 
@@ -38,9 +38,7 @@ def fill(server: Server, name: str, tables: int) -> None:
 def cpu_s(server: Server) -> tuple[float, float]:
     """Return the CPU time of this process, and that of the server's sessions that have ended."""
     postmaster = psutil.Process(int((server.data / "postmaster.pid").read_text().split()[0]))
-    eventually(
-        "the sessions end", lambda: "[local]" not in str([*map(_title, postmaster.children())])
-    )
+    eventually("the sessions end", lambda: "[local]" not in str([*map(_title, postmaster.children())]))
     own, theirs = resource.getrusage(resource.RUSAGE_SELF), postmaster.cpu_times()
     return own.ru_utime + own.ru_stime, theirs.children_user + theirs.children_system
 
@@ -53,24 +51,24 @@ def _title(process: psutil.Process) -> Sequence[str]:
 
 
 async def measure(server: Server, config: PostgresConfig) -> None:
-    _, names = await whole_server.measure(config)
-    databases = [Database(config, oid, name) for oid, name in names.items()]
-    found = Measured()
+    _, names = await whole_server.measure_server_limits(config)
+    databases = [DatabaseLimits(config, oid, name) for oid, name in names.items()]
+    found = LimitMeasurements()
     for what in ("the first minute", "a later minute", "a later minute"):
         before, longest_s = cpu_s(server), 0.0
         for _ in range(round(60 / EVERY_S)):
-            found, _names = await whole_server.measure(config)
+            found, _names = await whole_server.measure_server_limits(config)
         for database in databases:
             began_s = time.monotonic()
             found += await database.measure()
             longest_s = max(longest_s, time.monotonic() - began_s)
-        continued(Measured(), found, time.time())
+        merge_with_history(LimitMeasurements(), found, time.time())
         own, theirs = (b - a for a, b in zip(before, cpu_s(server), strict=True))
         print(f"{what}: CPU {own:.2f} s steward, {theirs:.2f} s PostgreSQL; ", end="")
         print(f"longest session {longest_s:.2f} s")
-    kept = continued(Measured(), found, time.time())
+    kept = merge_with_history(LimitMeasurements(), found, time.time())
     for hour in range(200):
-        kept = continued(kept, kept, time.time() + hour * HOUR_S)
+        kept = merge_with_history(kept, kept, time.time() + hour * HOUR_S)
     print(f"the record in etcd after a week: {len(codec.dump(LimitsReport('', 0, kept)))} bytes")
 
 

@@ -18,14 +18,14 @@ import psycopg
 import typer
 
 from chaos.programs import bin_dir
-from flightmode.demo.cluster.cluster import DemoCluster, Picture
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.demo.load.ledger import check, write_gap
-from flightmode.demo.load.proxied import Application, seen
-from flightmode.model.major_upgrade import ENDED, PATH, Phase
-from flightmode.operations.clients.requests import Asking, by_operator, carry
-from flightmode.operations.local.cluster_dir import place
+from flightmode.demo.cluster.cluster import DemoCluster, DemoClusterState
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.demo.load.lost_commit_check import check_ledger, longest_write_gap
+from flightmode.demo.load.proxied_workload import ProxiedWorkload, summarize_errors
+from flightmode.model.major_upgrade import ENDED, PATH, UpgradePhase
+from flightmode.operations.clients.requests import OperatorRequest, operator_client, submit_and_wait
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 
 _ROWS_IN_A_MB = 900
 _WITHIN_S = 300.0
@@ -43,25 +43,28 @@ def main(
 
 
 async def _measure(tables: int, megabytes: int, clients: int) -> bool:
-    async with LoopbackLab((*NODES, APP)) as lab, DemoCluster(lab, _both(lab.scratch)) as cluster:
+    async with (
+        LoopbackLab((*NODES, APP)) as lab,
+        DemoCluster(lab, _both(lab.scratch_dir)) as cluster,
+    ):
         await cluster.start()
         await cluster.make_database()
         size = await _fill(cluster, tables, megabytes)
-        async with Application(cluster.proxied(), writers=clients, idle=4, newcomers=1) as load:
-            await load.prepare()
+        async with ProxiedWorkload(cluster.proxy_conninfo(), writers=clients, idle=4, newcomers=1) as load:
+            await load.create_tables()
             load.start()
             await asyncio.sleep(_CALM_S)
             upgrade = (await _upgrade(cluster)).state.upgrade
             await asyncio.sleep(_CALM_S)
             await load.stop()
-            verdict = check(load.history, await load.rows(), imbalance=await load.imbalance())
-    times, errors = [each.ended_s for each in load.history], seen(load.faults)
-    gap = write_gap(load.history, fault_s=min(times), until_s=max(times))
+            verdict = check_ledger(load.history, await load.read_ledger_rows(), imbalance=await load.read_imbalance())
+    times, errors = [each.ended_s for each in load.history], summarize_errors(load.faults)
+    gap = longest_write_gap(load.history, fault_s=min(times), until_s=max(times))
     assert upgrade is not None
     print(f"{tables} tables, {size / 1e9:.2f} GB, {clients} clients, load {os.getloadavg()[0]:.1f}")
     print(f"{upgrade.phase}: writes stopped for {gap.length_s:.1f} s. {upgrade.why}")
     print(f"{verdict.acknowledged} acknowledged, {len(verdict.lost)} lost; {errors}")
-    return upgrade.phase is Phase.DONE and verdict.sound and errors.as_promised
+    return upgrade.phase is UpgradePhase.DONE and verdict.is_consistent and errors.has_only_allowed_errors
 
 
 def _both(scratch: Path) -> Path:
@@ -73,9 +76,9 @@ def _both(scratch: Path) -> Path:
 
 async def _fill(cluster: DemoCluster, tables: int, megabytes: int) -> int:
     """Create the tables, and return the database's size."""
-    primary = (await cluster.until(lambda picture: picture.whole, "a healthy cluster")).state.leader
+    primary = (await cluster.wait_until(lambda picture: picture.is_healthy, "a healthy cluster")).state.leader
     rows = megabytes * _ROWS_IN_A_MB // tables
-    async with await psycopg.AsyncConnection.connect(cluster.local(primary), autocommit=True) as at:
+    async with await psycopg.AsyncConnection.connect(cluster.socket_conninfo(primary), autocommit=True) as at:
         for number in range(tables):
             await at.execute(
                 f"CREATE TABLE t{number} (id int PRIMARY KEY, body text); INSERT INTO t{number} "
@@ -83,25 +86,25 @@ async def _fill(cluster: DemoCluster, tables: int, megabytes: int) -> int:
             )
         await at.execute("VACUUM ANALYZE")
         ((size,),) = await (await at.execute("SELECT pg_database_size('ledger')")).fetchall()
-    await cluster.until(lambda picture: picture.whole, "a healthy cluster")
+    await cluster.wait_until(lambda picture: picture.is_healthy, "a healthy cluster")
     return int(size)
 
 
-async def _upgrade(cluster: DemoCluster) -> Picture:
+async def _upgrade(cluster: DemoCluster) -> DemoClusterState:
     """Ask for the upgrade, and print when each phase begins."""
-    here = place(cluster.operator_toml())
-    async with by_operator(here, here.tls(None, None)) as nodes:
-        await carry(nodes, Asking(PATH, {"major": 18, "within_s": _WITHIN_S}, _WITHIN_S))
-    began_s, phases = time.monotonic(), set[Phase]()
+    here = load_cluster_dir(cluster.write_operator_toml())
+    async with operator_client(here, here.find_operator_cert(None, None)) as nodes:
+        await submit_and_wait(nodes, OperatorRequest(PATH, {"major": 18, "within_s": _WITHIN_S}, _WITHIN_S))
+    began_s, phases = time.monotonic(), set[UpgradePhase]()
 
-    def has_ended(picture: Picture) -> bool:
+    def has_ended(picture: DemoClusterState) -> bool:
         upgrade = picture.state.upgrade
         if upgrade is not None and upgrade.phase not in phases:
             phases.add(upgrade.phase)
             print(f"{time.monotonic() - began_s:6.1f} s  {upgrade.phase}", flush=True)
         return not phases.isdisjoint(ENDED)
 
-    return await cluster.until(has_ended, "the end of the upgrade", 2 * _WITHIN_S)
+    return await cluster.wait_until(has_ended, "the end of the upgrade", 2 * _WITHIN_S)
 
 
 if __name__ == "__main__":

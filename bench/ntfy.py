@@ -26,31 +26,31 @@ import typer
 from ports import free_port
 
 from chaos.ntfy_server import RealNtfy, real_ntfy
-from flightmode.alert.book import Book, noted
-from flightmode.alert.due import Plan
-from flightmode.alert.offline import OfflineBook
-from flightmode.alert.signal import Level, Signal
+from flightmode.alert.alert_book import AlertBook, apply_signals
+from flightmode.alert.due_messages import EscalationPlan
+from flightmode.alert.offline_merge import OfflineBook
+from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.notify.ntfy import Ntfy
-from flightmode.steward.alerts.deliver import Delivery
-from flightmode.steward.alerts.evaluate import Alerting, StatusClient
+from flightmode.steward.alerts.deliver import AlertDelivery
+from flightmode.steward.alerts.evaluate import AlertsDuty, AlertStatusSource
 from flightmode.steward.duty import DutyContext
 
 PEOPLE = ("jo", "anna")
 NEW = "The new alarm"
 
 
-def alarm(cause: str) -> Signal:
-    return Signal("FM602", cause, Level.ALARM, "A benchmark.", cause, "flightmode status")
+def alarm(cause: str) -> AlertSignal:
+    return AlertSignal("FM602", cause, AlertLevel.ALARM, "A benchmark.", cause, "flightmode status")
 
 
-class Scripted(Alerting):
+class Scripted(AlertsDuty):
     """A steward that sees the alarms of the script."""
 
-    signals: Sequence[Signal] = (alarm("The first alarm"), alarm("The second alarm"))
-    book = Book()
+    signals: Sequence[AlertSignal] = (alarm("The first alarm"), alarm("The second alarm"))
+    book = AlertBook()
 
-    async def _noted(self, book: Book, reports: object) -> Book:
-        self.book = noted(book, self.signals, time.time())
+    async def _update_book_from_status(self, book: AlertBook, reports: object) -> AlertBook:
+        self.book = apply_signals(book, self.signals, time.time())
         return self.book
 
 
@@ -58,22 +58,22 @@ class Scripted(Alerting):
 class Surroundings:
     """What a steward asks of etcd and of the other nodes.  Only the alert book is there."""
 
-    book: Book | None = None
+    book: AlertBook | None = None
 
     @property
     def reports(self) -> "Surroundings":
         return self
 
-    async def report(self, kind: type, duty: str) -> Book | None:
-        return self.book if kind is Book else None
+    async def read_report(self, kind: type, duty: str) -> AlertBook | None:
+        return self.book if kind is AlertBook else None
 
-    async def wish(self, kind: type, duty: str) -> None:
+    async def read_request(self, kind: type, duty: str) -> None:
         return None
 
-    async def readings(self) -> tuple[()]:
+    async def read_readings(self) -> tuple[()]:
         return ()
 
-    async def publish(self, book: Book) -> None:
+    async def publish(self, book: AlertBook) -> None:
         self.book = book
 
     async def is_sending(self, node: str) -> bool:
@@ -105,23 +105,23 @@ class Phones:
 
 async def rounds(steward: Scripted, around: Surroundings, *, etcd: bool) -> None:
     while True:
-        await (steward.work(cast("DutyContext", around)) if etcd else steward.alone())
+        await (steward.work(cast("DutyContext", around)) if etcd else steward.work_without_etcd())
         await asyncio.sleep(5.0 if etcd else 1.0)
 
 
 async def measure(room: Path, minutes: float, *, etcd: bool) -> bool:
     """Print the figures of one run, and return whether all went well."""
     async with real_ntfy(room, free_port(), visitor_message_daily_limit=250) as server:
-        delivery = Delivery(
+        delivery = AlertDelivery(
             cluster="shop",
-            plan=Plan(PEOPLE, escalate_after_s=30),
+            plan=EscalationPlan(PEOPLE, escalate_after_s=30),
             names={each: each for each in PEOPLE},
             channels={each: (Ntfy(server.url, each),) for each in PEOPLE},
             zone=UTC,
             digest_at=(8, 0),
         )
         around, phones = Surroundings(), Phones()
-        client = cast("StatusClient", around)
+        client = cast("AlertStatusSource", around)
         steward = Scripted("ams", ("ams",), client, delivery, room / "alerts.json", time.time)
         async with asyncio.TaskGroup() as group:
             works = (phones.listen(server), rounds(steward, around, etcd=etcd))

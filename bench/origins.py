@@ -3,13 +3,13 @@
 import psycopg
 from postgres_servers import HOST, Server
 
-from flightmode.model.origins import NAMES, ORIGINS, room_setting
-from flightmode.postgres.origins import CREATE, FUNCTIONS
+from flightmode.model.replication_origins import NAMES, ORIGINS, origin_limit_setting
+from flightmode.postgres.replication_origins import CREATE, FUNCTIONS
 
 
 def settings(pg_major: int = 15) -> str:
     """Return the lines of postgresql.conf that origins need."""
-    return f"track_commit_timestamp = on\n{room_setting(pg_major)} = {ORIGINS}\n"
+    return f"track_commit_timestamp = on\n{origin_limit_setting(pg_major)} = {ORIGINS}\n"
 
 
 def create(server: Server) -> None:

@@ -10,20 +10,20 @@ from contextlib import suppress
 import psycopg
 from outage_shop import Shop
 
-from flightmode.config.derive import locations_of
-from flightmode.demo.cluster.names import APP
+from flightmode.config.derived_values import locations_of
+from flightmode.demo.cluster.host_names import APP
 
 END_SESSIONS = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename = 'app'"
 
 
 async def proxy_killed(shop: Shop) -> None:
     """The proxy is killed, and nothing restarts it."""
-    shop.live.cluster.process(APP, "proxy").kill()
+    shop.live.cluster.find_process(APP, "proxy").kill()
 
 
 async def proxy_frozen(shop: Shop) -> None:
     """The proxy's machine stops, and closes no connection."""
-    shop.live.cluster.process(APP, "proxy").send_signal(signal.SIGSTOP)
+    shop.live.cluster.find_process(APP, "proxy").send_signal(signal.SIGSTOP)
 
 
 async def lock_queue(shop: Shop) -> None:
@@ -90,9 +90,7 @@ async def idle_locked_out(shop: Shop) -> None:
 
 async def integer_key(shop: Shop) -> None:
     """The orders' key reaches the end of `integer`, though its sequence could go on."""
-    await shop.admin(
-        "ALTER SEQUENCE orders_id_seq AS bigint", "SELECT setval('orders_id_seq', 2147483647)"
-    )
+    await shop.admin("ALTER SEQUENCE orders_id_seq AS bigint", "SELECT setval('orders_id_seq', 2147483647)")
 
 
 async def slow_plan(shop: Shop) -> None:

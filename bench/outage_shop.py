@@ -18,10 +18,10 @@ from aiohttp.test_utils import TestServer
 from ports import free_port
 
 from chaos.ntfy_server import RealNtfy, real_ntfy
-from flightmode.alert.from_status import HURT, STOPPED
+from flightmode.alert.status_signals import HURT, STOPPED
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.errors import FlightmodeError
 from tests.integration.live_cluster import BIN, SLOW_DETECTION, Live
 from tests.wait import until
@@ -60,7 +60,7 @@ class Shop:
     async def connect(self, *, direct: bool = False) -> Link:
         """Log in through the proxy, or directly at the primary."""
         cluster = self.live.cluster
-        where = cluster.conninfo(self.primary) if direct else cluster.proxied()
+        where = cluster.conninfo(self.primary) if direct else cluster.proxy_conninfo()
         link = await psycopg.AsyncConnection.connect(where, autocommit=True, prepare_threshold=None)
         self.stack.push_async_callback(link.close)
         return link
@@ -71,7 +71,7 @@ class Shop:
 
     async def admin(self, *statements: str) -> None:
         """Run statements as the superuser, in the shop's database."""
-        await self.live.cluster.as_superuser(self.primary, r"\connect ledger", *statements)
+        await self.live.cluster.run_sql_as_superuser(self.primary, r"\connect ledger", *statements)
 
     async def customer(self, seed: int) -> None:
         """Ask for two pages a second on a lasting connection."""
@@ -153,7 +153,7 @@ async def open_shop() -> AsyncIterator[Shop]:
     app.router.add_get("/", home)
     async with AsyncExitStack() as stack:
         lab = await stack.enter_async_context(LoopbackLab((*NODES, APP)))
-        ntfy = await stack.enter_async_context(real_ntfy(Path(lab.scratch), free_port()))
+        ntfy = await stack.enter_async_context(real_ntfy(Path(lab.scratch_dir), free_port()))
         website = await stack.enter_async_context(TestServer(app, host="127.0.0.1"))
         cluster = DemoCluster(
             lab,
@@ -166,7 +166,7 @@ async def open_shop() -> AsyncIterator[Shop]:
         await stack.enter_async_context(cluster)
         await cluster.start()
         await cluster.make_database()
-        live = Live(cluster, lab, cluster.operator_toml())
+        live = Live(cluster, lab, cluster.write_operator_toml())
         shop = Shop(live, (await live.whole()).state.leader, stack, site)
         shop.background(shop.listen(ntfy))
         await live.sql(shop.primary, TABLES)

@@ -24,7 +24,7 @@ import typer
 from outage_causes import OUTAGES, QUIET
 from outage_shop import Shop, open_shop
 
-from flightmode.demo.cluster.names import NODES
+from flightmode.demo.cluster.host_names import NODES
 
 CUSTOMERS = 8
 RINGS_WITHIN_S = 60.0
@@ -69,7 +69,7 @@ async def ordinary(minutes: float) -> bool:
             str(minutes * 60),
             stdin=asyncio.subprocess.PIPE,
         )
-        running = asyncio.create_task(site.communicate(shop.live.cluster.proxied().encode()))
+        running = asyncio.create_task(site.communicate(shop.live.cluster.proxy_conninfo().encode()))
         began_s, looks = time.monotonic(), Counter[str]()
         while not running.done():
             status = (await shop.live.asks(NODES[looks.total() % len(NODES)], "/status")).json

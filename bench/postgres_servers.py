@@ -20,7 +20,7 @@ from ports import free_port
 from psycopg.conninfo import make_conninfo
 from scratch import scratch_dir
 
-from flightmode.demo.lab.kill import remove
+from flightmode.demo.lab.kill_processes import remove_dir_and_shm
 
 BIN = Path("/usr/lib/postgresql/15/bin")
 HOST = "127.0.0.1"
@@ -68,7 +68,7 @@ def room(prefix: str) -> Iterator[Path]:
     try:
         yield base
     finally:
-        remove(base)
+        remove_dir_and_shm(base)
 
 
 def give(path: Path) -> None:

@@ -204,9 +204,7 @@ def _latency(bed: Bed, plan: Plan, peers: dict[str, Peer]) -> None:
 
 
 def _p50(bed: Bed, plan: Plan, port: int, pids: list[int], mode: str) -> float:
-    run = load.pgbench(
-        port, pids, mode=mode, clients=1, seconds=plan.seconds, log_in=bed.base / "."
-    )
+    run = load.pgbench(port, pids, mode=mode, clients=1, seconds=plan.seconds, log_in=bed.base / ".")
     return statistics.median(run.latencies_us)
 
 
@@ -217,9 +215,7 @@ def _able(peers: dict[str, Peer], mode: str) -> list[str]:
 def _tps(bed: Bed, plan: Plan, peers: dict[str, Peer]) -> None:
     for mode in MODES:
         for clients in (8, 64):
-            direct = load.pgbench(
-                bed.server.port, [], mode=mode, clients=clients, seconds=plan.seconds
-            )
+            direct = load.pgbench(bed.server.port, [], mode=mode, clients=clients, seconds=plan.seconds)
             plan.note(f"tps, {clients} clients, {mode}", MORE, DIRECT, direct.tps)
             for name in _able(peers, mode):
                 _cost(plan, name, peers[name], mode, clients)
@@ -249,9 +245,7 @@ def _cost(
     script: Path | None = None,
     kind: str = "",
 ) -> None:
-    run = load.pgbench(
-        there.port, there.pids, mode=mode, clients=clients, seconds=plan.seconds, script=script
-    )
+    run = load.pgbench(there.port, there.pids, mode=mode, clients=clients, seconds=plan.seconds, script=script)
     what = f"{clients} clients, {kind}{mode}"
     plan.note(f"tps, {what}", MORE, name, run.tps)
     plan.note(f"CPU per transaction, {what} (us)", LESS, name, run.cpu_us)
@@ -277,9 +271,7 @@ def _syscalls(bed: Bed, plan: Plan, peers: dict[str, Peer]) -> None:
         for name in _able(peers, "prepared"):
             there = peers[name]
             total = plan.transactions * (1 if clients == 1 else 4)
-            count = load.syscalls_per_transaction(
-                there.port, there.pids[0], transactions=total, clients=clients
-            )
+            count = load.syscalls_per_transaction(there.port, there.pids[0], transactions=total, clients=clients)
             figure = f"system calls per transaction, {clients} client{'s' * (clients > 1)}"
             plan.note(figure, Goal(goal, absolute=True), name, count)
 

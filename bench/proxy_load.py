@@ -102,14 +102,10 @@ def quantile(figures: Sequence[float], share: float) -> float:
 
 def syscalls_per_transaction(port: int, pid: int, *, transactions: int, clients: int = 1) -> float:
     """Counted by strace over a known number of transactions."""
-    tracer = subprocess.Popen(
-        ["strace", "-f", "-c", "-qq", "-p", str(pid)], stderr=subprocess.PIPE, text=True
-    )
+    tracer = subprocess.Popen(["strace", "-f", "-c", "-qq", "-p", str(pid)], stderr=subprocess.PIPE, text=True)
     try:
         _until_traced(pid)
-        run = pgbench(
-            port, [], mode="prepared", clients=clients, transactions=transactions // clients
-        )
+        run = pgbench(port, [], mode="prepared", clients=clients, transactions=transactions // clients)
     finally:
         tracer.send_signal(2)
         _, told = tracer.communicate(timeout=20)
@@ -244,10 +240,7 @@ class Keys:
     def secret(self) -> str:
         """As PostgreSQL writes it into pg_authid."""
         stored, server = b64encode(self.stored_key), b64encode(self.server_key)
-        return (
-            f"SCRAM-SHA-256${ITERATIONS}:{b64encode(SALT).decode()}"
-            f"${stored.decode()}:{server.decode()}"
-        )
+        return f"SCRAM-SHA-256${ITERATIONS}:{b64encode(SALT).decode()}${stored.decode()}:{server.decode()}"
 
 
 def _scram(client: socket.socket, keys: Keys) -> None:

@@ -124,9 +124,7 @@ class PgBouncer(_Process):
     """PgBouncer with one `[databases]` line,
     which is rewritten and reloaded when the primary moves."""
 
-    def __init__(
-        self, front: Front, *, program: Path = PGBOUNCER, name: str = "PgBouncer", tuned: str = ""
-    ) -> None:
+    def __init__(self, front: Front, *, program: Path = PGBOUNCER, name: str = "PgBouncer", tuned: str = "") -> None:
         self.name = name
         self.program = program
         self.tuned = tuned
@@ -200,10 +198,7 @@ class HAProxy(_Process):
     def _check(self, node: str) -> str:
         if not self.checks:
             return ""
-        return (
-            f"check port {self.checks[node]} inter 1s fall 2 rise 1"
-            " on-marked-down shutdown-sessions"
-        )
+        return f"check port {self.checks[node]} inter 1s fall 2 rise 1 on-marked-down shutdown-sessions"
 
     def primary(self, node: str) -> None:
         """Its health checks tell it."""
@@ -255,9 +250,7 @@ class Flightmode(_Process):
     def news(self, primary: str | None) -> None:
         self.revision += 1
         others = [name for name in self.front.nodes if name != primary]
-        standbys = [
-            {"node": name, "lag_bytes": 0, "lag_s": 0.0, "replayed": "0/0"} for name in others
-        ]
+        standbys = [{"node": name, "lag_bytes": 0, "lag_s": 0.0, "replayed": "0/0"} for name in others]
         news = {
             "life": self.life,
             "term": self.term,

@@ -23,10 +23,10 @@ import typer
 from chaos.lab import ChaosLab
 from flightmode.agent.clock import SystemClock
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.failures import POWER, Stage, rehearse
-from flightmode.demo.load.ledger import Verdict, check, write_gap
-from flightmode.demo.load.proxied import Application
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.failure_scenarios import POWER, ScenarioStage, run_scenario
+from flightmode.demo.load.lost_commit_check import LedgerVerdict, check_ledger, longest_write_gap
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
 
 GOAL_S = 0.25
 POSTGRES = Path("/usr/lib/postgresql/15/bin")
@@ -80,45 +80,45 @@ def main(
     print(
         f"{in_time} of {len(late_s)} within {GOAL_S} s; median {statistics.median(late_s):.3f}, "
         f"longest {max(late_s):.3f}\nledger: {verdict.acknowledged} acknowledged, "
-        f"{len(verdict.lost)} lost, {verdict.unknown} unknown, {verdict.rejected} refused"
+        f"{len(verdict.lost)} lost, {verdict.unknown_commit_count} unknown, {verdict.rejected} refused"
     )
-    sys.exit(0 if verdict.sound else 1)
+    sys.exit(0 if verdict.is_consistent else 1)
 
 
-async def _measure(lab: ChaosLab, times: int, clients: int) -> tuple[list[float], Verdict]:
+async def _measure(lab: ChaosLab, times: int, clients: int) -> tuple[list[float], LedgerVerdict]:
     clock, late_s = SystemClock(), []
     async with lab, DemoCluster(lab, POSTGRES, guards={"crashes_max": 100}) as cluster:
         for name in NODES:
             await asyncio.to_thread(lab.disks.put_under, name, cluster.directory / name)
         await cluster.start()
         await cluster.make_database()
-        async with Application(cluster.proxied(), writers=clients, clock=clock) as workload:
-            await workload.prepare()
-            with psycopg.connect(cluster.proxied(), autocommit=True) as connection:
+        async with ProxiedWorkload(cluster.proxy_conninfo(), writers=clients, clock=clock) as workload:
+            await workload.create_tables()
+            with psycopg.connect(cluster.proxy_conninfo(), autocommit=True) as connection:
                 connection.execute("CREATE TABLE mark AS SELECT 0 AS times")
             workload.start()
-            stage = Stage(cluster, workload, clock, lambda _: None)
+            stage = ScenarioStage(cluster, workload, clock, lambda _: None)
             for turn in range(times):
                 late_s.append(await _once(stage))
                 print(f"{turn + 1:3d} {late_s[-1]:.3f} s", file=sys.stderr)
             await workload.stop()
-            imbalance = await workload.imbalance()
-            verdict = check(workload.history, await workload.rows(), imbalance=imbalance)
+            imbalance = await workload.read_imbalance()
+            verdict = check_ledger(workload.history, await workload.read_ledger_rows(), imbalance=imbalance)
     return late_s, verdict
 
 
-async def _once(stage: Stage) -> float:
+async def _once(stage: ScenarioStage) -> float:
     """One loss: how much later than beside the new primary the first commit came."""
-    start = await stage.cluster.until(lambda picture: picture.whole, "a healthy cluster")
-    observer = Observer(stage.cluster.local(start.standby))
+    start = await stage.cluster.wait_until(lambda picture: picture.is_healthy, "a healthy cluster")
+    observer = Observer(stage.cluster.socket_conninfo(start.standby_name))
     observer.start()
     fault_s = stage.clock.now_s()
     try:
-        await rehearse(POWER, stage)
+        await run_scenario(POWER, stage)
     finally:
         await asyncio.to_thread(observer.end)
     assert observer.writable_s is not None
-    gap = write_gap(stage.workload.history, fault_s=fault_s, until_s=stage.clock.now_s())
+    gap = longest_write_gap(stage.workload.history, fault_s=fault_s, until_s=stage.clock.now_s())
     return gap.to_s - observer.writable_s
 
 

@@ -59,9 +59,7 @@ def _print_shares(done: Run) -> None:
     for mix in PROTOCOLS:
         ours = [each for each in hit if each.mix == mix]
         print(f"{mix}: {share(ours)}")
-        print_counts(
-            Counter(f"{each.what}: {each.error.splitlines()[0]}" for each in ours if each.error)
-        )
+        print_counts(Counter(f"{each.what}: {each.error.splitlines()[0]}" for each in ours if each.error))
     doubts = done.doubts()
     resolved = sum(each.view.told is not Told.UNKNOWN for each in doubts)
     print(f"commits in doubt: {len(doubts)}, resolved: {resolved}")

@@ -62,10 +62,7 @@ def check(views: Sequence[View], rows: Iterable[Row], balances: Mapping[str, int
     stored: dict[str, list[Row]] = defaultdict(list)
     for row in rows:
         stored[row.tag].append(row)
-    faults = [
-        Fault("row of nobody", f"{stored[tag]}")
-        for tag in sorted(stored.keys() - {view.tag for view in views})
-    ]
+    faults = [Fault("row of nobody", f"{stored[tag]}") for tag in sorted(stored.keys() - {view.tag for view in views})]
     certain: dict[str, list[Addition]] = defaultdict(list)
     possible: dict[str, list[Addition]] = defaultdict(list)
     for view in views:
@@ -107,9 +104,7 @@ def _of_reads(view: View, stored: Mapping[str, Sequence[Row]]) -> Iterator[Fault
         yield Fault("wrong read", f"{view.tag} did not find {row}")
 
 
-def _of_balance(
-    name: str, final: int, certain: Sequence[Addition], possible: Sequence[Addition]
-) -> Iterator[Fault]:
+def _of_balance(name: str, final: int, certain: Sequence[Addition], possible: Sequence[Addition]) -> Iterator[Fault]:
     sums = {sum(each.amount for each in certain)}
     for each in possible:
         sums |= {total + each.amount for total in sums}

@@ -73,20 +73,14 @@ def start_stage(postgres: int, replay: str, has_slots: bool) -> Iterator[Stage]:
 def main(
     *,
     crashes: Annotated[int, typer.Option(min=0)] = 1000,
-    calm: Annotated[
-        int | None, typer.Option(min=0, help="Rounds without a crash. A fifth by default.")
-    ] = None,
+    calm: Annotated[int | None, typer.Option(min=0, help="Rounds without a crash. A fifth by default.")] = None,
     postgres: Annotated[int, typer.Option(min=15, max=18)] = 15,
     seed: Annotated[int | None, typer.Option(help="Random by default.")] = None,
     first: Annotated[int, typer.Option(min=0, help="The number of the first round.")] = 0,
     subject: Annotated[str | None, typer.Option(help=f"Only one of {list(SUBJECTS)}.")] = None,
     show: Annotated[int, typer.Option(help="How many faults of each kind to print.")] = 2,
-    mode: Annotated[str, typer.Option(help="`full` replays most, so it is the harder test.")] = (
-        "full"
-    ),
-    replays: Annotated[
-        bool, typer.Option(help="Without replays, any fault is likely the checker's own.")
-    ] = True,
+    mode: Annotated[str, typer.Option(help="`full` replays most, so it is the harder test.")] = ("full"),
+    replays: Annotated[bool, typer.Option(help="Without replays, any fault is likely the checker's own.")] = True,
 ) -> None:
     """Whether clients are told a history that one server could have produced."""
     if subject not in (None, *SUBJECTS):

@@ -20,7 +20,7 @@ from psycopg.rows import dict_row
 from replay_link import Direction, Link
 
 from chaos import programs
-from flightmode.demo.lab.kill import remove
+from flightmode.demo.lab.kill_processes import remove_dir_and_shm
 
 SETTINGS = """
 shared_buffers = '8MB'
@@ -121,16 +121,14 @@ class Pair:
         self.ask("SELECT pg_promote(wait => false)")
         eventually("the promotion ends", lambda: not self.ask("SELECT pg_is_in_recovery()")[0][0])
         self.proxy.primary(self.primary.name)
-        remove(self.standby.data)
+        remove_dir_and_shm(self.standby.data)
         self.standby.copy(self.primary, wal="fetch")
         self.standby.start()
 
     def await_standby(self) -> None:
         """Wait until the standby has all that the primary had committed without it."""
         ((position,),) = self.ask("SELECT pg_current_wal_flush_lsn()::text")
-        has_it = (
-            "SELECT 1 FROM pg_stat_get_wal_senders() WHERE sync_state = 'sync' AND flush_lsn >= %s"
-        )
+        has_it = "SELECT 1 FROM pg_stat_get_wal_senders() WHERE sync_state = 'sync' AND flush_lsn >= %s"
         eventually("the standby follows", lambda: any(self.direct.execute(has_it, [position])))
 
     def mend(self) -> None:

@@ -56,11 +56,7 @@ class Run:
 
     def under_way(self) -> list[Attempt]:
         """Return those that spanned a crash, and all that got an error."""
-        return [
-            each
-            for each in self.attempts
-            if each.error or self.crash_during(each.began_s, each.ended_s)
-        ]
+        return [each for each in self.attempts if each.error or self.crash_during(each.began_s, each.ended_s)]
 
     def doubts(self) -> list[Attempt]:
         """Return those whose commit was sent and not yet answered at a crash."""

@@ -61,9 +61,7 @@ def _site() -> BaseHandler:
         DATABASES={"default": {**database, "HOST": HOST}},
         INSTALLED_APPS=["catalogue"],
         ROOT_URLCONF="shop.urls",
-        TEMPLATES=[
-            {"BACKEND": "django.template.backends.django.DjangoTemplates", "APP_DIRS": True}
-        ],
+        TEMPLATES=[{"BACKEND": "django.template.backends.django.DjangoTemplates", "APP_DIRS": True}],
         DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",
         TIME_ZONE="UTC",
         SHOP_NAME="The shop",
@@ -95,9 +93,7 @@ def _measure(site: BaseHandler, replay: str, count: int, pg_major: int, seed: in
     print(f"replay {replay}, ATOMIC_REQUESTS = {database['ATOMIC_REQUESTS']}: {share(hit)}")
     keys = {key for (key,) in stored}
     failures = Counter(
-        f"{each.what}: {each.error[:5]}{', but stored' * (each.view.tag in keys)}"
-        for each in hit
-        if each.error
+        f"{each.what}: {each.error[:5]}{', but stored' * (each.view.tag in keys)}" for each in hit if each.error
     )
     print_counts(failures)
     print_counts({f"SHOW REPLAY: {what}": number for what, number in reasons.items()})

@@ -86,10 +86,7 @@ class _Table:
         return f"{quote(self.schema)}.{self.name_own(suffix)}"
 
     def insert(self, ids: Sequence[int], into: str = "") -> str:
-        rows = (
-            ", ".join((str(at), f"{at}0", *(each[at % len(each)] for each in self.values.values())))
-            for at in ids
-        )
+        rows = (", ".join((str(at), f"{at}0", *(each[at % len(each)] for each in self.values.values()))) for at in ids)
         columns = ", ".join(("id", "amount", *self.values))
         values = ", ".join(f"({each})" for each in rows)
         return f"INSERT INTO {into or self.sql} ({columns}) OVERRIDING SYSTEM VALUE VALUES {values}"
@@ -273,9 +270,7 @@ class _Generator:
             table.afterwards.append(f"CREATE UNIQUE INDEX ON {view} (label)")
         must_pin = is_built and expression.needs_path and self.major >= _SAFE_PATH_SINCE
         pin = " SET search_path FROM CURRENT" if must_pin or self.has("pinned_path", 10) else ""
-        body = self.pick(
-            "language", ("sql AS $$ SELECT {} $$", "plpgsql AS $$BEGIN RETURN {}; END$$")
-        )
+        body = self.pick("language", ("sql AS $$ SELECT {} $$", "plpgsql AS $$BEGIN RETURN {}; END$$"))
         head = f"CREATE FUNCTION {function}(x {base}) RETURNS text IMMUTABLE{pin} LANGUAGE "
         self.add_once(head + body.format(expression.body))
         if self.has("check", 25):
@@ -348,8 +343,7 @@ class _Generator:
             f"INSERT INTO {counter} SELECT 1, count(*) FROM {table.sql}",
             f"CREATE FUNCTION {function}() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN "
             f"UPDATE {table.name_own('count')} SET n = n + {step}; RETURN NULL; END$$",
-            f"CREATE TRIGGER counted AFTER INSERT OR DELETE ON {table.sql} "
-            f"FOR EACH ROW EXECUTE FUNCTION {function}()",
+            f"CREATE TRIGGER counted AFTER INSERT OR DELETE ON {table.sql} FOR EACH ROW EXECUTE FUNCTION {function}()",
         ]
         table.migrations.append(f"ALTER TABLE {table.sql} DISABLE TRIGGER counted")
 
@@ -381,9 +375,7 @@ class _Generator:
             (f"TO {owner} USING (id <> 2)", "USING (id <> 2)", f"USING (current_user = '{owner}')"),
         )
         self.add_once(f"CREATE POLICY mine ON {table.sql} {rule}")
-        self.add_once(
-            f"ALTER TABLE {table.sql} ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY"
-        )
+        self.add_once(f"ALTER TABLE {table.sql} ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
         table.migrations.append(f"ALTER POLICY mine ON {table.sql} USING (id <> 5)")
 
     def _add_events(self) -> None:

@@ -1,4 +1,4 @@
-"""Runs generated databases through `import`, `import --follow`, `export` and the major upgrade."""
+"""Runs generated databases through `import`, `import --follow`, `export_database` and the major upgrade."""
 
 import asyncio
 import re
@@ -17,14 +17,14 @@ from schema_servers import Servers
 from schema_values import NEW_OWNER
 from schema_verdict import Grade, Trial, Verdict
 
-from flightmode.config.databases import secret_of
+from flightmode.config.databases import password_file_name
 from flightmode.errors import FlightmodeError, NotFollowing, UpgradeBlocked, UpgradeFailed
-from flightmode.operations import databases
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.local.progress import Caution, News, ignore
-from flightmode.parts.imports.operations.actions import perform
-from flightmode.parts.imports.operations.export import export
-from flightmode.parts.imports.postgres.facts import Request
+from flightmode.operations import database_access
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.local.progress import Caution, News, ignore_progress
+from flightmode.parts.exports.export import export_database
+from flightmode.parts.imports.operations.actions import perform_request
+from flightmode.parts.imports.postgres.facts import ImportRequest
 from flightmode.pki import write_private
 from tests.integration import major_steps
 from tests.integration.import_bed import over_ssh
@@ -59,12 +59,12 @@ def _build_source(servers: Servers, case: Case) -> str:
 
 async def _try_import(servers: Servers, case: Case, trial: Trial, *, follow: bool) -> Verdict:
     ours, plain = servers.ours, servers.plain
-    request = Request("plan", _TARGET, NEW_OWNER, _build_source(servers, case), follow, jobs=1)
+    request = ImportRequest("plan", _TARGET, NEW_OWNER, _build_source(servers, case), follow, jobs=1)
     ours.administer(f"CREATE DATABASE {_TARGET} OWNER {NEW_OWNER} STRATEGY file_copy")
     has_migrated = False
 
     async def ask(action: Any) -> dict[str, Any]:
-        return await perform(servers.node.config, replace(request, action=action), ignore)
+        return await perform_request(servers.node.config, replace(request, action=action), ignore_progress)
 
     try:
         if obstacles := (await ask("plan"))["obstacles"]:
@@ -107,16 +107,16 @@ def _write_toml(servers: Servers) -> Path:
 
 async def try_exports(servers: Servers, cases: Sequence[Case]) -> AsyncIterator[Verdict]:
     toml, dump = _write_toml(servers), servers.machine.base / "export.sql"
-    with patch.object(databases, "status_of", AsyncMock(return_value={"writes": "ams"})):
+    with patch.object(database_access, "fetch_status", AsyncMock(return_value={"writes": "ams"})):
         async with over_ssh(toml):
             for case in cases:
                 trial = Trial("export", case.seed)
                 servers.ours.build(case, _TARGET)
                 # The export logs in as the owner of a materialized view.
-                write_private(toml.with_name("secrets") / secret_of(case.owner), "trusted")
+                write_private(toml.with_name("secrets") / password_file_name(case.owner), "trusted")
                 told = list[News]()
                 try:
-                    await export(place(toml), _TARGET, dump, told.append, overwrite=True)
+                    await export_database(load_cluster_dir(toml), _TARGET, dump, told.append, overwrite=True)
                     # The export says so if the loading role needs the owner's name.
                     is_bound = any(isinstance(x, Caution) and case.owner in x.text for x in told)
                     role = NEW_OWNER if case.seed % 2 and not is_bound else case.owner
@@ -146,9 +146,7 @@ def _load_export(servers: Servers, case: Case, role: str, dump: Path) -> Verdict
     try:
         done = subprocess.run(argv, capture_output=True, encoding="utf-8", check=False)
         is_stale = any(
-            kind == "materialized view"
-            and rows != original["REFRESH", name]
-            and FAILED not in "".join(rows)
+            kind == "materialized view" and rows != original["REFRESH", name] and FAILED not in "".join(rows)
             for (kind, name), rows in original.items()
         )
         # A function's own search_path with "$user" leads the new owner to another schema.
@@ -195,9 +193,7 @@ async def try_upgrades(servers: Servers, cases: Sequence[Case]) -> AsyncIterator
     judge = replace(servers.plain, bin_dir=ours.bin_dir, _originals={})
     for name, case in left.items():
         original, found = judge.record_original(case), ours.record(case, name)
-        verdict = Trial("upgrade", case.seed).judge_success(
-            compare_answers(original, found, Leeway(version=True))
-        )
+        verdict = Trial("upgrade", case.seed).judge_success(compare_answers(original, found, Leeway(version=True)))
         told = [f"it warned: {each}" for each in warnings if name in each]
         if told and verdict.grade is Grade.EQUAL:
             verdict = Trial("upgrade", case.seed).judge_failure("a step failed after the switch")
@@ -206,7 +202,7 @@ async def try_upgrades(servers: Servers, cases: Sequence[Case]) -> AsyncIterator
 
 async def _list_obstacles(servers: Servers) -> AsyncIterator[Sequence[str]]:
     """Yield what the checks and then the rehearsal refuse, until both pass."""
-    while obstacles := await major_steps.of(servers.node).obstacles(NEWEST):
+    while obstacles := await major_steps.of(servers.node).find_obstacles(NEWEST):
         yield [each.problem for each in obstacles]
     while True:
         try:
@@ -227,10 +223,10 @@ async def _upgrade(servers: Servers) -> Sequence[str]:
     """Take the primary's steps, and return the warnings."""
     node = servers.node
     await major_steps.of(node).prepare(NEWEST)
-    await major_steps.of(node).note_slots()
+    await major_steps.of(node).record_logical_slots()
     await node.stop()
     await major_steps.of(node).upgrade()
     await major_steps.start_closed(node, NEWEST)
-    await node.server.admit()
+    await node.server.admit_clients()
     await major_steps.of(node).finish()
-    return (await major_steps.of(node).look()).warnings
+    return (await major_steps.of(node).read_progress()).warnings

@@ -17,11 +17,11 @@ from schema_verdict import Trial, Verdict
 from flightmode.errors import FlightmodeError, RequestWrong, UndoRefused
 from flightmode.model.lsn import Lsn
 from flightmode.model.transaction import TransactionId
-from flightmode.model.undo import chosen_states
-from flightmode.operations.backups.restore import Restoring, Wanted
-from flightmode.operations.local.progress import ignore
-from flightmode.parts.undo.operations.undo import Undo, Undoing
-from flightmode.postgres.system.run import run
+from flightmode.model.undo import row_states_to_undo
+from flightmode.operations.backups.restore import NodeRestore, RestoreTarget
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.parts.undo.operations.undo import UndoOperation, UndoResult
+from flightmode.postgres.system.run_program import run_as_postgres
 
 _REPAIRED = Leeway(gaps=True)
 _POSITION = "SELECT pg_current_wal_insert_lsn()::text"
@@ -54,7 +54,7 @@ async def _make_mistake(servers: Servers, case: Case) -> TransactionId:
         ours.execute(database, case.owner, case.mistake)
     ((ended,),) = ours.administer("SELECT pg_current_wal_flush_lsn()::text")
     where = (f"--path={config.data_dir}/pg_wal", f"--start={began}", f"--end={ended}")
-    records = await run(config, (str(config.bin_dir / "pg_waldump"), "-rTransaction", *where))
+    records = await run_as_postgres(config, (str(config.bin_dir / "pg_waldump"), "-rTransaction", *where))
     return TransactionId(1, Lsn.parse(_COMMIT.findall(records)[-1]))
 
 
@@ -73,62 +73,56 @@ async def try_undos(servers: Servers, cases: Sequence[Case]) -> AsyncIterator[Ve
                 drop_strays(servers, scratch.before, [_name_database(each) for each in cases])
 
 
-async def _try_undo(
-    servers: Servers, scratch: SharedScratch, case: Case, mistake: TransactionId
-) -> Verdict:
+async def _try_undo(servers: Servers, scratch: SharedScratch, case: Case, mistake: TransactionId) -> Verdict:
     trial, has_planned = Trial("undo", case.seed), False
 
-    async def agree(_: Undo) -> bool:
+    async def agree(_: UndoResult) -> bool:
         nonlocal has_planned
         has_planned = True
         return True
 
     scratch.commit = mistake.lsn
-    restoring = share_restores(servers.node, scratch, ignore)
-    chosen = chosen_states(merge=False, overwrite=False)
+    restoring = share_restores(servers.node, scratch, ignore_progress)
+    chosen = row_states_to_undo(merge=False, overwrite=False)
     try:
-        done = await Undoing(servers.node.config, restoring, chosen, agree).undo(mistake)
+        done = await UndoOperation(servers.node.config, restoring, chosen, agree).undo(mistake)
     except FlightmodeError as error:
         if has_planned or not isinstance(error, UndoRefused):
             return trial.judge_failure(error.message)
         return _judge_refusal(servers, case, trial, error.message, (case.mistake, *case.later))
-    return _judge_repair(servers, case, trial, done.gaps, case.later)
+    return _judge_repair(servers, case, trial, done.unrepaired_items, case.later)
 
 
 async def try_restores(servers: Servers, cases: Sequence[Case]) -> AsyncIterator[Verdict]:
     async with _build_and_copy(servers, cases) as scratch:
-        restoring = share_restores(servers.node, scratch, ignore)
+        restoring = share_restores(servers.node, scratch, ignore_progress)
         for case in cases:
             servers.ours.execute(_name_database(case), case.owner, case.loss)
             yield await _try_restore(servers, restoring, case)
             servers.ours.drop(_name_database(case))
 
 
-async def _try_restore(servers: Servers, restoring: Restoring, case: Case) -> Verdict:
+async def _try_restore(servers: Servers, restoring: NodeRestore, case: Case) -> Verdict:
     trial, tables = Trial("restore", case.seed), restoring.scratch.tables
-    wanted = Wanted(0.0, (case.lost_table,), _name_database(case))
+    wanted = RestoreTarget(0.0, (case.lost_table,), _name_database(case))
     with patch.object(tables, "apply", wraps=tables.apply) as apply:
         try:
-            (done,) = await restoring.bring_back(wanted)
+            (done,) = await restoring.restore_tables(wanted)
         except FlightmodeError as error:
             if apply.called or not isinstance(error, RequestWrong):
                 return trial.judge_failure(error.message)
             return _judge_refusal(servers, case, trial, error.message, (case.loss,))
-    return _judge_repair(servers, case, trial, done.gaps, ())
+    return _judge_repair(servers, case, trial, done.missing_descriptions, ())
 
 
-def _judge_repair(
-    servers: Servers, case: Case, trial: Trial, missing: Sequence[str], later: Sequence[str]
-) -> Verdict:
+def _judge_repair(servers: Servers, case: Case, trial: Trial, missing: Sequence[str], later: Sequence[str]) -> Verdict:
     original = servers.plain.record_original(case, *later)
     found = servers.ours.record(case, _name_database(case))
     differences = compare_answers(original, found, _REPAIRED)
     return trial.judge_part(missing, differences) if missing else trial.judge_success(differences)
 
 
-def _judge_refusal(
-    servers: Servers, case: Case, trial: Trial, why: str, damage: Sequence[str]
-) -> Verdict:
+def _judge_refusal(servers: Servers, case: Case, trial: Trial, why: str, damage: Sequence[str]) -> Verdict:
     """A refusal must leave the database as the mistake has left it."""
     database = _name_database(case)
     if DROP_DATABASE in damage:

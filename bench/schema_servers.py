@@ -15,12 +15,12 @@ from schema_grammar import Case
 from schema_values import NEW_OWNER
 
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import Role
-from flightmode.operations.backups.restore import Restoring
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.operations.backups.restore import NodeRestore
 from flightmode.operations.local.progress import Report
-from flightmode.postgres.restore.server import Scratch
+from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.system.run import run
+from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.mistakes import shop_on
 from tests.integration.postgres_server import SMALL, Machine, Node
 
@@ -118,10 +118,10 @@ class Servers:
 async def start_servers(major: int) -> AsyncIterator[Servers]:
     async with Machine(str(major)) as machine:
         trusted = ("host all all 127.0.0.0/8 trust",)
-        node = machine.node("ams", parameters=_OF_NODE, hba=trusted, tls_dir=None)
+        node = machine.resolve_node("ams", parameters=_OF_NODE, hba=trusted, tls_dir=None)
         await machine.unpack(node.config.data_dir)
-        await node.start(Role.PRIMARY)
-        await node.server.prepare(())
+        await node.start(PostgresRole.PRIMARY)
+        await node.server.prepare_primary(())
         config = node.config
         ours = Site(config.port, config.bin_dir, str(config.socket_dir))
         ours.create_role(NEW_OWNER)
@@ -135,28 +135,28 @@ async def start_servers(major: int) -> AsyncIterator[Servers]:
                 server.stop(immediate=True)
 
 
-async def copy_node(servers: Servers, name: str) -> Scratch:
+async def copy_node(servers: Servers, name: str) -> ScratchServer:
     """Start a copy of the idle node's files, as a restore of this moment would."""
     config = servers.node.config
-    copy = Scratch(config, config.data_dir.with_name(name))
-    await copy.make_room()
+    copy = ScratchServer(config, config.data_dir.with_name(name))
+    await copy.reset_directories()
     servers.ours.administer("CHECKPOINT")
-    await run(config, ("cp", "-aT", str(config.data_dir), str(copy.data_dir)))
+    await run_as_postgres(config, ("cp", "-aT", str(config.data_dir), str(copy.data_dir)))
     (copy.data_dir / "postmaster.pid").unlink()
     await copy.start()
     return copy
 
 
-class SharedScratch(Scratch):
+class SharedScratch(ScratchServer):
     """A link to one of two copies, which all databases of a batch share."""
 
-    def __init__(self, config: PostgresConfig, before: Scratch, after: Scratch) -> None:
+    def __init__(self, config: PostgresConfig, before: ScratchServer, after: ScratchServer) -> None:
         super().__init__(config, config.data_dir.with_name("restored"))
         self.before, self.after = before, after
         self.commit = Lsn(0)
         """Where the mistake that is being undone has committed."""
 
-    def show(self, copy: Scratch) -> None:
+    def show(self, copy: ScratchServer) -> None:
         self.room.unlink(missing_ok=True)
         self.room.symlink_to(copy.room)
 
@@ -166,22 +166,22 @@ class SharedScratch(Scratch):
 
 
 @dataclass(frozen=True, slots=True)
-class _SharedRestoring(Restoring):
+class _SharedRestoring(NodeRestore):
     """Takes a running copy in place of a backup and its WAL."""
 
-    async def bring_up(self, wall_s: float | None, before: Lsn | None = None) -> Any:
+    async def start_scratch_server(self, wall_s: float | None, before: Lsn | None = None) -> Any:
         scratch = self.scratch
         assert isinstance(scratch, SharedScratch)
         is_after = before is not None and before > scratch.commit
         scratch.show(scratch.after if is_after else scratch.before)
 
 
-def share_restores(node: Node, scratch: SharedScratch, report: Report) -> Restoring:
+def share_restores(node: Node, scratch: SharedScratch, report: Report) -> NodeRestore:
     real = shop_on(node).restoring
     return _SharedRestoring(real.archive, real.server, scratch, report)
 
 
-def drop_strays(servers: Servers, copy: Scratch, wanted: Sequence[str]) -> None:
+def drop_strays(servers: Servers, copy: ScratchServer, wanted: Sequence[str]) -> None:
     """Drop the databases that a command has left in a shared copy."""
     site = replace(servers.ours, superuser_host=str(copy.room))
     for (name,) in site.administer("SELECT datname FROM pg_database WHERE NOT datistemplate"):

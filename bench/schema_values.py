@@ -68,17 +68,14 @@ def _cast(setting: str) -> Expression:
 
 
 _SQUEEZE = (
-    "CREATE FUNCTION {lib}.squeeze(text) RETURNS text IMMUTABLE LANGUAGE sql "
-    "AS $$ SELECT replace($1, ' ', '') $$"
+    "CREATE FUNCTION {lib}.squeeze(text) RETURNS text IMMUTABLE LANGUAGE sql AS $$ SELECT replace($1, ' ', '') $$"
 )
 _MOOD = "CREATE TYPE {lib}.mood AS ENUM ('sad', 'so so', 'Glad')"
 _WORDS = (
     *_quote_all("ΟΔΟΣ", "İstanbul", "Die Häuser", "running shoes", "a-b", "Ab", "", "it''s"),
     "'tab' || chr(9) || chr(92) || 'N' || chr(10) || chr(92) || '.'",
 )
-_MOMENTS = _quote_all(
-    "2026-01-01 00:30+01", "2025-12-31 23:30-08", "2026-03-04 05:06:07.891234+00", "infinity"
-)
+_MOMENTS = _quote_all("2026-01-01 00:30+01", "2025-12-31 23:30-08", "2026-03-04 05:06:07.891234+00", "infinity")
 _OF_TEXT = (
     Expression("lowered", "lower(x)"),
     Expression("stems", "length(to_tsvector(x)) || to_tsvector('Häuser')::text",
@@ -112,8 +109,7 @@ TYPES = (
         "caseless",
         "text COLLATE {lib}.caseless",
         _WORDS,
-        needs="CREATE COLLATION {lib}.caseless "
-        "(provider = icu, locale = 'und-u-ks-level2', deterministic = false)",
+        needs="CREATE COLLATION {lib}.caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false)",
     ),
     ColumnType("mail", "citext", _WORDS, extension="citext"),
     ColumnType("day", "date", _quote_all("2026-03-04", "0044-03-15 BC"), (_cast("DateStyle"),)),
@@ -130,9 +126,7 @@ TYPES = (
         (_cast("extra_float_digits"),),
     ),
     ColumnType("price", "numeric", _quote_all("1.0", "1.00", "NaN", "-12345678901234567890.5")),
-    ColumnType(
-        "raw", "bytea", ("decode('005c27ff', 'hex')", "''", "'abc'"), (_cast("bytea_output"),)
-    ),
+    ColumnType("raw", "bytea", ("decode('005c27ff', 'hex')", "''", "'abc'"), (_cast("bytea_output"),)),
     ColumnType(
         "mood",
         "{lib}.mood",

@@ -61,9 +61,7 @@ async def check_batch(major: int, commands: Sequence[str], cases: Sequence[Case]
         return [x for name, share in shares.items() async for x in COMMANDS[name](servers, share)]
 
 
-def _run_batch(
-    major: int, commands: Sequence[str], until_s: float, cases: Sequence[Case]
-) -> list[Verdict]:
+def _run_batch(major: int, commands: Sequence[str], until_s: float, cases: Sequence[Case]) -> list[Verdict]:
     return asyncio.run(check_batch(major, commands, cases)) if time.monotonic() < until_s else []
 
 

@@ -64,10 +64,10 @@ async def _measure(distance: Distance, congestion: str, times: int) -> list[floa
         lab = DistantLab(hosts, distance, with_disks=(), logs=Path(logs), congestion=congestion)
         async with lab:
             there, python = lab.hosts["standby"].address, (sys.executable, "-c")
-            standby = await start(*lab.prefix("standby"), *python, _STANDBY, there, stdout=pipe)
+            standby = await start(*lab.command_prefix("standby"), *python, _STANDBY, there, stdout=pipe)
             assert standby.stdout is not None
             await standby.stdout.readline()
-            argv = (*lab.prefix("primary"), *python, _PRIMARY, there, str(times))
+            argv = (*lab.command_prefix("primary"), *python, _PRIMARY, there, str(times))
             primary = await start(*argv, stdout=pipe)
             said, _ = await primary.communicate()
             if primary.returncode:

@@ -19,14 +19,14 @@ from web_customers import Door
 from chaos.entries import Entries, real_entries
 from chaos.knot import real_knot
 from chaos.pebble import real_pebble
-from flightmode.config.derive import api_url
-from flightmode.config.site import CA_SECRET, DNS_SECRET, site_of
+from flightmode.config.derived_values import api_url
+from flightmode.config.entry_site import CA_SECRET, DNS_SECRET, site_of
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.files import give_away
-from flightmode.demo.cluster.names import NODES, WITNESS
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.pki import Authority
-from flightmode.pki.files import write_private
+from flightmode.demo.cluster.config_files import chown_to_node_user
+from flightmode.demo.cluster.host_names import NODES, WITNESS
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.pki import CertificateAuthority
+from flightmode.pki.private_files import write_private
 
 POSTGRES = Path("/usr/lib/postgresql/15/bin")
 TTL_S = 2
@@ -46,7 +46,7 @@ class WebCluster:
     async def types(self, *words: str) -> float:
         """Run `flightmode …`, and return how long it took.  Raises RuntimeError if it fails."""
         argv = [sys.executable, "-m", "flightmode.cli.main", *words]
-        argv += ["--config", str(self.cluster.operator_toml())]
+        argv += ["--config", str(self.cluster.write_operator_toml())]
         began_s = time.monotonic()
         done = await asyncio.to_thread(subprocess.run, argv, capture_output=True, text=True)
         if done.returncode != 0:
@@ -86,10 +86,10 @@ async def web_cluster() -> AsyncIterator[WebCluster]:
     async with AsyncExitStack() as stack:
         lab = await stack.enter_async_context(LoopbackLab(NODES))
         ports = {key: free_port() for key in ("port", "http_port", "https_port", "peer_port")}
-        knot = stack.enter_context(real_knot(lab.scratch, free_port()))
+        knot = stack.enter_context(real_knot(lab.scratch_dir, free_port()))
         name_server = knot.address, knot.port
         pebble = stack.enter_context(
-            real_pebble(lab.scratch / "pebble", dns=name_server, http_port=ports["http_port"])
+            real_pebble(lab.scratch_dir / "pebble", dns=name_server, http_port=ports["http_port"])
         )
         entry = {"domains": [web_site.DOMAIN], "acme_directory": pebble.directory, **ports}
         more = tomlkit.dumps({"entry": {**entry, "dns": {**knot.settings, "ttl_s": TTL_S}}})
@@ -97,13 +97,13 @@ async def web_cluster() -> AsyncIterator[WebCluster]:
         for secrets in (cluster.directory / name / "secrets" for name in NODES):
             write_private(secrets / DNS_SECRET, knot.secret)
             write_private(secrets / CA_SECRET, pebble.roots)
-            give_away(secrets)
+            chown_to_node_user(secrets)
         await _start(cluster)
         conninfo = await _with_table(cluster)
         entries = stack.enter_context(_entries(cluster))
         for each in entries:
             bind = f"{each.address}:{ports['port']}"
-            room = lab.scratch / each.name / "shop"
+            room = lab.scratch_dir / each.name / "shop"
             stack.enter_context(application(room, each.name, bind, conninfo))
         door = Door(name_server, pebble.trust(), ports["https_port"])
         web = WebCluster(cluster, entries, door, conninfo)
@@ -122,7 +122,7 @@ async def _start(cluster: DemoCluster) -> None:
 
 async def _with_table(cluster: DemoCluster) -> str:
     await cluster.make_database()
-    picture = await cluster.until(lambda picture: picture.whole, "a healthy cluster")
+    picture = await cluster.wait_until(lambda picture: picture.is_healthy, "a healthy cluster")
     conninfo = cluster.conninfo(picture.state.leader)
     async with await psycopg.AsyncConnection.connect(conninfo) as link:
         for statement in web_site.SCHEMA:
@@ -135,6 +135,9 @@ def _entries(cluster: DemoCluster) -> Iterator[Entries]:
     site, ca = site_of(cluster.config), cluster.directory / "ca"
     assert site is not None
     nodes = [api_url(cluster.config, name) for name in NODES]
-    signers = {"cluster": Authority.load(ca), "apps": Authority.load(ca / "apps")}
-    with real_entries(cluster.lab.scratch, site, nodes=nodes, **signers) as entries:
+    signers = {
+        "cluster": CertificateAuthority.load(ca),
+        "apps": CertificateAuthority.load(ca / "apps"),
+    }
+    with real_entries(cluster.lab.scratch_dir, site, nodes=nodes, **signers) as entries:
         yield entries

@@ -125,9 +125,7 @@ class Customers:
             except (OSError, ValueError, http.client.HTTPException, dns.exception.Timeout) as error:
                 failure = type(error).__name__
             times = began_s, time.monotonic()
-            self.requests.append(
-                Request(customer, method, number, address, *times, machine, failure)
-            )
+            self.requests.append(Request(customer, method, number, address, *times, machine, failure))
             sent += 1
             if link is not None and (failure or link.sock is None or sent % VISIT == 0):
                 link.close()
@@ -141,9 +139,7 @@ class Customers:
         return (text, "") if answer.status == 200 else ("", f"HTTP {answer.status}")
 
 
-def send(
-    link: http.client.HTTPConnection, method: str, path: str, form: str | None
-) -> http.client.HTTPResponse:
+def send(link: http.client.HTTPConnection, method: str, path: str, form: str | None) -> http.client.HTTPResponse:
     """Send a request with the headers of a browser that has got the site's form."""
     # Django accepts this origin only if it knows that the request came by HTTPS.
     origin = f"https://{DOMAIN}" + ("" if link.port == 443 else f":{link.port}")

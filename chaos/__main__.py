@@ -32,9 +32,9 @@ from chaos.run import TIMING, Run, Stage
 from chaos.schedule import rounds
 from flightmode.agent.clock import SystemClock
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.lab.namespaces import NamespaceLab
-from flightmode.demo.lab.sweep import sweep
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.lab.namespace_lab import NamespaceLab
+from flightmode.demo.lab.sweep import remove_dead_runs
 from flightmode.errors import FlightmodeError
 from flightmode.signals import reset_signals
 
@@ -67,9 +67,9 @@ def torment(
         return
     console = Console() if sys.stdout.isatty() else Console(width=_PAPER)
     nemeses = _wanted(only, console)
-    for gone in sweep(kinds=_KINDS):
+    for gone in remove_dead_runs(kinds=_KINDS):
         console.print(f"removed what an earlier run left: {gone.run_id}")
-    missing = NamespaceLab.missing() or disks.missing()
+    missing = NamespaceLab.unavailable_reason() or disks.missing()
     if missing is not None:
         console.print(f"chaos needs a machine that can do this: {missing}")
         sys.exit(_CANNOT)
@@ -99,7 +99,7 @@ def check(
 @app.command("sweep")
 def remove() -> None:
     """Remove what killed runs left, and kept ones too."""
-    for gone in sweep(kept_too=True, kinds=_KINDS):
+    for gone in remove_dead_runs(kept_too=True, kinds=_KINDS):
         print(f"removed what run {gone.run_id} had left", file=sys.stderr)
 
 
@@ -189,7 +189,7 @@ class Torture:
                     self.say("no group shares out processor time here: no agent is throttled")
                     self._nemeses.pop("throttle-agent", None)
                 if self._keep:
-                    lab.keep()
+                    lab.keep_after_exit()
                 await self._torment(lab, recorder)
         finally:
             recorder.close()
@@ -220,7 +220,7 @@ class Torture:
             await cluster.start()
             await cluster.make_database()
             async with Clients(cluster, recorder, self._clock, self._seed) as clients:
-                await clients.prepare()
+                await clients.create_tables()
                 clients.start()
                 stage = Stage(cluster, lab, clients, recorder, self._clock, self.say, place)
                 whole = await self._rounds(Run(stage))

@@ -33,9 +33,9 @@ from chaos.transactions import (
 )
 from flightmode.agent.clock import Clock
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import DATABASES
-from flightmode.demo.load.connection import Link
-from flightmode.demo.load.find_primary import Finder, dropped
+from flightmode.demo.cluster.host_names import DATABASES
+from flightmode.demo.load.connection import DeadlineConnection
+from flightmode.demo.load.find_primary import PrimaryFinder, close_if_open
 from flightmode.errors import RehearsalFailed
 
 _CONNECT_S = 1.0
@@ -60,9 +60,9 @@ class Clients:
         self._cluster, self._recorder, self._clock = cluster, recorder, clock
         self._seed = seed
         self._nodes = {name: cluster.conninfo(name) for name in DATABASES}
-        self._finder = Finder(self._nodes, self._abandon_others)
+        self._finder = PrimaryFinder(self._nodes, self._abandon_others)
         self._lists = Lists()
-        self._links: dict[int, Link] = {}
+        self._links: dict[int, DeadlineConnection] = {}
         self._tasks: list[asyncio.Task[None]] = []
         self._stopping = asyncio.Event()
         self._count = 0
@@ -87,13 +87,13 @@ class Clients:
         finally:
             await self._finder.stop()
 
-    async def prepare(self) -> None:
+    async def create_tables(self) -> None:
         """Create the tables.  The cluster must be healthy."""
         link = await self._primary(60.0)
         try:
             await link.execute(SCHEMA, deadline_s=30.0)
         finally:
-            await dropped(link)
+            await close_if_open(link)
 
     def start(self) -> None:
         """Start all clients."""
@@ -122,7 +122,7 @@ class Clients:
         try:
             return await content(link, within_s)
         finally:
-            await dropped(link)
+            await close_if_open(link)
 
     def _begin(self, way: Callable[[int, Kind], Awaitable[None]], kind: Kind) -> None:
         async def live(client: int) -> None:
@@ -153,7 +153,7 @@ class Clients:
 
     async def _direct(self, client: int, kind: Kind) -> None:
         dice = self._dice(client)
-        link: Link | None = None
+        link: DeadlineConnection | None = None
         for made in self._turns():
             link = link or await self._unless_over(self._connect())
             if link is None:
@@ -162,15 +162,15 @@ class Clients:
             self._links[client] = link
             txn, attempt = await self._do(kind(dice, client, made), link, client, Way.DIRECT)
             if link.closed or not (txn.acknowledged or attempt.sqlstate in ROLLED_BACK):
-                self._finder.miss()
-                await dropped(self._links.pop(client))
+                self._finder.restart_search()
+                await close_if_open(self._links.pop(client))
                 link = None
             await asyncio.sleep(_PAUSE_S)
-        await dropped(self._links.pop(client, None))
+        await close_if_open(self._links.pop(client, None))
 
     async def _proxied(self, client: int, kind: Kind) -> None:
-        dice, conninfo = self._dice(client), self._cluster.proxied()
-        link: Link | None = None
+        dice, conninfo = self._dice(client), self._cluster.proxy_conninfo()
+        link: DeadlineConnection | None = None
         for made in self._turns():
             link = link or await self._unless_over(self._open("proxy", conninfo, _PROXIED_S))
             if link is None:
@@ -179,15 +179,15 @@ class Clients:
             self._links[client] = link
             await self._do(kind(dice, client, made), link, client, Way.PROXY)
             if link.closed:
-                await dropped(self._links.pop(client))
+                await close_if_open(self._links.pop(client))
                 link = None
             await asyncio.sleep(_PAUSE_S)
-        await dropped(self._links.pop(client, None))
+        await close_if_open(self._links.pop(client, None))
 
     async def _local(self, node: str, client: int, kind: Kind) -> None:
         """Write while the host's PostgreSQL is the primary, and read while it is a standby."""
-        dice, conninfo, standby = self._dice(client), self._cluster.local(node), False
-        link: Link | None = None
+        dice, conninfo, standby = self._dice(client), self._cluster.socket_conninfo(node), False
+        link: DeadlineConnection | None = None
         for made in self._turns():
             link = link or await self._unless_over(self._open(f"on {node}", conninfo, _CONNECT_S))
             if link is None:
@@ -199,12 +199,12 @@ class Clients:
             # Asks again after each look: a standby that was promoted keeps its connections.
             standby = not standby and attempt.sqlstate == STANDBY
             if link.closed or not (txn.acknowledged or attempt.sqlstate in _STAYS):
-                await dropped(self._links.pop(client))
+                await close_if_open(self._links.pop(client))
                 link = None
             await asyncio.sleep(_PAUSE_S)
-        await dropped(self._links.pop(client, None))
+        await close_if_open(self._links.pop(client, None))
 
-    async def _do(self, attempt: Attempt, link: Link, client: int, way: Way) -> tuple[Txn, Attempt]:
+    async def _do(self, attempt: Attempt, link: DeadlineConnection, client: int, way: Way) -> tuple[Txn, Attempt]:
         deadline_s = _PROXIED_S if way is Way.PROXY else _STATEMENT_S
         txn = await make(attempt, link, client, way, self._clock, deadline_s=deadline_s)
         self._recorder.txn(txn)
@@ -221,17 +221,17 @@ class Clients:
         """Counts a client's transactions until it is to stop."""
         return takewhile(lambda _: not self._stopping.is_set(), count())
 
-    async def _connect(self) -> Link | None:
+    async def _connect(self) -> DeadlineConnection | None:
         node = await self._finder.find()
         return await self._open(node, self._nodes[node], _CONNECT_S)
 
-    async def _open(self, node: str, conninfo: str, deadline_s: float) -> Link | None:
+    async def _open(self, node: str, conninfo: str, deadline_s: float) -> DeadlineConnection | None:
         try:
-            return await Link.open(node, conninfo, deadline_s=deadline_s)
+            return await DeadlineConnection.open(node, conninfo, deadline_s=deadline_s)
         except (psycopg.Error, TimeoutError, OSError):
             return None
 
-    async def _primary(self, within_s: float) -> Link:
+    async def _primary(self, within_s: float) -> DeadlineConnection:
         with suppress(TimeoutError):
             async with asyncio.timeout(within_s):
                 while True:
@@ -240,7 +240,9 @@ class Clients:
                     await asyncio.sleep(_RETRY_S)
         raise RehearsalFailed(f"no node took writes within {within_s:g} s")
 
-    async def _unless_over(self, connecting: Coroutine[None, None, Link | None]) -> Link | None:
+    async def _unless_over(
+        self, connecting: Coroutine[None, None, DeadlineConnection | None]
+    ) -> DeadlineConnection | None:
         """Return the awaited result, or None if the clients are stopped first."""
         task = asyncio.create_task(connecting)
         stopping = asyncio.create_task(self._stopping.wait())
@@ -256,7 +258,7 @@ class Clients:
         """Have the finder look again while no direct client gets an answer."""
         while not self._stopping.is_set():
             if self._clock.now_s() - self.answered_s[Way.DIRECT] > _STALL_S:
-                self._finder.miss()
+                self._finder.restart_search()
             await asyncio.sleep(_RETRY_S)
 
     def _abandon_others(self, node: str) -> None:
@@ -266,7 +268,7 @@ class Clients:
                 link.abort()
 
 
-async def content(link: Link, within_s: float) -> Final:
+async def content(link: DeadlineConnection, within_s: float) -> Final:
     """All that a database has in the tables of the clients.  Raises psycopg.Error."""
     found: list[list[tuple[Any, ...]]] = [
         cast(

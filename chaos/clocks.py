@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Self
 
-from flightmode.demo.lab.commands import run
+from flightmode.demo.lab.run_commands import run
 
 _SOURCE = Path(__file__).with_name("clock.c")
 _NANOSECONDS = 1_000_000_000

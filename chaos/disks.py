@@ -15,7 +15,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from flightmode.demo.lab.commands import run
+from flightmode.demo.lab.run_commands import run
 from flightmode.errors import RehearsalFailed
 
 # Large enough for the data directories that a node keeps.  The image is a sparse file.

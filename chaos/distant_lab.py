@@ -13,8 +13,8 @@ from typing import Self
 from chaos import delay_line
 from chaos.delay_line import Distance
 from chaos.lab import ChaosLab
-from flightmode.demo.lab.commands import run_all
-from flightmode.demo.lab.cpu_priority import prefer
+from flightmode.demo.lab.cpu_priority import raise_cpu_priority
+from flightmode.demo.lab.run_commands import run_all
 from flightmode.errors import RehearsalFailed
 
 
@@ -53,26 +53,29 @@ class DistantLab(ChaosLab):
 
     def _lay_lines(self) -> None:
         wiring, way = self._wiring, self._distance
-        ports = [wiring.port(host) for host in self._names]
+        ports = [wiring.switch_port_name(host) for host in self._names]
         run_all([["ip", "-n", wiring.switch, "link", "delete", port] for port in ports])
         near = Path(f"/sys/class/net/{wiring.run_id}/address").read_text().strip()
-        program = [*wiring.enter(wiring.switch), sys.executable, "-P", delay_line.__file__]
+        program = [
+            *wiring.enter_namespace_argv(wiring.switch),
+            sys.executable,
+            "-P",
+            delay_line.__file__,
+        ]
         figures = [str(way.round_trip_s), str(way.jitter_s), str(way.loss)]
         argv = [*program, *figures, near, *(f"far{port}:{port}" for port in ports)]
-        self._line = subprocess.Popen(
-            argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
-        )
+        self._line = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
         assert self._line.stdout is not None
         if self._line.stdout.readline() != b"ready\n":
             raise RehearsalFailed("the delay line did not start: it needs /dev/net/tun")
-        prefer(self._line.pid)
+        raise_cpu_priority(self._line.pid)
         run_all([command for host in self._names for command in self._plug_in(host)])
 
     def _plug_in(self, host: str) -> list[list[str]]:
         wiring = self._wiring
         namespace, port, address = (
-            wiring.namespace(host),
-            wiring.port(host),
+            wiring.namespace_name(host),
+            wiring.switch_port_name(host),
             self.hosts[host].address,
         )
         inside, switch = ["ip", "-n", namespace], ["ip", "-n", wiring.switch]

@@ -22,14 +22,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from flightmode.model import nginx
-from flightmode.model.entry import EntryMachine, Site
+from flightmode.model.entry import EntryMachine, EntrySite
 from flightmode.model.entry_settings import CERTIFICATE, PAGE, SETTINGS, EntrySettings
-from flightmode.parts.entry.haproxy.judge import PROGRAM
-from flightmode.parts.entry.haproxy.master import SOCKET
+from flightmode.parts.entry.haproxy.master_socket import SOCKET
+from flightmode.parts.entry.haproxy.validate import PROGRAM
 from flightmode.parts.entry.rules.nginx_config import render_nginx_config
-from flightmode.pki.authority import Authority
-from flightmode.pki.entries import issue_entry
-from flightmode.pki.files import make_directory, write_private
+from flightmode.pki.authority import CertificateAuthority
+from flightmode.pki.entry_certificates import issue_entry_certificate
+from flightmode.pki.private_files import make_private_directory, write_private
 from flightmode.store import codec
 
 DOMAIN: Final = "shop.example.test"
@@ -51,8 +51,8 @@ class Entry:
         self.nginx: subprocess.Popen[bytes] | None = None
         self.haproxy: subprocess.Popen[bytes] | None = None
         self.controller: subprocess.Popen[bytes] | None = None
-        make_directory(self.directory)
-        make_directory(Path(settings.run_dir))
+        make_private_directory(self.directory)
+        make_private_directory(Path(settings.run_dir))
         self.ship(settings)
 
     def ship(self, settings: EntrySettings) -> None:
@@ -125,9 +125,7 @@ class Entry:
 
     def _start(self, argv: Sequence[str]) -> subprocess.Popen[bytes]:
         with self.log.open("ab") as log:
-            return subprocess.Popen(
-                argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
-            )
+            return subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
 
     def listens(self) -> bool:
         """Whether HAProxy takes connections."""
@@ -139,13 +137,13 @@ class Entry:
 class Entries:
     """The entries of one site."""
 
-    site: Site
+    site: EntrySite
     by_name: Mapping[str, Entry]
-    cluster: Authority
+    cluster: CertificateAuthority
     """The CA of the nodes."""
-    apps: Authority
+    apps: CertificateAuthority
     """The CA of the entries."""
-    public: Authority
+    public: CertificateAuthority
     """The CA of the site's own certificate."""
 
     def __getitem__(self, machine: str) -> Entry:
@@ -164,7 +162,7 @@ class Entries:
         return leaf.certificate + leaf.key
 
 
-def loopback_site(count: int, **changed: Any) -> Site:
+def loopback_site(count: int, **changed: Any) -> EntrySite:
     """Return a site with its own certificate, and with machines web1, web2 and so on.
 
     Their addresses are random, so that tests can run side by side.  The ports lie below those
@@ -175,17 +173,17 @@ def loopback_site(count: int, **changed: Any) -> Site:
     machines = tuple(EntryMachine(name, each, (each,)) for name, each in addresses.items())
     ports = {"port": 18000, "http_port": 18080, "https_port": 18443, "peer_port": 18444}
     usual: dict[str, Any] = {**ports, "has_own_certificate": True}
-    return replace(Site((DOMAIN,), machines), **(usual | changed))
+    return replace(EntrySite((DOMAIN,), machines), **(usual | changed))
 
 
 @contextmanager
 def real_entries(
     room: Path,
-    site: Site | int,
+    site: EntrySite | int,
     *,
     nodes: Sequence[str] = (),
-    cluster: Authority | None = None,
-    apps: Authority | None = None,
+    cluster: CertificateAuthority | None = None,
+    apps: CertificateAuthority | None = None,
     page: bytes | None = None,
     start: bool = True,
 ) -> Iterator[Entries]:
@@ -196,8 +194,11 @@ def real_entries(
     """
     site = loopback_site(site) if isinstance(site, int) else site
     by_name: dict[str, Entry] = {}
-    cluster, apps = cluster or Authority.create("cluster"), apps or Authority.create("apps")
-    entries = Entries(site, by_name, cluster, apps, Authority.create("public"))
+    cluster, apps = (
+        cluster or CertificateAuthority.create("cluster"),
+        apps or CertificateAuthority.create("apps"),
+    )
+    entries = Entries(site, by_name, cluster, apps, CertificateAuthority.create("public"))
     certificate = entries.certificate()
     with ExitStack() as stack:
         # The path of a socket is limited to about 100 characters.
@@ -206,7 +207,7 @@ def real_entries(
             places = str(room / name / "state"), str(sockets / name)
             entry = Entry(room / name, EntrySettings(name, site, tuple(nodes), host, host, *places))
             by_name[name] = entry
-            issue_entry(apps, cluster, name, entry.directory / "tls")
+            issue_entry_certificate(apps, cluster, name, entry.directory / "tls")
             if site.has_own_certificate:
                 write_private(entry.directory / CERTIFICATE, certificate)
             if page is not None:

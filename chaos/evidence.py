@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import NODES
+from flightmode.demo.cluster.host_names import NODES
 
 _ASK_S = 15.0
 
@@ -23,14 +23,12 @@ async def keep_journals(cluster: DemoCluster, directory: Path) -> None:
 async def ask(cluster: DemoCluster, directory: Path) -> None:
     """Save the output of `flightmode status`, `why` and `ps` for a cluster that is stuck."""
     await asyncio.to_thread(directory.mkdir, parents=True, exist_ok=True)
-    toml = str(cluster.operator_toml())
+    toml = str(cluster.write_operator_toml())
     asked = [("status",), *(("why", "--node", name, "--count", "60") for name in NODES)]
     for words in asked:
         text = await _says([*words, "--config", toml])
         (directory / f"{'-'.join(words[:1] + words[2:3])}.txt").write_text(text)
-    (directory / "processes.txt").write_text(
-        await _run(["ps", "-eo", "pid,ppid,stat,wchan:20,args"])
-    )
+    (directory / "processes.txt").write_text(await _run(["ps", "-eo", "pid,ppid,stat,wchan:20,args"]))
 
 
 async def _says(words: list[str]) -> str:

@@ -17,7 +17,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import IO, Any, Self
 
-from flightmode.demo.load.ledger import Outcome
+from flightmode.demo.load.lost_commit_check import CommitOutcome
 
 
 class Way(StrEnum):
@@ -49,7 +49,7 @@ class Txn:
     client: int
     way: Way
     what: What
-    outcome: Outcome
+    outcome: CommitOutcome
     began_s: float
     commit_s: float | None
     """When COMMIT left; None when it never did."""
@@ -70,7 +70,7 @@ class Txn:
 
     @property
     def acknowledged(self) -> bool:
-        return self.outcome is Outcome.ACKNOWLEDGED
+        return self.outcome is CommitOutcome.ACKNOWLEDGED
 
     @property
     def writes(self) -> bool:
@@ -96,7 +96,7 @@ class Txn:
             | {
                 "way": Way(whole["way"]),
                 "what": What(whole["what"]),
-                "outcome": Outcome(whole["outcome"]),
+                "outcome": CommitOutcome(whole["outcome"]),
                 "reads": reads,
             }
         )
@@ -181,10 +181,7 @@ class Recorder:
     def __init__(self, directory: Path) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self.directory = directory
-        self._files = {
-            name: (directory / f"{name}.jsonl").open("w")
-            for name in ("transactions", "states", "rounds")
-        }
+        self._files = {name: (directory / f"{name}.jsonl").open("w") for name in ("transactions", "states", "rounds")}
 
     def txn(self, txn: Txn) -> None:
         self._write("transactions", txn.as_json())
@@ -215,10 +212,7 @@ def load(directory: Path) -> History:
     """Read a run's directory.  Raises OSError, ValueError."""
     return History(
         tuple(Txn.of_json(whole) for whole in _lines(directory / "transactions.jsonl")),
-        tuple(
-            StateSeen(**whole | {"sync": tuple(whole["sync"])})
-            for whole in _lines(directory / "states.jsonl")
-        ),
+        tuple(StateSeen(**whole | {"sync": tuple(whole["sync"])}) for whole in _lines(directory / "states.jsonl")),
         tuple(
             Round(**whole | {"faults": tuple(Done(**each) for each in whole["faults"])})
             for whole in _lines(directory / "rounds.jsonl")

@@ -18,12 +18,12 @@ from typing import Self
 from chaos.clocks import Clocks
 from chaos.cpu_throttle import Slow
 from chaos.disks import Disks, thaw_all, unmount_all
-from flightmode.demo.lab import namespaces
-from flightmode.demo.lab.cgroup import Cgroups, mount_point
-from flightmode.demo.lab.commands import run, run_beside
-from flightmode.demo.lab.kill import kill_until_none
-from flightmode.demo.lab.namespaces import NamespaceLab, namespaces_of, pids_in
-from flightmode.demo.lab.run_record import Record
+from flightmode.demo.lab import namespace_lab
+from flightmode.demo.lab.cgroup import LabCgroups, mount_point
+from flightmode.demo.lab.kill_processes import kill_until_none
+from flightmode.demo.lab.namespace_lab import NamespaceLab, namespaces_of, pids_in_namespace
+from flightmode.demo.lab.run_commands import run, run_in_thread
+from flightmode.demo.lab.run_record import LabRunRecord
 from flightmode.errors import RehearsalFailed
 
 ONE_WAY = """
@@ -55,9 +55,12 @@ class ChaosLab(NamespaceLab):
     async def __aenter__(self) -> Self:
         await super().__aenter__()
         try:
-            run([*self._wiring.enter(self._wiring.switch), "nft", "-f", "-"], stdin=ONE_WAY)
-            self.disks = Disks(self.scratch, self._with_disks)
-            self.clocks = Clocks.make(self.scratch, self._names)
+            run(
+                [*self._wiring.enter_namespace_argv(self._wiring.switch), "nft", "-f", "-"],
+                stdin=ONE_WAY,
+            )
+            self.disks = Disks(self.scratch_dir, self._with_disks)
+            self.clocks = Clocks.make(self.scratch_dir, self._names)
         except BaseException:
             self.close()
             raise
@@ -84,13 +87,13 @@ class ChaosLab(NamespaceLab):
         """Return where a process's log really is: off its host's disk, which can fail."""
         return self._logs / f"{host}-{log.name}"
 
-    async def power_loss(self, host: str) -> None:
+    async def power_off(self, host: str) -> None:
         """Kill the host's processes, and drop what they wrote but did not sync."""
-        await self.cut(host)
-        self._cgroups.kill(host)
+        await self.isolate_host(host)
+        self._cgroups.kill_host(host)
         # A process that waits for a stalled disk cannot die before it goes on.
         await asyncio.to_thread(self.disks.thaw, host)
-        await super().power_loss(host)
+        await super().power_off(host)
         await asyncio.to_thread(self.disks.lose_power, host)
 
     async def power_on(self, host: str) -> None:
@@ -101,10 +104,10 @@ class ChaosLab(NamespaceLab):
 
     async def heal_surely(self, host: str, pair: tuple[str, str]) -> None:
         """Undo cuts that nobody knows to be there: add each again, then take it away."""
-        await self.cut(host)
-        await self.heal(host)
-        await self.cut_between(*pair)
-        await self.heal_between(*pair)
+        await self.isolate_host(host)
+        await self.reconnect_host(host)
+        await self.partition_hosts(*pair)
+        await self.heal_partition(*pair)
 
     async def deafen(self, host: str) -> None:
         """Drop what goes to the host; what it sends arrives."""
@@ -118,24 +121,22 @@ class ChaosLab(NamespaceLab):
         """Undo `deafen` and `mute`."""
         for kind in ("deaf", "mute"):
             if (kind, host) in self._one_way:
-                await run_beside(self._one_way_rule("delete", kind, host))
+                await run_in_thread(self._one_way_rule("delete", kind, host))
                 self._one_way.remove((kind, host))
 
     async def _set_one_way(self, kind: str, host: str) -> None:
-        await run_beside(self._one_way_rule("add", kind, host))
+        await run_in_thread(self._one_way_rule("add", kind, host))
         self._one_way.add((kind, host))
 
     def _one_way_rule(self, verb: str, kind: str, host: str) -> list[str]:
-        element = f"{kind} {{ {self._wiring.port(host)} }}"
-        enter = self._wiring.enter(self._wiring.switch)
+        element = f"{kind} {{ {self._wiring.switch_port_name(host)} }}"
+        enter = self._wiring.enter_namespace_argv(self._wiring.switch)
         return [*enter, "nft", f"{verb} element bridge chaos {element}"]
 
     async def slow(self, host: str, kbit: int) -> None:
         """Limit the host's bandwidth in both directions, with a queue of half a second."""
         for argv in self._queues("add", host):
-            await run_beside(
-                [*argv, "tbf", "rate", f"{kbit}kbit", "burst", "8kb", "latency", "500ms"]
-            )
+            await run_in_thread([*argv, "tbf", "rate", f"{kbit}kbit", "burst", "8kb", "latency", "500ms"])
         self._slow.add(host)
 
     async def heal_slow(self, host: str) -> None:
@@ -143,15 +144,23 @@ class ChaosLab(NamespaceLab):
         if host in self._slow:
             self._slow.remove(host)
             for argv in self._queues("del", host):
-                await run_beside(argv)
+                await run_in_thread(argv)
 
     def _queues(self, verb: str, host: str) -> list[list[str]]:
         ends = (
-            (self._wiring.switch, self._wiring.port(host)),
-            (self._wiring.namespace(host), "eth0"),
+            (self._wiring.switch, self._wiring.switch_port_name(host)),
+            (self._wiring.namespace_name(host), "eth0"),
         )
         return [
-            [*self._wiring.enter(namespace), "tc", "qdisc", verb, "dev", device, "root"]
+            [
+                *self._wiring.enter_namespace_argv(namespace),
+                "tc",
+                "qdisc",
+                verb,
+                "dev",
+                device,
+                "root",
+            ]
             for namespace, device in ends
         ]
 
@@ -204,25 +213,25 @@ class ChaosLab(NamespaceLab):
         return True
 
 
-def _throttle_of(record: Record, host: str) -> str:
+def _throttle_of(record: LabRunRecord, host: str) -> str:
     return f"flightmode-{record.run_id}-{host}-slow"
 
 
-def tear_down(record: Record) -> None:
+def tear_down(record: LabRunRecord) -> None:
     """Remove a run: its programs, then its disks, then all that a lab of the demo has.
 
     Needs nothing but the record, and may be repeated.
     """
     # A program that waits for a stalled disk cannot end, and a disk that is used cannot go.
-    thaw_all(record.scratch)
-    cgroups = Cgroups(record.run_id, record.hosts)
+    thaw_all(record.scratch_dir)
+    cgroups = LabCgroups(record.run_id, record.hosts)
     for host in record.hosts:
-        cgroups.kill(host)
+        cgroups.kill_host(host)
     for namespace in namespaces_of(record.run_id):
         if not namespace.endswith("-switch"):
-            kill_until_none(partial(pids_in, namespace))
+            kill_until_none(partial(pids_in_namespace, namespace))
     if ChaosLab.throttles():
         for host in record.hosts:
             Slow(_throttle_of(record, host), 1.0).end()
-    unmount_all(record.scratch)
-    namespaces.tear_down(record)
+    unmount_all(record.scratch_dir)
+    namespace_lab.tear_down(record)

@@ -15,7 +15,7 @@ from chaos.clients import content
 from chaos.history import Restored
 from chaos.storage import Storage
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.load.connection import Link
+from flightmode.demo.load.connection import DeadlineConnection
 from flightmode.errors import FlightmodeError, RehearsalFailed
 
 _STORED_S = 180.0
@@ -32,12 +32,12 @@ async def restored(cluster: DemoCluster, storage: Storage) -> Restored:
         await storage.until_serving()
         await _stored(cluster, time.time())
         await _typed(cluster, "backup", "now", "--wait", f"{_MADE_S:.0f}", within_s=2 * _MADE_S)
-        leader = (await cluster.until(lambda picture: picture.whole, "a leader")).state.leader
+        leader = (await cluster.wait_until(lambda picture: picture.is_healthy, "a leader")).state.leader
         found = await _typed(cluster, "restore", "--node", leader, within_s=_RESTORED_S)
         _, _, room, _, port, _, user, _ = found["psql"]
         where = f"host={room} port={port} user={user} dbname=ledger"
         try:
-            link = await Link.open("restored", where, deadline_s=_READ_S)
+            link = await DeadlineConnection.open("restored", where, deadline_s=_READ_S)
             brought = Restored(await content(link, _READ_S))
             await link.close()
         finally:
@@ -74,7 +74,7 @@ async def _typed(cluster: DemoCluster, *words: str, within_s: float) -> dict[str
 async def _does(cluster: DemoCluster, *words: str, within_s: float) -> str:
     """What `flightmode …` prints.  Raises RehearsalFailed with its own words."""
     argv = [sys.executable, "-m", "flightmode.cli.main", *words]
-    argv += ["--config", str(cluster.operator_toml())]
+    argv += ["--config", str(cluster.write_operator_toml())]
     process = await asyncio.create_subprocess_exec(*argv, stdout=-1, stderr=-1)
     try:
         async with asyncio.timeout(within_s):

@@ -66,9 +66,7 @@ class RealNtfy:
 
 
 @asynccontextmanager
-async def real_ntfy(
-    room: Path, port: int, host: str = "127.0.0.1", **settings: object
-) -> AsyncIterator[RealNtfy]:
+async def real_ntfy(room: Path, port: int, host: str = "127.0.0.1", **settings: object) -> AsyncIterator[RealNtfy]:
     """Run a server with the default limits.  `settings` are further keys of its server.yml."""
     config = room / "server.yml"
     settings |= {"listen_http": f"{host}:{port}", "enable_metrics": True}

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.pki.authority import Authority
+from flightmode.pki.authority import CertificateAuthority
 
 _STARTS_S: Final = 60.0
 
@@ -57,7 +57,7 @@ def real_pebble(
     It validates each order afresh, and without its usual random pauses.
     """
     room.mkdir(parents=True, exist_ok=True)
-    own = Authority.create("pebble")
+    own = CertificateAuthority.create("pebble")
     own.issue_node("pebble", (address,)).save(room, "api")
     api, management = (f"{address}:{port}" for port in _free_ports(address))
     settings = {
@@ -95,9 +95,7 @@ def _free_ports(address: str) -> list[int]:
         return [each.getsockname()[1] for each in sockets]
 
 
-def _first_answer(
-    url: str, trust: ssl.SSLContext, process: subprocess.Popen[bytes], log: Path
-) -> str:
+def _first_answer(url: str, trust: ssl.SSLContext, process: subprocess.Popen[bytes], log: Path) -> str:
     direct = urllib.request.ProxyHandler({})
     opener = urllib.request.build_opener(direct, urllib.request.HTTPSHandler(context=trust))
     ends_s = time.monotonic() + _STARTS_S

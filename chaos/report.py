@@ -9,7 +9,7 @@ from rich.table import Table
 
 from chaos.checkers import Violation
 from chaos.history import History, Round, Way
-from flightmode.demo.load.ledger import Outcome
+from flightmode.demo.load.lost_commit_check import CommitOutcome
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,9 +28,7 @@ def rows(histories: Iterable[History]) -> list[Row]:
     found: dict[str, list[tuple[float, float] | None]] = {}
     for history in histories:
         answers = sorted(
-            txn.ended_s
-            for txn in history.txns
-            if txn.writes and txn.acknowledged and txn.way is Way.DIRECT
+            txn.ended_s for txn in history.txns if txn.writes and txn.acknowledged and txn.way is Way.DIRECT
         )
         for round_ in history.rounds:
             alone = len(round_.faults) == 1
@@ -80,9 +78,7 @@ def _spread(values: Sequence[float]) -> str:
 
 def told(history: History) -> str:
     """What clients did, in a line."""
-    by_outcome = {
-        outcome: sum(txn.outcome is outcome for txn in history.txns) for outcome in Outcome
-    }
+    by_outcome = {outcome: sum(txn.outcome is outcome for txn in history.txns) for outcome in CommitOutcome}
     counts = ", ".join(f"{number} {outcome.value}" for outcome, number in by_outcome.items())
     terms = len({state.term for state in history.states})
     return f"{len(history.txns)} transactions ({counts}), {terms} terms"
@@ -94,8 +90,7 @@ def story(rounds: Iterable[Round], violations: Iterable[Violation]) -> str:
     lines.append("")
     for round_ in rounds:
         faults = " + ".join(
-            f"{f.nemesis} of the {f.role} ({f.node}{': ' + f.note if f.note else ''})"
-            for f in round_.faults
+            f"{f.nemesis} of the {f.role} ({f.node}{': ' + f.note if f.note else ''})" for f in round_.faults
         )
         span = f"{round_.began_s:.3f} to {round_.healed_s:.3f}, then {round_.heal_time_s:.1f} s"
         lines.append(f"round {round_.number}: {faults}; {span} {round_.failure}")

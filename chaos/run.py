@@ -18,12 +18,12 @@ from chaos.restart_dead import start_what_died
 from chaos.schedule import Plan, Strike, commits_go_on, takes_hosts
 from chaos.storage import Storage
 from flightmode.agent.clock import Clock
-from flightmode.config.derive import api_url
-from flightmode.demo.cluster.cluster import DemoCluster, Picture
-from flightmode.demo.cluster.names import DATABASES, NODES
+from flightmode.config.derived_values import api_url
+from flightmode.demo.cluster.cluster import DemoCluster, DemoClusterState
+from flightmode.demo.cluster.host_names import DATABASES, NODES
 from flightmode.errors import FlightmodeError
 from flightmode.pki import client_context
-from flightmode.provision.rollout.etcd_members import get_votes
+from flightmode.provision.rollout.etcd_members import promote_learners
 
 TIMING = MappingProxyType({"stable_after_flap_s": 1.0})
 """The default timing, except that a standby that comes back is trusted sooner."""
@@ -67,7 +67,7 @@ class Run:
 
     def __init__(self, stage: Stage) -> None:
         self._stage = stage
-        self._picture: Picture | None = None
+        self._picture: DemoClusterState | None = None
         self._changed_s = 0.0
         self._watching: asyncio.Task[None] | None = None
 
@@ -86,7 +86,7 @@ class Run:
         """Run one round.  A stuck cluster is reported in the result's `failure`, not raised."""
         stage, clock = self._stage, self._stage.clock
         assert self._picture is not None
-        primary, standby = self._picture.state.leader, self._picture.standby
+        primary, standby = self._picture.state.leader, self._picture.standby_name
         began_s, struck, failure = clock.now_s(), list[_Struck](), ""
         try:
             await self._strike(plan, primary, standby, struck)
@@ -147,7 +147,7 @@ class Run:
         gone = {each.scene.node for each in struck if takes_hosts(each.strike.nemesis)}
         killed = {each.scene.node for each in struck if each.strike.nemesis.name == "kill-fence"}
         for name in killed - gone:
-            if self._stage.cluster.process(name, "fence").returncode is not None:
+            if self._stage.cluster.find_process(name, "fence").returncode is not None:
                 await self._stage.cluster.start_fence(name)
 
     async def _heal(self, struck: list[_Struck]) -> None:
@@ -160,7 +160,7 @@ class Run:
         if anew:
             # Without its vote the next member to fail would cost the majority.
             cluster = self._stage.cluster
-            await get_votes(cluster.etcd, cluster.config, anew, WHOLE_S)
+            await promote_learners(cluster.etcd_members, cluster.config, anew, WHOLE_S)
 
     async def _start_what_died(self) -> None:
         await start_what_died(self._stage.cluster)
@@ -170,7 +170,7 @@ class Run:
     async def _start_backups(self, storage: Storage) -> None:
         cluster = self._stage.cluster
         for name in DATABASES:
-            if cluster.process(name, "steward").returncode is not None:
+            if cluster.find_process(name, "steward").returncode is not None:
                 await cluster.start_steward(name)
         if storage.ended:
             await storage.start()
@@ -212,7 +212,7 @@ class Run:
         return self._stage.clients.answered_s[way] > since_s
 
     def _is_whole(self) -> bool:
-        return self._picture is not None and self._picture.whole
+        return self._picture is not None and self._picture.is_healthy
 
     async def _ill(self) -> str:
         """Return the names of the nodes whose /health fails.  Empty if there are none."""
@@ -246,7 +246,7 @@ class Run:
         known: tuple[object, ...] = ()
         renewal = None
         while True:
-            picture = await self._stage.cluster.picture()
+            picture = await self._stage.cluster.read_state()
             if picture is not None:
                 self._picture, state = picture, picture.state
                 now_s = self._stage.clock.now_s()

@@ -20,9 +20,9 @@ from typing import Final
 from chaos.lab import ChaosLab
 from chaos.programs import bin_dir
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.lab.kill import send
+from flightmode.demo.lab.kill_processes import send_signal
 from flightmode.errors import RehearsalFailed
-from flightmode.pki import Authority, read_secret
+from flightmode.pki import CertificateAuthority, read_secret
 from flightmode.repository.settings import KEY, KEY_ID, PROGRAM
 
 HOST: Final = "storage"
@@ -57,7 +57,7 @@ class Storage:
         self._address = lab.hosts[HOST].address
         # pgBackRest compares an address with the names in a certificate, not with its addresses.
         name = f"*.{self._address.partition('.')[2]}"
-        Authority.create(HOST).issue_node(HOST, [name]).save(self._home, "s3")
+        CertificateAuthority.create(HOST).issue_node(HOST, [name]).save(self._home, "s3")
         self._home.chmod(0o755)
         (self._home / "data").mkdir()
         keys = (read_secret(cluster.directory / "secrets", each) for each in (KEY_ID, KEY))
@@ -87,10 +87,10 @@ class Storage:
                 raise RehearsalFailed(f"the storage does not serve within {_SERVES_S:.0f} s")
             await asyncio.sleep(_POLL_S)
 
-    async def kill(self) -> None:
+    async def kill_postgres(self) -> None:
         """From now on its host refuses connections."""
         if not self.ended:
-            send(self.pid, signal.SIGKILL)
+            send_signal(self.pid, signal.SIGKILL)
             assert self._process is not None
             await self._process.wait()
 

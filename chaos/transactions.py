@@ -1,6 +1,6 @@
 """The clients' transactions, and how each client classifies their outcome.
 
-As in `flightmode.demo.load.direct`, a COMMIT that is answered without a warning is acknowledged.
+As in `flightmode.demo.load.direct_workload`, a COMMIT that is answered without a warning is acknowledged.
 An error before the COMMIT was sent is rejected, and so is one that says "rolled back" (class 40).
 Anything else, above all silence, is unknown.
 
@@ -17,9 +17,9 @@ import psycopg
 
 from chaos.history import Txn, Way, What
 from flightmode.agent.clock import Clock
-from flightmode.demo.load.connection import Link
+from flightmode.demo.load.connection import DeadlineConnection
 from flightmode.demo.load.find_primary import TIMELINE
-from flightmode.demo.load.ledger import Outcome
+from flightmode.demo.load.lost_commit_check import CommitOutcome
 
 ACCOUNTS = 12
 BALANCE = 1000
@@ -62,7 +62,13 @@ class Attempt:
 
 
 async def make(
-    attempt: Attempt, link: Link, client: int, way: Way, clock: Clock, *, deadline_s: float
+    attempt: Attempt,
+    link: DeadlineConnection,
+    client: int,
+    way: Way,
+    clock: Clock,
+    *,
+    deadline_s: float,
 ) -> Txn:
     """Run one transaction, and classify its outcome."""
     began_s = clock.now_s()
@@ -87,15 +93,15 @@ async def make(
 
 
 async def _transact(
-    attempt: Attempt, link: Link, clock: Clock, deadline_s: float
-) -> tuple[Outcome, str]:
+    attempt: Attempt, link: DeadlineConnection, clock: Clock, deadline_s: float
+) -> tuple[CommitOutcome, str]:
     try:
         cursor = await link.execute(attempt.query + WHO, attempt.values, deadline_s=deadline_s)
         *results, ((attempt.node, attempt.timeline),) = await _results(cursor)
     except psycopg.Error as error:
         attempt.sqlstate = error.sqlstate or ""
         await _roll_back(link, deadline_s)
-        return Outcome.REJECTED, str(error).strip()
+        return CommitOutcome.REJECTED, str(error).strip()
     if attempt.read is not None:
         attempt.read(attempt, results)
     link.warned = False
@@ -106,12 +112,12 @@ async def _transact(
         attempt.sqlstate = error.sqlstate or ""
         await _roll_back(link, deadline_s)
         certain = attempt.sqlstate in ROLLED_BACK
-        return Outcome.REJECTED if certain else Outcome.UNKNOWN, str(error).strip()
+        return CommitOutcome.REJECTED if certain else CommitOutcome.UNKNOWN, str(error).strip()
     if cursor.statusmessage != "COMMIT":
-        return Outcome.REJECTED, f"COMMIT was answered {cursor.statusmessage}"
+        return CommitOutcome.REJECTED, f"COMMIT was answered {cursor.statusmessage}"
     if link.warned:
-        return Outcome.UNKNOWN, "COMMIT was answered with a warning"
-    return Outcome.ACKNOWLEDGED, ""
+        return CommitOutcome.UNKNOWN, "COMMIT was answered with a warning"
+    return CommitOutcome.ACKNOWLEDGED, ""
 
 
 async def _results(cursor: psycopg.AsyncCursor[tuple[object, ...]]) -> list[Rows]:
@@ -124,7 +130,7 @@ async def _results(cursor: psycopg.AsyncCursor[tuple[object, ...]]) -> list[Rows
             return found
 
 
-async def _roll_back(link: Link, deadline_s: float) -> None:
+async def _roll_back(link: DeadlineConnection, deadline_s: float) -> None:
     if link.closed or not link.in_transaction:
         return
     try:

@@ -1,5 +1,5 @@
 """Flightmode: PostgreSQL that stays up by itself on a few cheap servers."""
 
-from flightmode.version import stamped
+from flightmode.version import build_version
 
-__version__ = stamped()
+__version__ = build_version()

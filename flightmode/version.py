@@ -25,7 +25,7 @@ _FORMAT = "%H %ct %D"
 _SHIPPED = ("flightmode", "rust", "docs/runbook", "Cargo.toml", "Cargo.lock", "pyproject.toml")
 
 
-def stamped() -> str:
+def build_version() -> str:
     """Return the version that the build wrote into this package, or `CHECKOUT`."""
     try:
         return (_PACKAGE / STAMP).read_text().strip()
@@ -33,13 +33,13 @@ def stamped() -> str:
         return CHECKOUT
 
 
-def exact() -> str:
+def version_with_commit() -> str:
     """Return the version with its commit, also in a checkout, where that takes two calls of git."""
-    version = stamped()
-    return of_source(_PACKAGE.parent) if version == CHECKOUT else version
+    version = build_version()
+    return version_from_source(_PACKAGE.parent) if version == CHECKOUT else version
 
 
-def of_source(root: Path) -> str:
+def version_from_source(root: Path) -> str:
     """Return the version of a source package, an export of `git archive`, or a checkout."""
     if (root / "PKG-INFO").exists():
         lines = (root / "PKG-INFO").read_text(encoding="utf-8").splitlines()
@@ -47,19 +47,19 @@ def of_source(root: Path) -> str:
     archival = root / ".git_archival.txt"
     exported = archival.read_text(encoding="utf-8") if archival.exists() else ""
     if exported and not exported.startswith("$"):
-        return _of_commit(exported, edited=False)
+        return _version_from_commit(exported, edited=False)
     # Without this check, git would describe any repository that the directory lies in.
     if (root / ".git").exists():
         # These options override the user's settings of git, which could hide a tag or a new file.
         plain = ("--no-show-signature", "--decorate=short", "--decorate-refs=refs/tags/")
-        commit = _git(root, "log", "-1", *plain, f"--format={_FORMAT}")
-        changes = _git(root, "status", "--porcelain", "--untracked-files=normal", "--", *_SHIPPED)
+        commit = _run_git(root, "log", "-1", *plain, f"--format={_FORMAT}")
+        changes = _run_git(root, "status", "--porcelain", "--untracked-files=normal", "--", *_SHIPPED)
         if commit and changes is not None:
-            return _of_commit(commit, edited=bool(changes))
+            return _version_from_commit(commit, edited=bool(changes))
     return f"{NEXT}.dev0+unknown"
 
 
-def _of_commit(line: str, *, edited: bool) -> str:
+def _version_from_commit(line: str, *, edited: bool) -> str:
     commit, at_s, names = f"{line.strip()} ".split(" ", 2)
     if f"tag: v{NEXT}" in names.strip().split(", ") and not edited:
         return NEXT
@@ -67,7 +67,7 @@ def _of_commit(line: str, *, edited: bool) -> str:
     return f"{NEXT}.dev{minute}+g{commit[:8]}{'.dirty' if edited else ''}"
 
 
-def _git(root: Path, *words: str) -> str | None:
+def _run_git(root: Path, *words: str) -> str | None:
     """Return what git prints, or None if git is missing or fails."""
     # Imported here: every process imports this module, and few ask git.
     import subprocess

@@ -109,9 +109,7 @@ def sources_of(suite: str) -> list[tuple[str, str]]:
     done = subprocess.run(argv, capture_output=True, text=True, check=False)
     pairs = {tuple(line.split(" ", 1)) for line in done.stdout.splitlines() if " " in line}
     mine = _codename()
-    return sorted(
-        (uri, release.replace(mine, suite, 1)) for uri, release in pairs if release.startswith(mine)
-    )
+    return sorted((uri, release.replace(mine, suite, 1)) for uri, release in pairs if release.startswith(mine))
 
 
 def _codename() -> str:

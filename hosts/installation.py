@@ -16,7 +16,7 @@ from pathlib import Path
 
 from flightmode import version
 from flightmode.provision.release.binaries import FENCE
-from flightmode.provision.release.source import digest
+from flightmode.provision.release.source import hash_files
 from hosts.commands import HostsFailed, run
 from hosts.image import CACHE, made_once
 
@@ -47,7 +47,7 @@ class Installation:
 def installation(cache: Path = CACHE) -> Installation:
     """Copy the checkout, unless the cache has this content.  Raises HostsFailed."""
     files = _files()
-    home = cache / "releases" / digest(files)
+    home = cache / "releases" / hash_files(files)
     home.mkdir(parents=True, exist_ok=True)
     os.utime(home)
     _delete_unused(home.parent)

@@ -1,6 +1,6 @@
 """A lab of hosts: a switch, a route to the outside, and the machines.
 
-The switch and its partitions are the demo's (`flightmode.demo.lab.namespaces`).  This module adds
+The switch and its partitions are the demo's (`flightmode.demo.lab.namespace_lab`).  This module adds
 NAT through this machine, in the run's own nftables table, so that hosts reach Debian's packages.
 The machine's forwarding setting is restored at the end.
 """
@@ -14,11 +14,11 @@ from pathlib import Path
 from types import MappingProxyType, TracebackType
 from typing import Self
 
-from flightmode.demo.lab.cgroup import Cgroups, remove_tree
-from flightmode.demo.lab.kill import bearing, kill_until_none
-from flightmode.demo.lab.namespaces import Wiring, carry_out, namespaces_of, pids_in, tear_down
-from flightmode.demo.lab.run_record import Record
-from flightmode.demo.lab.sweep import sweep
+from flightmode.demo.lab.cgroup import LabCgroups, remove_tree
+from flightmode.demo.lab.kill_processes import find_marked_pids, kill_until_none
+from flightmode.demo.lab.namespace_lab import LabNetwork, create_network, namespaces_of, pids_in_namespace, tear_down
+from flightmode.demo.lab.run_record import LabRunRecord
+from flightmode.demo.lab.sweep import remove_dead_runs
 from hosts.commands import HostsFailed, run
 from hosts.image import image
 from hosts.machine import MARK, Disk, Machine, unmounted
@@ -51,7 +51,7 @@ class Hosts:
     @property
     def key(self) -> Path:
         """The private key that opens every host as root."""
-        return self._record.scratch / "id_ed25519"
+        return self._record.scratch_dir / "id_ed25519"
 
     @property
     def entrance(self) -> str:
@@ -59,20 +59,20 @@ class Hosts:
         return self._wiring.entrance
 
     @property
-    def scratch(self) -> Path:
+    def scratch_dir(self) -> Path:
         """A directory of this run."""
-        return self._record.scratch
+        return self._record.scratch_dir
 
     def __enter__(self) -> Self:
-        sweep(kinds={KIND: remove})
-        self._record = Record.claim(KIND)
+        remove_dead_runs(kinds={KIND: remove})
+        self._record = LabRunRecord.claim_free_number(KIND)
         self._record.hosts = self._names
         self._record.save()
-        self._wiring = Wiring(self._record.number, self._names)
-        self._cgroups = Cgroups(self._record.run_id, self._names)
+        self._wiring = LabNetwork(self._record.number, self._names)
+        self._cgroups = LabCgroups(self._record.run_id, self._names)
         try:
-            carry_out(self._wiring)
-            self._cgroups.make()
+            create_network(self._wiring)
+            self._cgroups.create()
             self._route()
             keygen = ("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "flightmode-hosts")
             run(*keygen, "-f", str(self.key))
@@ -101,11 +101,11 @@ class Hosts:
         made = Machine(
             name,
             self._wiring.hosts[name].address,
-            self._wiring.namespace(name),
+            self._wiring.namespace_name(name),
             self._disks[name],
-            self._record.scratch / name,
+            self._record.scratch_dir / name,
             self.key.with_suffix(".pub").read_text(),
-            tuple(self._cgroups.prefix(name)),
+            tuple(self._cgroups.command_prefix(name)),
         )
         made.prepare()
         return made
@@ -135,9 +135,7 @@ class Hosts:
         # Tests look for whole sentences in what `flightmode` prints.
         whole = f"export FLIGHTMODE_WRAP=0; {command}"
         argv = ["ssh", *options, f"root@{self._machines[name].address}", whole]
-        done = subprocess.run(
-            argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=within_s
-        )
+        done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=within_s)
         if done.returncode != 0:
             raise HostsFailed(f"{name}: {command}: {done.stdout[-1500:]}{done.stderr[-1500:]}")
         return done.stdout
@@ -156,15 +154,15 @@ class Hosts:
 
     def cut(self, name: str) -> None:
         """Silence its cable."""
-        run(*self._wiring.rule("add", self._wiring.port_of(name)))
+        run(*self._wiring.nft_set_command("add", self._wiring.host_block_element(name)))
 
     def heal(self, name: str) -> None:
         """Undo `cut`."""
-        run(*self._wiring.rule("delete", self._wiring.port_of(name)))
+        run(*self._wiring.nft_set_command("delete", self._wiring.host_block_element(name)))
 
     def _route(self) -> None:
         for name in self._names:
-            inside = ["ip", "-n", self._wiring.namespace(name)]
+            inside = ["ip", "-n", self._wiring.namespace_name(name)]
             run(*inside, "route", "add", "default", "via", self._wiring.entrance)
         FORWARD.write_text("1")
         subnet = f"{self._wiring.entrance}/24"
@@ -189,7 +187,7 @@ class Hosts:
         remove(self._record)
 
 
-def remove(record: Record) -> None:
+def remove(record: LabRunRecord) -> None:
     """Remove a run of hosts, also one that was killed.  Needs only its record; may be repeated.
 
     The end of what is in a host's network namespace is the end of its init, and so of all of it;
@@ -199,10 +197,10 @@ def remove(record: Record) -> None:
     subprocess.run(table, capture_output=True, check=False)
     for namespace in namespaces_of(record.run_id):
         if not namespace.endswith("-switch"):
-            kill_until_none(partial(pids_in, namespace))
-    kill_until_none(partial(bearing, f"{MARK}={record.scratch}/"))
+            kill_until_none(partial(pids_in_namespace, namespace))
+    kill_until_none(partial(find_marked_pids, f"{MARK}={record.scratch_dir}/"))
     for name in record.hosts:
-        unmounted(record.scratch / name / "root")
+        unmounted(record.scratch_dir / name / "root")
     for mirror in mirrors(record.run_id):
         remove_tree(mirror)
     tear_down(record)

@@ -162,9 +162,7 @@ def _extensions(trees: Path, pool: Path) -> None:
 def _from_debian(trees: Path, pool: Path) -> None:
     """Debian 13's pgBackRest runs on Debian 12.  libpq5 only gets the version that PGDG's has."""
     libraries = "libbz2-1.0, liblz4-1, libpq5, libssh2-1, libssl3, libxml2, libzstd1"
-    _pack(
-        unpacked(trees, "pgbackrest", "trixie"), "2.55.1", f"postgresql-common, {libraries}", pool
-    )
+    _pack(unpacked(trees, "pgbackrest", "trixie"), "2.55.1", f"postgresql-common, {libraries}", pool)
     libraries = "libgssapi-krb5-2, libldap-2.5-0, libssl3"
     _pack(unpacked(trees, "libpq5", SUITE), f"{MAJOR}.0", libraries, pool)
 

@@ -12,12 +12,12 @@ import sys
 import tempfile
 from pathlib import Path
 
-from flightmode.provision.desired import Role
-from flightmode.provision.facts import RELEASES
-from flightmode.provision.release.binaries import Kind
+from flightmode.provision.desired_state import HostRole
+from flightmode.provision.host_facts import RELEASES
+from flightmode.provision.release.binaries import HostPlatform
 from flightmode.provision.release.install import unpack_command
-from flightmode.provision.release.wheels import build
-from flightmode.provision.systems import SYSTEMS
+from flightmode.provision.release.wheels import build_release
+from flightmode.provision.supported_distros import SYSTEMS
 from hosts.commands import HostsFailed, run
 from hosts.image import chroot, made_once
 from hosts.installation import CHECKOUT, Installation
@@ -27,7 +27,7 @@ def release_layer(installed: Installation, image: Path) -> Path:
     """The layer for an image of Debian.  Raises HostsFailed."""
 
     def make(draft: Path) -> None:
-        # `build` describes the Flightmode that runs it, so the copy has to run it.
+        # `build_release` describes the Flightmode that runs it, so the copy has to run it.
         environment = installed.environment()
         environment["PYTHONPATH"] += f":{CHECKOUT}"
         argv = [sys.executable, "-P", "-m", __name__, str(image), str(draft)]
@@ -39,9 +39,9 @@ def release_layer(installed: Installation, image: Path) -> Path:
 
 
 def _install(image: Path, layer: Path) -> None:
-    release = build()
+    release = build_release()
     version = (image / "etc/debian_version").read_text().partition(".")[0]
-    kind = Kind(version, platform.machine(), SYSTEMS[version].python)
+    kind = HostPlatform(version, platform.machine(), SYSTEMS[version].python)
     with tempfile.TemporaryDirectory(dir=layer.parent) as scratch:
         root, upper, work = (Path(scratch) / name for name in ("root", "upper", "work"))
         for each in (root, upper, work):
@@ -51,7 +51,7 @@ def _install(image: Path, layer: Path) -> None:
         mount = 'mount -t overlay overlay -o "$0" "$1" && shift && exec "$@"'
         command = chroot(root, "sh", "-c", unpack_command(release.name))
         argv = ("unshare", "--mount", "sh", "-c", mount, options, str(root), *command)
-        run(*argv, stdin=release.archive_for(kind, Role.DATABASE))
+        run(*argv, stdin=release.archive_for(kind, HostRole.DATABASE))
         home = Path(RELEASES).relative_to("/") / release.name
         (layer / home).parent.mkdir(parents=True)
         shutil.move(upper / home, layer / home)

@@ -20,7 +20,7 @@ from packaging.utils import parse_wheel_filename
 
 from flightmode.provision.release.binaries import KINDS, Kind
 from flightmode.provision.release.dependencies import list_platforms
-from flightmode.provision.release.lock import LOCK, LockedPackage
+from flightmode.provision.release.package_lock import LOCK, LockedPackage
 
 ROOT = Path(__file__).parents[1]
 CONSTRAINTS = ROOT / "requirements" / "constraints.txt"
@@ -48,9 +48,7 @@ def list_tags(kind: Kind) -> frozenset[Tag]:
     """Return the tags of the wheels that such a host can use."""
     version, platforms = tuple(map(int, kind.python.split("."))), list_platforms(kind)
     own = f"cp{kind.python.replace('.', '')}"
-    return frozenset(
-        (*cpython_tags(version, [own], platforms), *compatible_tags(version, own, platforms))
-    )
+    return frozenset((*cpython_tags(version, [own], platforms), *compatible_tags(version, own, platforms)))
 
 
 def can_use(kind: Kind, wheel: str) -> bool:
@@ -63,9 +61,7 @@ def list_kinds(pythons: Sequence[str]) -> set[Kind]:
     return {replace(kind, python=python) for kind in KINDS for python in pythons}
 
 
-def resolve_packages(
-    requirements: Sequence[str], pythons: Sequence[str], *options: str
-) -> Iterator[LockedPackage]:
+def resolve_packages(requirements: Sequence[str], pythons: Sequence[str], *options: str) -> Iterator[LockedPackage]:
     """Yield each package that some supported host needs for these requirements."""
     argv = [sys.executable, "-m", "uv", "pip", "compile", "-", "--quiet", "--system-certs"]
     argv += ["--universal", "--python-version", pythons[0], "--format", "pylock.toml", *options]

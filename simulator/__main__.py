@@ -39,17 +39,13 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--from", type=int, default=1, dest="begin", help="the first seed")
     parser.add_argument("--seed", type=int, help="run this one seed alone")
     parser.add_argument("--plan", type=Path, help="run the plan in this file alone")
-    parser.add_argument(
-        "--slow", action="store_true", help="a lost leader is always waited for to the ttl"
-    )
+    parser.add_argument("--slow", action="store_true", help="a lost leader is always waited for to the ttl")
     parser.add_argument("--trace", action="store_true", help="tell the story of the run")
     parser.add_argument("--shrink", action="store_true", help="find a smaller plan that fails")
     parser.add_argument("--first", action="store_true", help="stop at the first that fails")
     parser.add_argument("--keep", action="store_true", help="keep the shrunk plans of what fails")
     parser.add_argument("--only", default="", help="only the planted bugs with this in their name")
-    parser.add_argument(
-        "--known", action="store_true", help="planted bugs: only by the plan that finds them"
-    )
+    parser.add_argument("--known", action="store_true", help="planted bugs: only by the plan that finds them")
     return parser
 
 

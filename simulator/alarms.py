@@ -17,17 +17,17 @@ from dataclasses import dataclass, field
 from itertools import cycle, pairwise
 from random import Random
 
-from flightmode.alert.book import Book, Sent, sent
-from flightmode.alert.due import Kind, Message, Plan, due
-from flightmode.alert.from_status import FAILOVER_S, PERHAPS
-from flightmode.alert.look import look_at, looked
-from flightmode.alert.offline import OfflineBook, continued, joined
-from flightmode.alert.signal import reassures
-from flightmode.api.routes.status import ClusterStatus, status_of
-from flightmode.model.cluster import RequestKind
-from flightmode.model.contact import STALE_S
+from flightmode.alert.alert_book import AlertBook, SentMessage, record_sent_message
+from flightmode.alert.due_messages import AlertMessage, AlertMessageKind, EscalationPlan, list_due_messages
+from flightmode.alert.observation import apply_observation, observation_from_status
+from flightmode.alert.offline_merge import OfflineBook, merge_offline_book, merge_peer_messages
+from flightmode.alert.signal import says_customers_are_fine
+from flightmode.alert.status_signals import FAILOVER_S, PERHAPS
+from flightmode.api.routes.status import ClusterStatus, build_cluster_status
+from flightmode.health.finding_codes import Unseen
+from flightmode.model.cluster_state import RequestKind
+from flightmode.model.node_contact import STALE_S
 from flightmode.model.status import Status
-from flightmode.preflight.shortfalls import Unseen
 from flightmode.store import codec
 from simulator.conditions import Weather
 from simulator.fault import Fault
@@ -47,7 +47,7 @@ _EACH_DARK = 4
 _EACH_ASTRAY = 8
 """One of so many: the witness reaches the world, and neither database host."""
 _DUTY_LASTS_S = 15.0
-_OWNER = Plan(("owner",))
+_OWNER = EscalationPlan(("owner",))
 _TOLD_WITHIN_S = FAILOVER_S + 15.0
 _HOUR_S = 3600.0
 _YEAR_H = 8766.0
@@ -114,9 +114,9 @@ class Watch:
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self._book = Book()
+        self._book = AlertBook()
         """As it stands in etcd."""
-        self._copies: dict[str, Book] = {}
+        self._copies: dict[str, AlertBook] = {}
         self._alone: set[str] = set()
         """The nodes that have sent alerts from their own copy since they last reached etcd."""
         self._holder, self._held_s = "", 0.0
@@ -145,18 +145,21 @@ class Watch:
         if not reachable and not self._is_first(name):
             return
         status = codec.from_data(Status, self._status(name).model_dump(mode="json"))
-        look = look_at(status, has_reports=reachable)
+        look = observation_from_status(status, has_reports=reachable)
         if not reachable:
-            own = continued(looked(self._copies.get(name, Book()), look, now_s), self._said(name))
+            own = merge_peer_messages(
+                apply_observation(self._copies.get(name, AlertBook()), look, now_s),
+                self._said(name),
+            )
             self._copies[name] = self._send(name, own, now_s)
             self._alone.add(name)
             return
         self._holder, self._held_s = name, now_s
         for other in [each for each in self._alone if self._reaches_etcd(each)]:
-            self._book = joined(self._book, OfflineBook(other, now_s, self._copies[other]))
+            self._book = merge_offline_book(self._book, OfflineBook(other, now_s, self._copies[other]))
             self._alone.remove(other)
-        book = looked(self._book, look, now_s)
-        book = continued(book, self._said(name)) if book.has_untold_outage else book
+        book = apply_observation(self._book, look, now_s)
+        book = merge_peer_messages(book, self._said(name)) if book.has_unsent_outage else book
         self._copies[name] = self._book = self._send(name, book, now_s)
 
     def _said(self, name: str) -> list[OfflineBook]:
@@ -177,7 +180,7 @@ class Watch:
                 continue
             if each == name or (node.host.up and self._world.network.talk(name, each)):
                 now_s = node.host.clock.now_s()
-                shown.append(status_of(node.agent.view, node.agent.decision, now_s))
+                shown.append(build_cluster_status(node.agent.view, node.agent.decision, now_s))
         fresh = (each for each in shown if each.age_s <= STALE_S)
         return next(fresh, min(shown, key=lambda each: each.age_s))
 
@@ -185,34 +188,30 @@ class Watch:
         """Whether no node that comes earlier in the file answers it."""
         world = self._world
         earlier = NODES[: NODES.index(name)]
-        return not any(
-            world.nodes[each].agent_runs and world.network.talk(name, each) for each in earlier
-        )
+        return not any(world.nodes[each].agent_runs and world.network.talk(name, each) for each in earlier)
 
     def _reaches_etcd(self, name: str) -> bool:
         agent = self._world.nodes[name].agent
         return agent is not None and agent.view is not None and agent.view.store.reachable
 
-    def _send(self, name: str, book: Book, now_s: float) -> Book:
+    def _send(self, name: str, book: AlertBook, now_s: float) -> AlertBook:
         """A host that not even an application can reach sends nothing either."""
         if not self._world.network.talk(name, APP):
             return book
-        for each in due(book, _OWNER, now_s):
-            alert, over = each.alert, each.kind is Kind.CLEARED
-            book = sent(book, alert.id, Sent(each.person, now_s, cleared=over))
+        for each in list_due_messages(book, _OWNER, now_s):
+            alert, over = each.alert, each.kind is AlertMessageKind.CLEARED
+            book = record_sent_message(book, alert.id, SentMessage(each.person, now_s, cleared=over))
             self._record(name, each, now_s)
         return book
 
-    def _record(self, name: str, message: Message, now_s: float) -> None:
-        signal, is_new = message.alert.signal, message.kind is Kind.RAISED
-        call = Call(
-            now_s, f"{name}: {signal.customers} {signal.cause}", signal.customers != PERHAPS
-        )
+    def _record(self, name: str, message: AlertMessage, now_s: float) -> None:
+        signal, is_new = message.alert.signal, message.kind is AlertMessageKind.RAISED
+        call = Call(now_s, f"{name}: {signal.customers} {signal.cause}", signal.customers != PERHAPS)
         if is_new and signal.code != Unseen.code:
             self.told.append(f"at {now_s:.0f} s: {signal.code} {signal.cause}")
         if is_new and signal.is_outage:
             self.calls.append(call)
-        if message.kind is Kind.CLEARED or reassures(signal.customers):
+        if message.kind is AlertMessageKind.CLEARED or says_customers_are_fine(signal.customers):
             self.comforts.append(call)
 
 
@@ -267,23 +266,17 @@ async def _hours(seed: int, hours: float) -> Tally:
 
 
 def _at(fault: Fault, now_s: float) -> Fault:
-    return Fault(
-        now_s + fault.at_s, fault.kind, fault.node, fault.lasts_s, fault.other, fault.amount
-    )
+    return Fault(now_s + fault.at_s, fault.kind, fault.node, fault.lasts_s, fault.other, fault.amount)
 
 
-def _judge(
-    tally: Tally, calls: Sequence[Call], comforts: Sequence[Call], served: Sequence[float]
-) -> None:
+def _judge(tally: Tally, calls: Sequence[Call], comforts: Sequence[Call], served: Sequence[float]) -> None:
     """An alarm is true while no client has been served for as long as a failover may take.
 
     So a ring after the recovery is a false alarm.
     """
     gaps = [(before, after) for before, after in pairwise(served) if after - before > FAILOVER_S]
     for each in calls:
-        if not any(
-            before + FAILOVER_S / 2 <= each.at_s <= after + _LOOK_S for before, after in gaps
-        ):
+        if not any(before + FAILOVER_S / 2 <= each.at_s <= after + _LOOK_S for before, after in gaps):
             wrong = tally.false if each.sure else tally.unsure
             wrong.append(f"at {each.at_s:.0f} s: {each.words}")
     for before, after in gaps:

@@ -39,9 +39,7 @@ class Client:
         self._at = 0
         self._pending: int | None = None
         self._turn = 0
-        self._patience = Patience[int](
-            self._host.loop, _PATIENCE_S, lambda row: row == self._pending, self._give_up
-        )
+        self._patience = Patience[int](self._host.loop, _PATIENCE_S, lambda row: row == self._pending, self._give_up)
         self.acknowledged: Callable[[str], None] = lambda _: None
         self._again(self._dice.random())
 

@@ -100,9 +100,7 @@ def put_in_place(server: SimServer, copied: Data) -> None:
     if old is not None:
         there = [data.wal.rows() for data in (copied, *server.kept)]
         lost = old.wal.rows().difference(*there)
-        server.discarded(
-            Discarded(server.loop.time(), server.name, "clone", lost, copied.wal.rows())
-        )
+        server.discarded(Discarded(server.loop.time(), server.name, "clone", lost, copied.wal.rows()))
 
 
 async def rewind(server: SimServer, member: str, takes: Takes) -> None:

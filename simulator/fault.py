@@ -53,7 +53,7 @@ class Undoing:
         """Return the leader's standby.  With two, prefer the one in the sync set."""
         state = self._world.state
         counted = () if state is None else state.sync
-        return next(each for each in (*counted, *self._world.policy.databases) if each != leader)
+        return next(each for each in (*counted, *self._world.policy.database_nodes) if each != leader)
 
     def _for(self, fault: Fault, undo: Callable[[], object]) -> None:
         """Undo it after its time, or at the healing."""

@@ -3,7 +3,7 @@
 The plan is a list, drawn from the seed or written out.
 """
 
-from flightmode.model.cluster import Request, RequestKind
+from flightmode.model.cluster_state import ClusterRequest, RequestKind
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.fault import Fault
@@ -409,9 +409,9 @@ class Faults(StoreFaults):
     def _upgrade(self, fault: Fault, node: str) -> None:
         """Ask for the next major.  Clients may be held for `amount` seconds."""
         world, kind = self._world, RequestKind.MAJOR_UPGRADE
-        major = 1 + (15 if world.state is None else world.state.major(15))
+        major = 1 + (15 if world.state is None else world.state.postgres_major(15))
         name, ends_s = f"upgrade at {fault.at_s}", WALL_S + world.loop.time() + 30.0
-        request = Request(name, kind, None, "operator", ends_s, major=major, within_s=fault.amount)
+        request = ClusterRequest(name, kind, None, "operator", ends_s, major=major, within_s=fault.amount)
         world.etcd.keys.commit((), (Put(keys.request(CLUSTER, kind), codec.dump(request)),))
 
     def _fail_step(self, fault: Fault, node: str) -> None:

@@ -5,8 +5,8 @@ from random import Random
 from typing import TypeVar
 
 from flightmode.errors import FenceUnreachable
-from flightmode.fence.port import Fenced, FenceEvent, FenceReport, StartRequest
-from flightmode.model.server import FenceView, Role
+from flightmode.fence.port import FenceEvent, FenceReport, FenceStartRequest, PrimaryFenced
+from flightmode.model.postgres_state import FenceView, PostgresRole
 from simulator.host import Host
 from simulator.late_answers import Fate
 from simulator.memory.fence import MemoryFence
@@ -27,17 +27,17 @@ class WatchedFence(MemoryFence):
         super().__init__(clock.now_s, clock.wall_s, process.server, name)
 
     def _tell(self, event: FenceEvent) -> None:
-        if isinstance(event, Fenced):
-            self._process.ended(event.why, self._role is Role.PRIMARY)
+        if isinstance(event, PrimaryFenced):
+            self._process.ended(event.why, self._role is PostgresRole.PRIMARY)
         super()._tell(event)
 
-    async def kill(self) -> None:
+    async def kill_postgres(self) -> None:
         server = self._process.server
-        recovers = server.state == STARTING and self._role is Role.PRIMARY
+        recovers = server.state == STARTING and self._role is PostgresRole.PRIMARY
         runs = (server.state == PRIMARY or recovers) and server.postmaster() is not None
         runs = runs and not server.ending
         hung_since_s = server.hung_since_s
-        await super().kill()
+        await super().kill_postgres()
         if runs:
             self._process.killed(hung_since_s)
 
@@ -165,37 +165,37 @@ class SimFence:
             raise FenceUnreachable("the fence's answer was lost")
         return answer
 
-    async def start(self, request: StartRequest) -> int:
+    async def start_postgres(self, request: FenceStartRequest) -> int:
         async def start(fence: MemoryFence) -> int:
-            pid = await fence.start(request)
-            if request.role is Role.PRIMARY and request.deadline_s is not None:
+            pid = await fence.start_postgres(request)
+            if request.role is PostgresRole.PRIMARY and request.deadline_s is not None:
                 self._extended()
             return pid
 
         return await self._ask("start", start)
 
-    async def extend(self, term: int, deadline_s: float, counted_s: float | None = None) -> None:
+    async def extend_deadline(self, term: int, deadline_s: float, counted_s: float | None = None) -> None:
         async def extend(fence: MemoryFence) -> None:
-            await fence.extend(term, deadline_s, counted_s)
+            await fence.extend_deadline(term, deadline_s, counted_s)
             self._extended()
 
         self._process.told()
         await self._ask("extend", extend)
 
-    async def lift(self, term: int) -> None:
-        await self._ask("lift", lambda fence: fence.lift(term))
+    async def lift_deadline(self, term: int) -> None:
+        await self._ask("lift", lambda fence: fence.lift_deadline(term))
 
-    async def set_role(self, role: Role, term: int) -> None:
+    async def set_role(self, role: PostgresRole, term: int) -> None:
         await self._ask("role", lambda fence: fence.set_role(role, term))
 
-    async def stop(self, mode: str) -> None:
-        await self._ask("stop", lambda fence: fence.stop(mode))
+    async def stop_postgres(self, mode: str) -> None:
+        await self._ask("stop", lambda fence: fence.stop_postgres(mode))
 
-    async def void(self) -> None:
-        await self._ask("void", lambda fence: fence.void())
+    async def revoke_permission(self) -> None:
+        await self._ask("void", lambda fence: fence.revoke_permission())
 
-    async def kill(self) -> None:
-        await self._ask("kill", lambda fence: fence.kill())
+    async def kill_postgres(self) -> None:
+        await self._ask("kill", lambda fence: fence.kill_postgres())
 
     async def status(self) -> FenceView:
         """At once: each look asks that, and then takes its time over Postgres."""

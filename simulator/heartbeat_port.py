@@ -3,10 +3,10 @@
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
-from flightmode.heartbeat.datagram import Gate
-from flightmode.heartbeat.last_heard import Channel, Ears
-from flightmode.heartbeat.port import Leases
-from flightmode.model.heartbeat import Listening, RoundTrip
+from flightmode.heartbeat.datagram import ReplayGuard
+from flightmode.heartbeat.last_heard import HeartbeatChannel, HeartbeatTracker
+from flightmode.heartbeat.port import PeerLeases
+from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip
 from simulator.host import Host
 
 BEAT_S = 0.25
@@ -14,7 +14,7 @@ BEAT_S = 0.25
 
 
 class SimPulse:
-    """Implements `flightmode.heartbeat.port.Pulse`, for one agent."""
+    """Implements `flightmode.heartbeat.port.HeartbeatService`, for one agent."""
 
     def __init__(
         self,
@@ -26,32 +26,32 @@ class SimPulse:
         self._round_trip_s = round_trip_s
         self._host = host
         self._gate = gate
-        self._ears = Ears(peers)
-        self.gate = Gate(peers)
+        self._ears = HeartbeatTracker(peers)
+        self.gate = ReplayGuard(peers)
         self.open: set[int] = set()
         """Questions for a promise that are not answered."""
         self.targets = peers
-        self.leases: Leases | None = None
+        self.leases: PeerLeases | None = None
 
-    def listening(self) -> Listening:
+    def received_heartbeats(self) -> ReceivedHeartbeats:
         heard, ms = (
-            self._ears.listening(self._host.clock.now_s()),
+            self._ears.snapshot(self._host.clock.now_s()),
             round(1e3 * self._round_trip_s()),
         )
         if not ms:
             return heard
         return replace(heard, round_trips=tuple(RoundTrip(to, ms) for to in self.targets))
 
-    def hear(self, node: str, channel: Channel) -> None:
-        self._ears.hear(node, channel, self._host.clock.now_s())
+    def hear(self, node: str, channel: HeartbeatChannel) -> None:
+        self._ears.record_heartbeat(node, channel, self._host.clock.now_s())
 
     @property
     def now_s(self) -> float:
         return self._host.clock.now_s()
 
-    async def run(self, leases: Leases) -> None:
+    async def run(self, leases: PeerLeases) -> None:
         self.leases = leases
         while True:
             await self._gate()
-            self._ears.tick(self._host.clock.now_s())
+            self._ears.mark_loop_alive(self._host.clock.now_s())
             await self._host.loop.sleep(BEAT_S)

@@ -10,8 +10,8 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from flightmode.heartbeat.last_heard import Channel
-from flightmode.model.lease import Leased
+from flightmode.heartbeat.last_heard import HeartbeatChannel
+from flightmode.model.lease import PeerLease
 from simulator.heartbeat_port import BEAT_S, SimPulse
 from simulator.network import Network, Stream
 from simulator.node import SimNode
@@ -22,9 +22,9 @@ _KEPT = 300
 _ECHO_S = 2.0
 """What arrives twice arrives the second time so much later, at most."""
 _QUESTION = "lease question"
-Sign = tuple[Channel, str]
-_UDP = (Channel.AGENT_UDP, Channel.AGENT_UDP.value)
-_FENCE = (Channel.FENCE, Channel.FENCE.value)
+Sign = tuple[HeartbeatChannel, str]
+_UDP = (HeartbeatChannel.AGENT_UDP, HeartbeatChannel.AGENT_UDP.value)
+_FENCE = (HeartbeatChannel.FENCE, HeartbeatChannel.FENCE.value)
 _THIS_LIFE_S = 0.0
 """Datagrams are counted over all lives of a machine: the gate needs not tell them apart."""
 
@@ -33,9 +33,7 @@ class Signs:
     """Which signs of life of a machine have reached another, whatever was made of them."""
 
     def __init__(self) -> None:
-        self._times: defaultdict[tuple[str, str], deque[float]] = defaultdict(
-            lambda: deque(maxlen=_KEPT)
-        )
+        self._times: defaultdict[tuple[str, str], deque[float]] = defaultdict(lambda: deque(maxlen=_KEPT))
 
     def note(self, source: str, target: str, at_s: float) -> None:
         """One has arrived."""
@@ -46,11 +44,7 @@ class Signs:
         times = [each for each in self._times[source, target] if each <= at_s]
         ends = [*times[1:], at_s] if times else []
         return max(
-            (
-                min(end, at_s) - begin
-                for begin, end in zip(times, ends, strict=True)
-                if end >= at_s - within_s
-            ),
+            (min(end, at_s) - begin for begin, end in zip(times, ends, strict=True) if end >= at_s - within_s),
             default=at_s,
         )
 
@@ -104,9 +98,7 @@ class Heartbeats:
         if agent_runs:
             self._ask(node.name)
 
-    def _send_together(
-        self, source: str, target: str, signs: list[Sign], stream: Stream | None
-    ) -> None:
+    def _send_together(self, source: str, target: str, signs: list[Sign], stream: Stream | None) -> None:
         """What sets out together in a calm network arrives together: one event, for speed."""
         host = self._network.hosts[target]
         if host.up and (signs or stream is not None):
@@ -118,7 +110,7 @@ class Heartbeats:
         self,
         source: str,
         target: str,
-        signs: list[tuple[Channel, str, int]],
+        signs: list[tuple[HeartbeatChannel, str, int]],
         stream: Stream | None,
     ) -> None:
         for sign in signs:
@@ -126,7 +118,7 @@ class Heartbeats:
         if stream is None or stream.busy or not stream.open:
             return
         if self._network.reaches(source, target):
-            self._arrive(source, target, Channel.AGENT_TCP)
+            self._arrive(source, target, HeartbeatChannel.AGENT_TCP)
         else:
             self._write(stream, source, target)
 
@@ -157,9 +149,9 @@ class Heartbeats:
 
     def _write(self, stream: Stream, source: str, target: str) -> None:
         if not stream.busy:
-            stream.write(self._arrive, source, target, Channel.AGENT_TCP)
+            stream.write(self._arrive, source, target, HeartbeatChannel.AGENT_TCP)
 
-    def _arrive_once(self, source: str, target: str, what: tuple[Channel, str, int]) -> None:
+    def _arrive_once(self, source: str, target: str, what: tuple[HeartbeatChannel, str, int]) -> None:
         """A datagram; what comes again is a sign of life of nobody."""
         channel, kind, number = what
         if not self._network.reaches(source, target):
@@ -171,10 +163,10 @@ class Heartbeats:
         pulse = node.pulse
         if pulse is None or not node.agent_runs:
             return
-        if pulse.gate.admits(source, kind, _THIS_LIFE_S, number):
+        if pulse.gate.accept_if_new(source, kind, _THIS_LIFE_S, number):
             pulse.hear(source, channel)
 
-    def _arrive(self, source: str, target: str, channel: Channel) -> None:
+    def _arrive(self, source: str, target: str, channel: HeartbeatChannel) -> None:
         node = self._nodes[target]
         self.signs.note(source, target, node.host.loop.now_s)
         if node.pulse is not None and node.agent_runs:
@@ -184,7 +176,7 @@ class Heartbeats:
 
     def _ask(self, source: str) -> None:
         pulse = self._nodes[source].pulse
-        wish = None if pulse is None or pulse.leases is None else pulse.leases.wish()
+        wish = None if pulse is None or pulse.leases is None else pulse.leases.promises_needed()
         if pulse is not None and wish is not None:
             term, targets = wish
             for target in targets:
@@ -197,17 +189,15 @@ class Heartbeats:
         if node.pulse is None or node.pulse.leases is None or not node.agent_runs:
             return
         number, term, _, _ = what
-        if not node.pulse.gate.admits(source, _QUESTION, _THIS_LIFE_S, number):
+        if not node.pulse.gate.accept_if_new(source, _QUESTION, _THIS_LIFE_S, number):
             return
-        for_s = node.pulse.leases.asked(source, term)
+        for_s = node.pulse.leases.give_promise(source, term)
         if for_s is not None:
             until_s = node.pulse.now_s + for_s
             self.granted(target, source, term, node.host.clock.until_s(until_s))
             self._send(target, source, self._answered, (*what, for_s))
 
-    def _answered(
-        self, source: str, target: str, what: tuple[int, int, float, SimPulse, float]
-    ) -> None:
+    def _answered(self, source: str, target: str, what: tuple[int, int, float, SimPulse, float]) -> None:
         """To the agent that asked, and to no later one; once."""
         number, term, sent_s, asker, for_s = what
         node = self._nodes[target]
@@ -215,7 +205,7 @@ class Heartbeats:
             return
         if number in asker.open:
             asker.open.remove(number)
-            asker.leases.granted(Leased(source, term, sent_s, for_s))
+            asker.leases.accept_promise(PeerLease(source, term, sent_s, for_s))
 
 
 def _of_both(each: Mapping[str, float], source: str, target: str) -> float:

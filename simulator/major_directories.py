@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from flightmode.errors import PostgresCommandFailed, SourceNotReady
-from flightmode.model.major_directory import Obstacle, Progress, Stage
+from flightmode.model.upgrade_disk_state import UpgradeDiskState, UpgradeObstacle, UpgradeStage
 from simulator.postgres import SimServer
 from simulator.processes import DOWN, PRIMARY
 from simulator.wal import Data, Wal
@@ -19,7 +19,7 @@ from simulator.wal import Data, Wal
 class Disk:
     """What an upgrade leaves on one machine.  It survives a power cut."""
 
-    progress: Progress = field(default_factory=Progress)
+    progress: UpgradeDiskState = field(default_factory=UpgradeDiskState)
     new: Data | None = None
     upgraded: bool = False
     """pg_upgrade has begun here."""
@@ -43,7 +43,7 @@ def restore(server: SimServer, disk: Disk, lacks: int) -> frozenset[int]:
     data.wal.begin = record.start
     server.kept.append(old)
     server.data = data
-    disk.progress, disk.new, disk.upgraded = Progress(), None, False
+    disk.progress, disk.new, disk.upgraded = UpgradeDiskState(), None, False
     return data.wal.rows()
 
 
@@ -62,7 +62,7 @@ class SimDirectories:
         if method in self._disk.fails:
             raise PostgresCommandFailed(f"{method} failed")
 
-    def _reach(self, stage: Stage) -> None:
+    def _reach(self, stage: UpgradeStage) -> None:
         self._disk.progress = replace(self._disk.progress, stage=stage)
 
     def _stopped(self) -> Data:
@@ -71,23 +71,23 @@ class SimDirectories:
             raise PostgresCommandFailed("there is no data directory")
         return self._server.data
 
-    async def look(self) -> Progress:
+    async def read_progress(self) -> UpgradeDiskState:
         return self._disk.progress
 
-    async def obstacles(self, major: int) -> tuple[Obstacle, ...]:
+    async def find_obstacles(self, major: int) -> tuple[UpgradeObstacle, ...]:
         return ()
 
     async def prepare(self, major: int) -> None:
         await self._takes("prepare", 1.0)
-        self._disk.progress = Progress(Stage.PREPARED, new_major=major)
+        self._disk.progress = UpgradeDiskState(UpgradeStage.PREPARED, new_major=major)
 
-    async def note_slots(self) -> None:
+    async def record_logical_slots(self) -> None:
         await self._takes("note_slots", 0.02)
 
     async def upgrade(self) -> None:
         old = self._stopped()
         assert old.control_state == "shut down", "pg_upgrade runs on a crashed directory"
-        self._reach(Stage.BUILDING)
+        self._reach(UpgradeStage.BUILDING)
         old.linked = self._disk.upgraded = True
         await self._takes("upgrade", 4.0)
         wal = Wal()
@@ -99,11 +99,11 @@ class SimDirectories:
         system = f"8{self._server.dice.randrange(10**15):015d}"
         major = self._disk.progress.new_major
         self._disk.new = Data(system, wal, {}, checkpoint=record.start, major=major)
-        self._reach(Stage.BUILT)
+        self._reach(UpgradeStage.BUILT)
 
     async def build_standby(self, member: str) -> None:
         server, old = self._server, self._stopped()
-        self._reach(Stage.BUILDING)
+        self._reach(UpgradeStage.BUILDING)
         self._disk.built_after = server.started
         await self._takes("build_standby", 1.0)
         source = server.peer(member)
@@ -116,34 +116,34 @@ class SimDirectories:
         records = new.wal.records
         new.wal.records = [r if r.row in mine else replace(r, row=None) for r in records]
         self._disk.new = new
-        self._reach(Stage.BUILT)
+        self._reach(UpgradeStage.BUILT)
 
-    async def switch(self) -> None:
+    async def switch_data_dir(self) -> None:
         await self._takes("switch", 0.05)
         server, disk, old = self._server, self._disk, self._stopped()
-        assert disk.progress.stage is Stage.BUILT, "an incomplete directory is put in place"
+        assert disk.progress.stage is UpgradeStage.BUILT, "an incomplete directory is put in place"
         assert disk.upgraded or disk.built_after == server.started, "the shared files have changed"
         old.linked = True
         server.data, disk.new = disk.new, None
-        self._reach(Stage.SWITCHED)
+        self._reach(UpgradeStage.SWITCHED)
         await self._takes("", 0.02)
 
-    async def carry_over(self) -> None:
+    async def recreate_slots_and_origins(self) -> None:
         await self._takes("carry_over", 0.05)
 
-    async def go_back(self) -> None:
+    async def roll_back(self) -> None:
         await self._takes("go_back", 0.2)
         server, disk = self._server, self._disk
         if disk.upgraded and server.data is not None:
             server.kept.append(self._stopped())
             server.data = None
-        assert disk.upgraded or disk.progress.stage is not Stage.SWITCHED, "too late to go back"
-        disk.progress, disk.new, disk.upgraded = Progress(), None, False
+        assert disk.upgraded or disk.progress.stage is not UpgradeStage.SWITCHED, "too late to go back"
+        disk.progress, disk.new, disk.upgraded = UpgradeDiskState(), None, False
 
     async def finish(self) -> None:
         await self._takes("finish", 2.0)
-        self._reach(Stage.FINISHED)
+        self._reach(UpgradeStage.FINISHED)
 
-    async def remove_old(self) -> None:
+    async def remove_old_directory(self) -> None:
         await self._takes("remove_old", 0.2)
-        self._disk.progress, self._disk.upgraded = Progress(), False
+        self._disk.progress, self._disk.upgraded = UpgradeDiskState(), False

@@ -42,49 +42,31 @@ BY_KEPT: Mapping[str, str] = {
     "an unknown outcome is taken as done": "a-doubt-beside-a-member-that-lags",
     "a new leader begins with the old one in its sync set": "the-fence-of-a-primary-stays-away",
     "a primary goes on beside another leader": "a-person-forces-a-failover-at-once",
-    "commits wait for nobody although a standby is recorded": (
-        "a-leader-is-lost-behind-a-standby-that-lags"
-    ),
+    "commits wait for nobody although a standby is recorded": ("a-leader-is-lost-behind-a-standby-that-lags"),
     "clients see what crash recovery brought back": "a-recovery-that-is-shown-and-then-lost",
-    "clients come in before commits are proven to wait": (
-        "clients-come-in-before-commits-wait-again"
-    ),
+    "clients come in before commits are proven to wait": ("clients-come-in-before-commits-wait-again"),
     "a copy is made of a node that is counted on": "a-copy-is-asked-for-of-who-is-counted-on",
     "a node that is counted on is rewound": "names-that-are-set-during-a-promotion",
     "an unknown outcome is taken as lost": "a-claim-in-doubt-and-etcd-gone",
-    "a renewal that is read back counts from the reading": (
-        "a-promotion-that-is-wedged-and-nobody-else"
-    ),
-    "whatever is read after a doubt counts as a renewal": (
-        "a-promotion-that-is-wedged-and-nobody-else"
-    ),
+    "a renewal that is read back counts from the reading": ("a-promotion-that-is-wedged-and-nobody-else"),
+    "whatever is read after a doubt counts as a renewal": ("a-promotion-that-is-wedged-and-nobody-else"),
     "the detach is not verified": "a-receiver-that-lingers-behind-a-link-that-returns",
     "commits stop waiting before the degrade is recorded": "commits-that-stop-waiting-too-early",
     "a doubt is forgotten by the leader": "a-doubt-of-the-leader",
-    "a standby is recorded before commits are known to wait for it": (
-        "a-standby-is-recorded-while-etcd-answers-badly"
-    ),
-    "a standby is recorded that has not flushed everything": (
-        "a-standby-is-recorded-while-etcd-answers-badly"
-    ),
+    "a standby is recorded before commits are known to wait for it": ("a-standby-is-recorded-while-etcd-answers-badly"),
+    "a standby is recorded that has not flushed everything": ("a-standby-is-recorded-while-etcd-answers-badly"),
     "two timelines of one number are taken for one": "two-promoted-apart",
     "a promotion that was cut in two goes on as a primary": "a-promotion-that-is-cut-in-two",
     "a promotion that hangs is waited for without end": "a-promotion-that-is-wedged",
     "the long permission of a pause outlives it": "a-leader-that-hangs-as-a-pause-ends",
-    "what was known of an earlier life counts as confirmed": (
-        "a-swap-of-an-earlier-life-arrives-just-before"
-    ),
-    "a crashed primary is started as a standby's copy would be": (
-        "a-primary-that-died-is-cut-off-as-it-comes-back"
-    ),
+    "what was known of an earlier life counts as confirmed": ("a-swap-of-an-earlier-life-arrives-just-before"),
+    "a crashed primary is started as a standby's copy would be": ("a-primary-that-died-is-cut-off-as-it-comes-back"),
     "a standby without room claims": "a-standby-whose-disk-is-full",
     "Postgres starts although its handover is offered": "a-handover-and-a-start-beside-it",
     "a switchover to who is not promotable": "a-switchover-while-alone",
     "who was passed over is rewound": "a-leader-that-was-passed-over-returns",
     "who was passed over follows where it is": "a-namesake-that-somebody-follows",
-    "only the leader counts as passed over": (
-        "a-third-node-holds-more-than-the-one-that-was-forced"
-    ),
+    "only the leader counts as passed over": ("a-third-node-holds-more-than-the-one-that-was-forced"),
     "who makes room for another machine does not count as passed over": (
         "a-node-that-makes-room-holds-more-than-the-one-that-was-forced"
     ),
@@ -92,12 +74,8 @@ BY_KEPT: Mapping[str, str] = {
     "an offered handover is waited for without end": "an-offer-that-nobody-takes",
     "who waits goes by its own ttl": "a-ttl-that-differs",
     "what is left of a longer permission is forgotten": "a-ttl-that-shrinks",
-    "WAL from the backups counts as a copy": (
-        "a-standby-that-was-passed-over-gets-wal-from-the-backups"
-    ),
-    "a standby whose WAL is gone at its leader waits for it": (
-        "a-copy-that-was-cut-off-and-its-wal-gone"
-    ),
+    "WAL from the backups counts as a copy": ("a-standby-that-was-passed-over-gets-wal-from-the-backups"),
+    "a standby whose WAL is gone at its leader waits for it": ("a-copy-that-was-cut-off-and-its-wal-gone"),
     **BY_PLAN,
     **GIVEN_BY_PLAN,
     **BY_PEOPLE,
@@ -111,7 +89,7 @@ BY_KEPT: Mapping[str, str] = {
 
 ALL = (*MUTANTS, *FAST, *GIVEN, *RETURN, *PEOPLE, *GUARDS, *CALM, *MAJORITY, *UNHEARD, *NUMBERS)
 
-_CHECK = ("decide/__init__.py", "    check(view, decision)\n", "")
+_CHECK = ("decide/__init__.py", "    check_invariants(view, decision)\n", "")
 
 
 def main(names: str = "", *, known: bool = False, every: int = 1, first: int = 0) -> int:
@@ -147,9 +125,7 @@ def _found(mutant: Mutant, *, known: bool) -> bool:
     with tempfile.TemporaryDirectory(prefix="mutant-") as place:
         plant(mutant, Path(place))
         argv = [sys.executable, "-m", "simulator", *_seeds(mutant, known=known), "--first"]
-        done = subprocess.run(
-            argv, cwd=place, env=dict(os.environ, PYTHONPATH=place), capture_output=True, text=True
-        )
+        done = subprocess.run(argv, cwd=place, env=dict(os.environ, PYTHONPATH=place), capture_output=True, text=True)
     took_s = time.monotonic() - began_s
     lines = done.stdout.splitlines()
     how = next((line.strip() for line in lines if "VIOLATED" in line), "SURVIVED " + done.stderr)

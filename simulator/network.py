@@ -73,12 +73,7 @@ class Network:
     def talk(self, one: str, other: str) -> bool:
         """Whether both directions work and both machines run."""
         hosts = self.hosts
-        return (
-            hosts[one].up
-            and hosts[other].up
-            and self.reaches(one, other)
-            and self.reaches(other, one)
-        )
+        return hosts[one].up and hosts[other].up and self.reaches(one, other) and self.reaches(other, one)
 
     def delay_s(self, source: str, target: str, dice: Random | None = None) -> float:
         if source == target:
@@ -101,9 +96,7 @@ class Network:
         if host.up:
             host.later(self.delay_s(source, target), self._arrive, source, target, act, args)
 
-    def _arrive(
-        self, source: str, target: str, act: Callable[..., object], args: tuple[Any, ...]
-    ) -> None:
+    def _arrive(self, source: str, target: str, act: Callable[..., object], args: tuple[Any, ...]) -> None:
         if self.reaches(source, target):
             act(*args)
 
@@ -111,9 +104,7 @@ class Network:
 class Stream:
     """One direction of a connection: in order, again and again until it arrives."""
 
-    def __init__(
-        self, network: Network, source: str, target: str, dice: Random | None = None
-    ) -> None:
+    def __init__(self, network: Network, source: str, target: str, dice: Random | None = None) -> None:
         self._network = network
         self._dice = dice
         self._source = network.hosts[source]

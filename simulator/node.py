@@ -5,14 +5,14 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from random import Random
 
-from flightmode.agent.act import Done
-from flightmode.agent.journal import Silence
+from flightmode.agent.action_executor import ActionOutcome
+from flightmode.agent.adapters import AgentAdapters
+from flightmode.agent.journal import RepeatFilter
 from flightmode.agent.loop import Agent
-from flightmode.agent.observe import Identity
-from flightmode.agent.ports import Hands
-from flightmode.decide.describe import in_words
+from flightmode.agent.observe import NodeIdentity
+from flightmode.decide.describe_actions import describe_action
 from flightmode.model.decision import Decision
-from flightmode.model.member import Node, NodeKind
+from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.model.policy import Policy
 from flightmode.model.view import View
 from simulator.fence import FenceProcess, SimFence
@@ -40,19 +40,19 @@ class StoryJournal:
         self._node = node
         self._history = history
         self._loop = loop
-        self._silence = Silence()
+        self._silence = RepeatFilter()
         self._broken: set[str] = set()
         self.last: Decision | None = None
 
-    def write(self, view: View, decision: Decision, outcomes: tuple[Done, ...]) -> None:
+    def write(self, view: View, decision: Decision, outcomes: tuple[ActionOutcome, ...]) -> None:
         self.last = decision
         told = (*(result.error for result in view.results), *(done.error for done in outcomes))
         for error in (decision.problem, *told):
             if error is not None and error.startswith(_OURS):
                 self._broke(error)
-        if self._silence.hides(view, decision, outcomes):
+        if self._silence.should_omit(view, decision, outcomes):
             return
-        done = "; ".join(in_words(one.action) + _failed(one) for one in outcomes)
+        done = "; ".join(describe_action(one.action) + _failed(one) for one in outcomes)
         what = f"{decision.rule}: {decision.why}" + (f" -> {done}" if done else "")
         self._history.tell(self._loop.time(), self._node, what)
 
@@ -62,7 +62,7 @@ class StoryJournal:
             self._history.add(Broke(self._loop.time(), self._node, error))
 
 
-def _failed(done: Done) -> str:
+def _failed(done: ActionOutcome) -> str:
     return "" if done.error is None else f" (FAILED: {done.error})"
 
 
@@ -70,7 +70,13 @@ class SimNode:
     """A host with an agent; on a database host also a fence and Postgres."""
 
     def __init__(
-        self, node: Node, host: Host, etcd: Etcd, policy: Policy, history: History, dice: Random
+        self,
+        node: ClusterNode,
+        host: Host,
+        etcd: Etcd,
+        policy: Policy,
+        history: History,
+        dice: Random,
     ) -> None:
         self.node = node
         self.name = node.name
@@ -140,9 +146,9 @@ class SimNode:
         self.pulse = SimPulse(self.host, peers, self._gate, lambda: self._etcd.moods.round_trip_s)
         placing = SimPlacing(self._etcd, self._gate)
         clock, pulse = self.host.clock, self.pulse
-        hands = Hands(clock, store, CLUSTER, postgres, fence, placing, pulse, refilling=postgres)
+        hands = AgentAdapters(clock, store, CLUSTER, postgres, fence, placing, pulse, refilling=postgres)
         hands = replace(hands, major=major)
-        identity = Identity(self.node, f"machine-{self.host.name}", "sim")
+        identity = NodeIdentity(self.node, f"machine-{self.host.name}", "sim")
         policy = replace(self._policy, nodes=nodes, ttl_s=self.ttl_s)
         self.agent = Agent(identity, policy, hands, self.journal)
         self.agent_since_s = self.host.loop.time()
@@ -172,7 +178,7 @@ class SimNode:
         assert agent is not None
 
         async def end() -> None:
-            await agent.end()
+            await agent.renew_before_exit()
             self.kill_agent()
 
         self._ending = asyncio.get_running_loop().create_task(end())

@@ -15,12 +15,12 @@ the first, the mutant removes both, because either one alone prevents the harm:
 
 These rules have no mutant, because the harm that they prevent needs other bugs first:
 
-- The term is checked again before each action (agent/act.py): nothing reads the store between a
+- The term is checked again before each action (agent/action_executor.py): nothing reads the store between a
   decision and its actions.  Only a start waits in between, and the fence accepts neither an older
   term nor a deadline that is over.
 - The sync names are cleared before a promotion: following and detaching have cleared them already.
 - A claiming node gives no promise, and a node that has promised since its observation doesn't claim
-  (agent/lease.py, agent/act.py): a promise needs a store that did not answer the last read, a claim
+  (agent/lease.py, agent/action_executor.py): a promise needs a store that did not answer the last read, a claim
   needs one that did, and there is no read in between.
 - A node that takes back a term that it gave checks that its PostgreSQL stopped cleanly: it only
   gives the term after such a stop.
@@ -65,8 +65,8 @@ MUTANTS = (
         (
             (
                 "decide/election.py",
-                "if state.mode is not Mode.SYNC or view.me.name not in state.sync or paused(view):",
-                "if paused(view):",
+                "if state.mode is not CommitMode.SYNC or view.me.name not in state.sync or is_paused(view):",
+                "if is_paused(view):",
             ),
         ),
     ),
@@ -75,8 +75,8 @@ MUTANTS = (
         (
             (
                 "decide/election.py",
-                "    if silent_for_s(view) >= lease_s(view):\n        return f",
-                "    if silent_for_s(view) >= lease_s(view) / 2:\n        return f",
+                "    if state_unchanged_s(view) >= leader_ttl_s(view):\n        return f",
+                "    if state_unchanged_s(view) >= leader_ttl_s(view) / 2:\n        return f",
             ),
         ),
     ),
@@ -84,8 +84,8 @@ MUTANTS = (
         "who waits goes by its own ttl",
         (
             (
-                "decide/permission.py",
-                "    return max(view.policy.ttl_s, state_of(view).ttl_s)\n",
+                "decide/primary_permission.py",
+                "    return max(view.policy.ttl_s, cluster_state_of(view).ttl_s)\n",
                 "    return view.policy.ttl_s\n",
             ),
         ),
@@ -94,7 +94,7 @@ MUTANTS = (
         "what is left of a longer permission is forgotten",
         (
             (
-                "decide/permission.py",
+                "decide/primary_permission.py",
                 "    return max(view.policy.ttl_s, fence.deadline_s - view.now_s)\n",
                 "    return view.policy.ttl_s\n",
             ),
@@ -104,9 +104,9 @@ MUTANTS = (
         "commits stop waiting before the degrade is recorded",
         (
             (
-                "decide/quorum.py",
-                'alone = (swap(view, "degrade", solo), LiftFence(term), SetSyncNames(term, ()))',
-                'alone = (SetSyncNames(term, ()), swap(view, "degrade", solo))',
+                "decide/sync_set.py",
+                'alone = (build_swap(view, "degrade", solo), LiftFence(term), SetSyncNames(term, ()))',
+                'alone = (SetSyncNames(term, ()), build_swap(view, "degrade", solo))',
             ),
         ),
     ),
@@ -114,14 +114,14 @@ MUTANTS = (
         "a standby is recorded before commits are known to wait for it",
         (
             (
-                "decide/quorum.py",
+                "decide/sync_set.py",
                 "if names != (candidate,) or view.server.sync_since is None:",
                 "if names != (candidate,):",
             ),
             (
-                "decide/quorum.py",
-                "not _holds_everything(view, candidate) or not _permission_left(view)",
-                "not _permission_left(view)",
+                "decide/sync_set.py",
+                "not _has_all_commits(view, candidate) or not _has_permission_time_left(view)",
+                "not _has_permission_time_left(view)",
             ),
         ),
     ),
@@ -129,9 +129,9 @@ MUTANTS = (
         "a standby is recorded that has not flushed everything",
         (
             (
-                "decide/quorum.py",
-                "not _holds_everything(view, candidate) or not _permission_left(view)",
-                "not _permission_left(view)",
+                "decide/sync_set.py",
+                "not _has_all_commits(view, candidate) or not _has_permission_time_left(view)",
+                "not _has_permission_time_left(view)",
             ),
         ),
     ),
@@ -139,8 +139,8 @@ MUTANTS = (
         "an unknown outcome is taken as lost",
         (
             (
-                "agent/act.py",
-                "            self._tracker.doubted(action.expected_revision, ours)\n",
+                "agent/action_executor.py",
+                "            self._tracker.record_uncertain_write(action.expected_revision, ours)\n",
                 "",
             ),
         ),
@@ -149,29 +149,33 @@ MUTANTS = (
         "a renewal that is read back counts from the reading",
         (
             (
-                "store/tracker.py",
-                "Renewed(ours.term, seen_s, ",
-                "Renewed(ours.term, self._now_s(), ",
+                "store/view_tracker.py",
+                "LastRenewal(ours.term, seen_s, ",
+                "LastRenewal(ours.term, self._now_s(), ",
             ),
         ),
     ),
     Mutant(
         "whatever is read after a doubt counts as a renewal",
         (
-            ("store/tracker.py", "self._doubted[0] == state:", "state is not None:"),
-            ("store/tracker.py", "Renewed(ours.term, seen_s, ", "Renewed(state.term, sent_s, "),
+            ("store/view_tracker.py", "self._doubted[0] == state:", "state is not None:"),
+            (
+                "store/view_tracker.py",
+                "LastRenewal(ours.term, seen_s, ",
+                "LastRenewal(state.term, sent_s, ",
+            ),
         ),
     ),
     Mutant(
         "an unknown outcome is taken as done",
         (
             (
-                "agent/act.py",
-                "doubted(action.expected_revision, ours)\n            raise\n",
-                "doubted(0)\n            txn = Txn(True, action.expected_revision + 1)\n",
+                "agent/action_executor.py",
+                "record_uncertain_write(action.expected_revision, ours)\n            raise\n",
+                "record_uncertain_write(0)\n            txn = Txn(True, action.expected_revision + 1)\n",
             ),
             (
-                "agent/act.py",
+                "agent/action_executor.py",
                 "from flightmode.store.port import Compare, Delete, Put",
                 "from flightmode.store.port import Compare, Delete, Put, Txn",
             ),
@@ -186,7 +190,7 @@ MUTANTS = (
                 "    if view.now_s < 0:\n",
             ),
             (
-                "decide/permission.py",
+                "decide/primary_permission.py",
                 "    if view.store.in_doubt is not None:\n        return False\n",
                 "",
             ),
@@ -196,7 +200,7 @@ MUTANTS = (
         "permission counts from the answer",
         (
             (
-                "agent/act.py",
+                "agent/action_executor.py",
                 "        if state.leader == self._me:\n            self._tracker.renewed",
                 "        sent_s = self._hands.clock.now_s()\n"
                 "        if state.leader == self._me:\n            self._tracker.renewed",
@@ -205,15 +209,15 @@ MUTANTS = (
     ),
     Mutant(
         "the margin is added",
-        (("decide/permission.py", "(1 - view.policy.margin)", "(1 + view.policy.margin)"),),
+        (("decide/primary_permission.py", "(1 - view.policy.margin)", "(1 + view.policy.margin)"),),
     ),
     Mutant(
         "the fence has no deadline when a standby becomes promotable",
         (
             (
-                "decide/permission.py",
-                "    if solo_confirmed(view) and not adding:\n",
-                "    if fence.lifted or (solo_confirmed(view) and not adding):\n",
+                "decide/primary_permission.py",
+                "    if is_solo_confirmed(view) and not adding:\n",
+                "    if fence.lifted or (is_solo_confirmed(view) and not adding):\n",
             ),
         ),
     ),
@@ -221,8 +225,8 @@ MUTANTS = (
         "the deadline stays in mode solo",
         (
             (
-                "decide/permission.py",
-                "    if solo_confirmed(view) and not adding:\n",
+                "decide/primary_permission.py",
+                "    if is_solo_confirmed(view) and not adding:\n",
                 "    if view.now_s < 0:\n",
             ),
         ),
@@ -232,7 +236,7 @@ MUTANTS = (
         (
             (
                 "decide/election.py",
-                "view.me.name not in state.sync or paused(view):",
+                "view.me.name not in state.sync or is_paused(view):",
                 "view.me.name not in state.sync:",
             ),
         ),
@@ -242,8 +246,8 @@ MUTANTS = (
         (
             (
                 "decide/leader.py",
-                '    if solo_confirmed(view):\n        return answer(view, "leading: admit"',
-                '    if view.now_s > 0:\n        return answer(view, "leading: admit"',
+                '    if is_solo_confirmed(view):\n        return make_decision(view, "decide_as_leader: admit"',
+                '    if view.now_s > 0:\n        return make_decision(view, "decide_as_leader: admit"',
             ),
         ),
     ),
@@ -262,7 +266,7 @@ MUTANTS = (
         (
             (
                 "decide/switchover.py",
-                "    if state.mode is not Mode.SYNC:\n",
+                "    if state.mode is not CommitMode.SYNC:\n",
                 "    if view.now_s < 0:\n",
             ),
             ("decide/switchover.py", "    if target not in state.sync:\n", "    if not target:\n"),
@@ -273,7 +277,7 @@ MUTANTS = (
             ),
             (
                 "decide/switchover.py",
-                "    if target not in state_of(view).sync:\n",
+                "    if target not in cluster_state_of(view).sync:\n",
                 "    if not target:\n",
             ),
         ),
@@ -296,9 +300,9 @@ MUTANTS = (
         "the fence is lifted whatever the mode",
         (
             (
-                "decide/permission.py",
-                "    if solo_confirmed(view) and not adding:\n",
-                "    if confirmed(view) and not adding:\n",
+                "decide/primary_permission.py",
+                "    if is_solo_confirmed(view) and not adding:\n",
+                "    if is_state_confirmed(view) and not adding:\n",
             ),
         ),
     ),
@@ -306,7 +310,7 @@ MUTANTS = (
         "the state is written without comparing",
         (
             (
-                "agent/act.py",
+                "agent/action_executor.py",
                 "self._hands.store.commit((compare,), tuple(ops))",
                 "self._hands.store.commit((), tuple(ops))",
             ),
@@ -321,11 +325,11 @@ MUTANTS = (
         (
             (
                 "decide/election.py",
-                "        mode=Mode.SOLO,\n        sync=(),\n",
-                "        mode=Mode.SYNC,\n        sync=(state.leader,),\n",
+                "        mode=CommitMode.SOLO,\n        sync=(),\n",
+                "        mode=CommitMode.SYNC,\n        sync=(state.leader,),\n",
             ),
             (
-                "decide/quorum.py",
+                "decide/sync_set.py",
                 "    if view.server.admits_clients and view.server.sync_names != (holder,):\n",
                 "    if view.now_s < 0:\n",
             ),
@@ -335,7 +339,7 @@ MUTANTS = (
         "the silence counts from the first look, not from the last change",
         (
             (
-                "store/tracker.py",
+                "store/view_tracker.py",
                 "state_changed_s=self._view.state_changed_s if unchanged else now_s,",
                 "state_changed_s=self._view.state_changed_s if self._view.read_s >= 0 else now_s,",
             ),
@@ -343,13 +347,19 @@ MUTANTS = (
     ),
     Mutant(
         "a primary goes on beside another leader",
-        (("decide/follower.py", "    if _plays_primary(view):\n", "    if view.now_s < 0:\n"),),
+        (
+            (
+                "decide/follower.py",
+                "    if _is_running_as_primary(view):\n",
+                "    if view.now_s < 0:\n",
+            ),
+        ),
     ),
     Mutant(
         "a promotion that was cut in two goes on as a primary",
         (
             (
-                "model/server.py",
+                "model/postgres_state.py",
                 "not self.standby_signal and self.control_state not in _OF_A_STANDBY",
                 "not self.standby_signal",
             ),
@@ -360,8 +370,8 @@ MUTANTS = (
         (
             (
                 "decide/requests.py",
-                '    actions = (*fence_actions(after), swap(view, "resume", without))\n',
-                '    actions = (swap(view, "resume", without),)\n',
+                '    actions = (*fence_actions(after), build_swap(view, "resume", without))\n',
+                '    actions = (build_swap(view, "resume", without),)\n',
             ),
             (
                 "decide/requests.py",
@@ -394,7 +404,7 @@ MUTANTS = (
         "a standby that is silent is waited for without end",
         (
             (
-                "decide/quorum.py",
+                "decide/sync_set.py",
                 "    if relieved or lost:\n",
                 "    if relieved:\n",
             ),
@@ -404,17 +414,17 @@ MUTANTS = (
         "commits wait for nobody although a standby is recorded",
         (
             (
-                "decide/quorum.py",
-                "    if not view.server.sync_names or busy or not solo_confirmed(view):\n",
+                "decide/sync_set.py",
+                "    if not view.server.sync_names or busy or not is_solo_confirmed(view):\n",
                 "    if not view.server.sync_names or busy:\n",
             ),
             (
-                "decide/quorum.py",
-                "return _keep(view)\n",
-                "return _keep(view) or (None if _candidate(view) else wait_for_nobody(view))\n",
+                "decide/sync_set.py",
+                "return _maintain_sync_standby(view)\n",
+                "return _maintain_sync_standby(view) or (None if _choose_sync_candidate(view) else clear_sync_standby_names(view))\n",
             ),
             (
-                "decide/quorum.py",
+                "decide/sync_set.py",
                 "    if view.server.admits_clients and view.server.sync_names != (holder,):\n",
                 "    if view.now_s < 0:\n",
             ),
@@ -424,14 +434,14 @@ MUTANTS = (
         "what was known of an earlier life counts as confirmed",
         (
             (
-                "decide/permission.py",
-                "    return _renewed_now(view) or view.store.saw_term_begin\n",
+                "decide/primary_permission.py",
+                "    return _is_renewed_this_term(view) or view.store.saw_term_begin\n",
                 "    return True\n",
             ),
             (
                 "decide/leader.py",
-                "        return replace(decision, actions=(*told, renew(view), *others))\n",
-                "        return replace(decision, actions=(*decision.actions, renew(view)))\n",
+                "        return replace(decision, actions=(*told, build_renewal(view), *others))\n",
+                "        return replace(decision, actions=(*decision.actions, build_renewal(view)))\n",
             ),
         ),
     ),
@@ -440,8 +450,8 @@ MUTANTS = (
         (
             (
                 "decide/leader.py",
-                "    role = Role.PRIMARY if data.was_primary else Role.STANDBY\n",
-                "    role = Role.STANDBY\n",
+                "    role = PostgresRole.PRIMARY if data.was_primary else PostgresRole.STANDBY\n",
+                "    role = PostgresRole.STANDBY\n",
             ),
         ),
     ),

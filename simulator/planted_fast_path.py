@@ -16,29 +16,31 @@ BY_PLAN = {
     "the agent's heartbeats are not listened to": "a-fence-hangs-and-only-the-agent-is-heard",
     "a suspicion of any age counts": "a-witness-that-said-something-long-ago",
     "half the time is long enough": "a-short-cut",
-    "a lost leader is replaced by who is not in the sync set": (
-        "a-leader-lost-while-its-standby-is-not-promotable"
-    ),
+    "a lost leader is replaced by who is not in the sync set": ("a-leader-lost-while-its-standby-is-not-promotable"),
     "a lost leader is replaced without a detach": "a-link-that-returns-before-the-promotion",
     "a claim although a promise stands": "etcd-returns-as-the-leader-is-lost",
     "a promise counts from its answer": "a-promise-over-a-slow-link",
     "the margin is added to a promise": "etcd-returns-as-the-leader-is-lost",
     "a promise is taken for more than it is": "a-promise-over-a-slow-link",
     "a promise although a claim is in doubt": "a-claim-in-doubt-and-etcd-gone",
-    "a promise although a claim of an earlier life may arrive": (
-        "a-claim-of-an-earlier-life-and-etcd-gone"
-    ),
+    "a promise although a claim of an earlier life may arrive": ("a-claim-of-an-earlier-life-and-etcd-gone"),
 }
 """The kept plan that finds each."""
 
 FAST = (
     Mutant(
         "one observer suffices",
-        ((_LOST, "if suspects(view) is None or other is None:", "if suspects(view) is None:"),),
+        (
+            (
+                _LOST,
+                "if term_if_leader_lost(view) is None or other is None:",
+                "if term_if_leader_lost(view) is None:",
+            ),
+        ),
     ),
     Mutant(
         "the other observer alone suffices",
-        ((_LOST, "if suspects(view) is None or other is None:", "if other is None:"),),
+        ((_LOST, "if term_if_leader_lost(view) is None or other is None:", "if other is None:"),),
     ),
     Mutant(
         "WAL is no sign of life",
@@ -91,8 +93,8 @@ FAST = (
         (
             (
                 _LOST,
-                "view.me.name not in state.sync or paused(view):\n        return None\n",
-                "view.me.name not in state.sync or paused(view):\n        return _lost(view)\n",
+                "view.me.name not in state.sync or is_paused(view):\n        return None\n",
+                "view.me.name not in state.sync or is_paused(view):\n        return _host_lost_reason(view)\n",
             ),
         ),
     ),
@@ -110,10 +112,10 @@ FAST = (
     Mutant(
         "a claim although a promise stands",
         (
-            (_LOST, "    if promised(view):\n        return None\n", ""),
+            (_LOST, "    if has_active_promise(view):\n        return None\n", ""),
             (
-                "agent/act.py",
-                "        if self._leases.promised and not offered:\n",
+                "agent/action_executor.py",
+                "        if self._leases.has_promised and not offered:\n",
                 "        if False:\n",
             ),
         ),
@@ -123,14 +125,13 @@ FAST = (
         (
             (
                 "agent/lease.py",
-                "        newer = known is None or (known.term, known.sent_s)"
-                " < (leased.term, leased.sent_s)\n",
+                "        newer = known is None or (known.term, known.sent_s) < (leased.term, leased.sent_s)\n",
                 "        newer = known is None or known is not leased\n",
             ),
             (
                 "agent/lease.py",
                 "            self.leased = leased\n",
-                "            self.leased = Leased(\n"
+                "            self.leased = PeerLease(\n"
                 "                leased.by, leased.term, self._clock.now_s(), leased.for_s\n"
                 "            )\n",
             ),

@@ -11,20 +11,12 @@ BY_PLAN_OF_GUARDS = {
     "a deadline is taken that was on its way as the machine stood still": (
         "a-machine-stands-still-as-its-fence-is-told"
     ),
-    "standstills that are too short to be a jump do not add up": (
-        "a-machine-stands-still-twice-for-less-than-a-jump"
-    ),
-    "a standstill between a renewal and its grant is forgotten": (
-        "a-machine-stands-still-before-and-after-a-grant"
-    ),
-    "a shorter ttl is recorded while the fence can't be asked": (
-        "a-ttl-that-shrinks-while-the-fence-hangs"
-    ),
+    "standstills that are too short to be a jump do not add up": ("a-machine-stands-still-twice-for-less-than-a-jump"),
+    "a standstill between a renewal and its grant is forgotten": ("a-machine-stands-still-before-and-after-a-grant"),
+    "a shorter ttl is recorded while the fence can't be asked": ("a-ttl-that-shrinks-while-the-fence-hangs"),
     "a promise cuts a pause short": "a-promise-in-a-pause",
     "the fence hears late of a pause": "an-agent-dies-as-a-pause-is-recorded",
-    "a promotion that stands still is asked for without end": (
-        "a-promotion-that-is-wedged-and-nobody-else"
-    ),
+    "a promotion that stands still is asked for without end": ("a-promotion-that-is-wedged-and-nobody-else"),
     "decisions rest on serializable reads": "a-pause-that-ended-and-a-member-that-lags",
 }
 """The kept plan that finds each."""
@@ -34,7 +26,7 @@ GUARDS = (
         "a shorter ttl is recorded while the fence can't be asked",
         (
             (
-                "decide/permission.py",
+                "decide/primary_permission.py",
                 "        return max(view.policy.ttl_s, state.ttl_s)\n    if fence.lifted",
                 "        return view.policy.ttl_s\n    if fence.lifted",
             ),
@@ -46,8 +38,7 @@ GUARDS = (
             (
                 "simulator/memory/fence_deadline.py",
                 "        if moved_s <= JUMP_S:\n            return 0.0\n",
-                "        if moved_s <= JUMP_S:\n            self._settled_s = apart_s\n"
-                "            return 0.0\n",
+                "        if moved_s <= JUMP_S:\n            self._settled_s = apart_s\n            return 0.0\n",
             ),
         ),
     ),
@@ -99,7 +90,7 @@ GUARDS = (
         "a paused leader is fenced",
         (
             (
-                "decide/permission.py",
+                "decide/primary_permission.py",
                 "    if state.pause is not None:\n",
                 "    if view.now_s < 0:\n",
             ),
@@ -110,8 +101,8 @@ GUARDS = (
         (
             (
                 "decide/switchover.py",
-                "member.run is Run.STANDBY and member.position > data.position:",
-                "member.run is Run.STANDBY:",
+                "member.run is PostgresRunState.STANDBY and member.position > data.position:",
+                "member.run is PostgresRunState.STANDBY:",
             ),
         ),
     ),
@@ -120,7 +111,7 @@ GUARDS = (
         (
             (
                 "decide/hung_primary.py",
-                "(_times_alone(view) if successor is None else 1)",
+                "(_solo_timeout_factor(view) if successor is None else 1)",
                 "1",
             ),
         ),
@@ -130,8 +121,8 @@ GUARDS = (
         (
             (
                 "decide/hung_primary.py",
-                "    hangs_s = _deaf_s(view) if successor is None else _useless_s(view)\n",
-                "    hangs_s = _useless_s(view)\n",
+                "    hangs_s = _no_connection_s(view) if successor is None else _probe_failing_s(view)\n",
+                "    hangs_s = _probe_failing_s(view)\n",
             ),
         ),
     ),
@@ -149,12 +140,12 @@ GUARDS = (
         "decisions rest on serializable reads",
         (
             (
-                "store/tracker.py",
+                "store/view_tracker.py",
                 "            snapshot = await self._store.read(self._prefix)\n",
                 "            snapshot = await self._store.read(self._prefix, serializable=True)\n",
             ),
             (
-                "store/tracker.py",
+                "store/view_tracker.py",
                 "            if snapshot.revision < self.revision:\n",
                 "            if snapshot.revision < 0:\n",
             ),

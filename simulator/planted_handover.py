@@ -18,7 +18,7 @@ GIVEN = (
         (
             (
                 "decide/requests.py",
-                "    if view.server.run is not Run.PRIMARY:\n        return stop\n",
+                "    if view.server.run is not PostgresRunState.PRIMARY:\n        return stop\n",
                 "    return stop\n",
             ),
         ),
@@ -29,10 +29,10 @@ GIVEN = (
             (
                 "decide/requests.py",
                 '        memory = replace(view.memory, task=None, task_stage="")\n'
-                "        result = view.result(JobKind.STOP)\n",
-                "        memory = view.memory\n        result = view.result(JobKind.STOP)\n",
+                "        result = view.job_result(JobKind.STOP)\n",
+                "        memory = view.memory\n        result = view.job_result(JobKind.STOP)\n",
             ),
-            ("decide/update_memory.py", "    memory = _task(view, memory)\n", ""),
+            ("decide/update_memory.py", "    memory = _forget_finished_task(view, memory)\n", ""),
         ),
     ),
     Mutant(
@@ -40,7 +40,7 @@ GIVEN = (
         (
             (
                 "decide/promotion.py",
-                '        return (swap(view, "take up", replace(state, given=False)),)\n',
+                '        return (build_swap(view, "take up", replace(state, given=False)),)\n',
                 "        return ()\n",
             ),
         ),
@@ -60,8 +60,8 @@ GIVEN = (
         (
             (
                 "decide/follower.py",
-                "    return take_back(view, data) or _rejoin(view, data, leader)\n",
-                "    return _rejoin(view, data, leader)\n",
+                "    return take_back_term(view, data) or _rejoin_as_standby(view, data, leader)\n",
+                "    return _rejoin_as_standby(view, data, leader)\n",
             ),
         ),
     ),
@@ -70,7 +70,7 @@ GIVEN = (
         (
             (
                 "decide/promotion.py",
-                "    return first_life or state_of(view).given\n",
+                "    return first_life or cluster_state_of(view).given\n",
                 "    return first_life or view.now_s > 0\n",
             ),
         ),
@@ -79,7 +79,7 @@ GIVEN = (
         "an agent that is new takes the term for one that it saw begin",
         (
             (
-                "store/tracker.py",
+                "store/view_tracker.py",
                 "before is None:\n            return False\n",
                 "before is None:\n            return state is not None\n",
             ),
@@ -90,8 +90,8 @@ GIVEN = (
         (
             (
                 "decide/switchover.py",
-                '    if data is None or data.control_state != "shut down":\n        return _undo(',
-                "    if data is None:\n        return _undo(",
+                '    if data is None or data.control_state != "shut down":\n        return _abort_switchover(',
+                "    if data is None:\n        return _abort_switchover(",
             ),
         ),
     ),
@@ -100,7 +100,7 @@ GIVEN = (
         (
             (
                 "decide/hung_primary.py",
-                "is not None or begins_or_ends(view):\n",
+                "is not None or is_starting_or_stopping(view):\n",
                 "is not None or view.job is not None:\n",
             ),
         ),
@@ -110,25 +110,13 @@ GIVEN = (
 BY_PLAN = {
     "a planned stop is not said before": "a-primary-is-restarted-in-its-place",
     "a planned stop gives nobody the time to hear of it": "a-primary-is-restarted-in-its-place",
-    "who was restarted goes on saying that it is about to be stopped": (
-        "a-primary-is-restarted-in-its-place"
-    ),
-    "a given term is used before it was taken up": (
-        "the-target-of-a-switchover-is-cut-off-as-it-is-promoted"
-    ),
-    "a term that was taken up is taken back": (
-        "the-target-of-a-switchover-is-cut-off-as-it-is-promoted"
-    ),
+    "who was restarted goes on saying that it is about to be stopped": ("a-primary-is-restarted-in-its-place"),
+    "a given term is used before it was taken up": ("the-target-of-a-switchover-is-cut-off-as-it-is-promoted"),
+    "a term that was taken up is taken back": ("the-target-of-a-switchover-is-cut-off-as-it-is-promoted"),
     "nobody takes a given term back": "the-target-of-a-switchover-loses-its-power",
-    "a term is given back although a promotion was asked for": (
-        "a-fence-hangs-while-a-promotion-is-slow"
-    ),
-    "an agent that is new takes the term for one that it saw begin": (
-        "a-new-agent-while-a-promotion-is-slow"
-    ),
-    "the term is given away whatever way Postgres ended": (
-        "a-primary-that-dies-as-it-is-stopped-for-a-switchover"
-    ),
+    "a term is given back although a promotion was asked for": ("a-fence-hangs-while-a-promotion-is-slow"),
+    "an agent that is new takes the term for one that it saw begin": ("a-new-agent-while-a-promotion-is-slow"),
+    "the term is given away whatever way Postgres ended": ("a-primary-that-dies-as-it-is-stopped-for-a-switchover"),
     "a job keeps a hung primary alive": "a-disk-that-stalls-in-a-switchover",
 }
 """The kept plan that finds it."""

@@ -4,9 +4,7 @@ from simulator.planted import Mutant
 
 BY_PLAN_OF_CALM = {
     "only one standby gets a slot": "three-nodes-that-are-left-alone",
-    "who is counted on is replaced as soon as another one is fit": (
-        "three-nodes-that-are-left-alone"
-    ),
+    "who is counted on is replaced as soon as another one is fit": ("three-nodes-that-are-left-alone"),
     "the agent stands still every half a minute": "three-nodes-that-are-left-alone",
     "nobody carries out a switchover": "a-switchover-of-a-whole-cluster",
     "writes stop for a target that is far behind": "a-switchover-to-who-is-far-behind",
@@ -23,9 +21,9 @@ CALM = (
         "who is counted on is replaced as soon as another one is fit",
         (
             (
-                "decide/quorum.py",
-                "    return (unfit or gone) and any(_fit(view, name) for name in others)\n",
-                "    return any(_fit(view, name) for name in others)\n",
+                "decide/sync_set.py",
+                "    return (unfit or gone) and any(_is_eligible_standby(view, name) for name in others)\n",
+                "    return any(_is_eligible_standby(view, name) for name in others)\n",
             ),
         ),
     ),
@@ -46,14 +44,20 @@ CALM = (
         (
             (
                 "decide/switchover.py",
-                "    request = asked(view, RequestKind.SWITCHOVER)\n    if request is None:\n",
-                "    request = asked(view, RequestKind.SWITCHOVER)\n    if view.now_s > 0:\n",
+                "    request = find_request(view, RequestKind.SWITCHOVER)\n    if request is None:\n",
+                "    request = find_request(view, RequestKind.SWITCHOVER)\n    if view.now_s > 0:\n",
             ),
         ),
     ),
     Mutant(
         "writes stop for a target that is far behind",
-        (("decide/switchover.py", "    lacks = behind(view, target)\n", "    lacks = None\n"),),
+        (
+            (
+                "decide/switchover.py",
+                "    lacks = describe_target_lag(view, target)\n",
+                "    lacks = None\n",
+            ),
+        ),
     ),
     Mutant(
         "a target is kept from the last of the WAL",

@@ -5,7 +5,13 @@ from simulator.planted import Mutant
 UNHEARD = (
     Mutant(
         "that a promotion was asked for is forgotten with the term before",
-        (("agent/loop.py", "seen = replace(refresh(view).memory", "seen = replace(view.memory"),),
+        (
+            (
+                "agent/loop.py",
+                "seen = replace(refresh_memory(view).memory",
+                "seen = replace(view.memory",
+            ),
+        ),
     ),
     Mutant(
         "a promotion that was not answered counts as not asked for",
@@ -19,7 +25,7 @@ UNHEARD = (
     ),
     Mutant(
         "the late end of a request takes away the next one",
-        (("agent/act.py", "store.commit((same,), ", "store.commit((), "),),
+        (("agent/action_executor.py", "store.commit((same,), ", "store.commit((), "),),
     ),
     Mutant(
         "who is alone does not tell its fence so while etcd is silent",
@@ -35,8 +41,8 @@ UNHEARD = (
             ),
             (
                 "decide/switchover.py",
-                'data.control_state != "shut down":\n        return _undo(',
-                'data.control_state == "shut down":\n        return _undo(',
+                'data.control_state != "shut down":\n        return _abort_switchover(',
+                'data.control_state == "shut down":\n        return _abort_switchover(',
             ),
         ),
     ),
@@ -45,8 +51,8 @@ UNHEARD = (
         (
             (
                 "decide/election.py",
-                "    if silent_for_s(view) < lease_s(view) or promised(view):\n",
-                "    if silent_for_s(view) < 1.0 or promised(view):\n",
+                "    if state_unchanged_s(view) < leader_ttl_s(view) or has_active_promise(view):\n",
+                "    if state_unchanged_s(view) < 1.0 or has_active_promise(view):\n",
             ),
         ),
     ),
@@ -63,20 +69,12 @@ UNHEARD = (
 )
 
 BY_PLAN_OF_UNHEARD = {
-    "that a promotion was asked for is forgotten with the term before": (
-        "a-promotion-that-nobody-hears-of"
-    ),
+    "that a promotion was asked for is forgotten with the term before": ("a-promotion-that-nobody-hears-of"),
     "a promotion that was not answered counts as not asked for": "a-promotion-that-nobody-hears-of",
-    "the late end of a request takes away the next one": (
-        "an-answer-of-etcd-that-comes-after-the-next-request"
-    ),
-    "who is alone does not tell its fence so while etcd is silent": (
-        "a-degrade-that-the-fence-does-not-hear-of"
-    ),
+    "the late end of a request takes away the next one": ("an-answer-of-etcd-that-comes-after-the-next-request"),
+    "who is alone does not tell its fence so while etcd is silent": ("a-degrade-that-the-fence-does-not-hear-of"),
     "a switchover that was given up is told as done": "a-switchover-of-a-whole-cluster",
     "who is forced does not wait for the ttl": "a-person-forces-a-failover-at-once",
-    "a permission that ends does not end a primary": (
-        "a-leader-that-is-cut-off-and-replaced-at-once"
-    ),
+    "a permission that ends does not end a primary": ("a-leader-that-is-cut-off-and-replaced-at-once"),
 }
 """The kept plan that finds each."""

@@ -8,16 +8,12 @@ BY_PLAN_OF_MAJORITY = {
     "a standby that somebody has pointed elsewhere stays there": (
         "a-standby-is-pointed-elsewhere-and-its-primary-is-lost"
     ),
-    "only the agent that stopped Postgres for a restart starts it again": (
-        "an-agent-dies-in-a-restart-in-a-pause"
-    ),
+    "only the agent that stopped Postgres for a restart starts it again": ("an-agent-dies-in-a-restart-in-a-pause"),
     "only the agent that saw it knows that the fence ended Postgres": (
         "an-agent-dies-as-a-clock-is-set-back-in-a-pause"
     ),
     "a term stays with who can't start Postgres": "the-fence-of-a-switchover-s-target-stays-away",
-    "a start that hangs is waited for after two crashes": (
-        "a-disk-stalls-after-two-failovers-by-a-crash"
-    ),
+    "a start that hangs is waited for after two crashes": ("a-disk-stalls-after-two-failovers-by-a-crash"),
 }
 """The kept plan that finds each."""
 
@@ -27,14 +23,14 @@ MAJORITY = (
         (
             (
                 "decide/leader.py",
-                "        return _offer(view, successor)\n    back = unused(view)",
-                "        pass\n    back = unused(view)",
+                "        return _offer_handover(view, successor)\n    back = hand_back_unused_term(view)",
+                "        pass\n    back = hand_back_unused_term(view)",
             ),
         ),
     ),
     Mutant(
         "an etcd that refuses writes counts as one that answers",
-        (("store/tracker.py", "sent_s - self._moved_s > self._still_s", "False"),),
+        (("store/view_tracker.py", "sent_s - self._moved_s > self._still_s", "False"),),
     ),
     Mutant(
         "a standby that somebody has pointed elsewhere stays there",
@@ -51,7 +47,7 @@ MAJORITY = (
         (
             (
                 "decide/update_memory.py",
-                "        return _taken_over(view, memory)\n",
+                "        return _resume_pending_restart(view, memory)\n",
                 "        return memory\n",
             ),
         ),
@@ -71,7 +67,7 @@ MAJORITY = (
         (
             (
                 "decide/leader.py",
-                "    back = unused(view) if _stuck(view) else None\n",
+                "    back = hand_back_unused_term(view) if _is_stuck_dying(view) else None\n",
                 "    back = None\n",
             ),
         ),
@@ -81,8 +77,8 @@ MAJORITY = (
         (
             (
                 "decide/leader.py",
-                "    replaced = state_of(view).pause is None\n",
-                "    replaced = state_of(view).pause is None and not crashes_go_round(view)\n",
+                "    replaced = cluster_state_of(view).pause is None\n",
+                "    replaced = cluster_state_of(view).pause is None and not is_crash_looping(view)\n",
             ),
         ),
     ),

@@ -10,7 +10,7 @@ PEOPLE = (
         "names that somebody else has set are not recorded",
         (
             (
-                "decide/quorum.py",
+                "decide/sync_set.py",
                 "    if view.server.admits_clients and view.server.sync_names != (holder,):\n",
                 "    if view.now_s < 0:\n",
             ),
@@ -21,7 +21,7 @@ PEOPLE = (
         (
             (
                 "decide/bootstrap.py",
-                "member.run is Run.ABSENT\n",
+                "member.run is PostgresRunState.ABSENT\n",
                 "member.system_identifier is None\n",
             ),
         ),
@@ -41,7 +41,7 @@ PEOPLE = (
         (
             (
                 "decide/etcd_restored.py",
-                "        if seen.member.name == view.me.name or not _heard(view, seen):\n",
+                "        if seen.member.name == view.me.name or not _is_member_fresh(view, seen):\n",
                 "        if view.now_s > 0:\n",
             ),
         ),
@@ -51,8 +51,8 @@ PEOPLE = (
         (
             (
                 "decide/election.py",
-                "_reason(view) if newer_elsewhere(view) is None else None",
-                "_reason(view)",
+                "_reason_to_claim(view) if evidence_of_newer_state(view) is None else None",
+                "_reason_to_claim(view)",
             ),
         ),
     ),
@@ -81,14 +81,14 @@ PEOPLE = (
         (
             (
                 "decide/forced_failover.py",
-                "    if not _may_claim(view, request.node):\n",
+                "    if not _can_target_claim(view, request.node):\n",
                 "    if view.now_s < 0:\n",
             ),
         ),
     ),
     Mutant(
         "what a person asked for outlives its request",
-        (("decide/update_memory.py", "    memory = _task(view, memory)\n", ""),),
+        (("decide/update_memory.py", "    memory = _forget_finished_task(view, memory)\n", ""),),
     ),
     Mutant(
         "nobody looks whether another machine has its name",
@@ -105,8 +105,8 @@ PEOPLE = (
         (
             (
                 "decide/situation.py",
-                "    if stands_back(view):\n",
-                "    if stands_back(view) and view.now_s < 0:\n",
+                "    if must_stay_idle(view):\n",
+                "    if must_stay_idle(view) and view.now_s < 0:\n",
             ),
         ),
     ),
@@ -115,7 +115,7 @@ PEOPLE = (
         (
             (
                 "decide/duplicate_name.py",
-                "    return max(fresh_s, 2 * lease_s(view))\n",
+                "    return max(fresh_s, 2 * leader_ttl_s(view))\n",
                 "    return 0.0\n",
             ),
         ),
@@ -125,22 +125,14 @@ PEOPLE = (
 BY_PEOPLE: Mapping[str, str] = MappingProxyType(
     {
         "names that somebody else has set are not recorded": "names-that-somebody-else-has-set",
-        "who has not said what it has is taken for empty": (
-            "etcd-is-made-anew-and-a-holder-is-slow-to-answer"
-        ),
+        "who has not said what it has is taken for empty": ("etcd-is-made-anew-and-a-holder-is-slow-to-answer"),
         "one record that cannot be read is taken for a store that does not answer": (
             "what-a-newer-version-has-written"
         ),
         "a leader from a backup starts beside a newer one": "etcd-from-a-backup",
-        "a standby claims by a state from a backup": (
-            "etcd-from-a-backup-and-a-standby-that-was-away"
-        ),
-        "a leader from a backup starts before it has heard the others": (
-            "etcd-from-a-backup-and-its-leader-returns"
-        ),
-        "a leader without data renews against a person's word": (
-            "a-leader-without-data-and-a-person-who-accepts-that"
-        ),
+        "a standby claims by a state from a backup": ("etcd-from-a-backup-and-a-standby-that-was-away"),
+        "a leader from a backup starts before it has heard the others": ("etcd-from-a-backup-and-its-leader-returns"),
+        "a leader without data renews against a person's word": ("a-leader-without-data-and-a-person-who-accepts-that"),
         "a leader stands aside for who has no data": "a-person-names-a-node-without-data",
         "what a person asked for outlives its request": "a-restart-whose-end-is-not-heard-of",
         **dict.fromkeys(

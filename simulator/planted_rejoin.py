@@ -2,7 +2,7 @@
 
 from simulator.planted import Mutant
 
-_OLDER_RELEASE = ("agent/act.py", "promote(action.skipped)", "promote()")
+_OLDER_RELEASE = ("agent/action_executor.py", "promote(action.skipped)", "promote()")
 """Two timelines only get one number if an older release promotes, which skips none (B3)."""
 
 RETURN = (
@@ -11,7 +11,7 @@ RETURN = (
         (
             (
                 "decide/follower.py",
-                "    if _counted_on(view):\n        return _until_not_counted_on(view)\n",
+                "    if _is_in_sync_set(view):\n        return _await_sync_set_removal(view)\n",
                 "",
             ),
         ),
@@ -21,13 +21,13 @@ RETURN = (
         (
             (
                 "decide/follower.py",
-                "    if leader is not None and not fits and _counted_on(view):\n",
+                "    if leader is not None and not fits and _is_in_sync_set(view):\n",
                 "    if view.now_s < 0:\n",
             ),
             (
                 "decide/election.py",
-                "        mode=Mode.SOLO,\n        sync=(),\n",
-                "        mode=Mode.SYNC,\n        sync=(state.leader,),\n",
+                "        mode=CommitMode.SOLO,\n        sync=(),\n",
+                "        mode=CommitMode.SYNC,\n        sync=(state.leader,),\n",
             ),
         ),
     ),
@@ -36,7 +36,7 @@ RETURN = (
         (
             (
                 "decide/follower.py",
-                "    if view.me.name in state_of(view).passed_over:\n",
+                "    if view.me.name in cluster_state_of(view).passed_over:\n",
                 "    if view.now_s < 0:\n",
             ),
             (
@@ -62,7 +62,7 @@ RETURN = (
         (
             (
                 "decide/election.py",
-                "{state.leader, *view.policy.databases, *_that_have_published(view)}\n",
+                "{state.leader, *view.policy.database_nodes, *_nodes_with_member_record(view)}\n",
                 "{state.leader}\n",
             ),
         ),
@@ -72,8 +72,8 @@ RETURN = (
         (
             (
                 "decide/election.py",
-                "{state.leader, *view.policy.databases, *_that_have_published(view)}\n",
-                "{state.leader, *view.policy.databases}\n",
+                "{state.leader, *view.policy.database_nodes, *_nodes_with_member_record(view)}\n",
+                "{state.leader, *view.policy.database_nodes}\n",
             ),
         ),
     ),
@@ -103,7 +103,7 @@ RETURN = (
             ),
             (
                 "decide/follower.py",
-                "    if view.me.name in state_of(view).passed_over:\n",
+                "    if view.me.name in cluster_state_of(view).passed_over:\n",
                 "    if view.now_s < 0:\n",
             ),
         ),
@@ -114,13 +114,13 @@ RETURN = (
             _OLDER_RELEASE,
             (
                 "decide/wal_from_backup.py",
-                "        and not state_of(view).passed_over\n",
+                "        and not cluster_state_of(view).passed_over\n",
                 "",
             ),
             (
                 "decide/follower.py",
-                "    clone, mine = view.result(JobKind.CLONE), view.server.history\n",
-                "    clone = view.result(JobKind.CLONE) or view.result(JobKind.REFILL)\n"
+                "    clone, mine = view.job_result(JobKind.CLONE), view.server.history\n",
+                "    clone = view.job_result(JobKind.CLONE) or view.job_result(JobKind.REFILL)\n"
                 "    mine = view.server.history\n",
             ),
         ),
@@ -130,12 +130,12 @@ RETURN = (
         (
             (
                 "decide/follower.py",
-                "    fits = leader is not None and _fits(view, data, leader)\n",
+                "    fits = leader is not None and _is_on_leader_history(view, data, leader)\n",
                 "    fits = leader is not None\n",
             ),
             (
                 "decide/follower.py",
-                "    if leader is not None and _diverged(view, leader):\n",
+                "    if leader is not None and _has_diverged(view, leader):\n",
                 "    if view.now_s < 0:\n",
             ),
         ),
@@ -145,7 +145,7 @@ RETURN = (
         (
             (
                 "decide/follower.py",
-                "    if source is not None and _wal_gone(view, source):\n",
+                "    if source is not None and _is_needed_wal_gone(view, source):\n",
                 "    if view.now_s < 0:\n",
             ),
         ),

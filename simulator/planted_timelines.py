@@ -8,17 +8,17 @@ from simulator.planted import Mutant
 NUMBERS = (
     Mutant(
         "PostgreSQL chooses the timeline number",
-        (("agent/act.py", "promote(action.skipped)", "promote()"),),
+        (("agent/action_executor.py", "promote(action.skipped)", "promote()"),),
         breaks=("B3",),
     ),
     Mutant(
         "a forced failover skips no timeline number",
-        (("decide/timeline.py", "max(highest, reserved) + 2", "max(highest, reserved) + 1"),),
+        (("decide/next_timeline.py", "max(highest, reserved) + 2", "max(highest, reserved) + 1"),),
         breaks=("B3",),
     ),
     Mutant(
         "a forced failover overlooks the reserved timeline number",
-        (("decide/timeline.py", "max(highest, reserved) + 2", "highest + 2"),),
+        (("decide/next_timeline.py", "max(highest, reserved) + 2", "highest + 2"),),
         breaks=("B3",),
     ),
 )
@@ -27,9 +27,7 @@ BY_PLAN_OF_NUMBERS: Mapping[str, str] = MappingProxyType(
     {
         "PostgreSQL chooses the timeline number": "two-promoted-apart",
         "a forced failover skips no timeline number": "a-person-forces-a-failover-at-once",
-        "a forced failover overlooks the reserved timeline number": (
-            "a-forced-leader-that-publishes-no-timeline"
-        ),
+        "a forced failover overlooks the reserved timeline number": ("a-forced-leader-that-publishes-no-timeline"),
     }
 )
 """The kept plan that finds it."""

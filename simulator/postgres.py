@@ -8,7 +8,7 @@ from collections.abc import Callable
 from random import Random
 
 from flightmode.errors import FenceRefused
-from flightmode.fence.port import StartRequest
+from flightmode.fence.port import FenceStartRequest
 from flightmode.model.lsn import NOWHERE, Lsn
 from simulator.conditions import Weather
 from simulator.history import Discarded, TimelineBegan
@@ -65,7 +65,7 @@ class SimServer(Streaming):
 
     # ------------------------------------------------------------------ the fence's tree
 
-    def start(self, request: StartRequest) -> int:
+    def start(self, request: FenceStartRequest) -> int:
         if self.data is None:
             raise FenceRefused("start_failed", "there is no data directory")
         assert not self.data.linked, "a directory starts whose files were linked"

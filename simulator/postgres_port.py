@@ -10,18 +10,26 @@ from typing import Any
 
 from flightmode.errors import (
     ArchiveUnreachable,
-    DataInTheWay,
+    DataDirNotEmpty,
     DiskSilent,
     PostgresCommandFailed,
-    ServerDeaf,
+    ServerConnectTimeout,
+    ServerRefusedConnection,
     ServerSilent,
-    ServerUnwilling,
     SourceNotReady,
     SyncNamesUnproven,
 )
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.server import NOT_OURS, FenceView, Receiver, Replica, Role, Run, Server
-from flightmode.model.server import Slot as SlotSeen
+from flightmode.model.postgres_state import (
+    NOT_OURS,
+    FenceView,
+    PhysicalSlot,
+    PostgresRole,
+    PostgresRunState,
+    PostgresView,
+    ReplicationRow,
+    WalReceiver,
+)
 from flightmode.postgres.port import AT_ONCE_S, PROBE_S, StartCommand
 from simulator.data_copy import clone, initdb, refill, rewind
 from simulator.postgres import SimServer
@@ -36,7 +44,7 @@ _ACT_S = 5.0
 
 
 class SimPostgres:
-    """Implements `Postgres` and `Refilling` of `postgres.port`, for one life of an agent."""
+    """Implements `Postgres` and `WalRefiller` of `postgres.port`, for one life of an agent."""
 
     def __init__(self, server: SimServer, gate: Callable[[], Any]) -> None:
         self._server = server
@@ -49,9 +57,7 @@ class SimPostgres:
         await self._server.loop.sleep(self._server.dice.uniform(0.1, 1.0) * most_s)
         await self._gate()
 
-    async def _ask(
-        self, act: str, does: Callable[[], object], patience_s: float = AT_ONCE_S
-    ) -> None:
+    async def _ask(self, act: str, does: Callable[[], object], patience_s: float = AT_ONCE_S) -> None:
         """Have the server do it.  Raises ServerSilent: what became of it is not known."""
         server = self._server
         fate = server.answers.fate(act, patience_s)
@@ -62,9 +68,7 @@ class SimPostgres:
             # It happens even if nobody waits any more, because the caller can't take it back.
             server.later(fate.done_s, does)
         heard = fate.done_s is not None and fate.heard_s is not None
-        await server.loop.sleep(
-            (fate.done_s or 0.0) + (fate.heard_s or 0.0) if heard else patience_s
-        )
+        await server.loop.sleep((fate.done_s or 0.0) + (fate.heard_s or 0.0) if heard else patience_s)
         await self._gate()
         if not heard:
             raise ServerSilent(f"Postgres did not answer a query within {patience_s} s")
@@ -74,69 +78,69 @@ class SimPostgres:
         """The data of a server that answers.  Raises ServerUnwilling."""
         server = self._server
         if server.state not in (states or (PRIMARY, STANDBY)) or server.data is None:
-            raise ServerUnwilling(f"Postgres is {server.state}")
+            raise ServerRefusedConnection(f"Postgres is {server.state}")
         if server.hung:
             raise ServerSilent("no new connection was answered in time")
         return server.data
 
     # ------------------------------------------------------------------ looking
 
-    async def observe(self, fence: FenceView) -> Server:
+    async def observe(self, fence: FenceView) -> PostgresView:
         await self._takes(0.003)
         server = self._server
         if fence.reachable and not fence.running:
             self._answered = 0
             return self._stopped(fence)
         if server.hung and self._answered != server.started:
-            return Server(Run.STARTING)
+            return PostgresView(PostgresRunState.STARTING)
         if server.state not in (PRIMARY, STANDBY):
             if fence.running:
                 silent = server.held and self._answered == server.started
-                return Server(Run.SILENT if silent else Run.STARTING)
+                return PostgresView(PostgresRunState.SILENT if silent else PostgresRunState.STARTING)
             if server.postmaster() is not None:
-                return Server(Run.SILENT)
+                return PostgresView(PostgresRunState.SILENT)
             if not server.empty():
-                return Server(Run.DYING)
+                return PostgresView(PostgresRunState.DYING)
             if server.data is None:
-                return Server(Run.ABSENT)
-            return Server(Run.DYING, data=server.data.as_seen())
+                return PostgresView(PostgresRunState.ABSENT)
+            return PostgresView(PostgresRunState.DYING, data=server.data.as_seen())
         self._answered = server.started
         server.looked_at()
         return self._seen()
 
-    async def greet(self) -> None:
+    async def check_connection(self) -> None:
         await self._takes(0.003)
         self._running()
 
-    async def probe(self) -> None:
+    async def probe_write(self) -> None:
         await self._server.loop.sleep(_PROBE_TAKES_S)
         await self._gate()
         server = self._server
         if server.state != PRIMARY:
-            raise ServerUnwilling(f"Postgres is {server.state}")
+            raise ServerRefusedConnection(f"Postgres is {server.state}")
         if not (server.hung or server.stalled):
             return
         asked_s = self._server.loop.time()
         await self._server.loop.sleep(PROBE_S)
         await self._gate()
         if server.state != PRIMARY:
-            raise ServerUnwilling(f"Postgres is {server.state}")
+            raise ServerRefusedConnection(f"Postgres is {server.state}")
         # A server that ran for a moment meanwhile has accepted the waiting connections.
         if server.hung_since_s is not None and server.hung_since_s <= asked_s:
-            raise ServerDeaf("no new connection within the time")
+            raise ServerConnectTimeout("no new connection within the time")
         if server.stalled:
             raise ServerSilent("no write within the time")
 
-    def _stopped(self, fence: FenceView) -> Server:
+    def _stopped(self, fence: FenceView) -> PostgresView:
         if not fence.tree_empty:
-            return Server(Run.DYING)
+            return PostgresView(PostgresRunState.DYING)
         data = self._server.data
         if data is None:
-            return Server(Run.ABSENT)
+            return PostgresView(PostgresRunState.ABSENT)
         seen = data.as_seen()
         history = data.history_of(seen.timeline)
-        return Server(
-            Run.STOPPED,
+        return PostgresView(
+            PostgresRunState.STOPPED,
             data=seen,
             history=history,
             position=seen.position,
@@ -146,7 +150,7 @@ class SimPostgres:
     def _disk_free(self) -> float:
         return 0.0 if self._server.full or self._server.cramped else 0.5
 
-    def _seen(self) -> Server:
+    def _seen(self) -> PostgresView:
         server, data = self._server, self._server.data
         assert data is not None
         standby = server.state == STANDBY
@@ -163,8 +167,8 @@ class SimPostgres:
             self._proof = None
         streams = receiver is not None and receiver.streaming
         foreign = not {ANYBODY, NOBODY}.isdisjoint(server.sync_names)
-        return Server(
-            run=Run.STANDBY if standby else Run.PRIMARY,
+        return PostgresView(
+            run=PostgresRunState.STANDBY if standby else PostgresRunState.PRIMARY,
             data=data.as_seen(),
             history=data.history_of(timeline),
             position=server.position,
@@ -176,7 +180,7 @@ class SimPostgres:
             sync_since=proof[1] if proof is not None and proven else None,
             replicas=tuple(self._replicas()),
             slots=tuple(
-                SlotSeen(name, name in server.senders, "lost" if slot.lost else "reserved")
+                PhysicalSlot(name, name in server.senders, "lost" if slot.lost else "reserved")
                 for name, slot in data.slots.items()
             ),
             oldest_wal=Lsn(data.wal.begin),
@@ -187,10 +191,10 @@ class SimPostgres:
             newest_timeline=data.newest_timeline() if standby and not streams else 0,
         )
 
-    def _receiver(self) -> Receiver:
+    def _receiver(self) -> WalReceiver:
         receiver = self._server.receiver
         assert receiver is not None
-        return Receiver(
+        return WalReceiver(
             receiver.streaming,
             receiver.source if receiver.streaming else "",
             receiver.flushed,
@@ -198,9 +202,9 @@ class SimPostgres:
             receiver.heard_ago_s if receiver.streaming else None,
         )
 
-    def _replicas(self) -> list[Replica]:
+    def _replicas(self) -> list[ReplicationRow]:
         return [
-            Replica(
+            ReplicationRow(
                 name=sender.name,
                 streaming=sender.caught_up,
                 sync_state="quorum" if counts(sender.name, sender.sync_names) else "async",
@@ -215,7 +219,7 @@ class SimPostgres:
 
     # ------------------------------------------------------------------ settings
 
-    async def configure(self, role: Role, *, following: str | None, admit: bool) -> StartCommand:
+    async def write_start_config(self, role: PostgresRole, *, following: str | None, admit: bool) -> StartCommand:
         await self._takes(0.005)
         data = self._server.data
         if data is None:
@@ -224,10 +228,10 @@ class SimPostgres:
         self._take_the_last_word()
         data.remove_trailing_placeholders()
         data.admits = admit
-        data.following = following if role is Role.STANDBY else None
-        if role is Role.STANDBY:
+        data.following = following if role is PostgresRole.STANDBY else None
+        if role is PostgresRole.STANDBY:
             data.sync_names = ()
-        data.signal = role is Role.STANDBY
+        data.signal = role is PostgresRole.STANDBY
         return _COMMAND
 
     def _take_the_last_word(self) -> bool:
@@ -324,7 +328,7 @@ class SimPostgres:
             if self._server.started != started or self._server.loop.time() > until_s:
                 raise SyncNamesUnproven("the setting did not take effect")
 
-    async def admit(self) -> None:
+    async def admit_clients(self) -> None:
         await self._takes(0.004)
         self._running()
         await self._write(lambda data: None)
@@ -354,10 +358,10 @@ class SimPostgres:
         """A statement that writes waits for the disk, without end; it ends with its server."""
         while self._server.stalled:
             if self._server.started != started or self._server.postmaster() is None:
-                raise ServerUnwilling("the server ended the connection")
+                raise ServerRefusedConnection("the server ended the connection")
             await self._takes(0.05)
 
-    async def prepare(self, slots: tuple[str, ...]) -> None:
+    async def prepare_primary(self, slots: tuple[str, ...]) -> None:
         await self._takes(0.02)
         await self._until_disk(self._server.started)
         server, data = self._server, self._running(PRIMARY)
@@ -375,7 +379,7 @@ class SimPostgres:
             server.checkpoint()
         self._prepared = server.started
 
-    async def settle(self, within_s: float, held: Callable[[], bool] = lambda: False) -> None:
+    async def wait_for_transactions(self, within_s: float, held: Callable[[], bool] = lambda: False) -> None:
         await self._takes(within_s)
         self._running(PRIMARY)
 
@@ -383,20 +387,20 @@ class SimPostgres:
         await self._takes(0.01)
         return self._server.end_walsenders(keep)
 
-    async def has_ended_its_wal(self) -> bool:
+    async def has_shutdown_checkpoint(self) -> bool:
         await self._takes(0.005)
         data = self._server.data
         return data is not None and data.control_state == "shut down"
 
     async def initdb(self) -> None:
         if self._server.data is not None:
-            raise DataInTheWay("the directory is not empty; nothing was changed")
+            raise DataDirNotEmpty("the directory is not empty; nothing was changed")
         await initdb(self._server, self._takes)
 
     async def clone(self, member: str) -> None:
         await clone(self._server, member, self._takes)
 
-    async def refill(self, member: str) -> None:
+    async def fetch_missing_wal(self, member: str) -> None:
         if self._server.data is None:
             raise SourceNotReady("there is no data directory")
         if self._server.chance(self._server.weather.backups_away):

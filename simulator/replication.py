@@ -10,7 +10,7 @@ from collections.abc import Callable
 from random import Random
 
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.timeline import History
+from flightmode.model.timeline import TimelineHistory
 from simulator.conditions import Weather
 from simulator.history import SentNoMore
 from simulator.host import Host
@@ -63,7 +63,7 @@ class Receiver:
         if self.sender is None:
             self.end()
 
-    def accepted(self, sender: "Sender", histories: dict[int, History], timeline: int) -> None:
+    def accepted(self, sender: "Sender", histories: dict[int, TimelineHistory], timeline: int) -> None:
         """The connection stands; its first act is to fetch the history files."""
         if self.ended or self.server.receiver is not self or self.server.data is None:
             sender.end()
@@ -320,7 +320,7 @@ class Streaming(Processes, ABC):
             return
         # "requested WAL segment has already been removed"
         there = data.wal.begin <= start <= data.wal.flushed_end
-        fits = there and data.history.contains(timeline, start)
+        fits = there and data.history.contains_position(timeline, start)
         # The receiver asks for each history file up to ours, and ends if one is missing.
         between = range(timeline + 1, data.wal.timeline)
         theirs = receiver.server.data

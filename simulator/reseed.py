@@ -29,9 +29,7 @@ def main() -> int:
     lost = mutants.survivors(mutants.ALL, known=True)
     plans = sorted({mutants.BY_KEPT.get(mutant.name, "") for mutant in lost} - {""})
     with ThreadPoolExecutor(os.cpu_count() or 1) as pool:
-        left = [
-            name for name, seed in zip(plans, pool.map(_reseed, plans), strict=True) if not seed
-        ]
+        left = [name for name, seed in zip(plans, pool.map(_reseed, plans), strict=True) if not seed]
         slow = [mutant for mutant in lost if mutant.name not in mutants.BY_KEPT]
         seeds = list(pool.map(lambda mutant: _common(_SLOW, [mutant]), slow))
     for name in left:
@@ -44,9 +42,7 @@ def main() -> int:
 def _reseed(name: str) -> int | None:
     """Write the seed into the kept plan of that name; None: there is none."""
     path = regression_plans.KEPT / f"{name}.json"
-    seed = _common(
-        str(path), [each for each in mutants.ALL if mutants.BY_KEPT.get(each.name) == name]
-    )
+    seed = _common(str(path), [each for each in mutants.ALL if mutants.BY_KEPT.get(each.name) == name])
     if seed is not None:
         before = f' "seed": {regression_plans.load(path).seed},\n'
         path.write_text(path.read_text().replace(before, f' "seed": {seed},\n', 1))
@@ -92,11 +88,7 @@ def _breaks_a_promise(plan: Plan) -> bool:
 
 
 def _plan(plan: str, seed: int) -> Plan:
-    return (
-        plan_of(seed, slow=True)
-        if plan == _SLOW
-        else replace(regression_plans.load(Path(plan)), seed=seed)
-    )
+    return plan_of(seed, slow=True) if plan == _SLOW else replace(regression_plans.load(Path(plan)), seed=seed)
 
 
 if __name__ == "__main__":

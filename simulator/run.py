@@ -9,7 +9,7 @@ from random import Random
 
 import structlog
 
-from flightmode.model.cluster import Mode, RequestKind
+from flightmode.model.cluster_state import CommitMode, RequestKind
 from flightmode.model.policy import Policy
 from simulator import checkers, rare_faults, schedule
 from simulator import conditions as weather
@@ -107,9 +107,7 @@ def plan_of(seed: int, *, slow: bool = False) -> Plan:
     lost = unheard(Random(f"{seed} unheard"), _UP_S, until_s)
     kind, faults = weather.drawn(dice), schedule.drawn(dice, begin_s, until_s)
     bad = Random(f"{seed} bad")
-    kind = replace(
-        kind, held=bad.choice((0.0, 0.5, 1.0)), recovery_s=bad.choice((0.0,) * 9 + (13.0,))
-    )
+    kind = replace(kind, held=bad.choice((0.0, 0.5, 1.0)), recovery_s=bad.choice((0.0,) * 9 + (13.0,)))
     backups = Random(f"{seed} backups")
     keeps = backups.random() < _BACKUPS
     kind = replace(kind, backups_away=backups.choice((0.0, 0.0, 0.5)))
@@ -196,7 +194,7 @@ def _alone(world: World, away: str) -> bool:
     nothing of that can be promoted.
     """
     state, fence = world.state, world.nodes[away].fence
-    alone = state is not None and state.mode is Mode.SOLO and state.leader == away
+    alone = state is not None and state.mode is CommitMode.SOLO and state.leader == away
     hung = fence is not None and fence.hung and world.hosts[away].up
     return alone and not world.untaken and not (world.unserved and hung)
 

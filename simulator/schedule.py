@@ -50,8 +50,7 @@ def retimed(dice: Random, begin_s: float, end_s: float) -> tuple[Fault, ...]:
     at_s, amount = dice.uniform(begin_s, end_s), dice.choice((2.5, 3.5))
     nodes = dice.sample(NODES, dice.randint(1, len(NODES)))
     return tuple(
-        Fault(at_s + dice.uniform(0.0, 4.0), "retime", node, dice.uniform(1.0, 20.0), "", amount)
-        for node in nodes
+        Fault(at_s + dice.uniform(0.0, 4.0), "retime", node, dice.uniform(1.0, 20.0), "", amount) for node in nodes
     )
 
 
@@ -101,9 +100,7 @@ def _cut_of(dice: Random, at_s: float) -> Fault:
 
 
 def _asked(dice: Random, at_s: float) -> Fault:
-    kind = dice.choice(
-        ("switchover", "switchover", "pause", "resume", "restart", "restart", "reload", "reinit")
-    )
+    kind = dice.choice(("switchover", "switchover", "pause", "resume", "restart", "restart", "reload", "reinit"))
     node = _who_is_asked(dice, kind)
     return Fault(at_s, "ask", node, other=kind, amount=dice.uniform(2.0, 15.0))
 
@@ -120,9 +117,7 @@ _DRAWN: dict[str, Draw] = {
     "kill postgres": lambda d, at: Fault(at, "kill postgres", _database(d)),
     "power": lambda d, at: Fault(at, "power", _any(d), _lasting(d)),
     "cut": _cut_of,
-    "slow link": lambda d, at: Fault(
-        at, "slow link", _any(d), _lasting(d), amount=d.choice((0.02, 0.2, 0.8))
-    ),
+    "slow link": lambda d, at: Fault(at, "slow link", _any(d), _lasting(d), amount=d.choice((0.02, 0.2, 0.8))),
     "kill agent": lambda d, at: Fault(at, "kill agent", _any(d), 0.01 + _lasting(d)),
     "hang agent": lambda d, at: Fault(at, "hang agent", _any(d), _lasting(d)),
     "starve": lambda d, at: Fault(at, "starve", _any(d), _lasting(d)),
@@ -130,12 +125,8 @@ _DRAWN: dict[str, Draw] = {
     "hang fence": lambda d, at: Fault(at, "hang fence", _database(d), _lasting(d)),
     "etcd member": lambda d, at: Fault(at, "etcd member", d.choice(NODES), _lasting(d)),
     "etcd all": lambda d, at: Fault(at, "etcd all", "", _lasting(d)),
-    "store mood": lambda d, at: Fault(
-        at, "store mood", "", _lasting(d), amount=d.choice((0.1, 0.4, 0.9))
-    ),
-    "store slow": lambda d, at: Fault(
-        at, "store slow", "", _lasting(d), amount=d.choice((0.1, 0.4, 0.8))
-    ),
+    "store mood": lambda d, at: Fault(at, "store mood", "", _lasting(d), amount=d.choice((0.1, 0.4, 0.9))),
+    "store slow": lambda d, at: Fault(at, "store slow", "", _lasting(d), amount=d.choice((0.1, 0.4, 0.8))),
     "freeze": lambda d, at: Fault(at, "freeze", _any(d), _lasting(d)),
     "suspend": lambda d, at: Fault(at, "suspend", _any(d), _lasting(d)),
     "jump": lambda d, at: Fault(at, "jump", _any(d), _lasting(d), amount=d.uniform(-30, 30)),
@@ -143,9 +134,7 @@ _DRAWN: dict[str, Draw] = {
     "hang postmaster": lambda d, at: Fault(at, "hang postmaster", _database(d), _lasting(d)),
     "stall disk": lambda d, at: Fault(at, "stall disk", _database(d), _lasting(d)),
     "fill disk": lambda d, at: Fault(at, "fill disk", _database(d), _lasting(d)),
-    "lose packets": lambda d, at: Fault(
-        at, "lose packets", _any(d), _lasting(d), amount=d.choice((0.02, 0.2, 0.6))
-    ),
+    "lose packets": lambda d, at: Fault(at, "lose packets", _any(d), _lasting(d), amount=d.choice((0.02, 0.2, 0.6))),
     "lose data": lambda d, at: Fault(at, "lose data", "standby"),
     "stick promotion": lambda d, at: Fault(at, "stick promotion", "standby", 5.0 + _lasting(d)),
     "forget changes": lambda d, at: Fault(at, "forget changes"),

@@ -26,9 +26,7 @@ def first_broken(plan: Plan) -> str | None:
     return violations[0].invariant if violations else None
 
 
-def smaller(
-    whole: T, simpler: Callable[[T], Iterator[T]], fails: Callable[[T], bool], *, runs: int = _RUNS
-) -> T:
+def smaller(whole: T, simpler: Callable[[T], Iterator[T]], fails: Callable[[T], bool], *, runs: int = _RUNS) -> T:
     """Take away what is not needed, until nothing more can be taken away, or after `runs` tries.
 
     `simpler`: what has less in it, and that with much less first.

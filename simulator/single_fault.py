@@ -30,9 +30,7 @@ Single = tuple[tuple[Fault, ...], float]
 
 def single(dice: Random, policy: Policy) -> Single:
     """One of them."""
-    faults, within_s = dice.choice((_of_the_primary, _beside_it, _in_a_pause, _with_people))(
-        dice, policy
-    )
+    faults, within_s = dice.choice((_of_the_primary, _beside_it, _in_a_pause, _with_people))(dice, policy)
     return faults, within_s + _SLACK_S
 
 
@@ -70,7 +68,7 @@ def _beside_it(dice: Random, policy: Policy) -> Single:
     """What the standby, the witness or etcd meets."""
     silent_s = policy.standby_silent_s
     # A third node with data may lead, or be the one that commits wait for.
-    third, third_s = ("standby", silent_s + 1.0) if "wit" in policy.databases else ("wit", 0.0)
+    third, third_s = ("standby", silent_s + 1.0) if "wit" in policy.database_nodes else ("wit", 0.0)
     faults = (
         (_lasting(dice.choice(("power", "cut", "freeze")), "standby"), silent_s),
         (_lasting("kill postgres", "standby"), silent_s),

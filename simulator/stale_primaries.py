@@ -6,7 +6,7 @@ stop by itself: by its deadline, or as soon as it can learn of the new leader.
 
 from collections.abc import Callable, Mapping
 
-from flightmode.model.cluster import ClusterState, Mode
+from flightmode.model.cluster_state import ClusterState, CommitMode
 from simulator.history import History, RanBeside
 from simulator.node import SimNode
 from simulator.store import Etcd
@@ -39,7 +39,7 @@ class Beside:
     def leads(self, state: ClusterState | None, before: ClusterState | None) -> None:
         """etcd names another leader than before."""
         self._state, self._took_over_s = state, self._etcd.loop.time()
-        bound = before is not None and before.mode is Mode.SYNC and before.pause is None
+        bound = before is not None and before.mode is CommitMode.SYNC and before.pause is None
         self._bound = before.leader if before is not None and bound else ""
         self._hears_since_s.clear()
         self.look()

@@ -12,8 +12,8 @@ from random import Random
 from typing import Any, TypeVar
 
 from flightmode.errors import StoreUnknown
-from flightmode.model.etcd_placement import Placement
-from flightmode.store.port import Change, Compare, Op, Snapshot, Txn
+from flightmode.model.etcd_placement import EtcdLeaderLocation
+from flightmode.store.port import Compare, Op, StoreChange, StoreSnapshot, Txn
 from simulator.host import Host
 from simulator.loop import VirtualLoop
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -141,9 +141,7 @@ class Etcd:
             return False
         assert leader is not None
         return any(
-            self.works(member)
-            and self.network.talk(client, member)
-            and self.network.talk(member, leader)
+            self.works(member) and self.network.talk(client, member) and self.network.talk(member, leader)
             for member in self.members
         )
 
@@ -182,11 +180,9 @@ class SimStore:
         self._etcd = etcd
         self._gate = gate
         self._watch = MemoryStore(etcd.keys, lambda: _News(etcd.loop, self._travel_s))
-        self._patience = Patience[asyncio.Future[Any]](
-            etcd.loop, DEADLINE_S, lambda reply: not reply.done(), _give_up
-        )
+        self._patience = Patience[asyncio.Future[Any]](etcd.loop, DEADLINE_S, lambda reply: not reply.done(), _give_up)
 
-    async def read(self, prefix: str, *, serializable: bool = False) -> Snapshot:
+    async def read(self, prefix: str, *, serializable: bool = False) -> StoreSnapshot:
         """`serializable`: what some member has applied, as etcd answers who does not ask for more.
 
         The port knows no such read; a planted bug does.
@@ -197,7 +193,7 @@ class SimStore:
         lost = self._etcd.dice.random() < self._etcd.moods.silent
         return await self._ask(lambda: self._etcd.keys.snapshot(prefix), lost=lost)
 
-    async def _read_of_any(self, prefix: str) -> Snapshot:
+    async def _read_of_any(self, prefix: str) -> StoreSnapshot:
         members = self._etcd.reached_by(self.node)
         await self._etcd.loop.sleep(self._travel_s() if members else DEADLINE_S)
         await self._gate()
@@ -205,7 +201,7 @@ class SimStore:
             raise StoreUnknown("no member of etcd answered in time")
         known = self._etcd.applied[self._etcd.dice.choice(members)]
         entries = {key: entry for key, entry in known.entries.items() if key.startswith(prefix)}
-        return Snapshot(known.revision, entries)
+        return StoreSnapshot(known.revision, entries)
 
     async def commit(self, compares: tuple[Compare, ...], ops: tuple[Op, ...]) -> Txn:
         self._etcd.asked(self, ops)
@@ -285,7 +281,7 @@ class SimStore:
         if not reply.done() and self._etcd.answers(self.node):
             reply.set_result(answer)
 
-    async def watch(self, prefix: str, from_revision: int) -> AsyncIterator[tuple[Change, ...]]:
+    async def watch(self, prefix: str, from_revision: int) -> AsyncIterator[tuple[StoreChange, ...]]:
         """News travels; to whom etcd does not answer it comes later."""
         async for changes in self._watch.watch(prefix, from_revision):
             while not self._etcd.answers(self.node):
@@ -310,18 +306,18 @@ class _News(asyncio.Event):
 
 
 class SimPlacing:
-    """One agent's way to move etcd's leader; a `Placing`."""
+    """One agent's way to move etcd's leader; a `StoreLeaderPlacement`."""
 
     def __init__(self, etcd: Etcd, gate: Callable[[], Any]) -> None:
         self._etcd = etcd
         self._gate = gate
 
-    async def look(self) -> Placement:
+    async def find_leader(self) -> EtcdLeaderLocation:
         await self._gate()
         well = tuple(member for member in self._etcd.members if self._etcd.works(member))
-        return Placement(self._etcd.leader, well)
+        return EtcdLeaderLocation(self._etcd.leader, well)
 
-    async def move(self, node: str) -> None:
+    async def move_leader(self, node: str) -> None:
         await self._gate()
         self._etcd.move(node)
 

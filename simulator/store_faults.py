@@ -1,8 +1,8 @@
 """The faults of etcd: lost members, lost answers, doubtful swaps, and lost data."""
 
-from flightmode.model.cluster import ClusterState
+from flightmode.model.cluster_state import ClusterState
 from flightmode.store import codec, keys
-from flightmode.store.port import Op, Put, Snapshot
+from flightmode.store.port import Op, Put, StoreSnapshot
 from simulator.fault import Fault, Undoing
 from simulator.memory.store import MemoryCluster
 from simulator.node import CLUSTER
@@ -31,7 +31,7 @@ class StoreFaults(Undoing):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._backup: Snapshot | None = None
+        self._backup: StoreSnapshot | None = None
 
     def _etcd_member(self, fault: Fault, node: str) -> None:
         self._stop_members(fault, {node})
@@ -53,7 +53,7 @@ class StoreFaults(Undoing):
     def _junk(self, fault: Fault, node: str) -> None:
         """Something that no agent of this version can read is written there, and stays."""
         record = b'{"v":2,"name":"ber","kind":"of a newer version"}'
-        self._world.etcd.keys.commit((), (Put(f"{keys.prefix(CLUSTER)}{fault.other}", record),))
+        self._world.etcd.keys.commit((), (Put(f"{keys.cluster_prefix(CLUSTER)}{fault.other}", record),))
 
     def _wipe_etcd(self, fault: Fault, node: str) -> None:
         """Wipe and recreate all of etcd, and later restore its old data.
@@ -86,9 +86,7 @@ class StoreFaults(Undoing):
     def _store_mood(self, fault: Fault, node: str) -> None:
         """Answers get lost, and what they were about is done at once, late, or never."""
         etcd = self._world.etcd
-        etcd.moods = Moods(
-            unknown=fault.amount, late=0.5, late_s=10.0, silent=fault.amount / 2, slow_s=0.05
-        )
+        etcd.moods = Moods(unknown=fault.amount, late=0.5, late_s=10.0, silent=fault.amount / 2, slow_s=0.05)
         self._for(fault, lambda: setattr(etcd, "moods", Moods()))
 
     def _store_slow(self, fault: Fault, node: str) -> None:
@@ -137,9 +135,7 @@ class StoreFaults(Undoing):
         """And in that moment its agent is killed, and started again."""
         self._doubt(fault, node, Fault(0.0, "kill agent", node, _SOON_S))
 
-    def _doubt(
-        self, fault: Fault, node: str, beside: Fault | None = None, soon_s: float = _SOON_S
-    ) -> None:
+    def _doubt(self, fault: Fault, node: str, beside: Fault | None = None, soon_s: float = _SOON_S) -> None:
         etcd, key = self._world.etcd, keys.state(CLUSTER)
 
         def hold(ops: tuple[Op, ...]) -> float | None:

@@ -5,10 +5,10 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.server import DataDirectory
-from flightmode.model.timeline import History, Switch
+from flightmode.model.postgres_state import DataDirectory
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 
-FIRST_TIMELINE = History(1)
+FIRST_TIMELINE = TimelineHistory(1)
 BEGIN = Lsn(0x1000000)
 
 
@@ -87,9 +87,7 @@ class Wal:
 
     def copy(self) -> "Wal":
         """What is flushed."""
-        return Wal(
-            self.records[: self.flushed], self.ends[: self.flushed], self.flushed, self.begin
-        )
+        return Wal(self.records[: self.flushed], self.ends[: self.flushed], self.flushed, self.begin)
 
 
 @dataclass
@@ -107,7 +105,7 @@ class Data:
 
     system: str
     wal: Wal
-    histories: dict[int, History]
+    histories: dict[int, TimelineHistory]
     """The history files; timeline 1 has none."""
     control_state: str = "shut down"
     checkpoint: int = BEGIN
@@ -129,11 +127,11 @@ class Data:
     """It shares its files with the directory of a newer major, and must never start again."""
 
     @property
-    def history(self) -> History:
+    def history(self) -> TimelineHistory:
         """The history of the timeline that its WAL has reached."""
         return self.history_of(self.wal.timeline) or FIRST_TIMELINE
 
-    def history_of(self, timeline: int) -> History | None:
+    def history_of(self, timeline: int) -> TimelineHistory | None:
         return FIRST_TIMELINE if timeline == 1 else self.histories.get(timeline)
 
     def newest_timeline(self) -> int:
@@ -186,8 +184,8 @@ class Data:
         """Begin a new timeline here; the number is the first that this directory knows free."""
         parent = self.history
         timeline = self.last_in_row() + 1
-        switch = Switch(parent.timeline, self.wal.end)
-        self.histories[timeline] = History(timeline, (*parent.ancestors, switch))
+        switch = TimelineSwitch(parent.timeline, self.wal.end)
+        self.histories[timeline] = TimelineHistory(timeline, (*parent.ancestors, switch))
         return timeline
 
     def copy_of(self) -> "Data":
@@ -205,7 +203,7 @@ class Data:
         )
 
 
-def parting(mine: History, theirs: History) -> Lsn | None:
+def parting(mine: TimelineHistory, theirs: TimelineHistory) -> Lsn | None:
     """Up to where both histories are the same, as pg_rewind finds it; None: on one timeline."""
     if mine.timeline == theirs.timeline:
         return None

@@ -5,11 +5,11 @@ from dataclasses import replace
 from itertools import count
 from random import Random
 
-from flightmode.decide.route import route
-from flightmode.model.cluster import ClusterState, Mode, Outcome, Request, RequestKind
-from flightmode.model.member import Member, Node, NodeKind
+from flightmode.decide.client_routing import compute_route
+from flightmode.model.cluster_state import ClusterRequest, ClusterState, CommitMode, RequestKind, RequestOutcome
+from flightmode.model.member import ClusterNode, MemberRecord, NodeKind
 from flightmode.model.policy import Policy
-from flightmode.proxy.topology import Outlook, news_of
+from flightmode.proxy.topology import ProxyOutlook, build_topology_update
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Op, Put, Txn
 from simulator.clients import Client
@@ -62,22 +62,19 @@ SWITCHOVER = "switchover"
 
 POLICY = Policy(
     nodes=tuple(
-        Node(name, NodeKind.DATABASE if name in DATABASES else NodeKind.WITNESS, name)
-        for name in NODES
+        ClusterNode(name, NodeKind.DATABASE if name in DATABASES else NodeKind.WITNESS, name) for name in NODES
     ),
     bootstrap=DATABASES[0],
     pg_major=15,
 )
-THREE = replace(POLICY, nodes=tuple(Node(name, NodeKind.DATABASE, name) for name in NODES))
+THREE = replace(POLICY, nodes=tuple(ClusterNode(name, NodeKind.DATABASE, name) for name in NODES))
 """A third database node in the place of the witness."""
 
 
 class World:
     """Everything there is."""
 
-    def __init__(
-        self, seed: int, weather: Weather, history: History, policy: Policy = POLICY
-    ) -> None:
+    def __init__(self, seed: int, weather: Weather, history: History, policy: Policy = POLICY) -> None:
         loop = asyncio.get_running_loop()
         assert isinstance(loop, VirtualLoop)
         self.loop = loop
@@ -95,7 +92,7 @@ class World:
         self.etcd.asked = self._asked
         self.etcd.told = self._told
         self.nodes = {node.name: self._node(node) for node in policy.nodes}
-        self.servers = {name: self._server(name) for name in policy.databases}
+        self.servers = {name: self._server(name) for name in policy.database_nodes}
         self.heartbeats = Heartbeats(self.network, self.dice("heartbeats"), self.dice("echoes"))
         self.heartbeats.begin(self.nodes)
         self.heartbeats.granted = self._promised
@@ -110,7 +107,7 @@ class World:
         self._at = dict(self.nodes)
         """Whose agent runs on a machine, also on one that came under a name that was taken."""
         self._key = keys.state(CLUSTER)
-        self._events = keys.events(CLUSTER)
+        self._events = keys.events_prefix(CLUSTER)
         self._members = {name: keys.member(CLUSTER, name) for name in NODES}
         self._unanswered: dict[str, float] = {}
         """Since when etcd has not answered what a node last said of itself."""
@@ -136,7 +133,7 @@ class World:
         host.clock.wall_off_s = dice.uniform(-0.2, 0.2)
         return host
 
-    def _node(self, node: Node) -> SimNode:
+    def _node(self, node: ClusterNode) -> SimNode:
         dice = self.dice(f"node {node.name}")
         return SimNode(node, self.hosts[node.name], self.etcd, self.policy, self.history, dice)
 
@@ -190,8 +187,8 @@ class World:
     def begin_with(self, kept: MemoryCluster) -> None:
         """Replace etcd's keys with these, and restart every running agent."""
         self.etcd.keys = kept
-        requests = kept.snapshot(keys.requests(CLUSTER)).entries.items()
-        self._open = {key: codec.load(Request, entry.value).id for key, entry in requests}
+        requests = kept.snapshot(keys.requests_prefix(CLUSTER)).entries.items()
+        self._open = {key: codec.load(ClusterRequest, entry.value).id for key, entry in requests}
         entry = kept.snapshot(self._key).entries.get(self._key)
         self.state = None if entry is None else codec.load(ClusterState, entry.value)
         self._changed_s = self._meant_s = self.loop.time()
@@ -239,7 +236,7 @@ class World:
         """Which request this says the outcome of."""
         if not isinstance(op, Put):
             return None
-        told = codec.load(Outcome, op.value)
+        told = codec.load(RequestOutcome, op.value)
         self.history.add(Answered(self.loop.time(), told.request_id, told.ok, told.why))
         return told.request_id
 
@@ -354,10 +351,10 @@ class World:
     def _parts(self, name: str) -> None:
         key, asked, now_s = self._members[name], name in self._unanswered, self.loop.time()
         record = self.etcd.keys.snapshot(key).entries.get(key)
-        member = None if record is None else codec.load(Member, record.value)
+        member = None if record is None else codec.load(MemberRecord, record.value)
         said = member is not None and member.parting
         if not said and name in self._said and now_s - self._written_s[name] < _LOOKS_S:
-            said = codec.load(Member, self._said[name]).parting
+            said = codec.load(MemberRecord, self._said[name]).parting
         sync, server = () if self.state is None else self.state.sync, self.servers[name]
         lacks = max((server.lacks(sender) for sender in map(server.senders.get, sync)), default=0)
         self.history.add(Parted(now_s, name, self.state, said, asked, lacks))
@@ -431,7 +428,7 @@ class World:
         wall_s = WALL_S + self.loop.time()
         until_s = wall_s + for_s if kind is RequestKind.PAUSE else None
         name, ends_s = f"r{next(self._requests)}", wall_s + expires_s
-        request = Request(name, kind, node, "operator", ends_s, until_s, standby_only)
+        request = ClusterRequest(name, kind, node, "operator", ends_s, until_s, standby_only)
         key = keys.request(CLUSTER, kind, node)
         if self.etcd.full:
             self.tell("operator", f"{kind} {node or ''}: etcd refuses it")
@@ -451,7 +448,7 @@ class World:
             return self.state.pause.until_wall_s
         key = keys.request(CLUSTER, RequestKind.PAUSE, None)
         asked = self.etcd.keys.snapshot(key).entries.get(key)
-        return None if asked is None else codec.load(Request, asked.value).until_wall_s
+        return None if asked is None else codec.load(ClusterRequest, asked.value).until_wall_s
 
     # ------------------------------------------------------------------ looking
 
@@ -465,7 +462,7 @@ class World:
         state = self.state
         synced = (
             state is not None
-            and state.mode is Mode.SYNC
+            and state.mode is CommitMode.SYNC
             and primaries == (state.leader,)
             and all(name in self.servers[state.leader].senders for name in state.sync)
         )
@@ -475,9 +472,7 @@ class World:
         served = bool(self.served.intersection(primaries))
         self.served.clear()
         why = "; ".join(f"{name}: {_why(node)}" for name, node in self.nodes.items())
-        routes = tuple(
-            (name, _writes(node)) for name, node in self.nodes.items() if name != without
-        )
+        routes = tuple((name, _writes(node)) for name, node in self.nodes.items() if name != without)
         return Looked(self.loop.time(), primaries, served, synced, followed, why, routes)
 
 
@@ -486,13 +481,16 @@ def _meaning(state: ClusterState) -> tuple[object, ...]:
 
 
 def _writes(node: SimNode) -> str | None:
-    """As the API says (decide/route.py), and a proxy that saw the same (proxy/topology.py)."""
+    """As the API says (decide/client_routing.py), and a proxy that saw the same (proxy/topology.py)."""
     view = None if node.agent is None else node.agent.view
     if view is None:
         return None
-    outlook = Outlook(view.now_s, view.policy, view.store)
-    news, writes = news_of(outlook, view.store.state_revision, {}), route(view).writes
-    return writes if news is not None and news.serving == writes else None
+    outlook = ProxyOutlook(view.now_s, view.policy, view.store)
+    news, writes = (
+        build_topology_update(outlook, view.store.state_revision, {}),
+        compute_route(view).writes,
+    )
+    return writes if news is not None and news.writable_node == writes else None
 
 
 def _why(node: SimNode) -> str:

@@ -11,15 +11,7 @@ from hypothesis import settings
 
 from flightmode.signals import reset_signals
 from tests.tiers import durations
-from tests.tiers.marks import (
-    CORE,
-    EXTENDED,
-    PARALLEL,
-    file_of,
-    is_parallel,
-    only_core_programs,
-    tier_of,
-)
+from tests.tiers.marks import CORE, EXTENDED, PARALLEL, file_of, is_parallel, only_core_programs, tier_of
 
 pytest_plugins = ["tests.failure_logs"]
 

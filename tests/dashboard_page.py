@@ -7,9 +7,9 @@ from pathlib import Path
 
 from playwright.async_api import Page
 
-from flightmode.operations.local.cluster_dir import place
-from flightmode.parts.dashboard.operations.serve import serve
-from flightmode.parts.dashboard.operations.session import Session
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.parts.dashboard.operations.browser_session import BrowserSession
+from flightmode.parts.dashboard.operations.local_server import serve_dashboard
 
 _GREENS = """() => [...document.querySelectorAll("body *")].filter(each => {
   const style = getComputedStyle(each);
@@ -52,10 +52,10 @@ def complaints_of(page: Page) -> list[str]:
 
 
 @contextlib.asynccontextmanager
-async def forwarded(toml: Path) -> AsyncIterator[Session]:
+async def forwarded(toml: Path) -> AsyncIterator[BrowserSession]:
     """Run the local port of `flightmode dashboard`."""
-    here, ready = place(toml), asyncio.Future[Session]()
-    serving = asyncio.create_task(serve(here, here.tls(None, None), 0, ready.set_result))
+    here, ready = load_cluster_dir(toml), asyncio.Future[BrowserSession]()
+    serving = asyncio.create_task(serve_dashboard(here, here.find_operator_cert(None, None), 0, ready.set_result))
     try:
         await asyncio.wait((serving, ready), return_when=asyncio.FIRST_COMPLETED)
         if serving.done():

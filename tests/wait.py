@@ -96,9 +96,7 @@ def also_timed(limit_s: float) -> pytest.MarkDecorator:
 class _Wait:
     """The state of one wait."""
 
-    def __init__(
-        self, what: str, within_s: float, holds: Callable[[Any], object], equals: object
-    ) -> None:
+    def __init__(self, what: str, within_s: float, holds: Callable[[Any], object], equals: object) -> None:
         self._what, self._within_s, self._holds, self._equals = what, within_s, holds, equals
         self._began_s = time.monotonic()
         self.last_seen: object = _UNSET
@@ -119,6 +117,4 @@ class _Wait:
     def failure(self) -> AssertionError:
         seen = "no look has returned" if self.last_seen is _UNSET else repr(self.last_seen)
         wanted = "" if self._equals is _UNSET else f"; wanted: {self._equals!r}"
-        return AssertionError(
-            f"not within {self._within_s:g} s: {self._what}{wanted}; last seen: {seen}"
-        )
+        return AssertionError(f"not within {self._within_s:g} s: {self._what}{wanted}; last seen: {seen}")

@@ -15,7 +15,7 @@ from itertools import pairwise
 from chaos.checkers.cycles import components
 from chaos.checkers.violation import Violation
 from chaos.history import Final, History, Txn, What
-from flightmode.demo.load.ledger import Outcome
+from flightmode.demo.load.lost_commit_check import CommitOutcome
 
 Append = tuple[int, int]
 """A key and a value."""
@@ -35,9 +35,7 @@ def check(history: History) -> Iterator[Violation]:
 
 
 def _writers(txns: Sequence[Txn]) -> dict[Append, Txn]:
-    return {
-        (txn.key, txn.value): txn for txn in txns if txn.key is not None and txn.value is not None
-    }
+    return {(txn.key, txn.value): txn for txn in txns if txn.key is not None and txn.value is not None}
 
 
 def _contents(final: Final, writers: dict[Append, Txn]) -> Iterator[Violation]:
@@ -48,7 +46,7 @@ def _contents(final: Final, writers: dict[Append, Txn]) -> Iterator[Violation]:
             writer = writers.get((key, value))
             if writer is None:
                 yield Violation("phantom", f"nobody appended {value} to list {key}")
-            elif writer.outcome is Outcome.REJECTED:
+            elif writer.outcome is CommitOutcome.REJECTED:
                 yield Violation("rejected, and there", f"{value} in list {key}: {writer.told()}")
     for (key, value), writer in writers.items():
         if writer.acknowledged and value not in final.lists.get(key, ()):
@@ -61,9 +59,7 @@ def _prefixes(txn: Txn, final: Final) -> Iterator[Violation]:
         if order[: len(values)] != values:
             agreed = sum(1 for a, b in zip(order, values, strict=False) if a == b)
             story = f"list {key} was read with {values[agreed:][:5]} after {agreed} values"
-            yield Violation(
-                "fork served", f"{story}, at the end {order[agreed:][:5]}; {txn.told()}"
-            )
+            yield Violation("fork served", f"{story}, at the end {order[agreed:][:5]}; {txn.told()}")
 
 
 def _stale(txns: Sequence[Txn], final: Final) -> Iterator[Violation]:

@@ -4,8 +4,7 @@ from collections.abc import Iterator
 
 from chaos.checkers.violation import Violation
 from chaos.history import History, Txn, What
-from flightmode.demo.load.ledger import Attempt, Row
-from flightmode.demo.load.ledger import check as hold_against
+from flightmode.demo.load.lost_commit_check import CommitAttempt, LedgerRow, check_ledger
 
 
 def check(history: History) -> Iterator[Violation]:
@@ -13,10 +12,8 @@ def check(history: History) -> Iterator[Violation]:
     if history.final is None:
         return
     by_row = {_row(txn): txn for txn in history.txns if txn.what is What.ROW}
-    attempts = (
-        Attempt(row, txn.outcome, txn.began_s, txn.ended_s, txn.node) for row, txn in by_row.items()
-    )
-    verdict = hold_against(attempts, (Row(*each) for each in history.final.rows))
+    attempts = (CommitAttempt(row, txn.outcome, txn.began_s, txn.ended_s, txn.node) for row, txn in by_row.items())
+    verdict = check_ledger(attempts, (LedgerRow(*each) for each in history.final.rows))
     found = {
         "lost": verdict.lost,
         "duplicate": verdict.duplicates,
@@ -29,6 +26,6 @@ def check(history: History) -> Iterator[Violation]:
             yield Violation(promise, txn.told() if txn else f"row {row.client}/{row.sequence}")
 
 
-def _row(txn: Txn) -> Row:
+def _row(txn: Txn) -> LedgerRow:
     assert txn.sequence is not None
-    return Row(txn.client, txn.sequence)
+    return LedgerRow(txn.client, txn.sequence)

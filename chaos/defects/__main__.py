@@ -25,10 +25,10 @@ from chaos.lab import KIND, ChaosLab, tear_down
 from chaos.no_apt import none_to_look_for
 from chaos.restart_dead import start_what_died
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.lab.namespaces import NamespaceLab
-from flightmode.demo.lab.sweep import sweep
-from flightmode.demo.load.direct import Workload
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.lab.namespace_lab import NamespaceLab
+from flightmode.demo.lab.sweep import remove_dead_runs
+from flightmode.demo.load.direct_workload import DirectWorkload
 from flightmode.errors import FlightmodeError
 from flightmode.signals import reset_signals
 
@@ -61,9 +61,9 @@ def main(
     postgres: Annotated[Path, typer.Option(help="Where initdb and postgres are.")] = _BIN,
 ) -> None:
     """Cause single defects on a real cluster, and print what `flightmode status` said of each."""
-    for gone in sweep(kinds=MappingProxyType({KIND: tear_down})):
+    for gone in remove_dead_runs(kinds=MappingProxyType({KIND: tear_down})):
         print(f"removed what an earlier run left: {gone.run_id}", file=sys.stderr)
-    missing = NamespaceLab.missing() or disks.missing()
+    missing = NamespaceLab.unavailable_reason() or disks.missing()
     if missing is not None:
         print(f"this needs a machine that can do it: {missing}", file=sys.stderr)
         sys.exit(2)
@@ -76,21 +76,19 @@ def main(
     sys.exit(0 if all(row.after_s is not None for row in rows) else 1)
 
 
-async def _run(
-    defects: tuple[Defect, ...], number: int, postgres: Path, *, keep: bool
-) -> list[Row]:
+async def _run(defects: tuple[Defect, ...], number: int, postgres: Path, *, keep: bool) -> list[Row]:
     logs = Path(".flightmode/defects") / time.strftime("%H%M%S")
     rows: list[Row] = []
     async with ChaosLab((*NODES, APP), with_disks=NODES, logs=logs) as lab:
         if keep:
-            lab.keep()
+            lab.keep_after_exit()
         async with DemoCluster(lab, postgres, timing=_TIMING) as cluster:
             for name in NODES:
                 await asyncio.to_thread(lab.disks.put_under, name, cluster.directory / name)
             await cluster.start()
             await cluster.make_database()
-            async with Workload({APP: cluster.proxied()}, clients=2) as clients:
-                await clients.prepare()
+            async with DirectWorkload({APP: cluster.proxy_conninfo()}, clients=2) as clients:
+                await clients.create_tables()
                 clients.start()
                 ward = Ward(cluster, lab)
                 print("| | what was broken | after | what `status` said |\n|---|---|---|---|")

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.defects.cluster import Ward
-from flightmode.demo.cluster.names import APP
+from flightmode.demo.cluster.host_names import APP
 
 Act = Callable[[Ward], Awaitable[Any]]
 RELOAD: Final = "SELECT pg_reload_conf()"
@@ -66,7 +66,7 @@ def _off(who: str, text: str, *, moves: bool = False) -> Defect:
     return Defect(
         text,
         ("FM669",),
-        lambda w: w.lab.power_loss(getattr(w, who)),
+        lambda w: w.lab.power_off(getattr(w, who)),
         lambda w: w.cluster.power_on(getattr(w, who)),
         moves,
     )
@@ -131,8 +131,8 @@ ALL: Final[tuple[Defect, ...]] = (
     Defect(
         "the link between the databases is cut",
         ("FM654",),
-        lambda w: w.lab.cut_between(w.primary, w.standby),
-        lambda w: w.lab.heal_between(w.primary, w.standby),
+        lambda w: w.lab.partition_hosts(w.primary, w.standby),
+        lambda w: w.lab.heal_partition(w.primary, w.standby),
     ),
     Defect(
         "a firewall keeps heartbeats from the standby",
@@ -143,8 +143,8 @@ ALL: Final[tuple[Defect, ...]] = (
     Defect(
         "the proxy's machine can't reach the standby",
         ("FM673",),
-        lambda w: w.lab.cut_between(APP, w.standby),
-        lambda w: w.lab.heal_between(APP, w.standby),
+        lambda w: w.lab.partition_hosts(APP, w.standby),
+        lambda w: w.lab.heal_partition(APP, w.standby),
     ),
     Defect(
         "the standby lacks a library that a database uses",

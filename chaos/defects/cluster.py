@@ -14,14 +14,14 @@ import psycopg
 
 from chaos.disks import FILLER
 from chaos.lab import ChaosLab
-from flightmode.config.derive import contacts_of, locations_of
+from flightmode.config.derived_values import contacts_of, locations_of
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import WITNESS
-from flightmode.demo.lab.commands import run_beside
+from flightmode.demo.cluster.host_names import WITNESS
+from flightmode.demo.lab.run_commands import run_in_thread
 from flightmode.errors import FlightmodeError
-from flightmode.operations.clients.api import Cluster
-from flightmode.operations.clients.requests import freshness
-from flightmode.pki import Authority, client_context
+from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.clients.requests import freshness_rank
+from flightmode.pki import CertificateAuthority, client_context
 
 _PORTS = "udp dport 8009 drop\ntcp dport 8009 drop"
 
@@ -41,9 +41,9 @@ class Ward:
     async def status(self) -> dict[str, Any] | None:
         """What `flightmode status --json` prints; None: no node answers."""
         tls = client_context(self.cluster.directory / "operator", "client")
-        async with Cluster(contacts_of(self.cluster.config), tls) as nodes:
+        async with ClusterClient(contacts_of(self.cluster.config), tls) as nodes:
             try:
-                found: dict[str, Any] = (await nodes.best("/status", freshness)).body
+                found: dict[str, Any] = (await nodes.get_best("/status", freshness_rank)).body
             except FlightmodeError:
                 return None
         return found
@@ -51,7 +51,7 @@ class Ward:
     async def ask(self, path: str, body: dict[str, object] | None = None) -> None:
         """One of the API's verbs, as the operator."""
         tls = client_context(self.cluster.directory / "operator", "client")
-        async with Cluster(contacts_of(self.cluster.config), tls) as nodes:
+        async with ClusterClient(contacts_of(self.cluster.config), tls) as nodes:
             await nodes.post(path, body)
 
     # ---------------------------------------------------------------- programs
@@ -59,11 +59,11 @@ class Ward:
     def signal(self, node: str, what: str, number: signal.Signals) -> None:
         """To the node's `agent`, `fence` or `etcd`."""
         with suppress(ProcessLookupError):
-            os.kill(self.cluster.process(node, what).pid, number)
+            os.kill(self.cluster.find_process(node, what).pid, number)
 
     async def kill(self, node: str, what: str) -> None:
         self.signal(node, what, signal.SIGKILL)
-        await self.cluster.process(node, what).wait()
+        await self.cluster.find_process(node, what).wait()
 
     async def crash_loop(self, node: str) -> None:
         """Its etcd is started again and again, and dies each time."""
@@ -87,14 +87,14 @@ class Ward:
         """Restart the agent, so that it reads its files again."""
         self.signal(node, "agent", signal.SIGTERM)
         with suppress(TimeoutError):
-            await asyncio.wait_for(self.cluster.process(node, "agent").wait(), 10.0)
+            await asyncio.wait_for(self.cluster.find_process(node, "agent").wait(), 10.0)
         await self.kill(node, "agent")
         await self.cluster.start_agent(node)
 
     # ---------------------------------------------------------------- databases
 
     async def sql(self, node: str, *statements: str) -> None:
-        await self.cluster.as_superuser(node, *statements)
+        await self.cluster.run_sql_as_superuser(node, *statements)
 
     def data(self, node: str) -> Path:
         return locations_of(self.cluster.config, node).data_dir
@@ -125,7 +125,7 @@ class Ward:
 
     async def certify(self, node: str, days: int) -> None:
         """Another certificate for the node, from the cluster's own authority."""
-        authority = Authority.load(self.cluster.directory / "ca")
+        authority = CertificateAuthority.load(self.cluster.directory / "ca")
         host = self.cluster.config.nodes[node].host
         place = locations_of(self.cluster.config, node).tls_dir
         owner = place.stat()
@@ -136,9 +136,9 @@ class Ward:
 
     async def firewall(self, node: str, *, closed: bool) -> None:
         """Heartbeats do not come in."""
-        enter = [*self.lab.prefix(node), "nft"]
+        enter = [*self.lab.command_prefix(node), "nft"]
         if not closed:
-            await run_beside([*enter, "delete", "table", "inet", "defect"])
+            await run_in_thread([*enter, "delete", "table", "inet", "defect"])
             return
         chain = f"chain in {{ type filter hook input priority 0;\n{_PORTS}\n}}"
         argv, rules = [*enter, "-f", "-"], f"table inet defect {{\n{chain}\n}}\n"

@@ -5,25 +5,25 @@ import signal
 
 from chaos.nemeses.nemesis import STORAGE, Nemesis, Scene, nothing
 from chaos.storage import HOST
-from flightmode.demo.lab.kill import send
+from flightmode.demo.lab.kill_processes import send_signal
 
 
 async def _refuse(scene: Scene) -> str:
     assert scene.storage is not None
-    await scene.storage.kill()
+    await scene.storage.kill_postgres()
     return ""
 
 
 async def _hang(scene: Scene) -> str:
     assert scene.storage is not None
-    send(scene.storage.pid, signal.SIGSTOP)
+    send_signal(scene.storage.pid, signal.SIGSTOP)
     return ""
 
 
 async def _go_on(scene: Scene) -> None:
     assert scene.storage is not None
     if not scene.storage.ended:
-        send(scene.storage.pid, signal.SIGCONT)
+        send_signal(scene.storage.pid, signal.SIGCONT)
 
 
 async def _fill(scene: Scene) -> str:

@@ -32,7 +32,7 @@ async def _die(scene: Scene) -> str:
 
 async def _repair(scene: Scene) -> None:
     """Power-cycle the host, as a provider would.  The disk keeps only synced data."""
-    await scene.lab.power_loss(scene.node)
+    await scene.lab.power_off(scene.node)
     await scene.lab.power_on(scene.node)
 
 

@@ -3,13 +3,13 @@
 import asyncio
 
 from chaos.nemeses.nemesis import ALL, ANY, Nemesis, Scene
-from flightmode.demo.cluster.names import NODES
+from flightmode.demo.cluster.host_names import NODES
 
 _JUMPS_S = (-86400.0, -60.0, -3.0, -0.7, 0.7, 3.0, 60.0, 86400.0)
 
 
 async def _power_loss(scene: Scene) -> str:
-    await scene.lab.power_loss(scene.node)
+    await scene.lab.power_off(scene.node)
     return ""
 
 
@@ -18,7 +18,7 @@ async def _power_on(scene: Scene) -> None:
 
 
 async def _power_loss_everywhere(scene: Scene) -> str:
-    await asyncio.gather(*(scene.lab.power_loss(name) for name in NODES))
+    await asyncio.gather(*(scene.lab.power_off(name) for name in NODES))
     return ""
 
 

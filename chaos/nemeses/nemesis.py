@@ -8,7 +8,7 @@ from typing import Any
 from chaos.lab import ChaosLab
 from chaos.storage import HOST, Storage
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import WITNESS
+from flightmode.demo.cluster.host_names import WITNESS
 
 PRIMARY, STANDBY, WITNESS_ROLE, ALL = "primary", "standby", "witness", "all"
 STORAGE = "storage"

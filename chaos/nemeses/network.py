@@ -5,28 +5,28 @@ import asyncio
 from contextlib import suppress
 
 from chaos.nemeses.nemesis import ANY, DATABASE, PRIMARY, Nemesis, Scene
-from flightmode.demo.cluster.names import APP, WITNESS
+from flightmode.demo.cluster.host_names import APP, WITNESS
 
 
 async def _cut(scene: Scene) -> str:
-    await scene.lab.cut(scene.node)
+    await scene.lab.isolate_host(scene.node)
     return ""
 
 
 async def _heal(scene: Scene) -> None:
-    await scene.lab.heal(scene.node)
+    await scene.lab.reconnect_host(scene.node)
 
 
 async def _cut_from_nodes(scene: Scene) -> str:
     """Clients still reach it: the primary is asked to write all the while."""
     for other in scene.others:
-        await scene.lab.cut_between(scene.node, other)
+        await scene.lab.partition_hosts(scene.node, other)
     return "clients still reach it"
 
 
 async def _heal_from_nodes(scene: Scene) -> None:
     for other in scene.others:
-        await scene.lab.heal_between(scene.node, other)
+        await scene.lab.heal_partition(scene.node, other)
 
 
 async def _one_way(scene: Scene) -> str:
@@ -46,11 +46,11 @@ def _between(other_of: str) -> tuple[Nemesis, ...]:
         return {"standby": scene.standby, "witness": WITNESS, "app": APP}[other_of]
 
     async def begin(scene: Scene) -> str:
-        await scene.lab.cut_between(scene.primary, other(scene))
+        await scene.lab.partition_hosts(scene.primary, other(scene))
         return f"from {other(scene)}"
 
     async def heal(scene: Scene) -> None:
-        await scene.lab.heal_between(scene.primary, other(scene))
+        await scene.lab.heal_partition(scene.primary, other(scene))
 
     return (Nemesis(f"partition-{other_of}", (PRIMARY,), begin, heal, (PRIMARY,)),)
 
@@ -66,9 +66,9 @@ async def _up_and_down(scene: Scene, *, pair: bool) -> None:
     lab, dice = scene.lab, scene.dice
     while True:
         if pair:
-            await lab.cut_between(scene.primary, scene.standby)
+            await lab.partition_hosts(scene.primary, scene.standby)
         else:
-            await lab.cut(scene.node)
+            await lab.isolate_host(scene.node)
         await asyncio.sleep(dice.uniform(0.1, 2.5))
         await _up(scene, pair=pair)
         await asyncio.sleep(dice.uniform(0.1, 1.5))
@@ -76,9 +76,9 @@ async def _up_and_down(scene: Scene, *, pair: bool) -> None:
 
 async def _up(scene: Scene, *, pair: bool) -> None:
     if pair:
-        await scene.lab.heal_between(scene.primary, scene.standby)
+        await scene.lab.heal_partition(scene.primary, scene.standby)
     else:
-        await scene.lab.heal(scene.node)
+        await scene.lab.reconnect_host(scene.node)
 
 
 async def _stop_flapping(scene: Scene) -> None:

@@ -7,8 +7,8 @@ import signal
 import psutil
 
 from chaos.nemeses.nemesis import ANY, DATABASE, PRIMARY, STANDBY, Nemesis, Scene, nothing
-from flightmode.demo.cluster.names import APP
-from flightmode.demo.lab.kill import send, started_ticks
+from flightmode.demo.cluster.host_names import APP
+from flightmode.demo.lab.kill_processes import process_start_ticks, send_signal
 
 OURS = ("agent", "fence", "etcd")
 # How long systemd would wait for an agent, or less.
@@ -21,11 +21,11 @@ SERVERS = ("walreceiver", "walsender", "checkpointer", "walwriter", "startup")
 def _pids(scene: Scene, what: str) -> list[int]:
     """The processes called so on the host; none when there is none now."""
     if what == "proxy":
-        return [scene.cluster.process(APP, what).pid]
+        return [scene.cluster.find_process(APP, what).pid]
     if what in OURS:
-        process = scene.cluster.process(scene.node, what)
+        process = scene.cluster.find_process(scene.node, what)
         return [process.pid] if process.returncode is None else []
-    postmaster = scene.cluster.postmaster_or_none(scene.node)
+    postmaster = scene.cluster.find_postmaster_pid(scene.node)
     if postmaster is None or what == "postmaster":
         return [] if postmaster is None else [postmaster]
     return [pid for pid, title in _children(postmaster) if what in title.split()]
@@ -47,7 +47,7 @@ def _kill(what: str, roles: tuple[str, ...], live: tuple[str, ...]) -> Nemesis:
     async def begin(scene: Scene) -> str:
         pids = _pids(scene, what)
         for pid in pids:
-            send(pid, signal.SIGKILL)
+            send_signal(pid, signal.SIGKILL)
         return "" if pids else "there was none"
 
     return Nemesis(f"kill-{what}", roles, begin, nothing, live)
@@ -56,16 +56,16 @@ def _kill(what: str, roles: tuple[str, ...], live: tuple[str, ...]) -> Nemesis:
 def _stop(what: str, roles: tuple[str, ...], live: tuple[str, ...]) -> Nemesis:
     async def begin(scene: Scene) -> str:
         pids = _pids(scene, what)
-        scene.memory["stopped"] = {pid: started_ticks(pid) for pid in pids}
+        scene.memory["stopped"] = {pid: process_start_ticks(pid) for pid in pids}
         for pid in pids:
-            send(pid, signal.SIGSTOP)
+            send_signal(pid, signal.SIGSTOP)
         return "" if pids else "there was none"
 
     async def heal(scene: Scene) -> None:
         # Skip a pid that another process has reused.
         for pid, ticks in scene.memory.pop("stopped", {}).items():
-            if ticks is not None and started_ticks(pid) == ticks:
-                send(pid, signal.SIGCONT)
+            if ticks is not None and process_start_ticks(pid) == ticks:
+                send_signal(pid, signal.SIGCONT)
 
     return Nemesis(f"stop-{what}", roles, begin, heal, live)
 
@@ -85,7 +85,7 @@ async def _free_agent(scene: Scene) -> None:
 
 async def _terminate_agent(scene: Scene) -> str:
     """Stop the agent and start it again at once, as an upgrade does."""
-    process = scene.cluster.process(scene.node, "agent")
+    process = scene.cluster.find_process(scene.node, "agent")
     if process.returncode is None:
         os.kill(process.pid, signal.SIGTERM)
         try:
@@ -93,7 +93,7 @@ async def _terminate_agent(scene: Scene) -> str:
                 await process.wait()
         except TimeoutError:
             # A stopped process handles no signal.
-            send(process.pid, signal.SIGKILL)
+            send_signal(process.pid, signal.SIGKILL)
             await process.wait()
         await scene.cluster.start_agent(scene.node)
     return ""

@@ -11,19 +11,19 @@ import aiohttp
 from chaos.nemeses.nemesis import ALL, ANY, Nemesis, Scene, nothing
 from flightmode.config import etcd_endpoints
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import NODES
-from flightmode.demo.lab.kill import send
+from flightmode.demo.cluster.host_names import NODES
+from flightmode.demo.lab.kill_processes import send_signal
 from flightmode.errors import FlightmodeError, StoreError
 from flightmode.pki import client_context
-from flightmode.provision.rollout.etcd_members import announce
+from flightmode.provision.rollout.etcd_members import add_member
 
 _REJOIN_S = 30.0
 
 
 async def _lose_data(scene: Scene) -> str:
-    process = scene.cluster.process(scene.node, "etcd")
+    process = scene.cluster.find_process(scene.node, "etcd")
     if process.returncode is None:
-        send(process.pid, signal.SIGKILL)
+        send_signal(process.pid, signal.SIGKILL)
         await process.wait()
     await asyncio.to_thread(shutil.rmtree, scene.cluster.directory / scene.node / "etcd")
     scene.memory["lost"] = True
@@ -34,12 +34,12 @@ async def _rejoin(scene: Scene) -> None:
     """Remove the member from etcd and add it again, empty, as `flightmode node replace` does."""
     if not scene.memory.pop("lost", False):
         return
-    scene.cluster.make_room(scene.node, "etcd")
+    scene.cluster.recreate_directory(scene.node, "etcd")
     scene.lab.environment[scene.node]["ETCD_INITIAL_CLUSTER_STATE"] = "existing"
     until_s = time.monotonic() + _REJOIN_S
     while True:
         try:
-            await announce(scene.cluster.etcd, scene.cluster.config, scene.node)
+            await add_member(scene.cluster.etcd_members, scene.cluster.config, scene.node)
         except FlightmodeError:
             if time.monotonic() > until_s:
                 raise
@@ -49,10 +49,10 @@ async def _rejoin(scene: Scene) -> None:
 
 
 async def _kill_all(scene: Scene) -> str:
-    processes = [scene.cluster.process(name, "etcd") for name in NODES]
+    processes = [scene.cluster.find_process(name, "etcd") for name in NODES]
     for process in processes:
         if process.returncode is None:
-            send(process.pid, signal.SIGKILL)
+            send_signal(process.pid, signal.SIGKILL)
     return ""
 
 
@@ -80,8 +80,8 @@ async def _fill(scene: Scene) -> str:
 async def _reopen(scene: Scene) -> None:
     """Clear the alarm.  The primary's agent would also do that at its next check."""
     with suppress(StoreError):
-        for member in await scene.cluster.etcd.alarmed():
-            await scene.cluster.etcd.disarm(member)
+        for member in await scene.cluster.etcd_members.list_quota_alarms():
+            await scene.cluster.etcd_members.clear_quota_alarm(member)
 
 
 NEMESES = (

@@ -11,9 +11,7 @@ from flightmode_client.keys import enclosed
 _PSYCOPG_IN_TRANSACTION = ("INTRANS", "INERROR")
 
 
-def connections_of(
-    function: Callable[..., Any], args: Iterable[Any], kwargs: Mapping[str, Any]
-) -> list[Any]:
+def connections_of(function: Callable[..., Any], args: Iterable[Any], kwargs: Mapping[str, Any]) -> list[Any]:
     """Return the connections and sessions that a call gets from outside.  Pools don't count.
 
     It looks at arguments, at the variables that the function names, and at their attributes that it
@@ -33,8 +31,7 @@ def connections_of(
 def in_transaction(connections: Iterable[Any]) -> bool:
     """Return whether one of these, or a connection of Django in this thread, is in one."""
     return any(map(_is_in_transaction, connections)) or any(
-        each.in_atomic_block or (each.connection is not None and not each.autocommit)
-        for each in _of_django()
+        each.in_atomic_block or (each.connection is not None and not each.autocommit) for each in _of_django()
     )
 
 
@@ -45,9 +42,7 @@ def close_django(*, only_failed: bool) -> None:
     query, which the proxy holds again.
     """
     for each in _of_django():
-        if not each.in_atomic_block and (
-            not only_failed or (each.errors_occurred and each.autocommit)
-        ):
+        if not each.in_atomic_block and (not only_failed or (each.errors_occurred and each.autocommit)):
             each.close()
 
 

@@ -56,9 +56,7 @@ _BROKEN = re.compile(
     r"|connection socket closed|terminating connection"
 )
 # These only follow from an earlier error, as when a rollback finds its connection closed.
-_CONSEQUENCE = re.compile(
-    r"connection is closed|current transaction is aborted|has been released back to the pool"
-)
+_CONSEQUENCE = re.compile(r"connection is closed|current transaction is aborted|has been released back to the pool")
 
 
 def trouble_of(error: BaseException) -> Trouble | None:

@@ -131,9 +131,7 @@ class _Run:
     def pause_s(self, error: Exception, *, is_undone: bool) -> float | None:
         """Return the pause before the next attempt, or None if the error must be raised."""
         trouble = trouble_of(error)
-        is_safe = trouble in (Trouble.CONFLICT, Trouble.FAILOVER) or (
-            is_undone and trouble in IN_DOUBT
-        )
+        is_safe = trouble in (Trouble.CONFLICT, Trouble.FAILOVER) or (is_undone and trouble in IN_DOUBT)
         if not is_safe or self._is_nested or self._attempt >= self._rule.attempts:
             return None
         if self._is_inner or self._in_transaction():

@@ -71,8 +71,7 @@ def unlock(descriptor: int) -> None:
 def _check_size(size_bytes: int, max_bytes: int) -> None:
     if size_bytes > max_bytes // 4:
         raise ValueError(
-            f"it takes {size_bytes} bytes, which is more than a quarter of the store's "
-            f"max_bytes ({max_bytes})"
+            f"it takes {size_bytes} bytes, which is more than a quarter of the store's max_bytes ({max_bytes})"
         )
 
 
@@ -83,9 +82,7 @@ def _in_blocks(size_bytes: int) -> int:
 class DiskStore:
     """Keeps each value in a file.  Several processes may share the directory."""
 
-    def __init__(
-        self, directory: str | os.PathLike[str] | None = None, *, max_bytes: int = MAX_BYTES
-    ) -> None:
+    def __init__(self, directory: str | os.PathLike[str] | None = None, *, max_bytes: int = MAX_BYTES) -> None:
         self._directory = None if directory is None else Path(directory).absolute()
         self._max_bytes = max_bytes
 
@@ -186,9 +183,7 @@ class CacheClient(Protocol):
 class CacheStore:
     """Keeps values in Redis or Valkey.  All stores with the same prefix share `max_bytes`."""
 
-    def __init__(
-        self, client: CacheClient, *, max_bytes: int = MAX_BYTES, prefix: str = "last_known:"
-    ) -> None:
+    def __init__(self, client: CacheClient, *, max_bytes: int = MAX_BYTES, prefix: str = "last_known:") -> None:
         self._client, self._max_bytes, self._prefix = client, max_bytes, prefix
 
     def get(self, key: str) -> bytes | None:

@@ -50,9 +50,7 @@ class _HeldStart:
         self._write: Callable[[bytes], object] | None = None
         self.is_sent = False
 
-    def __call__(
-        self, status: str, headers: list[tuple[str, str]], exc_info: Any = None
-    ) -> Callable[[bytes], object]:
+    def __call__(self, status: str, headers: list[tuple[str, str]], exc_info: Any = None) -> Callable[[bytes], object]:
         if self.is_sent:
             return self._start_response(status, headers, exc_info)
         self._held = status, headers

@@ -6,10 +6,10 @@ from collections.abc import Callable
 import structlog
 
 from flightmode.agent.clock import Clock
-from flightmode.decide.etcd_placement import better_place
+from flightmode.decide.etcd_placement import better_etcd_leader
 from flightmode.errors import StoreError
 from flightmode.model.view import View
-from flightmode.store.port import Placing
+from flightmode.store.port import StoreLeaderPlacement
 
 _log = structlog.get_logger("agent.placing")
 
@@ -18,7 +18,9 @@ LOOK_S = 3.0
 _NOT_AGAIN_S = 15.0
 
 
-async def keep_placed(placing: Placing, clock: Clock, last_view: Callable[[], View | None]) -> None:
+async def keep_etcd_leader_placed(
+    placing: StoreLeaderPlacement, clock: Clock, last_view: Callable[[], View | None]
+) -> None:
     """Keep etcd's leader in a good place, until cancelled.  Only the cluster's leader acts.
 
     This runs as a background task, so renewals never wait for it.
@@ -33,11 +35,11 @@ async def keep_placed(placing: Placing, clock: Clock, last_view: Callable[[], Vi
         if clock.now_s() - moved_s < _NOT_AGAIN_S:
             continue
         try:
-            target = better_place(view, await placing.look())
+            target = better_etcd_leader(view, await placing.find_leader())
             if target is None:
                 continue
             moved_s = clock.now_s()
-            await placing.move(target)
+            await placing.move_leader(target)
             _log.info("moved etcd's leader", node=target)
         except StoreError as failure:
             _log.info("could not check or move etcd's leader", why=str(failure))

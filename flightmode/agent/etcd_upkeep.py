@@ -5,11 +5,11 @@ from collections.abc import Callable
 
 import structlog
 
-from flightmode.decide.etcd_upkeep import Chore, Task, next_task
+from flightmode.decide.etcd_upkeep import EtcdChore, EtcdUpkeepTask, next_upkeep_task
 from flightmode.errors import StoreError
-from flightmode.model.etcd_space import NOT_MEASURED, StoreRoom
+from flightmode.model.etcd_space import NOT_MEASURED, EtcdSpace
 from flightmode.model.view import View
-from flightmode.store.port import Placing, Upkeep
+from flightmode.store.port import StoreLeaderPlacement, StoreMaintenance
 
 _log = structlog.get_logger("agent.upkeep")
 
@@ -18,13 +18,13 @@ _SOON_S = 1.0
 """The check interval while etcd is full.  It refuses writes then, so no standby can take over."""
 
 
-class Keeper:
+class EtcdSpaceKeeper:
     """Keeps etcd below its quota.  Every node measures the space, but only one frees it."""
 
-    def __init__(self, upkeep: Upkeep, placing: Placing) -> None:
+    def __init__(self, upkeep: StoreMaintenance, placing: StoreLeaderPlacement) -> None:
         self._upkeep = upkeep
         self._placing = placing
-        self.seen: StoreRoom = NOT_MEASURED
+        self.seen: EtcdSpace = NOT_MEASURED
 
     async def run(self, last_view: Callable[[], View | None]) -> None:
         """Call `step` periodically until cancelled.  Each task ends before the next one starts."""
@@ -40,19 +40,19 @@ class Keeper:
 
     async def step(self, view: View) -> None:
         """Measure etcd's space, and run the task that is due, if any.  Raises StoreError."""
-        self.seen = await self._upkeep.look()
-        task = next_task(view, self.seen)
+        self.seen = await self._upkeep.measure_sizes()
+        task = next_upkeep_task(view, self.seen)
         if task is not None:
             _log.info("freeing space in etcd", chore=str(task.chore), node=task.node)
-            await self._do(task)
+            await self._run_task(task)
 
-    async def _do(self, task: Task) -> None:
+    async def _run_task(self, task: EtcdUpkeepTask) -> None:
         match task.chore:
-            case Chore.FORGET:
-                await self._upkeep.forget()
-            case Chore.DEFRAGMENT:
+            case EtcdChore.FORGET:
+                await self._upkeep.compact()
+            case EtcdChore.DEFRAGMENT:
                 await self._upkeep.defragment(task.node)
-            case Chore.MOVE:
-                await self._placing.move(task.node)
-            case Chore.REOPEN:
-                await self._upkeep.reopen()
+            case EtcdChore.MOVE:
+                await self._placing.move_leader(task.node)
+            case EtcdChore.REOPEN:
+                await self._upkeep.clear_quota_alarms()

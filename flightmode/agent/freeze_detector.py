@@ -14,7 +14,7 @@ _JUMP_S = 0.5
 _EVER_S = -1e9
 
 
-class Steadiness:
+class FreezeDetector:
     """Detects jumps of the wall clock.
 
     It is sampled often, so that a gradual correction is no jump.
@@ -26,14 +26,14 @@ class Steadiness:
         self.since_s = _EVER_S
         """The `now_s` of the last freeze.  Renewals and promises requested earlier are void."""
 
-    def stood_still(self) -> None:
+    def record_freeze(self) -> None:
         """Record a freeze that the fence has reported.
 
-        The fence adds up small jumps.  `look` misses them: it compares only consecutive samples.
+        The fence adds up small jumps.  `check_clock_jump` misses them: it compares only consecutive samples.
         """
         self.since_s = self._clock.now_s()
 
-    def look(self) -> float:
+    def check_clock_jump(self) -> float:
         """Check whether the wall clock has jumped since the last call, and return `since_s`."""
         now_s = self._clock.now_s()
         apart_s = self._clock.wall_s() - now_s

@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from flightmode.agent.act import Done
-from flightmode.agent.journal_history import Abridged
-from flightmode.decide.describe import is_routine
+from flightmode.agent.action_executor import ActionOutcome
+from flightmode.agent.journal_deduplication import HistoryDeduplicator
+from flightmode.decide.describe_actions import is_routine
 from flightmode.model.decision import Decision
 from flightmode.model.view import View
 
@@ -30,7 +30,7 @@ _CLOSE_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class JournalRecord:
     """One journal entry: the view, the decision, and the outcome of its actions."""
 
     view: View
@@ -42,18 +42,18 @@ class Record:
 class Journal(Protocol):
     """Records an agent's decisions."""
 
-    def write(self, view: View, decision: Decision, outcomes: tuple[Done, ...]) -> None:
+    def write(self, view: View, decision: Decision, outcomes: tuple[ActionOutcome, ...]) -> None:
         """Record the decision, unless it is a routine repeat.  Never blocks, never raises."""
 
 
-class Silence:
+class RepeatFilter:
     """Filters out routine decisions that repeat the rule of the last recorded one."""
 
     def __init__(self) -> None:
         self._rule = ""
         self._kept_s = -1e9
 
-    def hides(self, view: View, decision: Decision, outcomes: tuple[Done, ...]) -> bool:
+    def should_omit(self, view: View, decision: Decision, outcomes: tuple[ActionOutcome, ...]) -> bool:
         """Return whether to omit this decision.  If not, remember it as the last recorded one."""
         failed = any(done.error is not None for done in outcomes)
         quiet = all(is_routine(done.action) for done in outcomes) and not failed
@@ -64,7 +64,7 @@ class Silence:
         return False
 
 
-def _private(path: str, flags: int) -> int:
+def _open_owner_only(path: str, flags: int) -> int:
     """Open a file with mode 0600: the journal names databases, roles, and who made each request."""
     return os.open(path, flags, 0o600)
 
@@ -74,16 +74,16 @@ class FileJournal:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._silence = Silence()
-        self._queue: queue.Queue[Record | None] = queue.Queue(_WAITING)
-        self._thread = threading.Thread(target=self._run, name="journal", daemon=True)
+        self._silence = RepeatFilter()
+        self._queue: queue.Queue[JournalRecord | None] = queue.Queue(_WAITING)
+        self._thread = threading.Thread(target=self._write_queued_records, name="journal", daemon=True)
         self.dropped = 0
         """How many records were lost to a write error or a full queue."""
         self._begun = False
         """Whether this process has written a line."""
-        self._abridged = Abridged()
+        self._abridged = HistoryDeduplicator()
         """The timeline histories that this process has written to the current file."""
-        self.recent: deque[Record] = deque(maxlen=_RECENT)
+        self.recent: deque[JournalRecord] = deque(maxlen=_RECENT)
         """The latest records, for readers in this process."""
         self._thread.start()
 
@@ -91,10 +91,10 @@ class FileJournal:
     def path(self) -> Path:
         return self._directory / "journal.jsonl"
 
-    def write(self, view: View, decision: Decision, outcomes: tuple[Done, ...]) -> None:
-        if self._silence.hides(view, decision, outcomes):
+    def write(self, view: View, decision: Decision, outcomes: tuple[ActionOutcome, ...]) -> None:
+        if self._silence.should_omit(view, decision, outcomes):
             return
-        record = Record(view, decision, tuple(done.error for done in outcomes))
+        record = JournalRecord(view, decision, tuple(done.error for done in outcomes))
         self.recent.append(record)
         try:
             self._queue.put_nowait(record)
@@ -108,7 +108,7 @@ class FileJournal:
             self._queue.put(None, timeout=_CLOSE_S)
             self._thread.join(_CLOSE_S)
 
-    def _run(self) -> None:
+    def _write_queued_records(self) -> None:
         while (record := self._queue.get()) is not None:
             try:
                 self._append(record)
@@ -116,24 +116,24 @@ class FileJournal:
                 # This includes a lack of memory.  The next record may fit.
                 self.dropped += 1
                 # The lost lines may have held a history that later lines would refer to.
-                self._abridged = Abridged()
+                self._abridged = HistoryDeduplicator()
 
-    def _append(self, record: Record) -> None:
+    def _append(self, record: JournalRecord) -> None:
         self._directory.mkdir(parents=True, exist_ok=True)
         if self.path.exists() and self.path.stat().st_size > _FILE_BYTES:
             self._rotate()
         if not self.path.exists():
-            self._abridged = Abridged()
-        lines = self._abridged.lines(record)
+            self._abridged = HistoryDeduplicator()
+        lines = self._abridged.encode_record(record)
         if not self._begun:
-            self._close_to_others()
-        with open(self.path, "ab", opener=_private) as file:
+            self._restrict_file_modes()
+        with open(self.path, "ab", opener=_open_owner_only) as file:
             # An earlier process may have left a partial last line, so start on a new one.
             torn = not self._begun and file.tell() > 0
             file.write((b"\n" if torn else b"") + b"\n".join([*lines, b""]))
             self._begun = True
 
-    def _close_to_others(self) -> None:
+    def _restrict_file_modes(self) -> None:
         """Set mode 0600 on journal files that an older release left readable by other users."""
         for each in self._directory.glob(f"{self.path.name}*"):
             if each.stat().st_mode & 0o077:

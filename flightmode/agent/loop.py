@@ -7,34 +7,34 @@ from functools import partial
 
 import structlog
 
-from flightmode.agent.act import Done, Executor
-from flightmode.agent.background import keep_up
-from flightmode.agent.etcd_placement import keep_placed
-from flightmode.agent.job import JobRunner
+from flightmode.agent.action_executor import ActionExecutor, ActionOutcome
+from flightmode.agent.adapters import AgentAdapters
+from flightmode.agent.etcd_placement import keep_etcd_leader_placed
+from flightmode.agent.job_runner import JobRunner
 from flightmode.agent.journal import Journal
 from flightmode.agent.lease import LeaseBook
-from flightmode.agent.major_steps import MajorSteps
-from flightmode.agent.observe import Identity, Observer
-from flightmode.agent.ports import Hands
-from flightmode.agent.probe import Prober
-from flightmode.agent.wakeup import Bell
+from flightmode.agent.major_upgrade_steps import MajorSteps
+from flightmode.agent.observe import NodeIdentity, NodeObserver
+from flightmode.agent.primary_probe import PrimaryProber
+from flightmode.agent.task_restart import restart_on_failure
+from flightmode.agent.wakeup import WakeupBell
 from flightmode.decide import decide
 from flightmode.decide.builders import SOON_S
-from flightmode.decide.duplicate_name import namesake
-from flightmode.decide.member_record import says_more
-from flightmode.decide.quorum import wants_probe
-from flightmode.decide.update_memory import refresh
+from flightmode.decide.duplicate_name import find_duplicate_machine
+from flightmode.decide.member_record import differs_materially
+from flightmode.decide.sync_set import needs_disk_probe
+from flightmode.decide.update_memory import refresh_memory
 from flightmode.errors import FenceError, StoreError
-from flightmode.fence.port import Exited, FenceEvent, TreeEmpty
+from flightmode.fence.port import FenceEvent, PostmasterExited, ProcessTreeEmpty
 from flightmode.model.action import Promote, Publish
 from flightmode.model.decision import Decision
-from flightmode.model.member import Member
-from flightmode.model.memory import Memory
+from flightmode.model.decision_memory import DecisionMemory
+from flightmode.model.member import MemberRecord
 from flightmode.model.policy import Policy
 from flightmode.model.view import JobKind, View
 from flightmode.store import codec, keys
-from flightmode.store.port import Change
-from flightmode.store.tracker import Tracker
+from flightmode.store.port import StoreChange
+from flightmode.store.view_tracker import StoreViewTracker
 
 _log = structlog.get_logger("agent.loop")
 
@@ -53,22 +53,22 @@ _LAST_LOOKS = 2
 class Agent:
     """One node's loop."""
 
-    def __init__(self, identity: Identity, policy: Policy, hands: Hands, journal: Journal) -> None:
+    def __init__(self, identity: NodeIdentity, policy: Policy, hands: AgentAdapters, journal: Journal) -> None:
         self._hands = hands
         self._journal = journal
         self._me = identity.node.name
         self._member_key = keys.member(hands.cluster, self._me)
-        self.bell = Bell()
+        self.bell = WakeupBell()
         self.jobs = JobRunner(hands.clock, self.bell)
-        self.tracker = Tracker(hands.store, hands.cluster, hands.clock.now_s, policy.renew_every_s)
+        self.tracker = StoreViewTracker(hands.store, hands.cluster, hands.clock.now_s, policy.renew_every_s)
         self.leases = LeaseBook(self._me, policy, self.tracker, hands.clock)
-        self.prober = Prober(hands.clock, self.bell)
+        self.prober = PrimaryProber(hands.clock, self.bell)
         self.steps = MajorSteps(hands.major, hands.clock, self.bell)
-        self.observer = Observer(
+        self.observer = NodeObserver(
             identity, policy, hands, self.tracker, self.jobs, self.leases, self.prober, self.steps
         )
-        self.executor = Executor(self._me, hands, self.tracker, self.jobs, self.leases, self.steps)
-        self.memory = Memory()
+        self.executor = ActionExecutor(self._me, hands, self.tracker, self.jobs, self.leases, self.steps)
+        self.memory = DecisionMemory()
         self.looked = asyncio.Event()
         """Set once the first iteration, including its actions, has finished."""
         self.view: View | None = None
@@ -80,8 +80,8 @@ class Agent:
         """Run until cancelled. PostgreSQL outlives the agent: it is a child of the fence."""
         try:
             async with asyncio.TaskGroup() as tasks:
-                for beside in self._beside():
-                    tasks.create_task(keep_up(beside))
+                for beside in self._background_tasks():
+                    tasks.create_task(restart_on_failure(beside))
                 while True:
                     decision = await self.step()
                     await self.bell.wait(decision.wake_s)
@@ -89,22 +89,22 @@ class Agent:
             await self.jobs.cancel()
             await self.steps.jobs.cancel()
 
-    def _beside(self) -> Iterator[Callable[[], Awaitable[None]]]:
+    def _background_tasks(self) -> Iterator[Callable[[], Awaitable[None]]]:
         """The background tasks that run beside the loop."""
         hands = self._hands
         yield self._listen_to_fence
-        yield self._beat
+        yield self._send_heartbeats
         yield self._listen_to_store
         if hands.postgres is not None:
             yield partial(self.prober.run, hands.postgres, lambda: self.view)
         if hands.placing is not None:
-            yield partial(keep_placed, hands.placing, hands.clock, lambda: self.view)
+            yield partial(keep_etcd_leader_placed, hands.placing, hands.clock, lambda: self.view)
         if hands.surveyor is not None:
             yield partial(hands.surveyor.run, lambda: self.view)
         if hands.keeper is not None:
             yield partial(hands.keeper.run, lambda: self.view)
 
-    async def end(self) -> None:
+    async def renew_before_exit(self) -> None:
         """Renew one last time. Call this before cancelling `run` to make way for another agent.
 
         The next agent then has the longest possible time to start: the permission counts from now,
@@ -116,25 +116,25 @@ class Agent:
 
     async def step(self) -> Decision:
         """One iteration: observe, decide, act."""
-        view = await self.observer.view(self.memory)
-        self.leases.alone = namesake(view) is None
+        view = await self.observer.build_view(self.memory)
+        self.leases.alone = find_duplicate_machine(view) is None
         if view.store.state is not None:
-            self.jobs.give_up(view.store.state.leader)
-        if wants_probe(view):
-            self.prober.soon()
-        decision = _decided(view)
-        outcomes = await self.executor.act(decision, view.counted_s)
+            self.jobs.cancel_if_source_stale(view.store.state.leader)
+        if needs_disk_probe(view):
+            self.prober.request_probe_now()
+        decision = _decide_safely(view)
+        outcomes = await self.executor.run_actions(decision, view.deadline_base_s)
         self._journal.write(view, decision, outcomes)
-        self.memory = remembered(view, decision, outcomes)
+        self.memory = next_memory(view, decision, outcomes)
         self.view, self.decision = view, decision
         self.looked.set()
         if view.ending:
-            self._on_last_look()
+            self._count_final_iteration()
         if any(done.error is not None for done in outcomes):
             return replace(decision, wake_s=min(max(decision.wake_s, SOON_S), _FAILED_S))
         return decision
 
-    def _on_last_look(self) -> None:
+    def _count_final_iteration(self) -> None:
         self._last_looks += 1
         if self._last_looks < _LAST_LOOKS:
             self.bell.ring()
@@ -148,18 +148,18 @@ class Agent:
         renewal that it read late would look like a later sign of life of the leader.
         """
         cluster, witness = self._hands.cluster, self._hands.postgres is None
-        prefix = keys.state(cluster) if witness else keys.prefix(cluster)
+        prefix = keys.state(cluster) if witness else keys.cluster_prefix(cluster)
         while True:
             try:
                 if self.tracker.revision:
                     async for changes in self._hands.store.watch(prefix, self.tracker.revision + 1):
-                        if not changes or any(map(self._is_news, changes)):
+                        if not changes or any(map(self._should_wake, changes)):
                             self.bell.ring()
             except StoreError as failure:
                 _log.info("watch ended", why=str(failure))
             await asyncio.sleep(_RELISTEN_S)
 
-    def _is_news(self, change: Change) -> bool:
+    def _should_wake(self, change: StoreChange) -> bool:
         """Whether a change should wake the loop.
 
         This node's own record does not, nor does another node's routine update. Every node
@@ -167,13 +167,13 @@ class Agent:
         """
         if change.key == self._member_key:
             return False
-        before = self.tracker.member(change.key)
+        before = self.tracker.cached_member(change.key)
         if before is None or change.value is None:
             return True
-        now = codec.load_known(Member, change.value)
-        return now is None or says_more(before, now)
+        now = codec.load_if_readable(MemberRecord, change.value)
+        return now is None or differs_materially(before, now)
 
-    async def _beat(self) -> None:
+    async def _send_heartbeats(self) -> None:
         """Send the agent's heartbeats, and repeat the targets to the fence in case it restarted."""
         pulse = self._hands.pulse
         if pulse is None:
@@ -182,7 +182,7 @@ class Agent:
             tasks.create_task(pulse.run(self.leases))
             fence = self._hands.fence
             if fence is not None:
-                tasks.create_task(self.leases.extend(fence))
+                tasks.create_task(self.leases.extend_fence_on_promises(fence))
             while fence is not None:
                 try:
                     await fence.send_heartbeats(pulse.targets)
@@ -198,7 +198,7 @@ class Agent:
                 async for event in self._hands.fence.events():
                     told = ""
                     _log.info("event from the fence", news=str(event))
-                    if not self._stop_will_tell(event):
+                    if not self._is_awaited_by_stop_job(event):
                         self.bell.ring()
             except FenceError as failure:
                 # Log it only once: five lines a second would drown out everything else.
@@ -207,7 +207,7 @@ class Agent:
                     _log.info("the fence does not answer", why=told)
             await asyncio.sleep(_RELISTEN_S)
 
-    def _stop_will_tell(self, event: FenceEvent) -> bool:
+    def _is_awaited_by_stop_job(self, event: FenceEvent) -> bool:
         """Whether a running stop job waits for this event, and will wake the loop when it ends.
 
         An iteration before then could only wait for the job, and would delay the iteration that
@@ -215,10 +215,10 @@ class Agent:
         """
         job = self.jobs.running
         stops = job is not None and job.kind == JobKind.STOP
-        return stops and isinstance(event, Exited | TreeEmpty)
+        return stops and isinstance(event, PostmasterExited | ProcessTreeEmpty)
 
 
-def _decided(view: View) -> Decision:
+def _decide_safely(view: View) -> Decision:
     """The result of `decide`, or no action if it raises or breaks an invariant (our bug).
 
     Doing nothing is safe: the leader is fenced at its deadline, and a standby takes over.
@@ -232,7 +232,7 @@ def _decided(view: View) -> Decision:
         return Decision("bug: nothing", problem, (), view.memory, _BROKEN_S, problem)
 
 
-def remembered(view: View, decision: Decision, outcomes: tuple[Done, ...]) -> Memory:
+def next_memory(view: View, decision: Decision, outcomes: tuple[ActionOutcome, ...]) -> DecisionMemory:
     """Return the next memory: all observations, and the decision as far as it was carried out.
 
     A failed action may still have taken effect. Usually that does not matter: the next iteration
@@ -243,7 +243,7 @@ def remembered(view: View, decision: Decision, outcomes: tuple[Done, ...]) -> Me
     failed = [done.action for done in outcomes if done.error is not None]
     if not failed:
         return decision.memory
-    seen = replace(refresh(view).memory, removed=decision.memory.removed)
+    seen = replace(refresh_memory(view).memory, removed=decision.memory.removed)
     if all(isinstance(action, Publish) for action in failed):
         return replace(decision.memory, published=seen.published)
     if any(isinstance(done.action, Promote) and not done.undone for done in outcomes):

@@ -5,36 +5,36 @@ from dataclasses import dataclass
 
 import structlog
 
-from flightmode.agent.job import JobRunner
+from flightmode.agent.adapters import AgentAdapters
+from flightmode.agent.job_runner import JobRunner
 from flightmode.agent.lease import LeaseBook
-from flightmode.agent.major_steps import MajorSteps
-from flightmode.agent.ports import Hands
-from flightmode.agent.probe import Prober
+from flightmode.agent.major_upgrade_steps import MajorSteps
+from flightmode.agent.primary_probe import PrimaryProber
 from flightmode.errors import FenceError
-from flightmode.model.distance import NEAR_S, longest_s
+from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.etcd_space import NOT_MEASURED
-from flightmode.model.heartbeat import Listening
-from flightmode.model.member import Node
-from flightmode.model.memory import Memory
+from flightmode.model.heartbeat import ReceivedHeartbeats
+from flightmode.model.member import ClusterNode
+from flightmode.model.network_latency import NEAR_S, longest_round_trip_s
 from flightmode.model.policy import Policy
-from flightmode.model.server import FenceView, Run, Server
-from flightmode.model.survey import NOT_SURVEYED
+from flightmode.model.postgres_state import FenceView, PostgresRunState, PostgresView
+from flightmode.model.readiness_survey import NOT_SURVEYED
 from flightmode.model.view import StoreView, View
-from flightmode.store.tracker import Tracker
+from flightmode.store.view_tracker import StoreViewTracker
 
 _log = structlog.get_logger("agent.observe")
 
 _OUTDATED_S = 0.04
 _NO_FENCE = FenceView(reachable=False)
-_NO_SERVER = Server(Run.ABSENT)
-_NO_PULSE = Listening(deaf="there is no key for heartbeats")
+_NO_SERVER = PostgresView(PostgresRunState.ABSENT)
+_NO_PULSE = ReceivedHeartbeats(deaf="there is no key for heartbeats")
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class NodeIdentity:
     """This node's identity."""
 
-    node: Node
+    node: ClusterNode
     machine: str
     version: str
     certificate_ends_s: float | None = None
@@ -43,18 +43,18 @@ class Identity:
     """When the CA certificate that signed it expires."""
 
 
-class Observer:
+class NodeObserver:
     """Builds views. It changes nothing, and does not raise if an observed component is broken."""
 
     def __init__(
         self,
-        identity: Identity,
+        identity: NodeIdentity,
         policy: Policy,
-        hands: Hands,
-        tracker: Tracker,
+        hands: AgentAdapters,
+        tracker: StoreViewTracker,
         jobs: JobRunner,
         leases: LeaseBook,
-        prober: Prober,
+        prober: PrimaryProber,
         steps: MajorSteps,
     ) -> None:
         self._identity = identity
@@ -67,19 +67,19 @@ class Observer:
         self.policy = policy
         self.ending = False
 
-    async def view(self, memory: Memory) -> View:
+    async def build_view(self, memory: DecisionMemory) -> View:
         """The current observations, together with `memory`."""
         # Read the job first: if it ends during the observations, they may still show it running.
         job, results = self._jobs.running, self._jobs.results
-        major = self._steps.so_far()
+        major = self._steps.current_progress()
         clock, pulse = self._hands.clock, self._hands.pulse
         looked_s = clock.now_s()
-        store, (fence, server), local_s = await self._both()
-        if store.reachable and self._is_outdated(local_s - looked_s, clock.now_s() - local_s):
+        store, (fence, server), local_s = await self._read_etcd_and_node()
+        if store.reachable and self._is_local_state_stale(local_s - looked_s, clock.now_s() - local_s):
             job, results, looked_s = self._jobs.running, self._jobs.results, clock.now_s()
-            fence, server = await self._local()
-        major = await self._steps.look(major, None if store.state is None else store.state.upgrade)
-        renewed, since_s = self._tracker.renewed, self._leases.steady.look()
+            fence, server = await self._read_fence_and_postgres()
+        major = await self._steps.observe_upgrade(major, None if store.state is None else store.state.upgrade)
+        renewed, since_s = self._tracker.renewed, self._leases.steady.check_clock_jump()
         return View(
             now_s=clock.now_s(),
             wall_s=clock.wall_s(),
@@ -97,9 +97,9 @@ class Observer:
             job=job,
             results=results,
             memory=memory,
-            listening=_NO_PULSE if pulse is None else pulse.listening(),
+            listening=_NO_PULSE if pulse is None else pulse.received_heartbeats(),
             probe=self._prober.seen,
-            leased=self._leases.sent_since(since_s),
+            leased=self._leases.promise_requested_since(since_s),
             granted_until_s=self._leases.granted_until_s,
             ending=self.ending,
             store_room=NOT_MEASURED if self._hands.keeper is None else self._hands.keeper.seen,
@@ -107,7 +107,7 @@ class Observer:
             major=major,
         )
 
-    def _is_outdated(self, took_s: float, age_s: float) -> bool:
+    def _is_local_state_stale(self, took_s: float, age_s: float) -> bool:
         """Whether to look at this node again, because a distant etcd took far longer to answer.
 
         Otherwise each step of a takeover that ends meanwhile would cost one more iteration.
@@ -115,16 +115,16 @@ class Observer:
         pulse = self._hands.pulse
         if pulse is None or age_s < max(_OUTDATED_S, 2 * took_s):
             return False
-        return longest_s(pulse.listening().round_trips) >= NEAR_S
+        return longest_round_trip_s(pulse.received_heartbeats().round_trips) >= NEAR_S
 
-    async def _both(self) -> tuple[StoreView, tuple[FenceView, Server], float]:
+    async def _read_etcd_and_node(self) -> tuple[StoreView, tuple[FenceView, PostgresView], float]:
         """Read etcd and this node at the same time, so that their timeouts don't add up.
 
         Also returns when the look at this node ended.
         """
 
-        async def look() -> tuple[tuple[FenceView, Server], float]:
-            return await self._local(), self._hands.clock.now_s()
+        async def look() -> tuple[tuple[FenceView, PostgresView], float]:
+            return await self._read_fence_and_postgres(), self._hands.clock.now_s()
 
         local = asyncio.create_task(look())
         try:
@@ -132,7 +132,7 @@ class Observer:
         finally:
             local.cancel()
 
-    async def _local(self) -> tuple[FenceView, Server]:
+    async def _read_fence_and_postgres(self) -> tuple[FenceView, PostgresView]:
         fence, postgres = self._hands.fence, self._hands.postgres
         if fence is None or postgres is None:
             return _NO_FENCE, _NO_SERVER
@@ -145,4 +145,4 @@ class Observer:
         except Exception:
             # Whatever went wrong with this check, the agent must keep talking to etcd.
             _log.exception("could not check PostgreSQL")
-            return seen, Server(Run.SILENT)
+            return seen, PostgresView(PostgresRunState.SILENT)

@@ -32,7 +32,7 @@ _SENDS_S = 0.1
 """The interval between two checks of the WAL position of the node that takes over."""
 
 
-class NotStopped(AgentError):
+class PostgresNotStopped(AgentError):
     """PostgreSQL could not be stopped."""
 
     code = "FM623"
@@ -55,33 +55,31 @@ async def stop_postgres(
     `last`: runs when the clients' transactions have ended.  If it raises, PostgreSQL keeps running.
     """
     if not action.fast:
-        await _stop(fence, clock, "immediate", _KILLED_AFTER_S)
+        await _stop_or_kill(fence, clock, "immediate", _KILLED_AFTER_S)
         return
     if action.settle_s > 0:
-        await _settled(postgres, action, notice)
+        await _let_transactions_finish(postgres, action, notice)
     if last is not None:
         await last()
-    if await _stop_within(fence, clock, "fast", action.patience_s):
+    if await _stop_with_timeout(fence, clock, "fast", action.patience_s):
         return
     if action.sending is not None:
-        there = _Target(action.sending, action.patience_s, position_of)
-        if await there.has_all(postgres, fence, clock):
+        there = _SwitchoverTarget(action.sending, action.patience_s, position_of)
+        if await there.wait_for_last_wal(postgres, fence, clock):
             return
     await postgres.end_walsenders(())
-    if await _stop_within(fence, clock, "fast", action.patience_s):
+    if await _stop_with_timeout(fence, clock, "fast", action.patience_s):
         return
-    await _stop(fence, clock, "immediate", _KILLED_AFTER_S)
+    await _stop_or_kill(fence, clock, "immediate", _KILLED_AFTER_S)
 
 
-class _Target:
+class _SwitchoverTarget:
     """Watches the node that takes over while it receives the last of the WAL."""
 
-    def __init__(
-        self, sending: Sending, patience_s: float, position_of: Callable[[str], Lsn]
-    ) -> None:
+    def __init__(self, sending: Sending, patience_s: float, position_of: Callable[[str], Lsn]) -> None:
         self._sending, self._patience_s, self._position_of = sending, patience_s, position_of
 
-    async def has_all(self, postgres: Postgres, fence: Fence, clock: Clock) -> bool:
+    async def wait_for_last_wal(self, postgres: Postgres, fence: Fence, clock: Clock) -> bool:
         """Keep only the target's walsender, and wait for PostgreSQL to exit.  True if it did.
 
         Returns False if that walsender is gone, or if the transfer stalls or takes too long.
@@ -89,47 +87,45 @@ class _Target:
         sending, began_s = self._sending, clock.now_s()
         at, moved_s = self._position_of(sending.to), began_s
         while await postgres.end_walsenders((sending.pid,)):
-            if await _gone(fence, clock, _SENDS_S):
+            if await _wait_for_exit(fence, clock, _SENDS_S):
                 return True
             now_s, position = clock.now_s(), self._position_of(sending.to)
             # Until the shutdown checkpoint is written there may be nothing to send: no stall.
-            if position > at or not await postgres.has_ended_its_wal():
+            if position > at or not await postgres.has_shutdown_checkpoint():
                 at, moved_s = position, now_s
             if now_s - moved_s >= self._patience_s or now_s - began_s >= sending.most_s:
                 return False
         return False
 
 
-async def _settled(postgres: Postgres, action: StopPostgres, notice: StopNotice | None) -> None:
+async def _let_transactions_finish(postgres: Postgres, action: StopPostgres, notice: StopNotice | None) -> None:
     if notice is not None:
-        await notice.until_known()
+        await notice.wait_for_confirmations()
         if action.on_the_way_s:
-            await notice.until_idle(action.on_the_way_s)
+            await notice.wait_for_idle_proxies(action.on_the_way_s)
     try:
-        await postgres.settle(
-            action.settle_s, lambda: notice is not None and notice.proxies_are_idle()
-        )
+        await postgres.wait_for_transactions(action.settle_s, lambda: notice is not None and notice.are_proxies_idle())
     except PostgresError as failure:
         # An unresponsive server must still be stopped.
         _log.info("not waiting for clients", why=str(failure))
 
 
-async def _stop(fence: Fence, clock: Clock, mode: str, patience_s: float) -> None:
-    if await _stop_within(fence, clock, mode, patience_s):
+async def _stop_or_kill(fence: Fence, clock: Clock, mode: str, patience_s: float) -> None:
+    if await _stop_with_timeout(fence, clock, mode, patience_s):
         return
-    await fence.kill()
-    if not await _gone(fence, clock, _KILLED_AFTER_S):
-        raise NotStopped("PostgreSQL does not exit, even after SIGKILL: is its disk stalled?")
+    await fence.kill_postgres()
+    if not await _wait_for_exit(fence, clock, _KILLED_AFTER_S):
+        raise PostgresNotStopped("PostgreSQL does not exit, even after SIGKILL: is its disk stalled?")
 
 
-async def _stop_within(fence: Fence, clock: Clock, mode: str, patience_s: float) -> bool:
+async def _stop_with_timeout(fence: Fence, clock: Clock, mode: str, patience_s: float) -> bool:
     status = await fence.status()
     if status.running:
-        await fence.stop(mode)
-    return await _gone(fence, clock, patience_s)
+        await fence.stop_postgres(mode)
+    return await _wait_for_exit(fence, clock, patience_s)
 
 
-async def _gone(fence: Fence, clock: Clock, patience_s: float) -> bool:
+async def _wait_for_exit(fence: Fence, clock: Clock, patience_s: float) -> bool:
     """Wait up to `patience_s` for the fence to confirm that all of PostgreSQL has exited.
 
     A missed answer confirms nothing, but does not end the wait: the stop is under way, and only

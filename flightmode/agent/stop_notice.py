@@ -6,7 +6,7 @@ from typing import Final
 
 import structlog
 
-from flightmode.model.planned_stop import Announcement, Roster
+from flightmode.model.planned_stop import ProxyRoster, StopAnnouncement
 
 _log = structlog.get_logger("agent.stopping")
 
@@ -20,47 +20,47 @@ class StopNotice:
     """The agent's loop announces and withdraws the notice.  The API supplies the roster."""
 
     def __init__(self) -> None:
-        self._stop: Announcement | None = None
-        self._roster = Roster()
+        self._stop: StopAnnouncement | None = None
+        self._roster = ProxyRoster()
         self._changed = asyncio.Event()
 
-    def announced(self, stop: Announcement) -> None:
+    def mark_announced(self, stop: StopAnnouncement) -> None:
         """Note that etcd has stored the notice.  A repeated notice is still the same stop."""
         if self._stop is None or self._stop.term != stop.term:
             self._stop = stop
             self._changed.set()
 
-    def withdrawn(self) -> None:
+    def mark_withdrawn(self) -> None:
         """Note that etcd has stored a record without the notice."""
         self._stop = None
 
-    def hear(self, roster: Roster) -> None:
+    def update_proxy_roster(self, roster: ProxyRoster) -> None:
         """Replace what is known about the proxies."""
         self._roster = roster
         self._changed.set()
 
-    def proxies_are_idle(self) -> bool:
+    def are_proxies_idle(self) -> bool:
         """Whether every proxy has confirmed this stop, and has no transaction open."""
         return self._stop is not None and self._roster.are_idle(self._stop)
 
-    async def until_known(self) -> None:
+    async def wait_for_confirmations(self) -> None:
         """Wait until the proxies know of the stop, or until the time for that is over."""
-        if not await self._until(lambda: self._stop is not None, TELLS_S):
+        if not await self._wait_for_condition(lambda: self._stop is not None, TELLS_S):
             _log.info("the proxies may not know of this stop: etcd has not answered")
-        elif not await self._until(lambda: not self._unaware(), CONFIRMS_S):
-            _log.warning("some proxies have not confirmed this stop", proxies=self._unaware())
+        elif not await self._wait_for_condition(lambda: not self._unconfirmed_proxies(), CONFIRMS_S):
+            _log.warning("some proxies have not confirmed this stop", proxies=self._unconfirmed_proxies())
 
-    async def until_idle(self, within_s: float) -> None:
+    async def wait_for_idle_proxies(self, within_s: float) -> None:
         """Wait until no proxy has a transaction open, for at most `within_s`.
 
         PostgreSQL can't show a statement that is still on its way to it.
         """
-        await self._until(self.proxies_are_idle, within_s)
+        await self._wait_for_condition(self.are_proxies_idle, within_s)
 
-    def _unaware(self) -> tuple[str, ...]:
-        return () if self._stop is None else self._roster.unaware(self._stop)
+    def _unconfirmed_proxies(self) -> tuple[str, ...]:
+        return () if self._stop is None else self._roster.unconfirmed_machines(self._stop)
 
-    async def _until(self, holds: Callable[[], bool], within_s: float) -> bool:
+    async def _wait_for_condition(self, holds: Callable[[], bool], within_s: float) -> bool:
         try:
             async with asyncio.timeout(within_s):
                 while not holds():

@@ -3,7 +3,7 @@
 import asyncio
 
 
-class Bell:
+class WakeupBell:
     """A wake-up signal for tasks of one event loop.  No ring is lost; several count as one."""
 
     def __init__(self) -> None:

@@ -6,7 +6,7 @@ from enum import StrEnum
 from typing import Final
 
 from flightmode.errors import AgentsSilent
-from flightmode.preflight import shortfalls as lacks
+from flightmode.health import finding_codes as lacks
 
 ATTENTION: Final = "Something needs your attention."
 """Replaces the claim that customers are fine, while they are hurt or that is unknown."""
@@ -24,15 +24,15 @@ _OUTAGES: Final = frozenset(
         AgentsSilent,
     )
 )
-"""These codes mark an outage in a book that an older version wrote, without `Signal.hurts`."""
+"""These codes mark an outage in a book that an older version wrote, without `AlertSignal.hurts`."""
 
 
-def reassures(customers: str) -> bool:
+def says_customers_are_fine(customers: str) -> bool:
     """Whether a sentence about customers says that they are fine."""
     return _REASSURES.search(customers) is not None
 
 
-class Level(StrEnum):
+class AlertLevel(StrEnum):
     """How loud a signal is."""
 
     NEWS = "news"
@@ -43,18 +43,18 @@ class Level(StrEnum):
     """Repeated until a person acknowledges it, then sent to the next person."""
 
 
-LOUDNESS: Final = {Level.NEWS: 0, Level.WARNING: 1, Level.ALARM: 2}
+LOUDNESS: Final = {AlertLevel.NEWS: 0, AlertLevel.WARNING: 1, AlertLevel.ALARM: 2}
 
 
 @dataclass(frozen=True, slots=True)
-class Signal:
+class AlertSignal:
     """Something that is wrong now."""
 
     code: str
     """Like FM602: one code, one alert, one page of the runbook."""
     subject: str
     """The node or thing that it is about; empty: the whole cluster."""
-    level: Level
+    level: AlertLevel
     customers: str
     """What customers notice, as a sentence."""
     cause: str
@@ -77,10 +77,10 @@ class Signal:
 
     @property
     def is_outage(self) -> bool:
-        return self.hurts or (self.code in _OUTAGES and self.level is Level.ALARM)
+        return self.hurts or (self.code in _OUTAGES and self.level is AlertLevel.ALARM)
 
     @property
-    def problem(self) -> str:
+    def problem_key(self) -> str:
         """Like `key`, but the same for all causes of an outage."""
         return "outage" if self.is_outage else self.key
 

@@ -5,9 +5,9 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final
 
-from flightmode.alert.book import Alert, Book, with_alert
-from flightmode.alert.requests import ReachTest
-from flightmode.alert.signal import Level, Signal
+from flightmode.alert.alert_book import Alert, AlertBook, add_alert
+from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.alert.user_requests import ReachTest
 from flightmode.errors import ReachTested
 
 CODE: Final = ReachTested.code
@@ -18,7 +18,7 @@ _WITH_MARK: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Proof:
+class ReachabilityProof:
     """Whether a person can be reached."""
 
     person: str
@@ -27,13 +27,13 @@ class Proof:
     answered_wall_s: float | None
 
 
-def with_tests(
-    book: Book,
+def update_test_alerts(
+    book: AlertBook,
     test: ReachTest,
     people: tuple[str, ...],
     wall_s: float,
     marks: Mapping[str, str] = MappingProxyType({}),
-) -> Book:
+) -> AlertBook:
     """Add a test alert for each person, once, and clear those that are answered or have expired.
 
     No check of the cluster finds a test, so it is cleared here.  `marks` has a fingerprint of each
@@ -42,22 +42,22 @@ def with_tests(
     alerts = tuple(
         replace(each, cleared_wall_s=wall_s)
         if each.signal.code == CODE
-        and each.open
+        and each.is_open
         and (each.acknowledged_by is not None or wall_s - each.raised_wall_s > LASTS_S)
         else each
         for each in book.alerts
-        if not _is_outdated(each, marks)
+        if not _is_for_old_addresses(each, marks)
     )
     book = replace(book, alerts=alerts)
     known = {each.signal.subject for each in alerts if each.signal.code == CODE}
     for person in people:
         subject = f"{person} {test.id} {marks.get(person, '')}".rstrip()
         if subject not in known and wall_s - test.wall_s < LASTS_S:
-            book = with_alert(book, _signal(person, subject), wall_s)
+            book = add_alert(book, _test_alarm_signal(person, subject), wall_s)
     return book
 
 
-def _is_outdated(alert: Alert, marks: Mapping[str, str]) -> bool:
+def _is_for_old_addresses(alert: Alert, marks: Mapping[str, str]) -> bool:
     """Whether it is a test of addresses that have changed since.
 
     Older versions didn't record them.
@@ -67,11 +67,11 @@ def _is_outdated(alert: Alert, marks: Mapping[str, str]) -> bool:
     return of_test and person in marks and words[-1] != marks[person]
 
 
-def _signal(person: str, subject: str) -> Signal:
-    return Signal(
+def _test_alarm_signal(person: str, subject: str) -> AlertSignal:
+    return AlertSignal(
         CODE,
         subject,
-        Level.ALARM,
+        AlertLevel.ALARM,
         "This is a test: press the button.",
         "This alarm only checks that you can be reached.",
         "flightmode people test",
@@ -79,11 +79,9 @@ def _signal(person: str, subject: str) -> Signal:
     )
 
 
-def proof(book: Book, person: str) -> Proof:
+def last_test_result(book: AlertBook, person: str) -> ReachabilityProof:
     """Return when that person was last tested, and when they last answered."""
-    tests = [
-        each for each in book.alerts if each.signal.code == CODE and each.signal.person == person
-    ]
+    tests = [each for each in book.alerts if each.signal.code == CODE and each.signal.person == person]
     answers = [each.acknowledged_wall_s for each in tests if each.acknowledged_wall_s is not None]
     asked = max((each.raised_wall_s for each in tests), default=None)
-    return Proof(person, asked, max(answers, default=None))
+    return ReachabilityProof(person, asked, max(answers, default=None))

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
-from flightmode.alert.signal import Level, Signal
+from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.errors import PersonUnreached
 
 CODE: Final = PersonUnreached.code
@@ -13,7 +13,7 @@ _PATIENCE_S: Final = 600.0
 
 
 @dataclass(frozen=True, slots=True)
-class Trouble:
+class DeliveryFailure:
     """The first address of a person did not take the last message."""
 
     person: str
@@ -29,7 +29,9 @@ class Trouble:
     """The node that tried last."""
 
 
-def after(before: tuple[Trouble, ...], last: Iterable[Trouble], node: str) -> tuple[Trouble, ...]:
+def update_delivery_failures(
+    before: tuple[DeliveryFailure, ...], last: Iterable[DeliveryFailure], node: str
+) -> tuple[DeliveryFailure, ...]:
     """Update the troubles with that node's last message to each person.
 
     A trouble that continues keeps its start time.
@@ -47,27 +49,27 @@ def after(before: tuple[Trouble, ...], last: Iterable[Trouble], node: str) -> tu
     return tuple(known.values())
 
 
-def unreached(troubles: Iterable[Trouble]) -> dict[str, str]:
+def unreached_people(troubles: Iterable[DeliveryFailure]) -> dict[str, str]:
     """Return the people whose addresses all failed, each with the reason."""
     return {each.person: each.why for each in troubles if not each.by}
 
 
-def deaf(troubles: Iterable[Trouble]) -> frozenset[str]:
+def surely_unreachable_people(troubles: Iterable[DeliveryFailure]) -> frozenset[str]:
     """Return the people who are certainly unreachable, and not only from one node."""
     return frozenset(each.person for each in troubles if each.sure and not each.by)
 
 
-def reach_signals(troubles: Iterable[Trouble], names: Mapping[str, str]) -> Iterator[Signal]:
+def bad_address_signals(troubles: Iterable[DeliveryFailure], names: Mapping[str, str]) -> Iterator[AlertSignal]:
     """Yield a warning for each person with a bad address.  `names` has the display names."""
     for each in troubles:
         if each.person not in names or not each.sure:
             continue
         name = names[each.person]
         told = f"{name} can only be reached by {each.by}" if each.by else f"{name} can't be reached"
-        yield Signal(
+        yield AlertSignal(
             CODE,
             each.person,
-            Level.WARNING,
+            AlertLevel.WARNING,
             "Your customers notice nothing.",
             f"{told}: {each.why}.",
             "flightmode people test",

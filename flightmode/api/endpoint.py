@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 
 from pydantic import BaseModel
 
-from flightmode.api.server.auth import KNOWN, OWNER, Kind, needs
+from flightmode.api.server.auth import KNOWN, OWNER, CallerKind, describe_credentials
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,14 +29,14 @@ class Endpoint:
     """Whether it takes a proxy's or an entry's report, which changes nothing in the cluster."""
     live: bool = False
     """Whether it can change between the agent's observations, so that it is never cached."""
-    admits: frozenset[Kind] = field(default=OWNER, kw_only=True)
+    admits: frozenset[CallerKind] = field(default=OWNER, kw_only=True)
     """The kinds of caller that may use it.  All others get a 403."""
-    also_admits: frozenset[Kind] = field(default=frozenset(), kw_only=True)
+    also_admits: frozenset[CallerKind] = field(default=frozenset(), kw_only=True)
     """Further callers that may use it while the status is not public."""
 
-    def list_callers(self, *, has_public_status: bool) -> frozenset[Kind]:
+    def list_callers(self, *, has_public_status: bool) -> frozenset[CallerKind]:
         """Return the admitted callers.  Load balancers and the links in alerts never need more."""
-        if Kind.ANYBODY not in self.admits or has_public_status or self.verdict or self.signed:
+        if CallerKind.ANYBODY not in self.admits or has_public_status or self.verdict or self.signed:
             return self.admits
         return KNOWN | self.also_admits
 
@@ -44,20 +44,20 @@ class Endpoint:
     def responses(self) -> dict[int, str]:
         """`answers`, and the refusal of a caller who is not admitted."""
         callers = self.list_callers(has_public_status=False)
-        if Kind.ANYBODY in callers:
+        if CallerKind.ANYBODY in callers:
             return self.answers
-        refused = f"The request needs {needs(callers)}."
-        if Kind.ANYBODY in self.admits:
-            tokens = needs(callers & {Kind.TOKEN, Kind.METRICS})
+        refused = f"The request needs {describe_credentials(callers)}."
+        if CallerKind.ANYBODY in self.admits:
+            tokens = describe_credentials(callers & {CallerKind.TOKEN, CallerKind.METRICS})
             refused = f"With `api.public_status = false`, it needs a certificate or {tokens}."
         return dict(sorted({**self.answers, 403: refused}.items()))
 
     @property
-    def changes(self) -> bool:
+    def is_mutating(self) -> bool:
         """Whether it changes something, so that no page of another site may cause it."""
         return self.method == "POST" and not (self.reads or self.signed or self.hears)
 
     @property
-    def kept(self) -> bool:
+    def is_cacheable(self) -> bool:
         """Whether its response can be cached until the agent's next observation."""
         return self.method == "GET" and "{" not in self.path and not self.live

@@ -6,21 +6,13 @@ from pydantic import BaseModel
 
 from flightmode.api.endpoint import Endpoint
 from flightmode.api.report_endpoints import REPORT_ENDPOINTS
-from flightmode.api.routes import alerts, bodies, passwords, processes
+from flightmode.api.routes import alerts, bodies, password_rotation, process_releases
 from flightmode.api.routes.backups import BackupAccepted, Backups, BackupWish, RehearsalBody
-from flightmode.api.routes.consumers import ConsumersAnswer
-from flightmode.api.routes.limits import LimitsAnswer
 from flightmode.api.routes.major_upgrade import MajorUpgradeWish
+from flightmode.api.routes.replication_consumers import ConsumersAnswer
+from flightmode.api.routes.resource_limits import LimitsAnswer
 from flightmode.api.routes.status import ClusterStatus, MajorStatus
-from flightmode.api.server.auth import (
-    ANYBODY,
-    KNOWN,
-    OWNER,
-    OWNER_OR_DEPUTY,
-    OWNER_OR_PROXY,
-    WITNESS,
-    Kind,
-)
+from flightmode.api.server.auth import ANYBODY, KNOWN, OWNER, OWNER_OR_DEPUTY, OWNER_OR_PROXY, WITNESS, CallerKind
 from flightmode.model import major_upgrade
 from flightmode.parts.dashboard.api.endpoints import DASHBOARD_ENDPOINTS
 from flightmode.parts.drills.api.endpoints import DRILL_ENDPOINTS
@@ -42,8 +34,8 @@ _RECORDS: Final = {
 }
 
 
-def _ask(
-    path: str, summary: str, body: type[BaseModel] | None, admits: frozenset[Kind]
+def _build_post_endpoint(
+    path: str, summary: str, body: type[BaseModel] | None, admits: frozenset[CallerKind]
 ) -> Endpoint:
     return Endpoint("POST", path, path[1:], summary, _ASKED, bodies.Accepted, body, admits=admits)
 
@@ -56,12 +48,7 @@ ENDPOINTS: Final = (
     Endpoint("GET", "/", "index", "This page.", {200: "HTML"}, admits=ANYBODY),
     *DASHBOARD_ENDPOINTS,
     Endpoint(
-        "GET",
-        "/openapi.json",
-        "openapi",
-        "The OpenAPI description of this API.",
-        {200: "OpenAPI 3.1"},
-        admits=ANYBODY,
+        "GET", "/openapi.json", "openapi", "The OpenAPI description of this API.", {200: "OpenAPI 3.1"}, admits=ANYBODY
     ),
     Endpoint(
         "GET",
@@ -100,9 +87,7 @@ ENDPOINTS: Final = (
         "Is this node healthy in its current role?",
         _YES_NO,
         bodies.HealthAnswer,
-        queries=(
-            ("strict", "If present, the answer is also 503 while the cluster is not `green`."),
-        ),
+        queries=(("strict", "If present, the answer is also 503 while the cluster is not `green`."),),
         verdict=True,
         admits=ANYBODY,
     ),
@@ -113,7 +98,7 @@ ENDPOINTS: Final = (
         "Metrics for Prometheus.",
         {200: "Text format 0.0.4."},
         admits=ANYBODY,
-        also_admits=frozenset((Kind.METRICS,)),
+        also_admits=frozenset((CallerKind.METRICS,)),
     ),
     Endpoint(
         "GET",
@@ -166,10 +151,7 @@ ENDPOINTS: Final = (
         "/backups/rehearsal",
         "rehearse",
         "Start a rehearsal now: test that the backups can be restored.",
-        {
-            202: "Accepted. When it ends, `GET /backups` shows its id as `rehearsal_wish`.",
-            **_NOT,
-        },
+        {202: "Accepted. When it ends, `GET /backups` shows its id as `rehearsal_wish`.", **_NOT},
         BackupAccepted,
         RehearsalBody,
         admits=OWNER,
@@ -188,10 +170,7 @@ ENDPOINTS: Final = (
         "/alerts/copy",
         "alerts_copy",
         "For stewards while etcd does not answer: this node's record of the alerts sent.",
-        {
-            200: "The record, in the same format as in etcd.",
-            404: "This node has no such record.",
-        },
+        {200: "The record, in the same format as in etcd.", 404: "This node has no such record."},
         admits=OWNER | WITNESS,
     ),
     Endpoint(
@@ -327,28 +306,25 @@ ENDPOINTS: Final = (
     *RECORD_ENDPOINTS,
     Endpoint(
         "GET",
-        processes.PATH,
+        process_releases.PATH,
         "processes",
         "The release that each process on this node runs, and each proxy that asks this node.",
         {200: "The releases."},
-        processes.ProcessesAnswer,
+        process_releases.ProcessesAnswer,
         admits=OWNER_OR_PROXY | WITNESS,
     ),
     Endpoint(
         "GET",
-        passwords.PATH,
+        password_rotation.PATH,
         "passwords",
         "The last change of a password that this node has got, and the unfinished ones.",
         {200: "The changes, without any password."},
-        passwords.PasswordsAnswer,
+        password_rotation.PasswordsAnswer,
         live=True,
         admits=OWNER_OR_PROXY | WITNESS,
     ),
-    _ask(
-        "/switchover",
-        "Make another node the leader, without data loss.",
-        bodies.Switchover,
-        OWNER_OR_DEPUTY,
+    _build_post_endpoint(
+        "/switchover", "Make another node the leader, without data loss.", bodies.Switchover, OWNER_OR_DEPUTY
     ),
     Endpoint(
         "GET",
@@ -373,15 +349,12 @@ ENDPOINTS: Final = (
         bodies.Accepted,
         MajorUpgradeWish,
     ),
-    _ask("/failover", "Promote a node even if it may lack commits.", bodies.Failover, OWNER),
-    _ask(
-        "/pause",
-        "Suspend role changes and fencing for a limited time.",
-        bodies.Pause,
-        OWNER_OR_DEPUTY,
+    _build_post_endpoint("/failover", "Promote a node even if it may lack commits.", bodies.Failover, OWNER),
+    _build_post_endpoint(
+        "/pause", "Suspend role changes and fencing for a limited time.", bodies.Pause, OWNER_OR_DEPUTY
     ),
-    _ask("/resume", "End a pause.", None, OWNER_OR_DEPUTY),
-    _ask("/restart", "Restart PostgreSQL on a node.", bodies.OneNode, OWNER_OR_DEPUTY),
-    _ask("/reload", "Regenerate a node's settings and reload them.", bodies.OneNode, OWNER),
-    _ask("/reinit", "Copy the leader's data to a node again.", bodies.OneNode, OWNER),
+    _build_post_endpoint("/resume", "End a pause.", None, OWNER_OR_DEPUTY),
+    _build_post_endpoint("/restart", "Restart PostgreSQL on a node.", bodies.OneNode, OWNER_OR_DEPUTY),
+    _build_post_endpoint("/reload", "Regenerate a node's settings and reload them.", bodies.OneNode, OWNER),
+    _build_post_endpoint("/reinit", "Copy the leader's data to a node again.", bodies.OneNode, OWNER),
 )

@@ -9,12 +9,12 @@ from pydantic.json_schema import models_json_schema
 
 from flightmode.api.endpoint import Endpoint
 from flightmode.api.routes.bodies import ErrorAnswer
-from flightmode.api.server.auth import Kind
+from flightmode.api.server.auth import CallerKind
 
 _REF = "#/components/schemas/{model}"
 
 
-def description(endpoints: Iterable[Endpoint], version: str) -> dict[str, Any]:
+def build_openapi_document(endpoints: Iterable[Endpoint], version: str) -> dict[str, Any]:
     """The OpenAPI document."""
     table = tuple(endpoints)
     models: dict[str, type[BaseModel]] = {ErrorAnswer.__name__: ErrorAnswer}
@@ -24,79 +24,64 @@ def description(endpoints: Iterable[Endpoint], version: str) -> dict[str, Any]:
     _, schemas = models_json_schema([(each, "validation") for each in ordered], ref_template=_REF)
     paths: dict[str, dict[str, Any]] = {}
     for one in table:
-        paths.setdefault(one.path, {})[one.method.lower()] = _operation(one)
+        paths.setdefault(one.path, {})[one.method.lower()] = _describe_operation(one)
     return {
         "openapi": "3.1.0",
-        "info": {
-            "title": "Flightmode",
-            "version": version or "0",
-            "license": {"name": "Apache-2.0"},
-        },
+        "info": {"title": "Flightmode", "version": version or "0", "license": {"name": "Apache-2.0"}},
         "paths": paths,
         "components": {
             "schemas": schemas.get("$defs", {}),
-            "securitySchemes": {
-                "certificate": {"type": "mutualTLS"},
-                "token": {"type": "http", "scheme": "bearer"},
-            },
+            "securitySchemes": {"certificate": {"type": "mutualTLS"}, "token": {"type": "http", "scheme": "bearer"}},
         },
     }
 
 
-def _operation(one: Endpoint) -> dict[str, Any]:
+def _describe_operation(one: Endpoint) -> dict[str, Any]:
     operation: dict[str, Any] = {
         "operationId": one.name,
         "summary": one.summary,
-        "responses": {str(code): _response(one, code) for code in one.responses},
+        "responses": {str(code): _describe_response(one, code) for code in one.responses},
     }
-    parameters = [_parameter(name, text, "query") for name, text in one.queries]
+    parameters = [_describe_parameter(name, text, "query") for name, text in one.queries]
     if "{id}" in one.path:
-        parameters.append(_parameter("id", "The id that was returned for the request.", "path"))
+        parameters.append(_describe_parameter("id", "The id that was returned for the request.", "path"))
     if "{job}" in one.path:
-        parameters.append(_parameter("job", "The name in [jobs.NAME].", "path"))
+        parameters.append(_describe_parameter("job", "The name in [jobs.NAME].", "path"))
     if "{link}" in one.path:
-        parameters.append(
-            _parameter("link", "The signed part of the link in the alert message.", "path")
-        )
+        parameters.append(_describe_parameter("link", "The signed part of the link in the alert message.", "path"))
     if parameters:
         operation["parameters"] = parameters
     if one.body is not None:
-        operation["requestBody"] = {"content": _json(one.body)}
-    if Kind.ANYBODY not in one.admits:
-        schemes = ("certificate", "token") if Kind.TOKEN in one.admits else ("certificate",)
+        operation["requestBody"] = {"content": _json_content_schema(one.body)}
+    if CallerKind.ANYBODY not in one.admits:
+        schemes = ("certificate", "token") if CallerKind.TOKEN in one.admits else ("certificate",)
         operation["security"] = [{scheme: []} for scheme in schemes]
     return operation
 
 
-def _response(one: Endpoint, code: int) -> dict[str, Any]:
+def _describe_response(one: Endpoint, code: int) -> dict[str, Any]:
     response: dict[str, Any] = {"description": one.responses[code]}
     if one.answer is not None and (code < 300 or one.verdict):
-        response["content"] = _json(one.answer)
+        response["content"] = _json_content_schema(one.answer)
     elif code >= 400:
-        response["content"] = _json(ErrorAnswer)
+        response["content"] = _json_content_schema(ErrorAnswer)
     return response
 
 
-def _json(model: type[BaseModel]) -> dict[str, Any]:
+def _json_content_schema(model: type[BaseModel]) -> dict[str, Any]:
     return {"application/json": {"schema": {"$ref": _REF.format(model=model.__name__)}}}
 
 
-def _parameter(name: str, text: str, place: str) -> dict[str, Any]:
+def _describe_parameter(name: str, text: str, place: str) -> dict[str, Any]:
     kind = "string" if place == "path" else "integer"
-    return {
-        "name": name,
-        "in": place,
-        "required": place == "path",
-        "description": text,
-        "schema": {"type": kind},
-    }
+    return {"name": name, "in": place, "required": place == "path", "description": text, "schema": {"type": kind}}
 
 
-def page(endpoints: Iterable[Endpoint]) -> str:
+def render_index_page(endpoints: Iterable[Endpoint]) -> str:
     """A page that needs nothing but itself."""
     rows = "".join(
         f"<tr><td><code>{one.method}</code><td><code>{escape(one.path)}</code>"
-        f"<td>{escape(one.summary)}<td>{_answers(one)}"
+        f"<td>{escape(one.summary)}<td>{_render_responses(one)}"
         for one in endpoints
     )
     return (
@@ -110,5 +95,5 @@ def page(endpoints: Iterable[Endpoint]) -> str:
     )
 
 
-def _answers(one: Endpoint) -> str:
+def _render_responses(one: Endpoint) -> str:
     return "<br>".join(f"<b>{code}</b> {escape(text)}" for code, text in one.responses.items())

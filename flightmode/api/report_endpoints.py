@@ -3,37 +3,34 @@
 from typing import Final
 
 from flightmode.api.endpoint import Endpoint
-from flightmode.api.routes import alerts, first_aid, planned_stop, proxy_reports, traffic
+from flightmode.api.routes import alerts, first_aid, legacy_proxy_reports, planned_stop, traffic_reports
 from flightmode.api.server.auth import OWNER, OWNER_OR_DEPUTY, OWNER_OR_PROXY, PROXIES, WITNESS
-from flightmode.model.customers import CAUSES_PATH, SITES_PATH
+from flightmode.model.customer_verdict import CAUSES_PATH, SITES_PATH
 from flightmode.model.first_aid import PATH as AID_PATH
 from flightmode.model.first_aid import REPORT_PATH as AID_REPORT_PATH
 from flightmode.model.planned_stop import PATH as STOP_PATH
-from flightmode.model.traffic import PATH as TRAFFIC_PATH
+from flightmode.model.proxy_traffic import PATH as TRAFFIC_PATH
 
 _HEARD: Final = {204: "Received.", 400: "The report is incomplete."}
 
 REPORT_ENDPOINTS: Final = (
     Endpoint(
         "POST",
-        proxy_reports.PATH,
+        legacy_proxy_reports.PATH,
         "hear",
         "For old proxies: report that clients are waiting for a server or were refused.",
-        {
-            204: "Received. The node keeps the report for 30 seconds.",
-            400: "The report is incomplete.",
-        },
-        body=proxy_reports.ClientsBody,
+        {204: "Received. The node keeps the report for 30 seconds.", 400: "The report is incomplete."},
+        body=legacy_proxy_reports.ClientsBody,
         hears=True,
         admits=PROXIES,
     ),
     Endpoint(
         "GET",
-        proxy_reports.PATH,
+        legacy_proxy_reports.PATH,
         "clients",
         "The reports that proxies sent to this node about waiting or refused clients.",
         {200: "The reports. A proxy with no entry has reported no trouble."},
-        proxy_reports.ClientsAnswer,
+        legacy_proxy_reports.ClientsAnswer,
         admits=OWNER_OR_PROXY | WITNESS,
     ),
     Endpoint(
@@ -42,7 +39,7 @@ REPORT_ENDPOINTS: Final = (
         "hear_traffic",
         "For proxies: report what clients got in the last minute.",
         _HEARD,
-        body=traffic.TrafficBody,
+        body=traffic_reports.TrafficBody,
         hears=True,
         admits=PROXIES,
     ),
@@ -52,7 +49,7 @@ REPORT_ENDPOINTS: Final = (
         "traffic",
         "The last report of each proxy: successes, errors by SQLSTATE, and waits.",
         {200: "The reports."},
-        traffic.TrafficAnswer,
+        traffic_reports.TrafficAnswer,
         admits=OWNER_OR_PROXY | WITNESS,
     ),
     Endpoint(
@@ -71,7 +68,7 @@ REPORT_ENDPOINTS: Final = (
         "hear_sites",
         "For stewards: report whether the user's own websites answer.",
         _HEARD,
-        body=traffic.SitesBody,
+        body=traffic_reports.SitesBody,
         admits=OWNER | WITNESS,
     ),
     Endpoint(
@@ -80,7 +77,7 @@ REPORT_ENDPOINTS: Final = (
         "hear_causes",
         "For the leader's steward: report what holds clients up in PostgreSQL.",
         _HEARD,
-        body=traffic.CausesBody,
+        body=traffic_reports.CausesBody,
         admits=OWNER,
     ),
     Endpoint(

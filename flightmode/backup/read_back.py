@@ -9,22 +9,22 @@ from dataclasses import replace
 from itertools import groupby
 from typing import Final
 
-from flightmode.backup.gaps import ALARM_S
-from flightmode.model.archive import Backup, Contents, ReadBack, RehearsalReport
+from flightmode.backup.wal_gaps import ALARM_S
+from flightmode.model.backup_archive import BackupReadBack, BaseBackup, RehearsalReport, RepositoryContents
 
 _CHAINS: Final = 2
 """How many chains a scheduled rehearsal reads.  One new chain comes each week by default."""
 
-Chain = tuple[Backup, ...]
+Chain = tuple[BaseBackup, ...]
 
 
-def list_chains(contents: Contents) -> list[Chain]:
+def list_backup_chains(contents: RepositoryContents) -> list[Chain]:
     """Group the backups that a restore may use, the oldest first."""
-    return [tuple(some) for _, some in groupby(contents.backups, lambda each: each.full)]
+    return [tuple(some) for _, some in groupby(contents.usable_backups, lambda each: each.full_backup_label)]
 
 
-def choose_chains(
-    chains: Sequence[Chain], read: Sequence[ReadBack], since_s: float, *, doubts_newest: bool
+def choose_chains_to_verify(
+    chains: Sequence[Chain], read: Sequence[BackupReadBack], since_s: float, *, doubts_newest: bool
 ) -> list[Chain]:
     """Return the chains whose turn it is: those that have waited longest.
 
@@ -33,7 +33,7 @@ def choose_chains(
     known = {each.full: each for each in read}
     waiting = []
     for chain in chains:
-        last = known.get(chain[0].full)
+        last = known.get(chain[0].full_backup_label)
         if doubts_newest and chain is chains[-1]:
             waiting.append((0.0, chain))
         elif last is None:
@@ -43,27 +43,27 @@ def choose_chains(
     return [chain for _, chain in sorted(waiting, key=lambda each: each[0])[:_CHAINS]]
 
 
-def note_reading(
-    read: Sequence[ReadBack], full: str, unreadable: str | None, wall_s: float
-) -> tuple[ReadBack, ...]:
+def record_chain_result(
+    read: Sequence[BackupReadBack], full: str, unreadable: str | None, wall_s: float
+) -> tuple[BackupReadBack, ...]:
     """Replace a chain's result.  Damage that was known keeps the time at which it was found."""
     known = (x.found_wall_s for x in read if (x.full, x.unreadable) == (full, unreadable))
-    new = ReadBack(full, wall_s, unreadable, next(known, wall_s))
+    new = BackupReadBack(full, wall_s, unreadable, next(known, wall_s))
     return (*(each for each in read if each.full != full), new)
 
 
-def list_unreadable(tried: RehearsalReport | None) -> tuple[str, ...]:
+def list_unreadable_backups(tried: RehearsalReport | None) -> tuple[str, ...]:
     """Return the first backup that can't be read of each chain that has one."""
     return tuple(x.unreadable for x in (() if tried is None else tried.read) if x.unreadable)
 
 
-def mark_unreadable(contents: Contents, labels: Collection[str]) -> Contents:
+def mark_unreadable(contents: RepositoryContents, labels: Collection[str]) -> RepositoryContents:
     """Flag these backups, and the later ones of their chains, which may need the same file."""
     broken, marked = set[str](), []
     for each in contents.complete:
         if each.label in labels:
-            broken.add(each.full)
-        marked.append(replace(each, unreadable=each.full in broken))
+            broken.add(each.full_backup_label)
+        marked.append(replace(each, unreadable=each.full_backup_label in broken))
     return replace(contents, complete=tuple(marked))
 
 

@@ -11,9 +11,9 @@ from datetime import UTC, datetime, tzinfo
 from itertools import pairwise
 from typing import Final
 
-from flightmode.backup.times import told
+from flightmode.backup.time_parsing import format_full_time
 from flightmode.errors import ClusterUnclear, MomentUnreachable
-from flightmode.model.stanza import Ancestry, Birth, StoredCluster, Upgraded
+from flightmode.model.stanza import Ancestry, ClusterOrigin, StanzaUpgrade, StoredCluster
 
 _STAMP: Final = "%Y%m%dT%H%M%SZ"
 """A cluster's name has no capital letters, so no name looks like another cluster's stanza."""
@@ -21,28 +21,28 @@ _QUIET_S: Final = 2 * 86400.0
 _EXERCISE_S: Final = 7 * 86400.0
 
 
-def born_from(
+def new_cluster_ancestry(
     parent: Ancestry, birth_wall_s: float, restored_wall_s: float, asked_wall_s: float | None
 ) -> Ancestry:
     """Return the ancestry of a new cluster.  Its stanza differs from those of its ancestors."""
     wall_s = max(birth_wall_s, parent[-1].wall_s // 1 + 1)
     stanza = f"{parent[0].stanza}--{datetime.fromtimestamp(wall_s // 1, UTC):{_STAMP}}"
-    return (*parent, Birth(stanza, wall_s, restored_wall_s, asked_wall_s))
+    return (*parent, ClusterOrigin(stanza, wall_s, restored_wall_s, asked_wall_s))
 
 
-def with_upgrades(ancestry: Ancestry, upgrades: Sequence[Upgraded]) -> Ancestry:
+def add_upgrades_to_ancestry(ancestry: Ancestry, upgrades: Sequence[StanzaUpgrade]) -> Ancestry:
     """Add a birth for each major upgrade that `ancestry` does not have yet.
 
     The new version has another system identifier, and begins with timeline 1 again.  In a stanza
     of its own, its files and its lineage can't be mistaken for those of the old version.
     """
     for upgrade in upgrades[sum(each.upgrade is not None for each in ancestry) :]:
-        birth = born_from(ancestry, upgrade.wall_s, 0.0, None)[-1]
+        birth = new_cluster_ancestry(ancestry, upgrade.wall_s, 0.0, None)[-1]
         ancestry = (*ancestry, replace(birth, restored_wall_s=None, upgrade=upgrade))
     return ancestry
 
 
-def list_ended(ancestry: Ancestry) -> dict[str, Birth]:
+def list_earlier_stanzas(ancestry: Ancestry) -> dict[str, ClusterOrigin]:
     """Return this very cluster's earlier stanzas, the newest first, with the birth that ended each.
 
     The search ends where the cluster was made from backups: earlier stanzas are another's.
@@ -55,35 +55,35 @@ def list_ended(ancestry: Ancestry) -> dict[str, Birth]:
     return found
 
 
-def ended_by_upgrade(ancestry: Ancestry) -> dict[str, Upgraded]:
-    """Return those of `list_ended` that a major upgrade has ended."""
-    return {name: x.upgrade for name, x in list_ended(ancestry).items() if x.upgrade is not None}
+def stanzas_ended_by_upgrade(ancestry: Ancestry) -> dict[str, StanzaUpgrade]:
+    """Return those of `list_earlier_stanzas` that a major upgrade has ended."""
+    return {name: x.upgrade for name, x in list_earlier_stanzas(ancestry).items() if x.upgrade is not None}
 
 
-def find_renewed(clusters: Collection[StoredCluster]) -> dict[str, StoredCluster]:
+def find_rekeyed_clusters(clusters: Collection[StoredCluster]) -> dict[str, StoredCluster]:
     """Return the clusters that began with a new passphrase, by the stanza that each continues."""
     renewed = (each for each in clusters if each.birth.sealed_passphrase is not None)
     return {each.ancestry[-2].stanza: each for each in renewed}
 
 
-def birth_in(name: str, stanza: str) -> Birth | None:
+def parse_stanza_name(name: str, stanza: str) -> ClusterOrigin | None:
     """Return what a stanza's name tells.  None: it belongs to no cluster called `name`."""
     if stanza == name:
-        return Birth(name)
+        return ClusterOrigin(name)
     found = re.fullmatch(rf"{re.escape(name)}--(\d{{8}}T\d{{6}}Z)", stanza)
     try:
-        return Birth(stanza, datetime.fromisoformat(found[1]).timestamp()) if found else None
+        return ClusterOrigin(stanza, datetime.fromisoformat(found[1]).timestamp()) if found else None
     except ValueError:
         return None
 
 
-def stanza_at(ancestry: Ancestry, wall_s: float | None) -> str:
+def stanza_at_time(ancestry: Ancestry, wall_s: float | None) -> str:
     """Return the stanza that holds a moment of this cluster's past.  None means the newest."""
     existed = [each for each in ancestry if wall_s is None or each.wall_s <= wall_s]
     return (existed or ancestry[:1])[-1].stanza
 
 
-def clear_choice(
+def choose_cluster_to_restore(
     clusters: Collection[StoredCluster], wall_s: float | None, backup_every_s: float
 ) -> StoredCluster | None:
     """Return the cluster to restore, or None if a person must choose.
@@ -100,56 +100,56 @@ def clear_choice(
         when = "" if wall_s is None else " from before that moment"
         text = f"the storage has no backup of this cluster{when}: check its name and [backup] path"
         raise MomentUnreachable(text, hint="flightmode check")
-    ended = {stanza for each in fitting for stanza in ended_by_upgrade(each.ancestry)}
+    ended = {stanza for each in fitting for stanza in stanzas_ended_by_upgrade(each.ancestry)}
     # A node that still has the old passphrase may have become the leader, and stored more.
-    last_s = {name: _last_write(each) for name, each in find_renewed(fitting).items()}
-    ended |= {x.birth.stanza for x in fitting if _last_write(x) <= last_s.get(x.birth.stanza, -1)}
-    *others, latest = sorted((x for x in fitting if x.birth.stanza not in ended), key=_last_write)
+    last_s = {name: _last_write_time(each) for name, each in find_rekeyed_clusters(fitting).items()}
+    ended |= {x.birth.stanza for x in fitting if _last_write_time(x) <= last_s.get(x.birth.stanza, -1)}
+    *others, latest = sorted((x for x in fitting if x.birth.stanza not in ended), key=_last_write_time)
     # An idle cluster stores nothing but its planned backups.
     quiet_s = max(_QUIET_S, 2 * backup_every_s)
-    return latest if all(_outlived(latest, each, quiet_s) for each in others) else None
+    return latest if all(_is_clearly_production(latest, each, quiet_s) for each in others) else None
 
 
-def _outlived(latest: StoredCluster, other: StoredCluster, quiet_s: float) -> bool:
+def _is_clearly_production(latest: StoredCluster, other: StoredCluster, quiet_s: float) -> bool:
     """Whether `latest` is clearly production, and `other` is not."""
-    silent_s = _last_write(latest) - _last_write(other)
-    if _last_write(other) <= latest.birth.wall_s:
+    silent_s = _last_write_time(latest) - _last_write_time(other)
+    if _last_write_time(other) <= latest.birth.wall_s:
         return silent_s > quiet_s
     # They ran side by side.  So `latest` may be an exercise that nobody has stopped, or a replaced
     # cluster whose machines came back.  Only a short exercise, long ago, is beyond doubt.
     is_younger = other.birth.wall_s > latest.birth.wall_s
-    was_short = _last_write(other) - other.birth.wall_s < _EXERCISE_S
+    was_short = _last_write_time(other) - other.birth.wall_s < _EXERCISE_S
     return is_younger and was_short and silent_s > max(quiet_s, _EXERCISE_S)
 
 
-def _last_write(cluster: StoredCluster) -> float:
+def _last_write_time(cluster: StoredCluster) -> float:
     return cluster.last_write_wall_s or 0.0
 
 
-def unclear(why: str, clusters: Collection[StoredCluster], zone: tzinfo) -> ClusterUnclear:
+def ambiguous_cluster_error(why: str, clusters: Collection[StoredCluster], zone: tzinfo) -> ClusterUnclear:
     """Build the error that lists the clusters, and asks the operator to name one."""
-    lines = [described(each, zone) for each in sorted(clusters, key=lambda x: x.birth.wall_s)]
+    lines = [describe_stored_cluster(each, zone) for each in sorted(clusters, key=lambda x: x.birth.wall_s)]
     how = "Nothing was restored. Run the command again, and add: --backups-of NAME"
     return ClusterUnclear("\n".join([f"{why}:", *lines, how]))
 
 
-def described(cluster: StoredCluster, zone: tzinfo) -> str:
+def describe_stored_cluster(cluster: StoredCluster, zone: tzinfo) -> str:
     """Return some lines with a cluster's name, origin and last write."""
     birth, last_s = cluster.birth, cluster.last_write_wall_s
-    lines = [f"made {told(birth.wall_s, zone)}" if birth.wall_s else "the first cluster"]
+    lines = [f"made {format_full_time(birth.wall_s, zone)}" if birth.wall_s else "the first cluster"]
     if birth.restored_wall_s is not None:
         parent = cluster.ancestry[-2].stanza
-        lines.append(f"from {parent} as of {told(birth.restored_wall_s, zone)}")
+        lines.append(f"from {parent} as of {format_full_time(birth.restored_wall_s, zone)}")
     if birth.upgrade is not None:
         parent = cluster.ancestry[-2].stanza
         lines.append(f"by the upgrade of {parent} to PostgreSQL {birth.upgrade.new_major}")
     if birth.sealed_passphrase is not None:
         lines.append(f"when {cluster.ancestry[-2].stanza} got a new passphrase")
-    lines.append("it has no backup" if last_s is None else f"last write {told(last_s, zone)}")
+    lines.append("it has no backup" if last_s is None else f"last write {format_full_time(last_s, zone)}")
     return "\n    ".join([f"  {birth.stanza}", *lines])
 
 
-def lost_children(clusters: Collection[StoredCluster], chosen: str) -> Sequence[Birth]:
+def children_without_backup(clusters: Collection[StoredCluster], chosen: str) -> Sequence[ClusterOrigin]:
     """Return the clusters that were made from `chosen`, and never finished a backup."""
     return [
         each.birth

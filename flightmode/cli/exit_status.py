@@ -13,6 +13,6 @@ class CommandExit(SystemExit):
     """Ends `flightmode run` with the status of the user's command."""
 
 
-def choose_status(words: Sequence[str], usual: int) -> int:
+def choose_failure_status(words: Sequence[str], usual: int) -> int:
     """Return the exit status for a failure of our own in this command line."""
     return RUN_FAILED if list(words[:1]) == ["run"] else usual

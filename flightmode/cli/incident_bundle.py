@@ -8,24 +8,24 @@ from datetime import datetime, tzinfo
 from pathlib import Path
 from typing import Final
 
-from flightmode.backup.times import told
-from flightmode.cli.incident_report import story_data
-from flightmode.cli.show import as_json, out
-from flightmode.errors import typed
-from flightmode.model.plural import counted
+from flightmode.backup.time_parsing import format_full_time
+from flightmode.cli.incident_report import story_to_json
+from flightmode.cli.output import out, print_json
+from flightmode.errors import shell_quote
+from flightmode.model.plural import format_count
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.parts.history.bundle.pack import pack
-from flightmode.parts.history.rules.report import report
-from flightmode.parts.history.rules.story import Story
+from flightmode.parts.history.bundle.archive import create_bundle
+from flightmode.parts.history.rules.incident_summary import IncidentSummary
+from flightmode.parts.history.rules.postmortem import render_postmortem
 
 _MARGIN_S: Final = 3600.0
 
 
-async def bundle(
+async def write_incident_bundle(
     here: ClusterDir,
     tls: tuple[Path, str],
     file: Path | None,
-    found: tuple[Story | None, Sequence[str]],
+    found: tuple[IncidentSummary | None, Sequence[str]],
     at_s: float | None,
     zone: tzinfo,
     *,
@@ -43,20 +43,20 @@ async def bundle(
     else:
         from_s, to_s, missing = story.incident.from_s, story.incident.to_s, {}
         texts = {
-            "timeline.json": json.dumps(story_data(story), indent=2),
-            "report.md": report(story, name, zone),
+            "timeline.json": json.dumps(story_to_json(story), indent=2),
+            "report.md": render_postmortem(story, name, zone),
         }
     period = from_s - _MARGIN_S, min(to_s + _MARGIN_S, max(now_s, to_s))
     target = file or Path(f"{name}-bundle-{datetime.fromtimestamp(now_s, zone):%Y%m%d-%H%M%S}.tgz")
-    packed = await pack(here, tls, target, period, texts, missing)
+    packed = await create_bundle(here, tls, target, period, texts, missing)
     if in_json:
-        as_json({"bundle": asdict(packed) | {"path": str(packed.path)}})
+        print_json({"bundle": asdict(packed) | {"path": str(packed.path)}})
         return
-    since, until = (told(each, zone) for each in period)
-    out.print(f"Packed {counted(len(packed.files), 'file')} for the time from {since} to {until}.")
+    since, until = (format_full_time(each, zone) for each in period)
+    out.print(f"Packed {format_count(len(packed.files), 'file')} for the time from {since} to {until}.")
     counts = ", ".join(f"{kind} ({count})" for kind, count in packed.removed.items())
     out.print(f"Removed: {counts or 'nothing'}.")
     for what, why in packed.missing.items():
         out.print(f"missing: {what}: {why}", style="yellow")
     out.print(f"The bundle is {packed.path}. It still has addresses and names: read it first.")
-    out.print(f"\nnext: tar -xzf {typed(packed.path)}")
+    out.print(f"\nnext: tar -xzf {shell_quote(packed.path)}")

@@ -3,23 +3,23 @@
 from collections.abc import Iterator
 from shlex import quote
 
-from flightmode.cli.show import as_json, out
-from flightmode.config.site import DNS_SECRET, site_of
-from flightmode.operations.init import Made
+from flightmode.cli.output import out, print_json
+from flightmode.config.entry_site import DNS_SECRET, site_of
+from flightmode.operations.init import NewClusterDir
 from flightmode.operations.local.config_file import list_nearby_configs
-from flightmode.parts.app.operations.describe import SECRETS_FILE
-from flightmode.parts.app.project.describe.description import Description
+from flightmode.parts.app.operations.init_options import SECRETS_FILE
+from flightmode.parts.app.project.detect.description import ProjectDescription
 
 
-def show_made(made: Made, *, is_renewal: bool, json: bool) -> None:
+def print_init_result(made: NewClusterDir, *, is_renewal: bool, json: bool) -> None:
     """Print the guesses about the project, its dangers, and the next steps."""
     found, directory = made.description, made.path.parent
-    later = _list_cluster_steps(made) if found is None else _list_app_steps(made, found)
-    steps = [*made.notes, *(() if is_renewal else _list_dns_steps(made)), *later]
-    guesses, dangers = ([], []) if found is None else (_list_guesses(found), found.dangers)
+    later = _list_cluster_next_steps(made) if found is None else _list_app_next_steps(made, found)
+    steps = [*made.notes, *(() if is_renewal else _list_dns_next_steps(made)), *later]
+    guesses, dangers = ([], []) if found is None else (_list_guessed_settings(found), found.dangers)
     if json:
         told = {"directory": str(directory), "nodes": list(made.config.nodes), "next": steps}
-        as_json({**told, "guessed": guesses, "warnings": dangers})
+        print_json({**told, "guessed": guesses, "warnings": dangers})
         return
     if guesses:
         out.print(f"This was guessed from your project. Correct it in [app] of {made.path}:")
@@ -32,7 +32,7 @@ def show_made(made: Made, *, is_renewal: bool, json: bool) -> None:
         out.print(f"  {number}. {step}")
 
 
-def _list_guesses(found: Description) -> list[str]:
+def _list_guessed_settings(found: ProjectDescription) -> list[str]:
     settings = {
         "web server": found.command,
         **{f"worker {name}": command for name, command in found.workers.items()},
@@ -46,7 +46,7 @@ def _list_guesses(found: Description) -> list[str]:
     return [*found.guesses, *(f"{name}: {text}" for name, text in settings.items() if text)]
 
 
-def _list_app_steps(made: Made, found: Description) -> Iterator[str]:
+def _list_app_next_steps(made: NewClusterDir, found: ProjectDescription) -> Iterator[str]:
     home, site = made.path.parent, site_of(made.config)
     is_found = [each.resolve() for each in list_nearby_configs()] == [made.path.resolve()]
     option = "" if is_found else f" --config {quote(str(made.path))}"
@@ -62,7 +62,7 @@ def _list_app_steps(made: Made, found: Description) -> Iterator[str]:
         yield f"Wait for DNS and the certificate: flightmode entry --wait{option}"
 
 
-def _list_dns_steps(made: Made) -> Iterator[str]:
+def _list_dns_next_steps(made: NewClusterDir) -> Iterator[str]:
     site, dns = site_of(made.config), made.config.entry.dns
     if site is not None and dns.provider:
         path = quote(str(made.path.parent / "secrets" / DNS_SECRET))
@@ -72,12 +72,12 @@ def _list_dns_steps(made: Made) -> Iterator[str]:
         )
     elif site is not None:
         yield (
-            f"Point {', '.join(site.domains)} at {' and '.join(site.addresses)} in your DNS. "
+            f"Point {', '.join(site.domains)} at {' and '.join(site.machine_by_address)} in your DNS. "
             "Flightmode takes a dead machine's address out only if you fill in [entry.dns]."
         )
 
 
-def _list_cluster_steps(made: Made) -> list[str]:
+def _list_cluster_next_steps(made: NewClusterDir) -> list[str]:
     path, directory = made.path, made.path.parent
     nodes = ", ".join(made.config.nodes)
     return [

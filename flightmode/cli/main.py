@@ -10,17 +10,17 @@ from typing import Annotated, Any, Final, NoReturn
 
 import typer
 
-from flightmode.cli.exit_status import CommandExit, choose_status
-from flightmode.cli.verbs import Verbs
-from flightmode.errors import FlightmodeError, StepFailed, Unforeseen
+from flightmode.cli.exit_status import CommandExit, choose_failure_status
+from flightmode.cli.verbs import LazyVerbGroup
+from flightmode.errors import FlightmodeError, StepFailed, UnexpectedError
 from flightmode.signals import reset_signals
-from flightmode.version import exact
+from flightmode.version import version_with_commit
 
 _USAGE: Final = 2
 
 app = typer.Typer(
     name="flightmode",
-    cls=Verbs,
+    cls=LazyVerbGroup,
     help="PostgreSQL with automatic failover that loses no acknowledged commit.",
     epilog="Every error has a code and a hint: what to type next. `flightmode explain` has more.",
     no_args_is_help=True,
@@ -29,16 +29,16 @@ app = typer.Typer(
 )
 
 
-def _version(wanted: bool) -> None:
+def _print_version_and_exit(wanted: bool) -> None:
     if wanted:
-        print(f"flightmode {exact()}")
+        print(f"flightmode {version_with_commit()}")
         raise typer.Exit
 
 
 @app.callback()
 def flightmode(
     version: Annotated[
-        bool, typer.Option("--version", callback=_version, is_eager=True, help="Show the version.")
+        bool, typer.Option("--version", callback=_print_version_and_exit, is_eager=True, help="Show the version.")
     ] = False,
 ) -> None:
     """PostgreSQL with automatic failover that loses no acknowledged commit."""
@@ -55,33 +55,33 @@ def run(argv: Sequence[str] | None = None) -> None:
         app(args=words, prog_name="flightmode")
     except SystemExit as ended:
         if ended.code == _USAGE and not isinstance(ended, CommandExit):
-            sys.exit(choose_status(words, _USAGE))
+            sys.exit(choose_failure_status(words, _USAGE))
         raise
     except Exception as failure:
-        fail(failure, words)
+        exit_with_error(failure, words)
 
 
-def fail(failure: Exception, words: Sequence[str]) -> NoReturn:
+def exit_with_error(failure: Exception, words: Sequence[str]) -> NoReturn:
     """Print the error of the command line `words`, and exit with the error's status.
 
     An unexpected exception is reported as FM599, with its traceback.
     """
     as_json = "--json" in takewhile(lambda word: word != "--", words)
     if not isinstance(failure, FlightmodeError):
-        unforeseen = Unforeseen("".join(traceback.format_exception_only(failure)).strip())
-        _tell(unforeseen, traceback.format_exception(failure), as_json=as_json)
-        sys.exit(choose_status(words, unforeseen.exit_status))
+        unforeseen = UnexpectedError("".join(traceback.format_exception_only(failure)).strip())
+        _print_error(unforeseen, traceback.format_exception(failure), as_json=as_json)
+        sys.exit(choose_failure_status(words, unforeseen.exit_status))
     if isinstance(failure, StepFailed) and failure.hint_text == StepFailed.hint:
         # Verbs that run steps resume where they stopped, so the hint is the same command again.
         failure.hint_text = shlex.join(["flightmode", *words])
-    failure.hint_text = _of_the_same(failure.hint_text, words)
-    _tell(failure, (), as_json=as_json)
-    sys.exit(choose_status(words, failure.exit_status))
+    failure.hint_text = _add_config_to_hint(failure.hint_text, words)
+    _print_error(failure, (), as_json=as_json)
+    sys.exit(choose_failure_status(words, failure.exit_status))
 
 
-def _of_the_same(hint: str, words: Sequence[str]) -> str:
+def _add_config_to_hint(hint: str, words: Sequence[str]) -> str:
     """Add the user's `--config` to a hinted command that takes it, so both use the same cluster."""
-    path = _config_in(words)
+    path = _find_config_argument(words)
     is_ours = hint.startswith("flightmode ") and "--config" not in hint and "--help" not in hint
     # Behind `--` begins a command of the user's own.
     if not path or not is_ours or " -- " in hint:
@@ -93,7 +93,7 @@ def _of_the_same(hint: str, words: Sequence[str]) -> str:
     return f"{hint} --config {shlex.quote(path)}" if takes_it else hint
 
 
-def _config_in(words: Sequence[str]) -> str:
+def _find_config_argument(words: Sequence[str]) -> str:
     """Return the last value of `--config` in any of its spellings, or the empty string."""
     path = ""
     for word, following in zip_longest(words, words[1:], fillvalue=""):
@@ -106,18 +106,18 @@ def _config_in(words: Sequence[str]) -> str:
     return path
 
 
-def _indented(message: str) -> str:
+def _indent_continuation(message: str) -> str:
     """Indent all lines but the first deeper than a hint, so that quoted text can't pass for one."""
     first, *others = message.split("\n")
     return "\n".join((first, *(f"    {line.removeprefix('  ')}" for line in others)))
 
 
-def _tell(failure: FlightmodeError, trace: Sequence[str], *, as_json: bool) -> None:
+def _print_error(failure: FlightmodeError, trace: Sequence[str], *, as_json: bool) -> None:
     # Imported here, so that the long-running services don't load rich.
     from rich.text import Text
 
-    from flightmode.cli.show import err, in_json
-    from flightmode.cli.terminal import Hanging
+    from flightmode.cli.output import err, format_json
+    from flightmode.cli.terminal import HangingText
 
     if as_json:
         told: dict[str, object] = {
@@ -128,14 +128,14 @@ def _tell(failure: FlightmodeError, trace: Sequence[str], *, as_json: bool) -> N
         }
         if trace:
             told["trace"] = "".join(trace)
-        print(in_json({"error": told}), file=sys.stderr)
+        print(format_json({"error": told}), file=sys.stderr)
         return
     if trace:
         err.print("".join(trace), end="", soft_wrap=True)
-    text = Text.assemble((f"error {failure.code}: ", "bold red"), _indented(failure.message))
+    text = Text.assemble((f"error {failure.code}: ", "bold red"), _indent_continuation(failure.message))
     # In the journal, each line would be an entry of its own.
     is_logged = "JOURNAL_STREAM" in os.environ and not err.is_terminal
-    err.print(Hanging(text, 4), soft_wrap=is_logged)
+    err.print(HangingText(text, 4), soft_wrap=is_logged)
     err.print(f"  hint: {failure.hint_text}", soft_wrap=is_logged)
 
 

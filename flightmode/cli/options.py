@@ -9,7 +9,7 @@ import typer
 from flightmode.operations.local.config_file import DEFAULT_CONFIG, choose_default_config
 
 
-def _find_config(context: typer.Context, option: typer.CallbackParam, path: Path) -> Path:
+def _resolve_config_option(context: typer.Context, option: typer.CallbackParam, path: Path) -> Path:
     source = context.get_parameter_source(option.name or "")
     return find_default_config() if source is not None and source.name == "DEFAULT" else path
 
@@ -28,7 +28,7 @@ ConfigPath = Annotated[
         "--config",
         "-c",
         envvar="FLIGHTMODE_CONFIG",
-        callback=_find_config,
+        callback=_resolve_config_option,
         help="The cluster's flightmode.toml. On your own computer, the default is the one in the "
         "current directory or just below.",
         # As one word, the path would be cut off beside a long option.
@@ -59,10 +59,7 @@ TlsDirectory = Annotated[
     ),
 ]
 
-DuringFlight = Annotated[
-    bool,
-    typer.Option("--during-flight", help="Run even while the owner flies and can't help."),
-]
+DuringFlight = Annotated[bool, typer.Option("--during-flight", help="Run even while the owner flies and can't help.")]
 
 BackupsOf = Annotated[
     str | None,

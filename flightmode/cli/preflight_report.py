@@ -7,51 +7,51 @@ from datetime import datetime, tzinfo
 
 from rich.text import Text
 
-from flightmode.backup.times import told
+from flightmode.backup.time_parsing import format_full_time
 from flightmode.cli.terminal import out
-from flightmode.model.plural import counted
-from flightmode.model.printable import printable
-from flightmode.operations.backups.parse_time import my_zone
-from flightmode.preflight.flight import Check, known_by_wall_s
+from flightmode.health.preflight import FlightCheck, pending_until_wall_s
+from flightmode.model.plural import format_count
+from flightmode.model.printable import escape_unprintable
+from flightmode.operations.backups.parse_time import local_zone
 
 
-def checks_json(found: Sequence[Check], until_s: float) -> dict[str, object]:
+def checks_json(found: Sequence[FlightCheck], until_s: float) -> dict[str, object]:
     return {
         "go": all(each.go for each in found),
         "until_wall_s": until_s,
         "to_fix": sum(each.must_be_fixed for each in found),
         "pending": sum(each.pending for each in found),
-        "known_by_wall_s": known_by_wall_s(found),
+        "known_by_wall_s": pending_until_wall_s(found),
         "checks": [asdict(each) for each in found],
     }
 
 
-def show_checks(found: Sequence[Check], until_s: float, note: str = "") -> None:
+def show_checks(found: Sequence[FlightCheck], until_s: float, note: str = "") -> None:
     """Print a line for each check, the note, and then the answer."""
-    wall_s, zone = time.time(), my_zone()
+    wall_s, zone = time.time(), local_zone()
     for each in found:
-        out.print(Text.assemble(_mark(each), f"{each.name:<12}  {printable(each.evidence)}"))
+        out.print(Text.assemble(_check_label_and_style(each), f"{each.name:<12}  {escape_unprintable(each.evidence)}"))
         if each.known_by_wall_s is not None:
-            out.print(f"{'':21}known by {by_the_clock(each.known_by_wall_s, wall_s, zone)}")
+            out.print(f"{'':21}known by {format_upcoming_time(each.known_by_wall_s, wall_s, zone)}")
         if each.remedy:
             label = f"{'':21}type: "
             # A long command moves to the left, so that it fits without a break.
             fits = len(label + each.remedy) <= out.width
-            out.print(f"{label if fits else '  type: '}{printable(each.remedy)}")
+            out.print(f"{label if fits else '  type: '}{escape_unprintable(each.remedy)}")
     out.print(f"\n{note}\n" if note else "")
     to_fix, pending = sum(e.must_be_fixed for e in found), sum(e.pending for e in found)
     if to_fix:
         out.print(f"NO-GO: {to_fix} to fix before you board", style="bold red")
     if pending:
-        by_s = known_by_wall_s(found)
-        by = "" if by_s is None else f": known by {by_the_clock(by_s, wall_s, zone)}"
-        text = f"{counted(pending, 'thing is', 'things are')} not known yet{by}"
+        by_s = pending_until_wall_s(found)
+        by = "" if by_s is None else f": known by {format_upcoming_time(by_s, wall_s, zone)}"
+        text = f"{format_count(pending, 'thing is', 'things are')} not known yet{by}"
         out.print(text if to_fix else f"NO-GO for now. Nothing to fix; {text}", style="bold yellow")
     if not to_fix and not pending:
-        out.print(f"GO until {told(until_s, zone)}", style="bold green")
+        out.print(f"GO until {format_full_time(until_s, zone)}", style="bold green")
 
 
-def _mark(check: Check) -> tuple[str, str]:
+def _check_label_and_style(check: FlightCheck) -> tuple[str, str]:
     if check.advice:
         return "NOTE   ", "cyan"
     if check.go:
@@ -59,7 +59,7 @@ def _mark(check: Check) -> tuple[str, str]:
     return ("WAIT   ", "yellow") if check.pending else ("NO-GO  ", "bold red")
 
 
-def by_the_clock(then_s: float, wall_s: float, zone: tzinfo) -> str:
+def format_upcoming_time(then_s: float, wall_s: float, zone: tzinfo) -> str:
     """Name a moment in the near future, like "14:00 tomorrow".  It is rounded up to a minute."""
     then = datetime.fromtimestamp(-(-then_s // 60) * 60, zone)
     days = (then.date() - datetime.fromtimestamp(wall_s, zone).date()).days

@@ -3,14 +3,14 @@
 from rich.console import Console
 from rich.text import Text
 
-from flightmode.cli.show import as_json, err, out, status_view
-from flightmode.cli.terminal import Hanging
-from flightmode.model.progress import Progress
-from flightmode.operations.checks.not_green import are_hurt
-from flightmode.operations.local.progress import Caution, Decided, News, Provisioned, Report
+from flightmode.cli.output import err, out, print_json, render_status
+from flightmode.cli.terminal import HangingText
+from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.operations.checks.status_concerns import are_customers_affected
+from flightmode.operations.local.progress import Caution, DecisionMade, News, Provisioned, Report
 
 
-def reporter(*, json: bool, words: Console = out) -> Report:
+def make_progress_printer(*, json: bool, words: Console = out) -> Report:
     """Return a callback that prints an operation's progress.  Plain messages go to `words`.
 
     With `json`, a program reads standard output, so only results are printed there.
@@ -26,21 +26,21 @@ def reporter(*, json: bool, words: Console = out) -> Report:
                 return
             case str():
                 words.print(news)
-            case Progress():
+            case ProvisionProgress():
                 _show_step(news)
-            case Decided():
+            case DecisionMade():
                 line = Text(f"{news.passed_s:6.2f} s  {news.node}: ", style="dim")
                 err.print(line.append(news.why, style="not dim"))
 
     return report
 
 
-def _show_step(step: Progress) -> None:
+def _show_step(step: ProvisionProgress) -> None:
     """Print one line for a step, then any output of the step that is meant for the user."""
     where = f"{step.host:>10} {step.number:3}/{step.of:<3}"
     took = f"{step.took_s:6.1f} s" if step.ended else "       …"
     label = f"{where} {took}  "
-    out.print(Hanging(Text(label + step.title), len(label)))
+    out.print(HangingText(Text(label + step.title), len(label)))
     for line in step.said.splitlines():
         out.print(f"{step.host:>10}   {line}")
 
@@ -48,10 +48,10 @@ def _show_step(step: Progress) -> None:
 def _show_provisioned(done: Provisioned, *, json: bool) -> None:
     took = done.timing
     if json:
-        spent = {"took_s": round(took.all_s, 1), "spent": took.as_json()}
-        as_json({"steps": done.steps, **spent, "status": done.status})
+        spent = {"took_s": round(took.total_s, 1), "spent": took.as_json()}
+        print_json({"steps": done.steps, **spent, "status": done.status})
         return
-    out.print(status_view(done.status))
+    out.print(render_status(done.status))
     but = f", except for {' and '.join(done.without)}" if done.without else ""
-    well = "the machines are set up" if are_hurt(done.status) else "the cluster is healthy"
-    out.print(f"{well}{but}; this took {took.all_s:.0f} s: {took}")
+    well = "the machines are set up" if are_customers_affected(done.status) else "the cluster is healthy"
+    out.print(f"{well}{but}; this took {took.total_s:.0f} s: {took}")

@@ -2,28 +2,28 @@
 
 import typer
 
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, err, out
+from flightmode.cli.output import err, out, print_json
+from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import NotConfirmed
-from flightmode.operations.clients.api import Cluster
-from flightmode.operations.clients.requests import Asking, carry
+from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.clients.requests import OperatorRequest, submit_and_wait
 
 
-async def ask(cluster: Cluster, wish: Asking, *, json: bool, done: str = "") -> None:
+async def submit_and_print(cluster: ClusterClient, wish: OperatorRequest, *, json: bool, done: str = "") -> None:
     """Send a request, wait for it, and print the outcome.  `done` replaces the cluster's message.
 
     Raises RequestRefused, RequestUnfinished.
     """
-    outcome = await carry(cluster, wish, reporter(json=json, words=err))
+    outcome = await submit_and_wait(cluster, wish, make_progress_printer(json=json, words=err))
     if json:
-        as_json(outcome)
+        print_json(outcome)
     elif outcome["open"]:
         out.print(f"requested ({outcome['id']})")
     else:
         out.print(done or str(outcome["why"]))
 
 
-def confirm(name: str) -> None:
+def confirm_cluster_name(name: str) -> None:
     """Make the user type the cluster's name before an irreversible step.  Raises NotConfirmed."""
     answer = typer.prompt(f"Type the cluster's name ({name}) to continue", err=True)
     if answer.strip() != name:

@@ -4,8 +4,8 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from flightmode.daemon.reexec import handed
-from flightmode.daemon.skip_rich import colourless
+from flightmode.daemon.reexec import load_passed_config
+from flightmode.daemon.skip_rich_import import hide_rich_module
 from flightmode.signals import reset_signals
 
 
@@ -16,18 +16,18 @@ def main() -> None:
     with suppress(OSError):
         Path("/proc/self/comm").write_text("flightmode")
     try:
-        config, node = handed(settings)
-        with colourless():
-            from flightmode.daemon.log import log_as_json
+        config, node = load_passed_config(settings)
+        with hide_rich_module():
+            from flightmode.daemon.json_logging import configure_json_logging
             from flightmode.daemon.steward import run_steward
 
-        log_as_json()
+        configure_json_logging()
         run_steward(config, node)
     except Exception as failure:
         # Imported here, so that a healthy steward does not load the command line.
-        from flightmode.cli.main import fail
+        from flightmode.cli.main import exit_with_error
 
-        fail(failure, words)
+        exit_with_error(failure, words)
 
 
 if __name__ == "__main__":

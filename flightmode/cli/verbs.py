@@ -17,7 +17,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from flightmode.cli.options import find_default_config
-from flightmode.daemon.skip_rich import colourless
+from flightmode.daemon.skip_rich_import import hide_rich_module
 from flightmode.operations.local.config_file import DEFAULT_CONFIG
 
 _STARTED: Final = "Started by systemd"
@@ -36,9 +36,9 @@ class Verb:
     attribute: str
     panel: str
 
-    def load(self) -> Any:
+    def load_command(self) -> Any:
         """Import the verb, and return it as a click command.  Import errors propagate."""
-        with colourless() if self.panel == _STARTED else nullcontext():
+        with hide_rich_module() if self.panel == _STARTED else nullcontext():
             found = getattr(importlib.import_module(self.module), self.attribute)
         holder = typer.Typer()
         if isinstance(found, typer.Typer):
@@ -48,19 +48,19 @@ class Verb:
             name = self.attribute[:-1] if self.attribute.endswith("_") else None
             holder.command(name, cls=_Command, rich_help_panel=self.panel)(found)
         # A callback makes typer build a group even for a single command.
-        holder.callback()(_nothing)
+        holder.callback()(_noop_callback)
         (command,) = typer.main.get_group(holder).commands.values()
-        _reflow(command)
+        _reflow_help(command)
         if command.name in HOLD_DRILLS:
-            _add_drill_hold(command, command.name)
+            _block_drills_while_running(command, command.name)
         return command
 
 
-def _add_drill_hold(command: Any, words: str) -> None:
+def _block_drills_while_running(command: Any, words: str) -> None:
     """Make the command, or each one of a group, keep drills away while it runs."""
     if hasattr(command, "commands"):
         for name, each in command.commands.items():
-            _add_drill_hold(each, f"{words} {name}")
+            _block_drills_while_running(each, f"{words} {name}")
         return
     invoke = command.invoke
 
@@ -77,24 +77,24 @@ def _add_drill_hold(command: Any, words: str) -> None:
     command.invoke = invoke_holding
 
 
-def _reflow(command: Any) -> None:
+def _reflow_help(command: Any) -> None:
     """Join the lines of each paragraph of the help.  Typer would keep the docstring's breaks."""
     command.help = command.help and re.sub(r"(?<=\S)\n(?!Exit status)(?=\S)", " ", command.help)
     for each in getattr(command, "commands", {}).values():
-        _reflow(each)
+        _reflow_help(each)
 
 
-def _spared(options: list[Any]) -> list[Any]:
+def _skip_slow_conversion(options: list[Any]) -> list[Any]:
     """Make the options skip typer's conversion for `--config` and for values that are None.
 
     Typer imports pydantic to convert options, and that takes longer than `status` itself.
     """
     for option in options:
-        option.process_value = partial(_value_of, option)
+        option.process_value = partial(_convert_option_value, option)
     return options
 
 
-def _value_of(option: Any, context: Any, value: Any) -> Any:
+def _convert_option_value(option: Any, context: Any, value: Any) -> Any:
     if option.name == "config" and isinstance(value, str | Path):
         return find_default_config() if value is DEFAULT_CONFIG else Path(value)
     if value is not None or option.required or option.multiple or option.nargs != 1:
@@ -103,13 +103,13 @@ def _value_of(option: Any, context: Any, value: Any) -> Any:
 
 
 class _Command(TyperCommand):
-    """A verb's command, with the faster option conversion of `_spared`."""
+    """A verb's command, with the faster option conversion of `_skip_slow_conversion`."""
 
     def get_params(self, ctx: Any) -> list[Any]:
-        return _spared(super().get_params(ctx))
+        return _skip_slow_conversion(super().get_params(ctx))
 
 
-def _nothing() -> None:
+def _noop_callback() -> None:
     """The group around one verb does nothing itself."""
 
 
@@ -127,8 +127,8 @@ _PLACES: Final = (
     ("Look", "logs", "logs:logs"),
     ("Look", "changes", "changes:changes"),
     ("Look", "replay", "why:replay"),
-    ("Look", "url", "databases:url"),
-    ("Act", "psql", "databases:psql"),
+    ("Look", "url", "url_and_psql:url"),
+    ("Act", "psql", "url_and_psql:psql"),
     ("Act", "ack", "alerts:ack"),
     ("Act", "first-aid", "first_aid:first_aid"),
     ("Act", "fly", "flight:fly"),
@@ -161,12 +161,12 @@ _PLACES: Final = (
     ("Build", "provision", "provision:provision"),
     ("Build", "upgrade", "upgrade:upgrade"),
     ("Build", "destroy", "node:destroy"),
-    (_STARTED, "agent", "processes:agent"),
-    (_STARTED, "fence", "processes:fence"),
-    (_STARTED, "steward", "processes:steward"),
-    ("Build", "config", "apply_and_renew:config"),
-    ("Build", "certs", "apply_and_renew:certs"),
-    ("Build", "passwords", "apply_and_renew:passwords"),
+    (_STARTED, "agent", "daemons:agent"),
+    (_STARTED, "fence", "daemons:fence"),
+    (_STARTED, "steward", "daemons:steward"),
+    ("Build", "config", "config_certs_passwords:config"),
+    ("Build", "certs", "config_certs_passwords:certs"),
+    ("Build", "passwords", "config_certs_passwords:passwords"),
     ("Build", "secrets", "secrets:secrets"),
     ("Build", "node", "node:node"),
     ("Build", "move", "move:move"),
@@ -177,21 +177,21 @@ _PLACES: Final = (
 )
 
 
-def _verbs() -> Iterator[tuple[str, Verb]]:
+def _list_verbs() -> Iterator[tuple[str, Verb]]:
     for panel, name, place in _PLACES:
         module, _, attribute = place.partition(":")
         yield name, Verb(f"flightmode.cli.commands.{module}", attribute, panel)
 
 
-VERBS: Final[Mapping[str, Verb]] = dict(_verbs())
+VERBS: Final[Mapping[str, Verb]] = dict(_list_verbs())
 """All verbs by name, in the order in which the help lists them."""
 
 
-class _Loading(Mapping[str, Any]):
+class _LazyCommands(Mapping[str, Any]):
     """Maps each verb's name to its command.  A lookup imports only that verb."""
 
     def __getitem__(self, name: str) -> Any:
-        return VERBS[name].load()
+        return VERBS[name].load_command()
 
     def __iter__(self) -> Iterator[str]:
         return iter(VERBS)
@@ -200,16 +200,16 @@ class _Loading(Mapping[str, Any]):
         return len(VERBS)
 
 
-class Verbs(TyperGroup):
+class LazyVerbGroup(TyperGroup):
     """The group of all verbs, for `typer.Typer(cls=…)`."""
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
-        self.commands: Any = _Loading()
+        self.commands: Any = _LazyCommands()
 
     def get_params(self, ctx: Any) -> list[Any]:
         """Return the options that come before the verb, such as `--version`."""
-        return _spared(super().get_params(ctx))
+        return _skip_slow_conversion(super().get_params(ctx))
 
     def list_commands(self, ctx: Any) -> list[str]:
         """Return the names of the verbs without importing them."""

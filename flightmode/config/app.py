@@ -4,11 +4,11 @@ from typing import TYPE_CHECKING, ClassVar
 
 from pydantic import Field
 
+from flightmode.config.entry_site import candidate_app_machines
 from flightmode.config.patterns import LINE, URL, URL_PATH, Line
-from flightmode.config.section import Location, Section, seconds
-from flightmode.config.site import possible_machines
+from flightmode.config.section import Location, Section, seconds_field
 from flightmode.config.staging_site import StagingTable
-from flightmode.model.app import PRODUCTION, Instance
+from flightmode.model.app_paths import PRODUCTION, AppInstance
 
 if TYPE_CHECKING:
     from flightmode.config.schema import Config
@@ -24,15 +24,14 @@ class Frontend(Section):
     )
     output: str = Field(
         pattern=LINE,
-        description="The folder that the command writes, from the project's directory. It joins "
-        "the release.",
+        description="The folder that the command writes, from the project's directory. It joins the release.",
     )
 
 
 class Application(Section):
     """Your application. It runs on the machines of `entry.machines`, as an unprivileged user."""
 
-    instance: ClassVar[Instance] = PRODUCTION
+    instance: ClassVar[AppInstance] = PRODUCTION
     """Where it is installed.  Only `derive_staging_config` makes settings with another one."""
 
     command: str = Field(
@@ -70,9 +69,7 @@ class Application(Section):
         description="The names of `workers` that run on one machine only, such as `celery beat`. "
         "If that machine dies, the worker moves to another.",
     )
-    packages: tuple[Line, ...] = Field(
-        default=(), description="The Debian packages that the application needs."
-    )
+    packages: tuple[Line, ...] = Field(default=(), description="The Debian packages that the application needs.")
     python_packages: tuple[Line, ...] = Field(
         default=(),
         description="More Python packages, such as a server that the project does not list. They "
@@ -86,8 +83,7 @@ class Application(Section):
     )
     frontend: Frontend | None = Field(default=None, description="The front end's build.")
     secrets_file: Location | None = Field(
-        default=None,
-        description="A file of mode 0600 with NAME=value lines, for the application's environment.",
+        default=None, description="A file of mode 0600 with NAME=value lines, for the application's environment."
     )
     environment: dict[Line, Line] = Field(
         default={},
@@ -96,9 +92,7 @@ class Application(Section):
         "`password`, or `location`, which is the URL behind its `://`.",
     )
     database: str = Field(
-        default="app",
-        pattern=LINE,
-        description="The database of `DATABASE_URL`. Declare it in [databases].",
+        default="app", pattern=LINE, description="The database of `DATABASE_URL`. Declare it in [databases]."
     )
     build: str = Field(
         default="",
@@ -116,16 +110,14 @@ class Application(Section):
         description="Folders of your project whose files the entry serves, by the start of their "
         'URL, like `"/static/" = "staticfiles"`. They must exist after the build.',
     )
-    lock_timeout_s: float = seconds(
+    lock_timeout_s: float = seconds_field(
         5.0, 0.1, 600, "How long a migration may wait for a lock, while customers wait behind it."
     )
-    start_s: float = seconds(60.0, 1, 3600, "How long a release may take to become healthy.")
-    stop_s: float = seconds(30.0, 1, 3600, "How long a process may take to stop after SIGTERM.")
-    staging: StagingTable = Field(
-        default_factory=StagingTable, description="A site for `flightmode deploy --staging`."
-    )
+    start_s: float = seconds_field(60.0, 1, 3600, "How long a release may take to become healthy.")
+    stop_s: float = seconds_field(30.0, 1, 3600, "How long a process may take to stop after SIGTERM.")
+    staging: StagingTable = Field(default_factory=StagingTable, description="A site for `flightmode deploy --staging`.")
 
 
 def app_machines(config: "Config") -> tuple[str, ...]:
     """Return the machines on which Flightmode runs the application."""
-    return possible_machines(config) if config.app.command else ()
+    return candidate_app_machines(config) if config.app.command else ()

@@ -6,9 +6,9 @@ from typing import Final, Literal
 
 from pydantic import Field
 
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.config.patterns import ENDS, LINE
-from flightmode.config.section import Location, Section, seconds
-from flightmode.config.storage import Kind
+from flightmode.config.section import Location, Section, seconds_field
 
 
 class Backup(Section):
@@ -19,7 +19,7 @@ class Backup(Section):
     encrypts all backups. Keep a copy of the passphrase elsewhere: without it no backup can be read.
     """
 
-    kind: Kind | None = Field(
+    kind: BackupStorageKind | None = Field(
         default=None,
         description="`s3`: Amazon S3 or compatible storage. `sftp`: needs the pgBackRest of Debian "
         "13. `directory`: the same storage mounted on every database node. If unset, there are no "
@@ -38,12 +38,9 @@ class Backup(Section):
         description="S3: the host name of the storage, like s3.eu-central-1.amazonaws.com. Add the "
         "port if it is not 443.",
     )
-    region: str = Field(
-        default="us-east-1", min_length=1, pattern=LINE, description="S3: the region."
-    )
+    region: str = Field(default="us-east-1", min_length=1, pattern=LINE, description="S3: the region.")
     uri_style: Literal["path", "host"] = Field(
-        default="path",
-        description="S3: whether the bucket name goes in the path or in the host name.",
+        default="path", description="S3: whether the bucket name goes in the path or in the host name."
     )
     key_ends: str = Field(
         default="",
@@ -58,9 +55,7 @@ class Backup(Section):
     port: int = Field(default=22, ge=1, le=65535, description="SFTP: the port.")
     user: str = Field(default="", pattern=LINE, description="SFTP: the user that logs in.")
     host_fingerprint: str = Field(
-        default="",
-        pattern=LINE,
-        description="SFTP: the SHA-256 fingerprint of the server's key, 64 hex digits.",
+        default="", pattern=LINE, description="SFTP: the SHA-256 fingerprint of the server's key, 64 hex digits."
     )
     archive_every_s: int = Field(
         default=60,
@@ -69,8 +64,8 @@ class Backup(Section):
         description="The write-ahead log (WAL) is archived at least this often. If all database "
         "nodes are lost at once, you lose at most this many seconds of changes.",
     )
-    full_every_days: float = seconds(7, 0.01, 366, "Days between two full backups.")
-    every_hours: float = seconds(24, 0.1, 8784, "Hours between two backups of any kind.")
+    full_every_days: float = seconds_field(7, 0.01, 366, "Days between two full backups.")
+    every_hours: float = seconds_field(24, 0.1, 8784, "Hours between two backups of any kind.")
     keep_full: int = Field(
         default=4,
         ge=1,
@@ -78,18 +73,15 @@ class Backup(Section):
         description="How many good full backups are kept at least, with everything that depends on "
         "them. They reach back at least `keep_full` minus 1 times `full_every_days`.",
     )
-    rehearse_every_days: float = seconds(
+    rehearse_every_days: float = seconds_field(
         7,
         0,
         366,
         "Days between two rehearsals. In a rehearsal, a standby restores the newest backup, reads "
         "all of it and deletes the copy. 0: never.",
     )
-    price_per_gb: float = seconds(
-        0,
-        0,
-        1000,
-        "The storage price per gigabyte and month, in your currency, for `flightmode backup list`.",
+    price_per_gb: float = seconds_field(
+        0, 0, 1000, "The storage price per gigabyte and month, in your currency, for `flightmode backup list`."
     )
 
 
@@ -97,13 +89,13 @@ _BUCKET: Final = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 _HOST: Final = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?")
 _FINGERPRINT: Final = re.compile(r"[0-9a-f]{64}")
 _NEEDS: Final = {
-    Kind.S3: ("bucket", "endpoint"),
-    Kind.SFTP: ("host", "user", "host_fingerprint"),
-    Kind.DIRECTORY: (),
+    BackupStorageKind.S3: ("bucket", "endpoint"),
+    BackupStorageKind.SFTP: ("host", "user", "host_fingerprint"),
+    BackupStorageKind.DIRECTORY: (),
 }
 
 
-def wrong_in(backup: Backup) -> Iterator[tuple[str, str]]:
+def find_backup_mistakes(backup: Backup) -> Iterator[tuple[str, str]]:
     """Yield the key and the error message for each mistake in [backup]."""
     if backup.kind is None:
         return

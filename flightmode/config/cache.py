@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from pydantic import Field
 
-from flightmode.config.problem import Problem
+from flightmode.config.entry_site import candidate_app_machines
+from flightmode.config.problem import ConfigProblem
 from flightmode.config.section import Section
-from flightmode.config.site import possible_machines
 
 if TYPE_CHECKING:
     from flightmode.config.schema import Config
@@ -48,45 +48,41 @@ class CacheTable(Section):
         le=65535,
         description="The port of `CACHE_URL`, on 127.0.0.1 of each application machine.",
     )
-    server_port: int = Field(
-        default=6380, ge=1024, le=65535, description="The servers' port on the database nodes."
-    )
-    sentinel_port: int = Field(
-        default=26379, ge=1024, le=65535, description="The Sentinels' port on all nodes."
-    )
+    server_port: int = Field(default=6380, ge=1024, le=65535, description="The servers' port on the database nodes.")
+    sentinel_port: int = Field(default=26379, ge=1024, le=65535, description="The Sentinels' port on all nodes.")
 
 
-def cache_clients(config: "Config") -> tuple[str, ...]:
+def cache_client_machines(config: "Config") -> tuple[str, ...]:
     """Return the machines that have the cache's local address."""
     if config.cache.memory_mb is None:
         return ()
-    return tuple(dict.fromkeys((*possible_machines(config), *config.provision.apps)))
+    return tuple(dict.fromkeys((*candidate_app_machines(config), *config.provision.apps)))
 
 
-def the_cache_can_run(config: "Config") -> Iterator[Problem]:
+def check_cache_settings(config: "Config") -> Iterator[ConfigProblem]:
     """Require a limit, free ports, and an address for each node: Sentinel tells them by it."""
     table = config.cache
     if table.memory_mb is None:
         if table.model_fields_set:
-            yield Problem("cache.memory_mb", "missing: write a limit, like memory_mb = 256")
+            yield ConfigProblem("cache.memory_mb", "missing: write a limit, like memory_mb = 256")
         return
     taken = {config.proxy.port: "proxy.port"}
     if config.entry.domains or config.app.command:
         taken[config.entry.port] = "entry.port"
     if config.entry.domains:
-        taken |= _ports_of(config.entry, "entry")
+        taken |= _setting_by_port(config.entry, "entry")
     for name, node in config.nodes.items():
-        taken |= _ports_of(node, f"nodes.{name}")
+        taken |= _setting_by_port(node, f"nodes.{name}")
     for key in _PORTS:
         port, path = getattr(table, key), f"cache.{key}"
         if taken.setdefault(port, path) != path:
-            yield Problem(path, f"{port} is already taken by {taken[port]}: choose another port")
+            yield ConfigProblem(path, f"{port} is already taken by {taken[port]}: choose another port")
     owners: dict[str, str] = {}
     for name, node in config.nodes.items():
         if owners.setdefault(node.host, name) != name:
             text = f"{owners[node.host]} has this address too: [cache] needs one for each node"
-            yield Problem(f"nodes.{name}.host", text)
+            yield ConfigProblem(f"nodes.{name}.host", text)
 
 
-def _ports_of(table: Section, path: str) -> dict[int, str]:
+def _setting_by_port(table: Section, path: str) -> dict[int, str]:
     return {value: f"{path}.{key}" for key, value in table if key.endswith("_port")}

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from pydantic import Field
 
 from flightmode.config.patterns import LINE, Line
-from flightmode.config.problem import Problem
+from flightmode.config.problem import ConfigProblem
 from flightmode.config.section import Section
 
 if TYPE_CHECKING:
@@ -35,13 +35,9 @@ class Database(Section):
     """One database. Nothing is ever dropped, and an existing database keeps its owner."""
 
     owner: str = Field(
-        default=APP,
-        pattern=LINE,
-        description="The role that owns the database. A new role gets a generated password.",
+        default=APP, pattern=LINE, description="The role that owns the database. A new role gets a generated password."
     )
-    extensions: tuple[Line, ...] = Field(
-        default=(), description='The extensions to create in it, like ["pg_trgm"].'
-    )
+    extensions: tuple[Line, ...] = Field(default=(), description='The extensions to create in it, like ["pg_trgm"].')
     createdb: bool | None = Field(
         default=None,
         description="Whether the owner may create more databases, as `manage.py test` does. "
@@ -49,27 +45,27 @@ class Database(Section):
     )
 
 
-def owner_of(config: "Config", database: str) -> str:
+def database_owner(config: "Config", database: str) -> str:
     """Return the role that logs in to a database.  It is `app` if the database is not declared."""
     return config.databases.get(database, Database()).owner
 
 
-def logins(config: "Config") -> tuple[str, ...]:
+def app_login_roles(config: "Config") -> tuple[str, ...]:
     """Return the roles whose passwords Flightmode keeps for applications, `app` first."""
     return tuple(dict.fromkeys((APP, *(each.owner for each in config.databases.values()))))
 
 
-def is_owner_name(role: str) -> bool:
+def is_valid_owner_name(role: str) -> bool:
     """Whether a database's owner may have this name."""
     return bool(_OWNER.fullmatch(role)) and not _NO_OWNER.fullmatch(role)
 
 
-def secret_of(role: str) -> str:
-    """Return the name of the file in secrets/ with the password of one of `logins`."""
+def password_file_name(role: str) -> str:
+    """Return the name of the file in secrets/ with the password of one of `app_login_roles`."""
     return APP if role == APP else f"{OWNER_SECRET}{role}"
 
 
-def name_problem(name: str) -> str | None:
+def database_name_problem(name: str) -> str | None:
     """Say why an application's database can't have this name, or return None."""
     if not 0 < len(name.encode()) <= _LONGEST_BYTES:
         return f"the name must have 1 to {_LONGEST_BYTES} bytes"
@@ -78,21 +74,21 @@ def name_problem(name: str) -> str | None:
     return None
 
 
-def databases_can_be_made(config: "Config") -> Iterator[Problem]:
+def check_database_settings(config: "Config") -> Iterator[ConfigProblem]:
     """Check the names in [databases], and that two tables don't disagree about one owner."""
     may_create: dict[str, tuple[str, bool]] = {}
     for name, each in config.databases.items():
         path = f"databases.{name}"
-        if problem := name_problem(name):
-            yield Problem(path, problem)
+        if problem := database_name_problem(name):
+            yield ConfigProblem(path, problem)
         if _OWNER.fullmatch(each.owner) is None:
             text = "must consist of letters, digits, _ and - (at most 63)"
-            yield Problem(f"{path}.owner", f'found "{each.owner}", {text}')
+            yield ConfigProblem(f"{path}.owner", f'found "{each.owner}", {text}')
         elif _NO_OWNER.fullmatch(each.owner):
             text = 'which is reserved: use "app", or a name of your own'
-            yield Problem(f"{path}.owner", f'found "{each.owner}", {text}')
+            yield ConfigProblem(f"{path}.owner", f'found "{each.owner}", {text}')
         if each.createdb is not None:
             first, may = may_create.setdefault(each.owner, (name, each.createdb))
             if may != each.createdb:
                 text = f"contradicts databases.{first}.createdb, which has the same owner"
-                yield Problem(f"{path}.createdb", text)
+                yield ConfigProblem(f"{path}.createdb", text)

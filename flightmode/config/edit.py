@@ -11,7 +11,7 @@ from flightmode.config.provision import App
 from flightmode.config.schema import NodeSettings
 
 
-def with_node_exchanged(text: str, out: str, name: str, settings: NodeSettings) -> str:
+def replace_node(text: str, out: str, name: str, settings: NodeSettings) -> str:
     """Return the text with the existing node `out` replaced by the node `name`."""
     document = tomlkit.parse(text)
     nodes = cast(Table, document["nodes"])
@@ -20,7 +20,7 @@ def with_node_exchanged(text: str, out: str, name: str, settings: NodeSettings) 
         del nodes[key]
         if key == out:
             # The table itself stays: the comments in it belong to the file, not to a node.
-            _fill(table, settings)
+            _fill_node_table(table, settings)
         nodes[name if key == out else key] = table
     cluster = cast(Table, document["cluster"])
     if cluster.get("bootstrap") == out:
@@ -30,14 +30,14 @@ def with_node_exchanged(text: str, out: str, name: str, settings: NodeSettings) 
     return tomlkit.dumps(document)
 
 
-def with_major(text: str, major: int) -> str:
+def set_postgres_major(text: str, major: int) -> str:
     """Return the text with this `cluster.postgres_major`."""
     document = tomlkit.parse(text)
     cast(Table, document["cluster"])["postgres_major"] = major
     return tomlkit.dumps(document)
 
 
-def with_apps(text: str, apps: Mapping[str, App]) -> str:
+def add_app_machines(text: str, apps: Mapping[str, App]) -> str:
     """Return the text with these application machines added."""
     document = tomlkit.parse(text)
     if "provision" not in document:
@@ -52,7 +52,7 @@ def with_apps(text: str, apps: Mapping[str, App]) -> str:
     return tomlkit.dumps(document)
 
 
-def with_person(text: str, key: str, person: Person) -> str:
+def set_person_table(text: str, key: str, person: Person) -> str:
     """Return the text with that person updated in place, or added after the other people."""
     document = tomlkit.parse(text)
     if "people" not in document:
@@ -64,19 +64,16 @@ def with_person(text: str, key: str, person: Person) -> str:
     return tomlkit.dumps(document)
 
 
-def without_person(text: str, key: str) -> str:
+def remove_person_table(text: str, key: str) -> str:
     """Return the text with that person removed."""
     document = tomlkit.parse(text)
     del cast(Table, document["people"])[key]
     return tomlkit.dumps(document)
 
 
-def _fill(table: Table, settings: NodeSettings) -> None:
+def _fill_node_table(table: Table, settings: NodeSettings) -> None:
     """Make the table hold only the node's kind and the settings that differ from the defaults."""
-    said = {
-        "kind": settings.kind.value,
-        **settings.model_dump(mode="json", exclude_defaults=True),
-    }
+    said = {"kind": settings.kind.value, **settings.model_dump(mode="json", exclude_defaults=True)}
     for key in list(table):
         if key not in said:
             del table[key]

@@ -5,7 +5,7 @@ from typing import Literal
 from pydantic import Field
 
 from flightmode.config.patterns import LINE, URL, URL_PATH, Line, Machine, Network
-from flightmode.config.section import Location, Section, seconds
+from flightmode.config.section import Location, Section, seconds_field
 
 
 class Dns(Section):
@@ -19,9 +19,7 @@ class Dns(Section):
         "Default: Flightmode changes no DNS records.",
     )
     zones: tuple[Line, ...] = Field(
-        default=(),
-        description="The zones that hold the domains, as the provider lists them, like "
-        "example.org.",
+        default=(), description="The zones that hold the domains, as the provider lists them, like example.org."
     )
     ttl_s: int = Field(
         default=60,
@@ -31,21 +29,15 @@ class Dns(Section):
         "its removal. Choose the lowest that the provider allows.",
     )
     server: str = Field(
-        default="",
-        pattern=LINE,
-        description="For `rfc2136`: the IP address of the server that takes the updates.",
+        default="", pattern=LINE, description="For `rfc2136`: the IP address of the server that takes the updates."
     )
-    port: int = Field(
-        default=53, ge=1, le=65535, description="The port of `server` and of the zones' servers."
-    )
+    port: int = Field(default=53, ge=1, le=65535, description="The port of `server` and of the zones' servers.")
     name_servers: tuple[Line, ...] = Field(
         default=(),
         description="The IP addresses of the authoritative servers, from which records are read "
         "back. Default: those of the zone's NS records.",
     )
-    api_url: str | None = Field(
-        default=None, pattern=URL, description="The provider's API. Default: its public one."
-    )
+    api_url: str | None = Field(default=None, pattern=URL, description="The provider's API. Default: its public one.")
 
 
 class FloatingAddress(Section):
@@ -62,16 +54,11 @@ class FloatingAddress(Section):
         "Its API token is in the secret `floating`.",
     )
     anycast: bool = Field(
-        default=False,
-        description="Whether your own hook announces the address on every entry, as `bird` does.",
+        default=False, description="Whether your own hook announces the address on every entry, as `bird` does."
     )
-    after_s: float = seconds(
-        5.0, 4, 20, "How long two nodes must see the holder fail before the address moves."
-    )
-    within_s: float = seconds(30.0, 5, 300, "The deadline for one call of the hook.")
-    api_url: str | None = Field(
-        default=None, pattern=URL, description="The provider's API. Default: its public one."
-    )
+    after_s: float = seconds_field(5.0, 4, 20, "How long two nodes must see the holder fail before the address moves.")
+    within_s: float = seconds_field(30.0, 5, 300, "The deadline for one call of the hook.")
+    api_url: str | None = Field(default=None, pattern=URL, description="The provider's API. Default: its public one.")
 
 
 class Entry(Section):
@@ -89,15 +76,9 @@ class Entry(Section):
     )
     addresses: dict[Machine, tuple[Line, ...]] = Field(
         default={},
-        description="The public addresses of a machine: at most one IPv4 and one IPv6 address. "
-        "Default: its `host`.",
+        description="The public addresses of a machine: at most one IPv4 and one IPv6 address. Default: its `host`.",
     )
-    port: int = Field(
-        default=8000,
-        ge=1,
-        le=65535,
-        description="The port on 127.0.0.1 where the application listens.",
-    )
+    port: int = Field(default=8000, ge=1, le=65535, description="The port on 127.0.0.1 where the application listens.")
     health_path: str = Field(
         default="/health",
         max_length=200,
@@ -105,23 +86,15 @@ class Entry(Section):
         description="A page that shows that the application runs. It must not use the database, "
         "or a failover would take all machines out.",
     )
-    health_status: int = Field(
-        default=200, ge=200, le=499, description="The HTTP status of that page."
-    )
-    after_s: float = seconds(
+    health_status: int = Field(default=200, ge=200, le=499, description="The HTTP status of that page.")
+    after_s: float = seconds_field(
         15.0, 3, 600, "How long two nodes must see an entry fail before its address is removed."
     )
-    timeout_s: float = seconds(
-        60.0, 1, 3600, "How long the application may stay silent during a request."
-    )
+    timeout_s: float = seconds_field(60.0, 1, 3600, "How long the application may stay silent during a request.")
     maintenance_page: Location | None = Field(
-        default=None,
-        description="An HTML file that customers get while no application answers. Default: a "
-        "plain page.",
+        default=None, description="An HTML file that customers get while no application answers. Default: a plain page."
     )
-    retry_after_s: int = Field(
-        default=30, ge=1, le=86400, description="The `Retry-After` header of that page."
-    )
+    retry_after_s: int = Field(default=30, ge=1, le=86400, description="The `Retry-After` header of that page.")
     certificate: Literal["acme", "own"] = Field(
         default="acme",
         description="`acme`: order and renew it at `acme_directory`, whose terms you accept with "
@@ -133,9 +106,7 @@ class Entry(Section):
         description="The ACME authority. If the system does not trust it or its certificates, put "
         "its roots into the secret `entry-ca`.",
     )
-    acme_email: str = Field(
-        default="", pattern=LINE, description="A contact address, if the authority wants one."
-    )
+    acme_email: str = Field(default="", pattern=LINE, description="A contact address, if the authority wants one.")
     trusted_proxies: tuple[Network, ...] = Field(
         default=(),
         description="The networks of a CDN in front of the entries. Only these may name the "
@@ -149,9 +120,7 @@ class Entry(Section):
         description="How many connections, and how many open requests, one client address may have "
         "at an entry. The entry takes 10,000 connections in all. 0 turns the cap off.",
     )
-    http_port: int = Field(
-        default=80, ge=1, le=65535, description="The public port that redirects to HTTPS."
-    )
+    http_port: int = Field(default=80, ge=1, le=65535, description="The public port that redirects to HTTPS.")
     https_port: int = Field(default=443, ge=1, le=65535, description="The public port for HTTPS.")
     peer_port: int = Field(
         default=8443,
@@ -159,9 +128,7 @@ class Entry(Section):
         le=65535,
         description="The port on which entries pass requests to each other, with mutual TLS.",
     )
-    dns: Dns = Field(
-        default_factory=Dns, description="Lets Flightmode take a dead machine's address out of DNS."
-    )
+    dns: Dns = Field(default_factory=Dns, description="Lets Flightmode take a dead machine's address out of DNS.")
     floating: FloatingAddress = Field(
         default_factory=FloatingAddress, description="A faster way than DNS, at some providers."
     )

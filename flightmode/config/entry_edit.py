@@ -7,48 +7,48 @@ import tomlkit
 from tomlkit.items import Table
 
 from flightmode.config.app import app_machines
+from flightmode.config.entry_site import entry_machines
 from flightmode.config.schema import Config
-from flightmode.config.site import entry_machines
 from flightmode.errors import RequestWrong
 
 Addresses = tuple[str, ...]
 """A machine's public addresses.  Empty: its `host`."""
 
 
-def _machines(config: Config) -> tuple[str, ...]:
+def _listed_machines(config: Config) -> tuple[str, ...]:
     """`entry.machines` also says where an application without a web entry runs."""
     return entry_machines(config) or app_machines(config)
 
 
-def successors(before: Config, out: str, name: str, target: Config | None) -> dict[str, Addresses]:
+def entry_for_new_node(before: Config, out: str, name: str, target: Config | None) -> dict[str, Addresses]:
     """Return the new database node `name` with its addresses, if it gets an entry.
 
     A move's `target` says so.  Otherwise it takes the place of `out`, or joins the default of all
     database nodes.  It doesn't if its public address is unknown: DNS would get a private one.
     """
     if target is not None:
-        return as_in(target, name)
-    machines, entry = _machines(before), before.entry
+        return entry_addresses_in(target, name)
+    machines, entry = _listed_machines(before), before.entry
     if out in machines:
         return {} if out in entry.addresses else {name: ()}
     is_default = bool(machines) and not (entry.machines or before.provision.apps)
     return {name: ()} if is_default and not entry.addresses else {}
 
 
-def as_in(target: Config, *names: str) -> dict[str, Addresses]:
+def entry_addresses_in(target: Config, *names: str) -> dict[str, Addresses]:
     """Return those of these machines that have an entry in `target`, with their addresses."""
-    theirs = _machines(target)
+    theirs = _listed_machines(target)
     return {name: target.entry.addresses.get(name, ()) for name in names if name in theirs}
 
 
-def with_entries(text: str, before: Config, out: str, joining: Mapping[str, Addresses]) -> str:
+def update_entry_machines(text: str, before: Config, out: str, joining: Mapping[str, Addresses]) -> str:
     """Return the edited `text`, with the entries of `before`, without `out`, and with `joining`.
 
     `entry.machines` is written only if its default would be wrong.  Raises RequestWrong.
     """
-    if not _machines(before):
+    if not _listed_machines(before):
         return text
-    machines = [*(each for each in _machines(before) if each != out), *joining]
+    machines = [*(each for each in _listed_machines(before) if each != out), *joining]
     if not machines:
         what = "web entry" if before.entry.domains else "application"
         raise RequestWrong(

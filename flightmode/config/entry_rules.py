@@ -7,17 +7,17 @@ from ipaddress import IPv6Address, ip_address, ip_network
 from typing import Final
 from urllib.parse import urlsplit
 
-from flightmode.config.check import is_address
 from flightmode.config.entry import Dns, Entry
-from flightmode.config.problem import Problem
+from flightmode.config.entry_site import candidate_app_machines, entry_machines, find_dns_zone, normalize_domain
+from flightmode.config.problem import ConfigProblem
 from flightmode.config.schema import Config
-from flightmode.config.site import domain_of, entry_machines, possible_machines, zone_of
+from flightmode.config.validation_rules import is_ip_address
 from flightmode.model.entry import (
-    choose_host,
+    concrete_host_name,
+    dns_record_type,
+    entry_common_name,
     is_wildcard,
-    kind_of,
-    machine_of,
-    name_of_entry,
+    machine_from_common_name,
     strip_wildcard,
 )
 from flightmode.model.member import NodeKind
@@ -27,107 +27,103 @@ _OF_THE_APP: Final = ("machines", "port", "health_path", "health_status")
 """The keys that [app] uses, also without a web entry."""
 _LONGEST_NAME: Final = 253
 _LONGEST_COMMON_NAME: Final = 64
-_PRIVATE: Final = tuple(
-    map(ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7"))
-)
+_PRIVATE: Final = tuple(map(ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")))
 """Python's `is_private` also has the ranges for documentation, which examples use."""
 
 
-def entry_problems(config: Config) -> list[Problem]:
+def entry_problems(config: Config) -> list[ConfigProblem]:
     """Return the mistakes in [entry].  A rule that needs valid values runs once they are valid."""
     if not config.entry.domains:
-        of_app = [*_machines(config), *_ports(config)] if config.app.command else []
-        return [*_without_domains(config), *of_app]
-    names = [*_names("entry.domains", config.entry.domains), *_zones(config.entry.dns)]
-    machines = list(_machines(config))
-    addresses = [] if machines else list(_addresses(config))
+        of_app = [*_check_machines(config), *_check_ports(config)] if config.app.command else []
+        return [*_check_missing_domains(config), *of_app]
+    names = [*_check_domain_names("entry.domains", config.entry.domains), *_check_zone_names(config.entry.dns)]
+    machines = list(_check_machines(config))
+    addresses = [] if machines else list(_check_addresses(config))
     return [
-        *(names or (*_domains_are_in_zones(config), *_check_wildcards(config.entry))),
-        *(machines or addresses or _addresses_are_public(config)),
-        *_ports(config),
-        *_provider(config.entry.dns),
-        *_certificates(config),
-        *_trusted_proxies(config.entry),
+        *(names or (*_check_domains_in_zones(config), *_check_wildcards(config.entry))),
+        *(machines or addresses or _check_addresses_public(config)),
+        *_check_ports(config),
+        *_check_dns_provider(config.entry.dns),
+        *_check_acme_settings(config),
+        *_check_trusted_proxies(config.entry),
     ]
 
 
-def _without_domains(config: Config) -> Iterator[Problem]:
+def _check_missing_domains(config: Config) -> Iterator[ConfigProblem]:
     # `floating_checks.py` reports its own table.
     entry, used = config.entry, _OF_THE_APP if config.app.command else ()
     default = Entry(floating=entry.floating)
     given = [key for key, value in entry if value != getattr(default, key) and key not in used]
     if given:
         text = f'missing, so entry.{given[0]} has no effect: add domains = ["shop.example.org"]'
-        yield Problem("entry.domains", text)
+        yield ConfigProblem("entry.domains", text)
 
 
 # ------------------------------------------------------------------------- domains and zones
 
 
-def _names(path: str, typed: tuple[str, ...], *, least_labels: int = 2) -> Iterator[Problem]:
+def _check_domain_names(path: str, typed: tuple[str, ...], *, least_labels: int = 2) -> Iterator[ConfigProblem]:
     seen = set()
     for index, each in enumerate(typed):
-        wrong = _wrong_with_name(each, least_labels)
+        wrong = _domain_name_problem(each, least_labels)
         if path == "entry.domains" and wrong is not None:
-            wrong = _judge_wildcard(each.strip(), wrong)
-        if wrong is None and domain_of(each) in seen:
+            wrong = _wildcard_problem(each.strip(), wrong)
+        if wrong is None and normalize_domain(each) in seen:
             wrong = "which is listed twice: remove one"
         if wrong is None:
-            seen.add(domain_of(each))
+            seen.add(normalize_domain(each))
         else:
-            yield Problem(f"{path}.{index}", f'found "{each}", {wrong}')
+            yield ConfigProblem(f"{path}.{index}", f'found "{each}", {wrong}')
 
 
-def _wrong_with_name(typed: str, least_labels: int) -> str | None:
+def _domain_name_problem(typed: str, least_labels: int) -> str | None:
     """Say why this is no domain name, and what to type."""
-    if _is_name(typed, least_labels):
+    if _is_dns_name(typed, least_labels):
         return None
     typed = typed.strip()
-    if is_wildcard(typed) and _is_name(strip_wildcard(typed), least_labels):
+    if is_wildcard(typed) and _is_dns_name(strip_wildcard(typed), least_labels):
         return f'which can\'t be a wildcard here: write "{strip_wildcard(typed)}"'
-    if is_address(typed.strip("[]")):
+    if is_ip_address(typed.strip("[]")):
         return "must be a domain name. A machine's IP address belongs in [entry.addresses]"
     parts = re.split(r"[,;\s]+", typed)
-    if len(parts) > 1 and all(_is_name(each, least_labels) for each in parts):
+    if len(parts) > 1 and all(_is_dns_name(each, least_labels) for each in parts):
         quoted = ", ".join(f'"{each}"' for each in parts)
         return f"must be one name in each string: write {quoted}"
     bare = re.fullmatch(r"(?:\w+://)?([^/:]+)(?::\d+)?(?:/.*)?", typed)
-    if bare is not None and _is_name(bare[1], least_labels):
+    if bare is not None and _is_dns_name(bare[1], least_labels):
         return f'must be a name without scheme, port or path: write "{bare[1]}"'
     return 'must be a domain name like "shop.example.org": only letters, digits, - and dots'
 
 
 def is_domain(typed: str) -> bool:
     """Whether this is one valid domain name, and no wildcard."""
-    return "*" not in typed and _is_name(typed, 2)
+    return "*" not in typed and _is_dns_name(typed, 2)
 
 
-def _judge_wildcard(typed: str, wrong: str) -> str | None:
+def _wildcard_problem(typed: str, wrong: str) -> str | None:
     """Return what is wrong with a domain that is no plain name, or None for a valid wildcard."""
     # The probes need room for a name below it.
-    if is_wildcard(typed) and _is_name(choose_host(typed), 3):
+    if is_wildcard(typed) and _is_dns_name(concrete_host_name(typed), 3):
         return None
-    if typed.startswith(".") and _is_name(typed[1:], 2):
+    if typed.startswith(".") and _is_dns_name(typed[1:], 2):
         return f'must be a name or a wildcard: write "{typed[1:]}", "*{typed}"'
     if "*" in typed and not re.search(r"[,;\s]", typed):
-        return (
-            'must be a wildcard like "*.example.org": one *, as the whole first label of a domain'
-        )
+        return 'must be a wildcard like "*.example.org": one *, as the whole first label of a domain'
     return "must be one name in each string" if "*" in typed else wrong
 
 
-def _check_wildcards(entry: Entry) -> Iterator[Problem]:
+def _check_wildcards(entry: Entry) -> Iterator[ConfigProblem]:
     wildcard = next((each for each in entry.domains if is_wildcard(each.strip())), None)
     if wildcard is not None and entry.certificate == "acme" and not entry.dns.provider:
         own = 'set entry.certificate = "own"'
         to_do = own if entry.floating.hook else f"add [entry.dns] with your provider, or {own}"
         text = f'found "{wildcard}", whose certificate needs a TXT record in your DNS: {to_do}'
-        yield Problem("entry.domains", text)
+        yield ConfigProblem("entry.domains", text)
 
 
-def _is_name(typed: str, least_labels: int) -> bool:
+def _is_dns_name(typed: str, least_labels: int) -> bool:
     try:
-        name = domain_of(typed)
+        name = normalize_domain(typed)
     except UnicodeError:
         return False
     labels = name.split(".")
@@ -135,112 +131,112 @@ def _is_name(typed: str, least_labels: int) -> bool:
     return has_room and all(map(_LABEL.fullmatch, labels)) and not labels[-1].isdigit()
 
 
-def _zones(dns: Dns) -> Iterator[Problem]:
-    return _names("entry.dns.zones", dns.zones, least_labels=1)
+def _check_zone_names(dns: Dns) -> Iterator[ConfigProblem]:
+    return _check_domain_names("entry.dns.zones", dns.zones, least_labels=1)
 
 
-def _domains_are_in_zones(config: Config) -> Iterator[Problem]:
-    dns, domains = config.entry.dns, [domain_of(each) for each in config.entry.domains]
+def _check_domains_in_zones(config: Config) -> Iterator[ConfigProblem]:
+    dns, domains = config.entry.dns, [normalize_domain(each) for each in config.entry.domains]
     if not dns.provider:
         return
-    outside = [each for each in domains if zone_of(config, each) is None]
+    outside = [each for each in domains if find_dns_zone(config, each) is None]
     if outside:
         likely = dict.fromkeys((*dns.zones, *(".".join(e.split(".")[-2:]) for e in outside)))
         quoted = ", ".join(f'"{each}"' for each in likely)
         what = f"none of them holds {', '.join(outside)}" if dns.zones else "missing"
         text = f"{what}; name each zone as your provider lists it, probably zones = [{quoted}]"
-        yield Problem("entry.dns.zones", text)
+        yield ConfigProblem("entry.dns.zones", text)
 
 
 # ------------------------------------------------------------------------- machines
 
 
-def _machines(config: Config) -> Iterator[Problem]:
+def _check_machines(config: Config) -> Iterator[ConfigProblem]:
     known, listed = [*config.nodes, *config.provision.apps], config.entry.machines
     for index, name in enumerate(listed):
         path = f"entry.machines.{index}"
         if name not in known:
             text = f'found "{name}", must be a node or one of [provision.apps]'
-            yield Problem(path, f"{text}{_choices(name, known)}")
+            yield ConfigProblem(path, f"{text}{_suggest_choices(name, known)}")
         elif name in listed[:index]:
-            yield Problem(path, f'found "{name}", which is listed twice: remove one')
+            yield ConfigProblem(path, f'found "{name}", which is listed twice: remove one')
         elif name in config.nodes and config.nodes[name].kind is NodeKind.WITNESS:
-            yield Problem(
+            yield ConfigProblem(
                 path,
                 f'found "{name}", the witness, which holds no password of the database and so '
                 "can't run the proxy: choose database nodes or [provision.apps]",
             )
 
 
-def _choices(name: str, known: list[str]) -> str:
+def _suggest_choices(name: str, known: list[str]) -> str:
     close = get_close_matches(name.strip().lower(), known, n=1)
     return f'; did you mean "{close[0]}"?' if close else f"; choose from: {', '.join(known)}"
 
 
-def _addresses(config: Config) -> Iterator[Problem]:
+def _check_addresses(config: Config) -> Iterator[ConfigProblem]:
     machines, given = list(entry_machines(config)), config.entry.addresses
     for name in given:
         if name not in machines:
-            text = f"{name} is not one of entry.machines{_choices(name, machines)}"
-            yield Problem(f"entry.addresses.{name}", text)
+            text = f"{name} is not one of entry.machines{_suggest_choices(name, machines)}"
+            yield ConfigProblem(f"entry.addresses.{name}", text)
     owners: dict[str, str] = {}
     for name in machines:
-        path, addresses = f"entry.addresses.{name}", _addresses_of(config, name)
-        wrong = [each for each in addresses if not _is_plain_address(each)]
+        path, addresses = f"entry.addresses.{name}", _machine_addresses(config, name)
+        wrong = [each for each in addresses if not _is_plain_ip_address(each)]
         if wrong or not addresses:
             found = f'found "{wrong[0]}"' if wrong else "found none"
             if name not in given:
                 found = f'missing, and the host "{wrong[0]}" is no IP address'
-            text = f"{found}: write the machine's public IP address, like {_example(name)}"
-            yield Problem(path, text)
+            text = f"{found}: write the machine's public IP address, like {_example_address_setting(name)}"
+            yield ConfigProblem(path, text)
             continue
-        if len(set(map(kind_of, addresses))) < len(addresses):
+        if len(set(map(dns_record_type, addresses))) < len(addresses):
             text = "found two addresses of one family: keep one IPv4 and one IPv6 address at most"
-            yield Problem(path, text)
+            yield ConfigProblem(path, text)
         for address in dict.fromkeys(str(ip_address(each)) for each in addresses):
             if owners.setdefault(address, name) != name:
                 text = f"{address} is already the address of {owners[address]}: give each its own"
-                yield Problem(path, text)
+                yield ConfigProblem(path, text)
 
 
-def _addresses_of(config: Config, name: str) -> tuple[str, ...]:
+def _machine_addresses(config: Config, name: str) -> tuple[str, ...]:
     host = (config.nodes.get(name) or config.provision.apps[name]).host
     return config.entry.addresses.get(name, (host,))
 
 
-def _is_plain_address(text: str) -> bool:
-    if not is_address(text):
+def _is_plain_ip_address(text: str) -> bool:
+    if not is_ip_address(text):
         return False
     address = ip_address(text)
     return not (isinstance(address, IPv6Address) and address.ipv4_mapped)
 
 
-def _example(name: str) -> str:
+def _example_address_setting(name: str) -> str:
     key = name if re.fullmatch(r"[A-Za-z0-9_-]+", name) else f'"{name}"'
     return f'{key} = ["203.0.113.1"] in [entry.addresses]'
 
 
-def _addresses_are_public(config: Config) -> Iterator[Problem]:
+def _check_addresses_public(config: Config) -> Iterator[ConfigProblem]:
     """Refuse addresses that Let's Encrypt can't reach.  Failed orders count toward its limits."""
     entry = config.entry
-    is_public_authority = f".{_host_of(entry.acme_directory)}".endswith(".letsencrypt.org")
+    is_public_authority = f".{_url_host(entry.acme_directory)}".endswith(".letsencrypt.org")
     if entry.certificate != "acme" or entry.floating.address or not is_public_authority:
         return
     for name in entry_machines(config):
-        for address in map(ip_address, _addresses_of(config, name)):
+        for address in map(ip_address, _machine_addresses(config, name)):
             if address.is_loopback or address.is_link_local or any(address in e for e in _PRIVATE):
-                yield Problem(
+                yield ConfigProblem(
                     f"entry.addresses.{name}",
                     f"{address} is private, so Let's Encrypt can't reach it: write the public "
-                    f'address, like {_example(name)}, or set certificate = "own"',
+                    f'address, like {_example_address_setting(name)}, or set certificate = "own"',
                 )
 
 
-def _ports(config: Config) -> Iterator[Problem]:
+def _check_ports(config: Config) -> Iterator[ConfigProblem]:
     taken = {config.provision.ssh_port: "provision.ssh_port", config.proxy.port: "proxy.port"}
     if config.proxy.metrics_port is not None:
         taken[config.proxy.metrics_port] = "proxy.metrics_port"
-    for name in possible_machines(config):
+    for name in candidate_app_machines(config):
         if (node := config.nodes.get(name)) is not None:
             keys = ["api_port", "heartbeat_port", "etcd_client_port", "etcd_peer_port"]
             keys += ["postgres_port"] if node.kind is NodeKind.DATABASE else []
@@ -250,60 +246,60 @@ def _ports(config: Config) -> Iterator[Problem]:
     for key in sorted(keys, key=lambda each: each in config.entry.model_fields_set):
         port, path = getattr(config.entry, key), f"entry.{key}"
         if taken.setdefault(port, path) != path:
-            yield Problem(path, f"{port} is already taken by {taken[port]}: choose another port")
+            yield ConfigProblem(path, f"{port} is already taken by {taken[port]}: choose another port")
 
 
 # ------------------------------------------------------------------------- outside services
 
 
-def _provider(dns: Dns) -> Iterator[Problem]:
+def _check_dns_provider(dns: Dns) -> Iterator[ConfigProblem]:
     if not dns.provider and (dns.zones or dns.server or dns.api_url):
         text = 'missing, so no record would be changed: add one, like provider = "cloudflare"'
-        yield Problem("entry.dns.provider", text)
+        yield ConfigProblem("entry.dns.provider", text)
     if not re.fullmatch(r"[a-z0-9_]*", dns.provider):
         word = re.sub(r"[^a-z0-9_]", "", dns.provider.lower()) or "cloudflare"
         text = f'found "{dns.provider}", must be one word in lower case, like "{word}"'
-        yield Problem("entry.dns.provider", text)
+        yield ConfigProblem("entry.dns.provider", text)
     if dns.provider == "rfc2136" and not dns.server:
         text = 'missing; rfc2136 needs the server that takes updates, like server = "192.0.2.53"'
-        yield Problem("entry.dns.server", text)
+        yield ConfigProblem("entry.dns.server", text)
     servers = {f"name_servers.{index}": each for index, each in enumerate(dns.name_servers)}
     for key, server in (({"server": dns.server} if dns.server else {}) | servers).items():
-        if not is_address(server):
+        if not is_ip_address(server):
             text = f'found "{server}", must be an IP address. Its port belongs in entry.dns.port'
-            yield Problem(f"entry.dns.{key}", text)
+            yield ConfigProblem(f"entry.dns.{key}", text)
     if dns.api_url is not None:
-        yield from _url("entry.dns.api_url", dns.api_url)
+        yield from _check_https_url("entry.dns.api_url", dns.api_url)
 
 
-def _certificates(config: Config) -> Iterator[Problem]:
+def _check_acme_settings(config: Config) -> Iterator[ConfigProblem]:
     entry = config.entry
-    yield from _url("entry.acme_directory", entry.acme_directory)
+    yield from _check_https_url("entry.acme_directory", entry.acme_directory)
     if entry.acme_email and not re.fullmatch(r"[^\s@,:<>]+@[^\s@,:<>]+", entry.acme_email):
         text = f'found "{entry.acme_email}", must be one address like "jo@example.org"'
-        yield Problem("entry.acme_email", text)
+        yield ConfigProblem("entry.acme_email", text)
     for name in config.provision.apps:
         path, is_entry = f"provision.apps.{name}", name in entry_machines(config)
-        if machine_of(name) is not None:
+        if machine_from_common_name(name) is not None:
             text = 'names that begin with "entry." are reserved for certificates: rename it'
-            yield Problem(path, text)
-        elif is_entry and len(name_of_entry(name).encode()) > _LONGEST_COMMON_NAME:
-            yield Problem(path, "this name is too long for the entry's certificate: shorten it")
+            yield ConfigProblem(path, text)
+        elif is_entry and len(entry_common_name(name).encode()) > _LONGEST_COMMON_NAME:
+            yield ConfigProblem(path, "this name is too long for the entry's certificate: shorten it")
 
 
-def _url(path: str, url: str) -> Iterator[Problem]:
+def _check_https_url(path: str, url: str) -> Iterator[ConfigProblem]:
     """Require TLS, except on this machine.  The URL is not quoted, because it may hold a token."""
-    host = _host_of(url)
-    is_local = host == "localhost" or (is_address(host) and ip_address(host).is_loopback)
+    host = _url_host(url)
+    is_local = host == "localhost" or (is_ip_address(host) and ip_address(host).is_loopback)
     if not host:
-        yield Problem(path, "its host name or its port is not valid")
+        yield ConfigProblem(path, "its host name or its port is not valid")
     elif "@" in urlsplit(url).netloc:
-        yield Problem(path, "must not contain a user or a password: remove the part up to the @")
+        yield ConfigProblem(path, "must not contain a user or a password: remove the part up to the @")
     elif url.startswith("http://") and not is_local:
-        yield Problem(path, "http:// is not encrypted, and only allowed on loopback: use https://")
+        yield ConfigProblem(path, "http:// is not encrypted, and only allowed on loopback: use https://")
 
 
-def _host_of(url: str) -> str:
+def _url_host(url: str) -> str:
     """Return the host of a URL, or nothing if the URL is not valid."""
     try:
         parts = urlsplit(url)
@@ -312,17 +308,17 @@ def _host_of(url: str) -> str:
         return ""
 
 
-def _trusted_proxies(entry: Entry) -> Iterator[Problem]:
+def _check_trusted_proxies(entry: Entry) -> Iterator[ConfigProblem]:
     for index, text in enumerate(entry.trusted_proxies):
         path = f"entry.trusted_proxies.{index}"
         try:
             network = ip_network(text, strict=False)
         except ValueError:
-            yield Problem(path, f'found "{text}", must be a network like "198.51.100.0/24"')
+            yield ConfigProblem(path, f'found "{text}", must be a network like "198.51.100.0/24"')
             continue
         address, _, bits = text.partition("/")
         if network.prefixlen == 0:
             wrong = "so every client could forge its address: list only your CDN's networks"
-            yield Problem(path, f'found "{text}", {wrong}')
+            yield ConfigProblem(path, f'found "{text}", {wrong}')
         elif "." in bits or ip_address(address) != network.network_address:
-            yield Problem(path, f'found "{text}", must be a network: write "{network}"')
+            yield ConfigProblem(path, f'found "{text}", must be a network: write "{network}"')

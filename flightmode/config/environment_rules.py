@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from difflib import get_close_matches
 from typing import Final
 
-from flightmode.config.problem import Problem
+from flightmode.config.problem import ConfigProblem
 from flightmode.config.schema import Config
 from flightmode.model.placeholders import PARTS, PLACEHOLDER, SERVICES
 
@@ -14,23 +14,23 @@ _OTHER_SCHEME: Final = re.compile(r"postgres(ql)?(\+\w+)?://\{database\.location
 """The job runner reads DATABASE_URL too, so only its scheme may change."""
 
 
-def check_environment(config: Config) -> Iterator[Problem]:
+def check_environment(config: Config) -> Iterator[ConfigProblem]:
     """Yield the mistakes in [app.environment]."""
     services = _list_services(config)
     ours = ("PORT", *(SERVICES[each] for each in services if each != "queue"))
     for name, text in config.app.environment.items():
         key = f"app.environment.{name}"
         if not VARIABLE.fullmatch(name):
-            yield Problem(key, "a name must begin with a letter, and have letters, digits and _")
+            yield ConfigProblem(key, "a name must begin with a letter, and have letters, digits and _")
         elif name == "DATABASE_URL":
             if not _OTHER_SCHEME.fullmatch(text):
                 example = '"postgresql+asyncpg://{database.location}"'
-                yield Problem(key, f"only its scheme may change: write it like {example}")
+                yield ConfigProblem(key, f"only its scheme may change: write it like {example}")
         elif name in ours:
-            yield Problem(key, f"Flightmode sets {name} itself: remove the line")
+            yield ConfigProblem(key, f"Flightmode sets {name} itself: remove the line")
         else:
             wrong = (_check_placeholder(each, services) for each in PLACEHOLDER.finditer(text))
-            yield from (Problem(key, each) for each in wrong if each)
+            yield from (ConfigProblem(key, each) for each in wrong if each)
 
 
 def _list_services(config: Config) -> list[str]:

@@ -4,14 +4,14 @@ import difflib
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from flightmode.config.problem import Problem
+from flightmode.config.problem import ConfigProblem
 from flightmode.model.extensions import KNOWN, OWN_PACKAGE
 
 if TYPE_CHECKING:
     from flightmode.config.schema import Config
 
 
-def extensions_are_known(config: "Config") -> Iterator[Problem]:
+def check_extension_names(config: "Config") -> Iterator[ConfigProblem]:
     """Refuse a name whose package is unknown."""
     for name in config.postgres.extensions:
         if name in KNOWN or OWN_PACKAGE.fullmatch(name):
@@ -19,4 +19,4 @@ def extensions_are_known(config: "Config") -> Iterator[Problem]:
         similar = difflib.get_close_matches(name.lower(), KNOWN, n=1, cutoff=0.75)
         guess = f'did you mean "{similar[0]}"? Otherwise ' if similar else ""
         text = f'found "{name}", whose package Flightmode does not know: {guess}name the package '
-        yield Problem("postgres.extensions", text + 'itself, like "postgresql-{major}-semver"')
+        yield ConfigProblem("postgres.extensions", text + 'itself, like "postgresql-{major}-semver"')

@@ -10,8 +10,8 @@ from zoneinfo import available_timezones
 from pydantic import Field
 
 from flightmode.config.patterns import CALLED, LINE, NAME, ZONE
-from flightmode.config.problem import Problem
-from flightmode.config.section import Section, seconds
+from flightmode.config.problem import ConfigProblem
+from flightmode.config.section import Section, seconds_field
 from flightmode.model.jobs import DATABASE
 
 if TYPE_CHECKING:
@@ -30,14 +30,11 @@ class JobSettings(Section):
         'of the week. "30 4 * * *" is every day at 04:30.',
     )
     command: str = Field(
-        pattern=LINE,
-        description="The shell command. It runs like `app.command`, in the current release.",
+        pattern=LINE, description="The shell command. It runs like `app.command`, in the current release."
     )
-    time_zone: str = Field(
-        default="UTC", pattern=ZONE, description="The schedule's time zone, like Europe/Berlin."
-    )
-    timeout_s: float = seconds(3600.0, 1, 604_800, "How long a run may take before it is stopped.")
-    late_s: float = seconds(
+    time_zone: str = Field(default="UTC", pattern=ZONE, description="The schedule's time zone, like Europe/Berlin.")
+    timeout_s: float = seconds_field(3600.0, 1, 604_800, "How long a run may take before it is stopped.")
+    late_s: float = seconds_field(
         3600.0, 30, 604_800, "How late a run may start, as after an outage. Later, it is missed."
     )
     repeat_if_cut_off: bool = Field(
@@ -47,46 +44,46 @@ class JobSettings(Section):
     )
 
 
-def job_problems(config: "Config") -> Iterator[Problem]:
+def job_problems(config: "Config") -> Iterator[ConfigProblem]:
     """Check that each job can run, and has due times."""
     if not config.jobs:
         return
     first = f"jobs.{next(iter(config.jobs))}"
     if not config.app.command:
-        yield Problem(first, "a job runs in your application's release: add [app] with a command")
+        yield ConfigProblem(first, "a job runs in your application's release: add [app] with a command")
     if len(config.jobs) > MOST_JOBS:
-        yield Problem(first, f"found {len(config.jobs)} jobs, must be at most {MOST_JOBS}")
+        yield ConfigProblem(first, f"found {len(config.jobs)} jobs, must be at most {MOST_JOBS}")
     if config.proxy.databases and not {"*", DATABASE} & set(config.proxy.databases):
         text = f"the proxy serves only the listed databases: add [proxy.databases.{DATABASE}]"
-        yield Problem(first, text)
+        yield ConfigProblem(first, text)
     for name, job in config.jobs.items():
         if re.fullmatch(NAME, name) is None:
-            yield Problem(f"jobs.{name}", f"the name must consist of {CALLED[NAME]}")
-        yield from _of_job(f"jobs.{name}", job)
+            yield ConfigProblem(f"jobs.{name}", f"the name must consist of {CALLED[NAME]}")
+        yield from _check_job(f"jobs.{name}", job)
 
 
-def _of_job(path: str, job: JobSettings) -> Iterator[Problem]:
+def _check_job(path: str, job: JobSettings) -> Iterator[ConfigProblem]:
     if not job.command.strip():
         text = 'is empty, must be a shell command like "python manage.py send_invoices"'
-        yield Problem(f"{path}.command", text)
+        yield ConfigProblem(f"{path}.command", text)
     yield from timetable_problems(path, job.schedule, job.time_zone)
 
 
-def timetable_problems(path: str, schedule: str, time_zone: str) -> Iterator[Problem]:
+def timetable_problems(path: str, schedule: str, time_zone: str) -> Iterator[ConfigProblem]:
     """Check the keys `schedule` and `time_zone` of the table at `path`."""
     # Imported here, because an agent must start quickly, and most clusters have no schedule.
-    from flightmode.config.schedule import wrong_in
+    from flightmode.config.cron_schedule import cron_schedule_problem
 
-    if wrong := wrong_in(schedule):
+    if wrong := cron_schedule_problem(schedule):
         like = '"MINUTE HOUR DAY MONTH WEEKDAY", like "30 4 * * *" for every day at 04:30'
-        yield Problem(f"{path}.schedule", f'found "{schedule}", but {wrong}. Type {like}')
-    if time_zone != "UTC" and time_zone not in _zones():
-        like = next(iter(get_close_matches(time_zone.title(), _zones(), 1)), "Europe/Berlin")
+        yield ConfigProblem(f"{path}.schedule", f'found "{schedule}", but {wrong}. Type {like}')
+    if time_zone != "UTC" and time_zone not in _time_zone_names():
+        like = next(iter(get_close_matches(time_zone.title(), _time_zone_names(), 1)), "Europe/Berlin")
         text = f'found "{time_zone}", must be a time zone like "{like}"'
-        yield Problem(f"{path}.time_zone", text)
+        yield ConfigProblem(f"{path}.time_zone", text)
 
 
 @cache
-def _zones() -> frozenset[str]:
+def _time_zone_names() -> frozenset[str]:
     """Return the zones' exact names.  `localtime` would mean another zone on each machine."""
     return frozenset(available_timezones() - {"localtime"})

@@ -11,7 +11,7 @@ from typing import Any
 Path = tuple[str | int, ...]
 
 
-def line_numbers(text: str) -> dict[Path, int]:
+def index_toml_lines(text: str) -> dict[Path, int]:
     """The first line of every table and key, counted from 1."""
     numbers: dict[Path, int] = {}
     table: Path = ()
@@ -19,7 +19,7 @@ def line_numbers(text: str) -> dict[Path, int]:
     for number, line in enumerate(text.splitlines(), start=1):
         stripped = line.strip()
         if stripped.startswith("["):
-            header = _path_of(stripped)
+            header = _key_path_in_fragment(stripped)
             if not header:
                 continue
             table = header
@@ -28,13 +28,13 @@ def line_numbers(text: str) -> dict[Path, int]:
                 table = (*header, index)
             numbers.setdefault(table, number)
         elif "=" in stripped and not stripped.startswith("#"):
-            key = _path_of(f"{stripped.partition('=')[0]} = 0")
+            key = _key_path_in_fragment(f"{stripped.partition('=')[0]} = 0")
             if key:
                 numbers.setdefault((*table, *key), number)
     return numbers
 
 
-def line_of(numbers: dict[Path, int], path: Path) -> int | None:
+def find_setting_line(numbers: dict[Path, int], path: Path) -> int | None:
     """Return the line of the setting, else that of the nearest enclosing table, else None."""
     for length in range(len(path), 0, -1):
         if path[:length] in numbers:
@@ -42,7 +42,7 @@ def line_of(numbers: dict[Path, int], path: Path) -> int | None:
     return None
 
 
-def _path_of(fragment: str) -> Path:
+def _key_path_in_fragment(fragment: str) -> Path:
     """Return the keys in a TOML fragment, outermost first.  Empty if it is not valid TOML."""
     try:
         value: Any = tomllib.loads(fragment)

@@ -10,9 +10,7 @@ from typing import Annotated, Final
 from pydantic import Field
 
 _NO_CONTROLS: Final = r"[^\x00-\x1f\x7f-\x9f\u2028\u2029]"
-_HBA_WORD: Final = (
-    r'(?:[^\x00-\x20\x7f-\x9f\u2028\u2029,"#]|"[^\x00-\x1f\x7f-\x9f\u2028\u2029"]*")+'
-)
+_HBA_WORD: Final = r'(?:[^\x00-\x20\x7f-\x9f\u2028\u2029,"#]|"[^\x00-\x1f\x7f-\x9f\u2028\u2029"]*")+'
 
 NAME: Final = r"^[a-z0-9]([a-z0-9_-]{0,40}[a-z0-9])?$"
 HOST: Final = r"^[A-Za-z0-9]([A-Za-z0-9._:-]*[A-Za-z0-9])?$|^::1?$"

@@ -5,7 +5,7 @@ from typing import Literal
 from pydantic import Field
 
 from flightmode.config.patterns import CLOCK, DATE, ENDS, LINE, URL, ZONE, Line
-from flightmode.config.section import Section, seconds
+from flightmode.config.section import Section, seconds_field
 
 
 class Person(Section):
@@ -22,8 +22,7 @@ class Person(Section):
         description="The name shown in alerts and in the history. Default: the table's name.",
     )
     deputy: bool = Field(
-        default=False,
-        description="Whether this person is a deputy. While you fly, deputies get alarms first.",
+        default=False, description="Whether this person is a deputy. While you fly, deputies get alarms first."
     )
     token_ends: str = Field(
         default="",
@@ -37,13 +36,10 @@ class Person(Section):
 class Alerts(Section):
     """When and how often people are alerted."""
 
-    escalate_after_s: float = seconds(
-        600.0,
-        30,
-        86400,
-        "How long a person has to acknowledge an alarm before the next person is called.",
+    escalate_after_s: float = seconds_field(
+        600.0, 30, 86400, "How long a person has to acknowledge an alarm before the next person is called."
     )
-    repeat_every_s: float = seconds(
+    repeat_every_s: float = seconds_field(
         300.0,
         30,
         86400,
@@ -53,15 +49,10 @@ class Alerts(Section):
     digest_at: str = Field(
         default="08:00",
         pattern=CLOCK,
-        description="When the daily summary is sent, in `time_zone`. It is only sent if there is "
-        "news.",
+        description="When the daily summary is sent, in `time_zone`. It is only sent if there is news.",
     )
-    time_zone: str = Field(
-        default="UTC",
-        pattern=ZONE,
-        description="Your time zone, like Europe/Berlin.",
-    )
-    heartbeat_every_s: float = seconds(
+    time_zone: str = Field(default="UTC", pattern=ZONE, description="Your time zone, like Europe/Berlin.")
+    heartbeat_every_s: float = seconds_field(
         60.0,
         10,
         3600,
@@ -96,10 +87,7 @@ class Website(Section):
         "the database, and that no cache answers. Redirects within the site are followed.",
     )
     status_below: int = Field(
-        default=400,
-        ge=201,
-        le=600,
-        description="An HTTP status below this value counts as healthy.",
+        default=400, ge=201, le=600, description="An HTTP status below this value counts as healthy."
     )
     contains: str = Field(
         default="",
@@ -118,14 +106,9 @@ class Website(Section):
 class Dependency(Section):
     """A third-party service. Its failure wakes nobody: your own site belongs in [websites]."""
 
-    url: str = Field(
-        pattern=URL, description="The URL to check, like https://api.stripe.com/healthcheck."
-    )
+    url: str = Field(pattern=URL, description="The URL to check, like https://api.stripe.com/healthcheck.")
     status_below: int = Field(
-        default=500,
-        ge=200,
-        le=600,
-        description="An HTTP status below this value counts as healthy.",
+        default=500, ge=200, le=600, description="An HTTP status below this value counts as healthy."
     )
     domain_ends: str = Field(
         default="",

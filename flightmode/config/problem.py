@@ -2,11 +2,11 @@
 
 from dataclasses import dataclass
 
-from flightmode.model.printable import printable
+from flightmode.model.printable import escape_unprintable
 
 
 @dataclass(frozen=True, slots=True)
-class Problem:
+class ConfigProblem:
     """A mistake: the setting's path, a message that says what is allowed, and the line number."""
 
     path: str
@@ -16,4 +16,4 @@ class Problem:
 
     def __str__(self) -> str:
         where = "" if self.line is None else f" (line {self.line})"
-        return printable(f"{self.path or 'flightmode.toml'}{where}: {self.text}")
+        return escape_unprintable(f"{self.path or 'flightmode.toml'}{where}: {self.text}")

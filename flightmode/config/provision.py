@@ -3,18 +3,15 @@
 from pydantic import Field
 
 from flightmode.config.patterns import HOST, LOGIN, Machine, Network
-from flightmode.config.section import Location, Section, seconds
-from flightmode.model.contact import SSH_PORT, SSH_USER
+from flightmode.config.section import Location, Section, seconds_field
+from flightmode.model.node_contact import SSH_PORT, SSH_USER
 
 
 class App(Section):
     """An application machine. It gets its own proxy on localhost."""
 
     host: str = Field(
-        min_length=1,
-        max_length=253,
-        pattern=HOST,
-        description="The machine's address, as the nodes see it.",
+        min_length=1, max_length=253, pattern=HOST, description="The machine's address, as the nodes see it."
     )
 
 
@@ -22,15 +19,13 @@ class Provision(Section):
     """How `flightmode provision` connects to the machines, and which clients they accept."""
 
     ssh_user: str = Field(
-        default=SSH_USER,
-        pattern=LOGIN,
-        description="The SSH user: root, or a user who may run sudo.",
+        default=SSH_USER, pattern=LOGIN, description="The SSH user: root, or a user who may run sudo."
     )
     ssh_port: int = Field(default=SSH_PORT, ge=1, le=65535, description="The SSH port.")
     ssh_key: Location | None = Field(
         default=None, description="The private SSH key. Default: the keys in your ssh agent."
     )
-    fsync_max_ms: float = seconds(
+    fsync_max_ms: float = seconds_field(
         25.0,
         0.1,
         1000,
@@ -49,12 +44,9 @@ class Provision(Section):
         description="On database nodes that have /dev/watchdog, reset the machine if nothing else "
         "could stop PostgreSQL. Takes effect at the fence's next start.",
     )
-    apps: dict[Machine, App] = Field(
-        default={}, description="Your application machines, by name. Each gets a proxy."
-    )
+    apps: dict[Machine, App] = Field(default={}, description="Your application machines, by name. Each gets a proxy.")
     clients: tuple[Network, ...] = Field(
-        default=(),
-        description="Networks that may reach PostgreSQL without a proxy, like 10.0.0.0/8.",
+        default=(), description="Networks that may reach PostgreSQL without a proxy, like 10.0.0.0/8."
     )
     api_clients: tuple[Network, ...] = Field(
         default=(),

@@ -6,7 +6,7 @@ from typing import Any, Final, Literal
 from pydantic import Field
 
 from flightmode.config.patterns import HBA_FROM, LINE, LISTEN, TEXT, Line, SettingName, Text
-from flightmode.config.section import Location, Section, seconds
+from flightmode.config.section import Location, Section, seconds_field
 
 PoolMode = Literal["transaction", "session", "statement"]
 ReplayMode = Literal["off", "outcome", "strict", "full"]
@@ -17,7 +17,7 @@ SOCKET_PATH_BYTES: Final = 107
 """The longest path of a Unix socket (unix(7))."""
 
 
-def socket_in(directory: Path, port: int) -> Path:
+def unix_socket_path(directory: Path, port: int) -> Path:
     """Return the path at which libpq expects the socket of this port."""
     return directory / f".s.PGSQL.{port}"
 
@@ -27,34 +27,20 @@ class ProxyPool(Section):
 
     pool_mode: PoolMode | None = Field(default=None, description="See `proxy.pool_mode`.")
     replay: ReplayMode | None = Field(default=None, description="See `proxy.replay`.")
-    pool_size: int | None = Field(
-        default=None, ge=1, le=10_000, description="See `proxy.pool_size`."
-    )
-    min_pool_size: int | None = Field(
-        default=None, ge=0, le=10_000, description="See `proxy.min_pool_size`."
-    )
+    pool_size: int | None = Field(default=None, ge=1, le=10_000, description="See `proxy.pool_size`.")
+    min_pool_size: int | None = Field(default=None, ge=0, le=10_000, description="See `proxy.min_pool_size`.")
     reserve: int | None = Field(default=None, ge=0, le=10_000, description="See `proxy.reserve`.")
     max_db_connections: int | None = Field(
         default=None, ge=0, le=100_000, description="See `proxy.max_db_connections`."
     )
     query_wait_s: float | None = Field(
-        default=None,
-        ge=0,
-        le=3600,
-        allow_inf_nan=False,
-        description="See `proxy.query_wait_s`.",
+        default=None, ge=0, le=3600, allow_inf_nan=False, description="See `proxy.query_wait_s`."
     )
     max_clients: int | None = Field(
-        default=None,
-        ge=1,
-        le=1_000_000,
-        description="See `proxy.max_clients_per_database`.",
+        default=None, ge=1, le=1_000_000, description="See `proxy.max_clients_per_database`."
     )
     dbname: str | None = Field(
-        default=None,
-        min_length=1,
-        pattern=LINE,
-        description="The database's name on the server, if it differs.",
+        default=None, min_length=1, pattern=LINE, description="The database's name on the server, if it differs."
     )
     user: str | None = Field(
         default=None,
@@ -65,15 +51,14 @@ class ProxyPool(Section):
     )
     secret_file: Location | None = Field(
         default=None,
-        description="A file with the password of `user` on one line, mode 0600. Default: the "
-        "password in `users_file`.",
+        description="A file with the password of `user` on one line, mode 0600. Default: the password in `users_file`.",
     )
     settings: dict[SettingName, Text] = Field(
         default={}, description="PostgreSQL settings that each session starts with."
     )
 
 
-def _own_seconds(le: float) -> Any:
+def _user_timeout_field(le: float) -> Any:
     """Return the field for a timeout that one user can override."""
     words = "Overrides the `[proxy]` setting for clients of this user."
     return Field(default=None, ge=0, le=le, allow_inf_nan=False, description=words)
@@ -85,17 +70,13 @@ class ProxyUser(Section):
     pool_mode: PoolMode | None = Field(default=None, description="See `proxy.pool_mode`.")
     replay: ReplayMode | None = Field(default=None, description="See `proxy.replay`.")
     max_connections: int = Field(
-        default=0,
-        ge=0,
-        le=1_000_000,
-        description="Maximum number of clients for this user; 0: no limit.",
+        default=0, ge=0, le=1_000_000, description="Maximum number of clients for this user; 0: no limit."
     )
     max_servers: int = Field(
         default=0,
         ge=0,
         le=100_000,
-        description="Maximum number of server connections for this user, across all databases; 0: "
-        "no limit.",
+        description="Maximum number of server connections for this user, across all databases; 0: no limit.",
     )
     pool_size: int | None = Field(
         default=None, ge=1, le=10_000, description="Overrides the database's setting for this user."
@@ -103,24 +84,18 @@ class ProxyUser(Section):
     reserve: int | None = Field(
         default=None, ge=0, le=10_000, description="Overrides the database's setting for this user."
     )
-    query_wait_s: float | None = _own_seconds(3600)
-    client_idle_s: float | None = _own_seconds(864000)
-    idle_in_transaction_s: float | None = _own_seconds(86400)
-    query_s: float | None = _own_seconds(86400)
+    query_wait_s: float | None = _user_timeout_field(3600)
+    client_idle_s: float | None = _user_timeout_field(864000)
+    idle_in_transaction_s: float | None = _user_timeout_field(86400)
+    query_s: float | None = _user_timeout_field(86400)
 
 
 class ProxyRule(Section):
     """Which clients may connect from where. The first matching rule decides."""
 
-    type: Literal["local", "host", "hostssl", "hostnossl"] = Field(
-        default="host", description="As in pg_hba.conf."
-    )
-    database: str = Field(
-        default="all", min_length=1, pattern=LINE, description="Database names, or `all`."
-    )
-    user: str = Field(
-        default="all", min_length=1, pattern=LINE, description="Role names, or `all`."
-    )
+    type: Literal["local", "host", "hostssl", "hostnossl"] = Field(default="host", description="As in pg_hba.conf.")
+    database: str = Field(default="all", min_length=1, pattern=LINE, description="Database names, or `all`.")
+    user: str = Field(default="all", min_length=1, pattern=LINE, description="Role names, or `all`.")
     address: str | None = Field(
         default=None,
         pattern=HBA_FROM,
@@ -137,17 +112,11 @@ class ProxyAuthQuery(Section):
     user: str = Field(
         min_length=1,
         pattern=LINE,
-        description="The role that runs the query. It should be able to read the secrets and "
-        "nothing else.",
+        description="The role that runs the query. It should be able to read the secrets and nothing else.",
     )
-    secret_file: Location = Field(
-        description="A file with that role's password on one line, mode 0600."
-    )
+    secret_file: Location = Field(description="A file with that role's password on one line, mode 0600.")
     database: str = Field(
-        default="postgres",
-        min_length=1,
-        pattern=LINE,
-        description="The database in which the query runs.",
+        default="postgres", min_length=1, pattern=LINE, description="The database in which the query runs."
     )
     sql: str = Field(
         default="SELECT rolpassword FROM pg_authid WHERE rolname = $1 AND rolcanlogin "
@@ -167,8 +136,7 @@ class Proxy(Section):
         min_length=1,
         max_length=253,
         pattern=LISTEN,
-        description="The address to listen on. Any address other than loopback needs `tls_cert` "
-        "and `tls_key`.",
+        description="The address to listen on. Any address other than loopback needs `tls_cert` and `tls_key`.",
     )
     port: int = Field(default=6432, ge=1, le=65535, description="The port to listen on.")
     socket_dir: Location | None = Field(
@@ -179,12 +147,9 @@ class Proxy(Section):
     tls_cert: Location | None = Field(
         default=None, description="The certificate that clients see. Setting it enables TLS."
     )
-    tls_key: Location | None = Field(
-        default=None, description="The private key of `tls_cert`, mode 0600."
-    )
+    tls_key: Location | None = Field(default=None, description="The private key of `tls_cert`, mode 0600.")
     tls_client_ca: Location | None = Field(
-        default=None,
-        description="The CA that signs client certificates, for the method `cert`.",
+        default=None, description="The CA that signs client certificates, for the method `cert`."
     )
     users_file: Location | None = Field(
         default=None,
@@ -193,8 +158,7 @@ class Proxy(Section):
     )
     pool_mode: PoolMode = Field(
         default="transaction",
-        description="When a server connection returns to the pool: after each transaction, "
-        "statement, or session.",
+        description="When a server connection returns to the pool: after each transaction, statement, or session.",
     )
     replay: ReplayMode = Field(
         default="strict",
@@ -203,59 +167,39 @@ class Proxy(Section):
         "again, unless it is a block that has written. `full`: it also replays those, and relies "
         "on each `LOCK` passing through a proxy. A user's setting overrides the database's.",
     )
-    pool_size: int = Field(
-        default=20, ge=1, le=10_000, description="Server connections for each database and user."
-    )
+    pool_size: int = Field(default=20, ge=1, le=10_000, description="Server connections for each database and user.")
     min_pool_size: int = Field(
-        default=0,
-        ge=0,
-        le=10_000,
-        description="How many server connections of a pool stay open even when idle.",
+        default=0, ge=0, le=10_000, description="How many server connections of a pool stay open even when idle."
     )
     reserve: int = Field(
         default=0,
         ge=0,
         le=10_000,
-        description="How many extra server connections a pool may open once a client has waited "
-        "for five seconds.",
+        description="How many extra server connections a pool may open once a client has waited for five seconds.",
     )
     max_db_connections: int = Field(
         default=0,
         ge=0,
         le=100_000,
-        description="Maximum number of server connections to one database, across all users; 0: no "
-        "limit.",
+        description="Maximum number of server connections to one database, across all users; 0: no limit.",
     )
     max_prepared: int = Field(
-        default=200,
-        ge=1,
-        le=100_000,
-        description="How many prepared statements a server connection keeps.",
+        default=200, ge=1, le=100_000, description="How many prepared statements a server connection keeps."
     )
     max_clients: int = Field(
-        default=10_000,
-        ge=1,
-        le=1_000_000,
-        description="Maximum number of clients. Further clients are refused.",
+        default=10_000, ge=1, le=1_000_000, description="Maximum number of clients. Further clients are refused."
     )
     max_clients_per_address: int = Field(
-        default=0,
-        ge=0,
-        le=1_000_000,
-        description="Maximum number of clients per address; 0: no limit.",
+        default=0, ge=0, le=1_000_000, description="Maximum number of clients per address; 0: no limit."
     )
     max_clients_per_user: int = Field(
         default=0,
         ge=0,
         le=1_000_000,
-        description="Maximum number of clients per user, unless `proxy.users` overrides it; 0: no "
-        "limit.",
+        description="Maximum number of clients per user, unless `proxy.users` overrides it; 0: no limit.",
     )
     max_clients_per_database: int = Field(
-        default=0,
-        ge=0,
-        le=1_000_000,
-        description="Maximum number of clients per database; 0: no limit.",
+        default=0, ge=0, le=1_000_000, description="Maximum number of clients per database; 0: no limit."
     )
     proxy_protocol: bool = Field(
         default=False,
@@ -264,43 +208,32 @@ class Proxy(Section):
         "refused). Enable this only if nothing but your load balancer can reach the port: anyone "
         "can forge the header.",
     )
-    hold_for_s: float = seconds(
-        30.0,
-        0,
-        3600,
-        "How long a client is held while no primary accepts writes. After that it gets an error.",
+    hold_for_s: float = seconds_field(
+        30.0, 0, 3600, "How long a client is held while no primary accepts writes. After that it gets an error."
     )
-    query_wait_s: float = seconds(
+    query_wait_s: float = seconds_field(
         120.0,
         0,
         3600,
         "How long a client waits for a free server connection; 0: `hold_for_s`. If it is less "
         "than `hold_for_s`, clients are held no longer than this.",
     )
-    idle_in_transaction_s: float = seconds(
-        0.0,
-        0,
-        86400,
-        "How long a client may be idle in a transaction before it is disconnected; 0: no limit.",
+    idle_in_transaction_s: float = seconds_field(
+        0.0, 0, 86400, "How long a client may be idle in a transaction before it is disconnected; 0: no limit."
     )
-    query_s: float = seconds(
-        0.0, 0, 86400, "How long a statement may run before it is cancelled; 0: no limit."
-    )
-    client_idle_s: float = seconds(
+    query_s: float = seconds_field(0.0, 0, 86400, "How long a statement may run before it is cancelled; 0: no limit.")
+    client_idle_s: float = seconds_field(
         0.0, 0, 864000, "How long a client may be idle before it is disconnected; 0: no limit."
     )
-    server_idle_s: float = seconds(
+    server_idle_s: float = seconds_field(
         600.0,
         1,
         864000,
         "How long a server connection may be idle before it is closed, on standbys too. It is "
         "closed sooner to make room for another database or user.",
     )
-    server_lifetime_s: float = seconds(
-        3600.0,
-        10,
-        864000,
-        "The maximum age of a server connection. An older connection is closed once it is free.",
+    server_lifetime_s: float = seconds_field(
+        3600.0, 10, 864000, "The maximum age of a server connection. An older connection is closed once it is free."
     )
     memory_mb: int = Field(
         default=256,
@@ -309,40 +242,26 @@ class Proxy(Section):
         description="How much memory the proxy may use for clients and servers. Above this limit, "
         "new clients are refused.",
     )
-    stop_grace_s: float = seconds(
-        10.0,
-        0,
-        3600,
-        "How long clients have to finish their transactions when the proxy is stopped.",
+    stop_grace_s: float = seconds_field(
+        10.0, 0, 3600, "How long clients have to finish their transactions when the proxy is stopped."
     )
     metrics_port: int | None = Field(
-        default=None,
-        ge=1,
-        le=65535,
-        description="The port for Prometheus metrics, reachable from this machine only.",
+        default=None, ge=1, le=65535, description="The port for Prometheus metrics, reachable from this machine only."
     )
     shards: int = Field(
-        default=1,
-        ge=1,
-        le=64,
-        description="The number of threads. Each thread gets a share of every pool.",
+        default=1, ge=1, le=64, description="The number of threads. Each thread gets a share of every pool."
     )
     admin_users: tuple[Line, ...] = Field(
-        default=(),
-        description="Users who may use all commands of the console (the database `flightmode`).",
+        default=(), description="Users who may use all commands of the console (the database `flightmode`)."
     )
-    stats_users: tuple[Line, ...] = Field(
-        default=(), description="Users who may only use `SHOW` in the console."
-    )
+    stats_users: tuple[Line, ...] = Field(default=(), description="Users who may only use `SHOW` in the console.")
     admin_names: tuple[Line, ...] = Field(
         default=(),
         description="Aliases for the database `flightmode`, such as `pgbouncer` for monitoring "
         "tools that were written for PgBouncer.",
     )
     databases: dict[Line, ProxyPool] = Field(
-        default={},
-        description="Pool settings per database. If no database is listed, every database is "
-        "served.",
+        default={}, description="Pool settings per database. If no database is listed, every database is served."
     )
     users: dict[Line, ProxyUser] = Field(default={}, description="Limits per user.")
     auth_query: ProxyAuthQuery | None = Field(
@@ -354,7 +273,7 @@ class Proxy(Section):
         "from this machine, and over TLS from other machines.",
     )
 
-    def names_replay(self) -> bool:
+    def has_replay_key(self) -> bool:
         """Whether the file has the key `replay` anywhere.  Version 0.1.0 refuses it."""
         tables = (self, *self.databases.values(), *self.users.values())
         return any("replay" in each.model_fields_set for each in tables)

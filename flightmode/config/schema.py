@@ -21,13 +21,13 @@ from flightmode.config.patterns import ADDRESS, HBA_FROM, HBA_NAMES, NAME, SYSTE
 from flightmode.config.people import Alerts, Dependency, Person, Website
 from flightmode.config.provision import Provision
 from flightmode.config.proxy import Proxy
-from flightmode.config.section import Location, Section, seconds
+from flightmode.config.section import Location, Section, seconds_field
 from flightmode.config.status_page import StatusPage
 from flightmode.config.uptime import Uptime
-from flightmode.model.contact import API_PORT, TLS_DIRECTORY
 from flightmode.model.member import NodeKind
+from flightmode.model.node_contact import API_PORT, TLS_DIRECTORY
 from flightmode.model.policy import Policy
-from flightmode.model.staging import STAGING_USER
+from flightmode.model.staging_copy import STAGING_USER
 
 _POLICY = Policy(nodes=(), bootstrap="", pg_major=15)
 """The source of the defaults of [timing] and [guards]."""
@@ -38,10 +38,7 @@ Parameter = str | bool | int | float
 class Cluster(Section):
     """The cluster's name, PostgreSQL version and first primary."""
 
-    name: str = Field(
-        pattern=NAME,
-        description="The name of this cluster. Lower-case letters, digits, - and _.",
-    )
+    name: str = Field(pattern=NAME, description="The name of this cluster. Lower-case letters, digits, - and _.")
     postgres_major: int = Field(
         default=15,
         ge=14,
@@ -73,37 +70,26 @@ class NodeSettings(Section):
         "because etcd only listens on IP addresses.",
     )
     postgres_port: int = Field(default=5432, ge=1, le=65535, description="The PostgreSQL port.")
-    api_port: int = Field(
-        default=API_PORT, ge=1, le=65535, description="The port of the agent's HTTPS API."
-    )
+    api_port: int = Field(default=API_PORT, ge=1, le=65535, description="The port of the agent's HTTPS API.")
     heartbeat_port: int = Field(
-        default=8009,
-        ge=1,
-        le=65535,
-        description="The port for heartbeats from the other nodes, over UDP and TCP.",
+        default=8009, ge=1, le=65535, description="The port for heartbeats from the other nodes, over UDP and TCP."
     )
-    etcd_client_port: int = Field(
-        default=2379, ge=1, le=65535, description="The etcd port for clients."
-    )
-    etcd_peer_port: int = Field(
-        default=2380, ge=1, le=65535, description="The etcd port for the other members."
-    )
+    etcd_client_port: int = Field(default=2379, ge=1, le=65535, description="The etcd port for clients.")
+    etcd_peer_port: int = Field(default=2380, ge=1, le=65535, description="The etcd port for the other members.")
 
 
 class HbaRule(Section):
     """One line of pg_hba.conf. The lines that Flightmode needs come first."""
 
     type: Literal["local", "host", "hostssl", "hostnossl", "hostgssenc"] = Field(
-        default="hostssl",
-        description="As in pg_hba.conf; `hostssl` accepts encrypted connections only.",
+        default="hostssl", description="As in pg_hba.conf; `hostssl` accepts encrypted connections only."
     )
     database: str = Field(default="all", pattern=HBA_NAMES, description="Database names, or `all`.")
     user: str = Field(default="all", pattern=HBA_NAMES, description="Role names, or `all`.")
     address: str | None = Field(
         default=None,
         pattern=HBA_FROM,
-        description="The client addresses, like 10.0.0.0/8. Required for every type except "
-        "`local`.",
+        description="The client addresses, like 10.0.0.0/8. Required for every type except `local`.",
     )
     method: Literal["scram-sha-256", "cert", "peer", "ident", "pam", "reject", "md5"] = Field(
         default="scram-sha-256", description="How clients authenticate."
@@ -119,8 +105,7 @@ class Postgres(Section):
         "copy can be kept beside it.",
     )
     bin_dir: Location | None = Field(
-        default=None,
-        description="The directory of initdb and postgres. Default: found automatically.",
+        default=None, description="The directory of initdb and postgres. Default: found automatically."
     )
     socket_dir: Location = Field(
         default=Path("/run/flightmode/postgres"), description="The directory of the Unix socket."
@@ -132,9 +117,7 @@ class Postgres(Section):
         "from the old server.",
     )
     user: str = Field(
-        default="postgres",
-        pattern=SYSTEM_USER,
-        description="The system user that PostgreSQL runs as; never root.",
+        default="postgres", pattern=SYSTEM_USER, description="The system user that PostgreSQL runs as; never root."
     )
     staging_user: str = Field(
         default=STAGING_USER,
@@ -165,16 +148,14 @@ class Postgres(Section):
         "Flightmode depends on are refused.",
     )
     hba: tuple[HbaRule, ...] = Field(
-        default=(),
-        description="Which clients may connect from where. Without a rule, no client may connect "
-        "directly.",
+        default=(), description="Which clients may connect from where. Without a rule, no client may connect directly."
     )
 
 
 class Timing(Section):
     """Timeouts and intervals. The defaults fit round trips of up to 150 ms between nodes."""
 
-    ttl_s: float = seconds(
+    ttl_s: float = seconds_field(
         _POLICY.ttl_s,
         1,
         60,
@@ -182,54 +163,50 @@ class Timing(Section):
         "primary's machine dies and no second node can confirm the loss. Otherwise "
         "`suspect_after_s` applies.",
     )
-    renew_every_s: float = seconds(
+    renew_every_s: float = seconds_field(
         _POLICY.renew_every_s, 0.1, 20, "How often the leader renews its right to write."
     )
-    margin: float = seconds(
+    margin: float = seconds_field(
         _POLICY.margin,
         0.05,
         0.5,
         "The fraction of `ttl_s` that is reserved for clock drift. Not in seconds: 0.1 is 10 %.",
     )
-    suspect_after_s: float = seconds(
+    suspect_after_s: float = seconds_field(
         _POLICY.suspect_after_s,
         0,
         60,
         "How long two nodes must hear nothing from the primary's machine before a standby takes "
         "over. 0: always wait for `ttl_s`.",
     )
-    standby_silent_s: float = seconds(
+    standby_silent_s: float = seconds_field(
         _POLICY.standby_silent_s,
         0.5,
         60,
         "How long a synchronous standby may be silent before commits stop waiting for it. Writes "
         "stop for about this long when a standby dies.",
     )
-    standby_lost_s: float = seconds(
+    standby_lost_s: float = seconds_field(
         _POLICY.standby_lost_s,
         0,
         60,
         "Like `standby_silent_s`, but for a standby whose machine has also stopped sending "
         "heartbeats. 0: only `standby_silent_s` applies.",
     )
-    stable_for_s: float = seconds(
+    stable_for_s: float = seconds_field(
         _POLICY.stable_for_s, 0, 600, "How long a standby must stream before commits wait for it."
     )
-    stable_after_flap_s: float = seconds(
+    stable_after_flap_s: float = seconds_field(
         _POLICY.stable_after_flap_s,
         0,
         3600,
-        "Like `stable_for_s`, but for a standby that was removed from the sync set within the last "
-        "`flap_window_s`.",
+        "Like `stable_for_s`, but for a standby that was removed from the sync set within the last `flap_window_s`.",
     )
-    flap_window_s: float = seconds(_POLICY.flap_window_s, 0, 86400, "See `stable_after_flap_s`.")
-    member_fresh_s: float = seconds(
-        _POLICY.member_fresh_s,
-        0.5,
-        60,
-        "How long a node's report counts as current.",
+    flap_window_s: float = seconds_field(_POLICY.flap_window_s, 0, 86400, "See `stable_after_flap_s`.")
+    member_fresh_s: float = seconds_field(
+        _POLICY.member_fresh_s, 0.5, 60, "How long a node's report counts as current."
     )
-    hang_after_s: float = seconds(
+    hang_after_s: float = seconds_field(
         _POLICY.hang_after_s,
         0,
         600,
@@ -237,33 +214,28 @@ class Timing(Section):
         "stopped and a standby takes over. Without a standby, the primary is restarted after five "
         "times as long. 0: never.",
     )
-    handover_patience_s: float = seconds(
+    handover_patience_s: float = seconds_field(
         _POLICY.handover_patience_s,
         0.2,
         60,
-        "How long a crashed primary waits for its standby to take over. After that it "
-        "restarts in place.",
+        "How long a crashed primary waits for its standby to take over. After that it restarts in place.",
     )
-    start_patience_s: float = seconds(
-        _POLICY.start_patience_s,
-        1,
-        86400,
-        "How long crash recovery may take while a standby is ready to take over.",
+    start_patience_s: float = seconds_field(
+        _POLICY.start_patience_s, 1, 86400, "How long crash recovery may take while a standby is ready to take over."
     )
-    promote_patience_s: float = seconds(
+    promote_patience_s: float = seconds_field(
         _POLICY.promote_patience_s,
         1,
         600,
         "How long a promotion may take. After that it is abandoned if the old primary is healthy.",
     )
-    switchover_patience_s: float = seconds(
+    switchover_patience_s: float = seconds_field(
         _POLICY.switchover_patience_s,
         1,
         600,
-        "How long a switchover may take once PostgreSQL is being stopped. After that the "
-        "switchover is undone.",
+        "How long a switchover may take once PostgreSQL is being stopped. After that the switchover is undone.",
     )
-    settle_s: float = seconds(
+    settle_s: float = seconds_field(
         _POLICY.settle_s,
         0.1,
         60,
@@ -271,20 +243,17 @@ class Timing(Section):
         "the proxies hold new transactions. Commits still in progress then get up to 3 s more. "
         "Between distant nodes, ten round trips are added.",
     )
-    stop_patience_s: float = seconds(
+    stop_patience_s: float = seconds_field(
         _POLICY.stop_patience_s,
         0.2,
         600,
         "How long a planned stop waits for logical replication and the archiver. In a switchover, "
         "it also limits how long the transfer of WAL to the new primary may stall.",
     )
-    job_retry_s: float = seconds(
-        _POLICY.job_retry_s,
-        0.1,
-        3600,
-        "How long to wait before retrying a failed copy or rewind of the data.",
+    job_retry_s: float = seconds_field(
+        _POLICY.job_retry_s, 0.1, 3600, "How long to wait before retrying a failed copy or rewind of the data."
     )
-    pause_grace_s: float = seconds(
+    pause_grace_s: float = seconds_field(
         _POLICY.pause_grace_s,
         1,
         3600,
@@ -303,12 +272,9 @@ class Guards(Section):
         "further crashes, PostgreSQL restarts in place: a query that crashes one primary will "
         "crash the next one too.",
     )
-    crash_window_s: float = seconds(_POLICY.crash_window_s, 1, 86400, "See `crashes_max`.")
-    disk_floor: float = seconds(
-        _POLICY.disk_floor,
-        0,
-        0.5,
-        "The fraction of its disk that a node must have free to be promoted; 0.02 is 2 %.",
+    crash_window_s: float = seconds_field(_POLICY.crash_window_s, 1, 86400, "See `crashes_max`.")
+    disk_floor: float = seconds_field(
+        _POLICY.disk_floor, 0, 0.5, "The fraction of its disk that a node must have free to be promoted; 0.02 is 2 %."
     )
 
 
@@ -317,8 +283,7 @@ class Tls(Section):
 
     directory: Location = Field(
         default=TLS_DIRECTORY,
-        description="On a node: ca.crt, node.crt, node.key. For an operator: ca.crt, client.crt, "
-        "client.key.",
+        description="On a node: ca.crt, node.crt, node.key. For an operator: ca.crt, client.crt, client.key.",
     )
 
 
@@ -335,12 +300,10 @@ class Paths(Section):
     """Where a node writes its files."""
 
     run_dir: Location = Field(
-        default=Path("/run/flightmode"),
-        description="The directory of the fence's socket. A reboot empties it.",
+        default=Path("/run/flightmode"), description="The directory of the fence's socket. A reboot empties it."
     )
     state_dir: Location = Field(
-        default=Path("/var/lib/flightmode"),
-        description="The directory of the journal and the logs.",
+        default=Path("/var/lib/flightmode"), description="The directory of the journal and the logs."
     )
 
 
@@ -348,13 +311,10 @@ class Fence(Section):
     """The fence is a separate process that stops PostgreSQL when the agent can't."""
 
     cgroup: bool = Field(
-        default=True,
-        description="Run PostgreSQL in its own cgroup, so that all its processes can be killed.",
+        default=True, description="Run PostgreSQL in its own cgroup, so that all its processes can be killed."
     )
     nft: bool = Field(
-        default=False,
-        description="Also block PostgreSQL's port with nftables if PostgreSQL does not stop in "
-        "time.",
+        default=False, description="Also block PostgreSQL's port with nftables if PostgreSQL does not stop in time."
     )
     watchdog: Location | None = Field(
         default=None, description="Also reset the machine through this device, like /dev/watchdog."
@@ -366,8 +326,7 @@ class Config(Section):
 
     cluster: Cluster
     nodes: dict[str, NodeSettings] = Field(
-        description="One table per machine: two database nodes and a witness, or three database "
-        "nodes."
+        description="One table per machine: two database nodes and a witness, or three database nodes."
     )
     postgres: Postgres = Field(default_factory=Postgres)
     timing: Timing = Field(default_factory=Timing)
@@ -389,8 +348,7 @@ class Config(Section):
     app: Application = Field(default_factory=Application)
     cache: CacheTable = Field(default_factory=CacheTable)
     jobs: dict[str, JobSettings] = Field(
-        default={},
-        description="Commands that run on a schedule, once for the whole cluster. They need [app].",
+        default={}, description="Commands that run on a schedule, once for the whole cluster. They need [app]."
     )
     status_page: StatusPage = Field(default_factory=StatusPage)
     drills: DrillSettings = Field(default_factory=DrillSettings)

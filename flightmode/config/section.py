@@ -9,7 +9,7 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationInf
 from flightmode.config.patterns import LINE
 
 
-def _under_base(path: Path, info: ValidationInfo) -> Path:
+def _resolve_relative_path(path: Path, info: ValidationInfo) -> Path:
     """Resolve a relative path against the directory of flightmode.toml.
 
     Control characters are refused: a line break would inject a line into files that name the path.
@@ -20,7 +20,7 @@ def _under_base(path: Path, info: ValidationInfo) -> Path:
     return path if base is None else Path(base) / path
 
 
-Location = Annotated[Path, AfterValidator(_under_base)]
+Location = Annotated[Path, AfterValidator(_resolve_relative_path)]
 """A path; `{node}` in it stands for the name of the node that reads it."""
 
 
@@ -30,6 +30,6 @@ class Section(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True, strict=True)
 
 
-def seconds(default: float, ge: float, le: float, description: str) -> Any:
+def seconds_field(default: float, ge: float, le: float, description: str) -> Any:
     """Return the field for a setting in seconds, or for another number that may have a fraction."""
     return Field(default, ge=ge, le=le, description=description, allow_inf_nan=False)

@@ -4,9 +4,9 @@ from typing import TYPE_CHECKING
 
 from pydantic import Field
 
+from flightmode.config.entry_site import candidate_app_machines
 from flightmode.config.patterns import LINE, MACHINE, Line
 from flightmode.config.section import Location, Section
-from flightmode.config.site import possible_machines
 
 if TYPE_CHECKING:
     from flightmode.config.schema import Config
@@ -29,15 +29,10 @@ class StagingTable(Section):
     machine: str | None = Field(
         default=None,
         pattern=MACHINE,
-        description="The one of `entry.machines` that runs it. Default: the second, or the only "
-        "one.",
+        description="The one of `entry.machines` that runs it. Default: the second, or the only one.",
     )
-    workers: tuple[Line, ...] = Field(
-        default=(), description="The names of `app.workers` that it runs. Default: none."
-    )
-    jobs: tuple[Line, ...] = Field(
-        default=(), description="The names of [jobs] that it runs. Default: none."
-    )
+    workers: tuple[Line, ...] = Field(default=(), description="The names of `app.workers` that it runs. Default: none.")
+    jobs: tuple[Line, ...] = Field(default=(), description="The names of [jobs] that it runs. Default: none.")
     port: int = Field(default=8001, ge=1024, le=65535, description="Its `$PORT`, on 127.0.0.1.")
     cache_port: int = Field(
         default=6389,
@@ -53,4 +48,4 @@ def find_staging_machine(config: "Config") -> str | None:
     The first machine usually has the primary.  The last one changes when a machine is added.
     """
     table = config.app.staging
-    return (table.machine or possible_machines(config)[:2][-1]) if table.domain else None
+    return (table.machine or candidate_app_machines(config)[:2][-1]) if table.domain else None

@@ -4,13 +4,13 @@ import re
 from collections.abc import Collection, Iterator
 
 from flightmode.config.entry_rules import is_domain
-from flightmode.config.problem import Problem
+from flightmode.config.entry_site import candidate_app_machines, find_dns_zone, normalize_domain
+from flightmode.config.problem import ConfigProblem
 from flightmode.config.schema import Config
-from flightmode.config.site import domain_of, possible_machines, zone_of
 from flightmode.config.staging_site import StagingTable
 
 
-def find_staging_problems(config: Config) -> list[Problem]:
+def find_staging_problems(config: Config) -> list[ConfigProblem]:
     """Return the mistakes in [app.staging]."""
     table = config.app.staging
     if table == StagingTable():
@@ -18,7 +18,7 @@ def find_staging_problems(config: Config) -> list[Problem]:
     machines = [table.machine] if table.machine else []
     return [
         *_check_domain(config),
-        *_check_names("machine", machines, "entry.machines", possible_machines(config)),
+        *_check_names("machine", machines, "entry.machines", candidate_app_machines(config)),
         *_check_names("workers", table.workers, "app.workers", config.app.workers),
         *_check_names("jobs", table.jobs, "[jobs]", config.jobs),
         *_check_ports(config),
@@ -38,44 +38,42 @@ def list_production_ports(config: Config) -> dict[int, str]:
     }
 
 
-def _check_domain(config: Config) -> Iterator[Problem]:
+def _check_domain(config: Config) -> Iterator[ConfigProblem]:
     path, typed = "app.staging.domain", config.app.staging.domain
-    others = [domain_of(each) for each in config.entry.domains if is_domain(each)]
+    others = [normalize_domain(each) for each in config.entry.domains if is_domain(each)]
     has_zones = config.entry.dns.provider and all(map(is_domain, config.entry.dns.zones))
     if not typed:
-        yield Problem(path, 'missing: write the site\'s name, like domain = "staging.example.org"')
+        yield ConfigProblem(path, 'missing: write the site\'s name, like domain = "staging.example.org"')
     elif not is_domain(typed):
-        yield Problem(path, f'found "{typed}", must be one name like "staging.example.org"')
+        yield ConfigProblem(path, f'found "{typed}", must be one name like "staging.example.org"')
     elif not config.entry.domains:
         text = 'missing, but the staging site needs the entry: add domains = ["shop.example.org"]'
-        yield Problem("entry.domains", text)
-    elif domain_of(typed) in others:
-        yield Problem(path, f'"{typed}" is in entry.domains: give the staging site its own name')
-    elif has_zones and zone_of(config, domain_of(typed)) is None:
-        yield Problem(path, f'none of entry.dns.zones holds "{typed}": add its zone there')
+        yield ConfigProblem("entry.domains", text)
+    elif normalize_domain(typed) in others:
+        yield ConfigProblem(path, f'"{typed}" is in entry.domains: give the staging site its own name')
+    elif has_zones and find_dns_zone(config, normalize_domain(typed)) is None:
+        yield ConfigProblem(path, f'none of entry.dns.zones holds "{typed}": add its zone there')
 
 
-def _check_names(
-    key: str, names: Collection[str], where: str, known: Collection[str]
-) -> Iterator[Problem]:
+def _check_names(key: str, names: Collection[str], where: str, known: Collection[str]) -> Iterator[ConfigProblem]:
     to_do = f"choose from: {', '.join(known)}" if known else "remove it"
     for name in (each for each in names if each not in known):
-        yield Problem(f"app.staging.{key}", f'found "{name}", which is not in {where}: {to_do}')
+        yield ConfigProblem(f"app.staging.{key}", f'found "{name}", which is not in {where}: {to_do}')
 
 
-def _check_ports(config: Config) -> Iterator[Problem]:
+def _check_ports(config: Config) -> Iterator[ConfigProblem]:
     taken = {**list_production_ports(config), config.provision.ssh_port: "provision.ssh_port"}
     for key in ("port",) if config.cache.memory_mb is None else ("port", "cache_port"):
         port, path = getattr(config.app.staging, key), f"app.staging.{key}"
         if taken.setdefault(port, path) != path:
-            yield Problem(path, f"{port} is already taken by {taken[port]}: choose another port")
+            yield ConfigProblem(path, f"{port} is already taken by {taken[port]}: choose another port")
 
 
-def _check_separation(config: Config) -> Iterator[Problem]:
+def _check_separation(config: Config) -> Iterator[ConfigProblem]:
     app, port = config.app, config.entry.port
     if app.staging.secrets_file is not None and app.staging.secrets_file == app.secrets_file:
         text = 'is production\'s file: name one of its own, like "secrets/staging.env"'
-        yield Problem("app.staging.secrets_file", text)
+        yield ConfigProblem("app.staging.secrets_file", text)
     if "PORT" not in app.command and re.search(rf"(:|(-p|--port)[ =]*){port}\b", app.command):
         text = f"names the port {port}, so the staging site would take production's: write $PORT"
-        yield Problem("app.command", text)
+        yield ConfigProblem("app.command", text)

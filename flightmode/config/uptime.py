@@ -1,12 +1,12 @@
 """The `[uptime]` table of flightmode.toml."""
 
-from flightmode.config.section import Section, seconds
+from flightmode.config.section import Section, seconds_field
 
 
 class Uptime(Section):
     """The availability that you aim for."""
 
-    target_percent: float = seconds(
+    target_percent: float = seconds_field(
         99.9,
         50,
         99.9999,

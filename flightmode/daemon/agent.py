@@ -14,36 +14,36 @@ from typing import TypeVar
 import structlog
 
 from flightmode import __version__
+from flightmode.agent.adapters import AgentAdapters
 from flightmode.agent.clock import Clock, SystemClock
-from flightmode.agent.etcd_upkeep import Keeper
+from flightmode.agent.etcd_upkeep import EtcdSpaceKeeper
 from flightmode.agent.journal import FileJournal
 from flightmode.agent.loop import Agent
-from flightmode.agent.observe import Identity
-from flightmode.agent.ports import Hands
+from flightmode.agent.observe import NodeIdentity
+from flightmode.agent.readiness_survey import ReadinessSurveyor
 from flightmode.agent.stop_notice import StopNotice
-from flightmode.agent.survey import Surveyor
 from flightmode.api.server.socket import bind
 from flightmode.config import Config, etcd_endpoints, locations_of, policy_of
-from flightmode.config.derive import Locations, nodes_of
-from flightmode.config.etcd import QUOTA_BYTES
-from flightmode.daemon.agent_lock import Turn
-from flightmode.daemon.api_child import Answering, Setup, Telling
-from flightmode.daemon.current_major import CurrentDirectories, CurrentMajor
-from flightmode.daemon.factories import Rereading, build_key_reader, open_store, programs_of
+from flightmode.config.derived_values import NodePaths, nodes_of
+from flightmode.config.etcd_command import QUOTA_BYTES
+from flightmode.daemon.agent_lock import AgentLock
+from flightmode.daemon.agent_stand_in import take_over_as_agent, take_over_as_stand_in
+from flightmode.daemon.api_supervisor import ApiSetup, ApiSupervisor, ForwardingJournal
+from flightmode.daemon.factories import ConfigReloader, build_key_reader, open_store, postgres_bin_dir
+from flightmode.daemon.json_logging import log_uncaught_error
 from flightmode.daemon.libpq_variables import drop_libpq_variables
-from flightmode.daemon.log import log_unforeseen
-from flightmode.daemon.stand_in import agents_turn, stand_ins_turn
+from flightmode.daemon.postgres_by_version import CurrentDirectories, CurrentMajor
 from flightmode.errors import FileMissing
 from flightmode.fence.client import FenceClient
-from flightmode.heartbeat.network import NetworkPulse
+from flightmode.heartbeat.network import NetworkHeartbeats
 from flightmode.machine.nat import listen_address
-from flightmode.model.member import Node, NodeKind
+from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.pki import check_certificate, read_secret
-from flightmode.pki.files import write_public
+from flightmode.pki.private_files import write_public
 from flightmode.postgres.port import Postgres
 from flightmode.process.guarded_path import GuardedPath
-from flightmode.store.etcd_placement import EtcdPlacement
-from flightmode.store.etcd_upkeep import EtcdUpkeep
+from flightmode.store.etcd_leader_placement import EtcdPlacement
+from flightmode.store.etcd_maintenance import EtcdUpkeep
 from flightmode.store.request_guard import RequestGuard
 
 _log = structlog.get_logger("daemon")
@@ -66,20 +66,20 @@ def run_agent(config: Config, node: str, read: Read, *, stands_in: bool = False)
     """
     drop_libpq_variables()
     with contextlib.suppress(asyncio.CancelledError):
-        asyncio.run(_run_until_told(config, node, read, stands_in=stands_in))
+        asyncio.run(_run_until_signal(config, node, read, stands_in=stands_in))
     # Skip Python's last garbage collection: the next agent starts only when this one has exited.
     gc.freeze()
 
 
-async def _run_until_told(config: Config, node: str, read: Read, *, stands_in: bool) -> None:
+async def _run_until_signal(config: Config, node: str, read: Read, *, stands_in: bool) -> None:
     loop, ends = asyncio.get_running_loop(), asyncio.Event()
-    loop.set_exception_handler(log_unforeseen)
+    loop.set_exception_handler(log_uncaught_error)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, ends.set)
-    await serve(config, node, read, ends, stands_in=stands_in)
+    await run_agent_and_api(config, node, read, ends, stands_in=stands_in)
 
 
-async def serve(
+async def run_agent_and_api(
     config: Config, node: str, read: Read, ends: asyncio.Event, *, stands_in: bool = False
 ) -> None:
     """Run the agent, and its API in a child process.
@@ -91,42 +91,39 @@ async def serve(
     clock = SystemClock()
     mine = check_certificate(places.tls_dir, "node")
     ends_s = (mine.expires_wall_s, mine.authority_expires_wall_s)
-    identity = Identity(me, machine_id(places.state_dir), __version__, *ends_s)
+    identity = NodeIdentity(me, machine_id(places.state_dir), __version__, *ends_s)
     notice = StopNotice()
-    answering = Answering(Setup(config, node), notice.hear)
-    reread = Rereading(read, config, node)
-    async with (
-        _hands(config, me, places, clock, reread, notice) as hands,
-        contextlib.aclosing(answering),
-    ):
-        with Turn(places.state_dir) as turn:
-            wait = stand_ins_turn if stands_in else agents_turn
+    answering = ApiSupervisor(ApiSetup(config, node), notice.update_proxy_roster)
+    reread = ConfigReloader(read, config, node)
+    async with _open_adapters(config, me, places, clock, reread, notice) as hands, contextlib.aclosing(answering):
+        with AgentLock(places.state_dir) as turn:
+            wait = take_over_as_stand_in if stands_in else take_over_as_agent
             port = partial(bind, listen_address(me.host), me.api_port)
-            waiting = wait(turn, hands, policy, port, answering.load)
-            listening = await _unless(ends, waiting)
+            waiting = wait(turn, hands, policy, port, answering.prestart_process)
+            listening = await _await_unless_stopped(ends, waiting)
             if listening is None:
                 return
             journal = FileJournal(places.state_dir)
-            telling = Telling(journal)
+            telling = ForwardingJournal(journal)
             agent = Agent(identity, policy, hands, telling)
             if isinstance(hands.postgres, CurrentMajor):
                 hands.postgres.state = lambda: agent.tracker.state
             _log.info("agent starting", node=node, version=__version__, stands_in=stands_in)
             try:
                 async with asyncio.TaskGroup() as tasks:
-                    tasks.create_task(_run(agent, turn, hands.postgres), name="agent")
+                    tasks.create_task(_run_then_unlock(agent, turn, hands.postgres), name="agent")
                     api = answering.serve(listening, telling, after=agent.looked)
                     serving = tasks.create_task(api, name="api")
                     await ends.wait()
                     if not stands_in and not turn.has_stand_in():
                         await _stop_api_first(serving)
-                    await _renew_once_more(agent)
+                    await _renew_before_exit(agent)
                     raise asyncio.CancelledError
             finally:
                 journal.close()
 
 
-async def _unless(ends: asyncio.Event, waiting: Coroutine[None, None, T]) -> T:
+async def _await_unless_stopped(ends: asyncio.Event, waiting: Coroutine[None, None, T]) -> T:
     """Return the result of `waiting`.  Raises CancelledError if `ends` is set first."""
     mine, told = asyncio.ensure_future(waiting), asyncio.ensure_future(ends.wait())
     try:
@@ -140,7 +137,7 @@ async def _unless(ends: asyncio.Event, waiting: Coroutine[None, None, T]) -> T:
         await asyncio.gather(mine, told, return_exceptions=True)
 
 
-async def _run(agent: Agent, turn: Turn, postgres: Postgres | None) -> None:
+async def _run_then_unlock(agent: Agent, turn: AgentLock, postgres: Postgres | None) -> None:
     """Run the agent, and then release its lock, so that the next one need not wait for the API."""
     try:
         await agent.run()
@@ -148,7 +145,7 @@ async def _run(agent: Agent, turn: Turn, postgres: Postgres | None) -> None:
         if postgres is not None:
             # Finish pending writes first, or they would overwrite those of the next agent.
             await postgres.close()
-        turn.end()
+        turn.release()
 
 
 async def _stop_api_first(serving: asyncio.Task[None]) -> None:
@@ -161,16 +158,16 @@ async def _stop_api_first(serving: asyncio.Task[None]) -> None:
     await asyncio.wait({serving})
 
 
-async def _renew_once_more(agent: Agent) -> None:
+async def _renew_before_exit(agent: Agent) -> None:
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(_LAST_LOOKS_WITHIN_S):
-            await agent.end()
+            await agent.renew_before_exit()
 
 
 @contextlib.asynccontextmanager
-async def _hands(
-    config: Config, me: Node, places: Locations, clock: Clock, reread: Rereading, notice: StopNotice
-) -> AsyncIterator[Hands]:
+async def _open_adapters(
+    config: Config, me: ClusterNode, places: NodePaths, clock: Clock, reread: ConfigReloader, notice: StopNotice
+) -> AsyncIterator[AgentAdapters]:
     """Open the agent's real connections, and close them at the end.  PostgreSQL keeps running."""
     endpoints = etcd_endpoints(config)
     store, name = open_store(config, me.name), config.cluster.name
@@ -178,16 +175,16 @@ async def _hands(
     postgres = fence = major = None
     if me.kind is NodeKind.DATABASE:
         postgres = CurrentMajor(config, me.name, reread)
-        major = CurrentDirectories(postgres.config, reread, partial(programs_of, config))
+        major = CurrentDirectories(postgres.config, reread, partial(postgres_bin_dir, config))
         fence = FenceClient(places.fence_socket)
-    refusing = asyncio.create_task(guard.run())
+    refusing = asyncio.create_task(guard.answer_refused_forever())
     try:
-        pulse = _pulse(config, me, places, clock)
+        pulse = _build_heartbeats(config, me, places, clock)
         nodes = dict(zip(endpoints, config.nodes, strict=True))
         placing = EtcdPlacement(store.members, nodes)
-        surveyor = Surveyor(clock, placing, postgres, places.state_dir)
-        keeper = Keeper(EtcdUpkeep(store.members, nodes, QUOTA_BYTES), placing)
-        hands = Hands(clock, guard, name, postgres, fence, placing, pulse, surveyor, keeper)
+        surveyor = ReadinessSurveyor(clock, placing, postgres, places.state_dir)
+        keeper = EtcdSpaceKeeper(EtcdUpkeep(store.members, nodes, QUOTA_BYTES), placing)
+        hands = AgentAdapters(clock, guard, name, postgres, fence, placing, pulse, surveyor, keeper)
         yield replace(hands, refilling=postgres, notice=notice, major=major)
     finally:
         refusing.cancel()
@@ -196,13 +193,13 @@ async def _hands(
         await store.close()
 
 
-def _pulse(config: Config, me: Node, places: Locations, clock: Clock) -> NetworkPulse | None:
+def _build_heartbeats(config: Config, me: ClusterNode, places: NodePaths, clock: Clock) -> NetworkHeartbeats | None:
     """Build the heartbeats.  Without a key there are none, and the node reports that."""
     try:
-        key = read_secret(places.secrets_dir, places.heartbeat_key.name).encode()
+        key = read_secret(places.secrets_dir, places.heartbeat_key_file.name).encode()
     except FileMissing:
         return None
-    return NetworkPulse(me, nodes_of(config), key, clock.now_s, listen_address(me.host))
+    return NetworkHeartbeats(me, nodes_of(config), key, clock.now_s, listen_address(me.host))
 
 
 def machine_id(state_dir: Path, known: Path = _MACHINE_ID) -> str:

@@ -30,7 +30,7 @@ _FLOCK: Final = "@hhqqi4x"
 _LOOK_S: Final = 0.01
 
 
-class Turn:
+class AgentLock:
     """One process's handle on the node's agent lock.  Leaving `with` releases it."""
 
     def __init__(self, state_dir: Path) -> None:
@@ -42,63 +42,60 @@ class Turn:
         return self
 
     def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.end()
+        self.release()
 
-    def end(self) -> None:
+    def release(self) -> None:
         """Release the lock.  May be repeated."""
         if self._file >= 0:
             os.close(self._file)
             self._file = -1
 
-    def take(self) -> bool:
+    def try_acquire(self) -> bool:
         """Try to take the lock, and return whether that worked."""
-        return self._lock(_TURN)
+        return self._try_lock_byte(_TURN)
 
-    async def wait(self) -> None:
+    async def acquire(self) -> None:
         """Wait until this process has the lock."""
         while True:
-            if self.take():
+            if self.try_acquire():
                 return
             await asyncio.sleep(_LOOK_S)
 
-    def stand_in(self) -> bool:
+    def register_stand_in(self) -> bool:
         """Register as the stand-in, so that the next agent can stop it.
 
         False if there already is one.
         """
-        return self._lock(_STANDS_IN)
+        return self._try_lock_byte(_STANDS_IN)
 
     def has_stand_in(self) -> bool:
         """Whether another process stands in."""
-        return self._holder(_STANDS_IN) is not None
+        return self._holder_pid(_STANDS_IN) is not None
 
-    def dismiss(self) -> None:
+    def stop_stand_in(self) -> None:
         """Send SIGTERM to the stand-in, if there is one.  A regular agent is never signalled."""
-        pid = self._holder(_STANDS_IN)
+        pid = self._holder_pid(_STANDS_IN)
         if pid is None:
             return
         with suppress(ProcessLookupError):
             process = os.pidfd_open(pid)
             try:
                 # The pid may have been reused, so check again that it holds the lock.
-                if self._holder(_STANDS_IN) == pid:
+                if self._holder_pid(_STANDS_IN) == pid:
                     signal.pidfd_send_signal(process, signal.SIGTERM)
             finally:
                 os.close(process)
 
-    def _lock(self, byte: int) -> bool:
+    def _try_lock_byte(self, byte: int) -> bool:
         try:
             fcntl.lockf(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, byte)
         except (BlockingIOError, PermissionError):
             return False
         return True
 
-    def _holder(self, byte: int) -> int | None:
+    def _holder_pid(self, byte: int) -> int | None:
         """Return the pid that has locked this byte.  None if no other process has."""
         asked = struct.pack(_FLOCK, fcntl.F_WRLCK, os.SEEK_SET, byte, 1, 0)
         kind, _, _, _, pid = struct.unpack(_FLOCK, fcntl.fcntl(self._file, fcntl.F_GETLK, asked))

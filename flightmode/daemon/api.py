@@ -19,47 +19,47 @@ from urllib.parse import urlsplit
 import structlog
 
 from flightmode.api.app import make_app
-from flightmode.api.peers import ask_peers
-from flightmode.api.routes.processes import Processes
-from flightmode.api.server.admission import Door
-from flightmode.api.server.auth import Access
+from flightmode.api.peer_reports import poll_peer_reports
+from flightmode.api.routes.process_releases import ProcessRoutes
+from flightmode.api.server.admission import ConnectionGate
+from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
-from flightmode.api.state.evidence import Inbox
-from flightmode.api.state.origins_report import follow_origins
-from flightmode.api.state.proofs import follow_proofs
-from flightmode.api.state.snapshot import Mirror, frame, next_frame
-from flightmode.api.state.steward_files import Beside
+from flightmode.api.state.agent_snapshot import AgentStateMirror, encode_frame, read_frame
+from flightmode.api.state.origins_report import poll_origins_report
+from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.service_proofs import poll_service_proofs
+from flightmode.api.state.steward_files import StewardFiles
 from flightmode.config import Config, locations_of
 from flightmode.config.app import app_machines
-from flightmode.config.derive import api_url, list_database_nodes
-from flightmode.config.replay import uses_origins
-from flightmode.config.site import domain_of, entry_machines, site_of
-from flightmode.daemon.api_child import Setup
-from flightmode.daemon.dashboard import NodeOutside
-from flightmode.daemon.drill_schedule import schedule_of
+from flightmode.config.derived_values import api_url, list_database_nodes
+from flightmode.config.entry_site import entry_machines, normalize_domain, site_of
+from flightmode.config.replay_origins import needs_replication_origins
+from flightmode.daemon.api_supervisor import ApiSetup
+from flightmode.daemon.dashboard_sources import NodeOutside
+from flightmode.daemon.drill_schedule import read_drill_schedule
 from flightmode.daemon.factories import build_key_reader, open_store
 from flightmode.errors import FileMissing, FileUnsafe
+from flightmode.health.customer_evidence import ExpectedReporters
 from flightmode.machine.processes import provisioned_wall_s
-from flightmode.model.contact import canonical
-from flightmode.model.deputy import name_of_deputy
-from flightmode.model.entry import is_covered, name_of_entry
+from flightmode.model.deputy_certificate import deputy_common_name
+from flightmode.model.entry import entry_common_name, is_covered_by_certificate
+from flightmode.model.history_record import FILE as RECORD_FILE
 from flightmode.model.member import OPERATOR
-from flightmode.model.record import FILE as RECORD_FILE
-from flightmode.parts.cache.api.report import follow_cache
-from flightmode.parts.drills.api.routes import DrillSettings
-from flightmode.parts.entry.api.reports import Entries
+from flightmode.model.node_contact import canonical_host
+from flightmode.parts.cache.api.report import poll_cache_report
+from flightmode.parts.drills.api.routes import DrillApiSettings
+from flightmode.parts.entry.api.report_cache import EntryReportCache
 from flightmode.parts.entry.store.records import EntryRecords
-from flightmode.parts.history.api.news import Changes
+from flightmode.parts.history.api.change_tracker import ChangeTracker
 from flightmode.parts.history.api.routes import RecordRoutes
-from flightmode.parts.history.recorder.reader import Reader
+from flightmode.parts.history.recorder.reader import RecordReader
 from flightmode.pki import read_secret, server_context
-from flightmode.pki.admissions import Admission, read_admissions
+from flightmode.pki.deputy_admissions import DeputyAdmission, read_admissions
 from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY
-from flightmode.pki.tls_contexts import hasty_context
-from flightmode.preflight.evidence import Expected
+from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.process.guarded_path import GuardedPath
 from flightmode.signals import reset_signals
-from flightmode.store.signed import SignedStore
+from flightmode.store.signed_store import SignedStore
 
 _log = structlog.get_logger("api")
 
@@ -89,55 +89,53 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
     listening.setblocking(False)
     reader, writer = await asyncio.open_unix_connection(sock=link)
     with contextlib.suppress(EOFError):
-        setup: Setup = await next_frame(reader)
+        setup: ApiSetup = await read_frame(reader)
         config, node = setup.config, setup.node
         places = locations_of(config, node)
-        mirror = Mirror()
+        mirror = AgentStateMirror()
         etcd = open_store(config, node)
         store = SignedStore(etcd, config.cluster.name, build_key_reader(config, node))
-        access = access_of(config, _read_token(places.secrets_dir), places.secrets_dir)
+        access = build_access_control(config, _read_token(places.secrets_dir), places.secrets_dir)
         name = config.cluster.name
-        beside = Beside(GuardedPath(places.state_dir, "steward"))
-        processes = Processes(mirror.now_s, tuple(config.provision.apps))
-        expected = expected_of(config, provisioned_wall_s())
+        beside = StewardFiles(GuardedPath(places.state_dir, "steward"))
+        processes = ProcessRoutes(mirror.now_s, tuple(config.provision.apps))
+        expected = expected_reporters(config, provisioned_wall_s())
         site, records = site_of(config), EntryRecords(store, name)
-        entries = None if site is None else Entries(site, records, mirror.now_s, mirror.wall_s)
-        inbox = Inbox(mirror.now_s, expected, entries)
-        changes = Changes(node, mirror, inbox)
-        to_peers = hasty_context(places.tls_dir)
+        entries = None if site is None else EntryReportCache(site, records, mirror.now_s, mirror.wall_s)
+        inbox = ReportInbox(mirror.now_s, expected, entries)
+        changes = ChangeTracker(node, mirror, inbox)
+        to_peers = fast_client_context(places.tls_dir)
         app = make_app(
             mirror,
             store,
             name,
             access,
-            etcd.relay(name),
+            etcd.make_proxy_relay(name),
             beside,
             processes,
             inbox,
             secrets_dir=places.secrets_dir,
-            drills=DrillSettings(config.backup.archive_every_s, schedule_of(config)),
-            record=RecordRoutes(
-                Reader(places.state_dir / RECORD_FILE, node, mirror.wall_s), changes
-            ),
+            drills=DrillApiSettings(config.backup.archive_every_s, read_drill_schedule(config)),
+            record=RecordRoutes(RecordReader(places.state_dir / RECORD_FILE, node, mirror.wall_s), changes),
             outside=NodeOutside(config, node, to_peers),
         )
         tls = server_context(places.tls_dir, client_required=False)
-        server = ApiServer(app, listening, tls, _door(config), access.knows)
+        server = ApiServer(app, listening, tls, _build_connection_gate(config), access.is_known_certificate)
         serving = asyncio.create_task(server.run())
-        tasks = [asyncio.create_task(_beat(writer, serving, inbox, setup.beat_s))]
+        tasks = [asyncio.create_task(_send_roster_to_agent(writer, serving, inbox, setup.beat_s))]
         peers = [api_url(config, each) for each in config.nodes if each != node]
-        tasks.append(asyncio.create_task(ask_peers(inbox, peers, to_peers)))
+        tasks.append(asyncio.create_task(poll_peer_reports(inbox, peers, to_peers)))
         if entries is not None:
-            tasks.append(asyncio.create_task(entries.follow()))
+            tasks.append(asyncio.create_task(entries.keep_refreshed()))
         if expected.has_cache:
-            tasks.append(asyncio.create_task(follow_cache(inbox, store, name)))
+            tasks.append(asyncio.create_task(poll_cache_report(inbox, store, name)))
         if expected.uses_origins:
-            tasks.append(asyncio.create_task(follow_origins(inbox, store, name)))
-        tasks.append(asyncio.create_task(follow_proofs(inbox, store, name)))
+            tasks.append(asyncio.create_task(poll_origins_report(inbox, store, name)))
+        tasks.append(asyncio.create_task(poll_service_proofs(inbox, store, name)))
         try:
             while True:
-                mirror.take(picture := await next_frame(reader))
-                changes.see(picture.tales)
+                mirror.apply_snapshot(picture := await read_frame(reader))
+                changes.observe_agent(picture.tales)
         finally:
             for task in tasks:
                 task.cancel()
@@ -147,47 +145,43 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
             writer.close()
 
 
-def _door(config: Config) -> Door:
+def _build_connection_gate(config: Config) -> ConnectionGate:
     known = [node.host for node in config.nodes.values()]
     known += [app.host for app in config.provision.apps.values()]
-    return Door.of(known, config.provision.api_clients)
+    return ConnectionGate.from_addresses(known, config.provision.api_clients)
 
 
-def access_of(config: Config, token: str | None, secrets_dir: Path) -> Access:
+def build_access_control(config: Config, token: str | None, secrets_dir: Path) -> AccessControl:
     """Return the lists of those who may call this node."""
     try:
         admitted = read_admissions(secrets_dir)
     except (FileMissing, FileUnsafe) as failure:
         _log.error("no deputy is admitted", why=failure.message)
-        admitted = dict.fromkeys(config.people, Admission(removed_wall_s=time.time()))
+        admitted = dict.fromkeys(config.people, DeputyAdmission(removed_wall_s=time.time()))
     people, databases = config.people.items(), list_database_nodes(config)
-    return Access(
+    return AccessControl(
         token if config.api.token else None,
         names=frozenset((OPERATOR, *databases)),
         witnesses=frozenset(config.nodes).difference(databases),
-        node_secret=_read_optional(secrets_dir, HEARTBEAT_KEY),
+        node_secret=_read_optional_secret(secrets_dir, HEARTBEAT_KEY),
         has_public_status=config.api.public_status,
-        deputies=frozenset(name_of_deputy(key) for key, each in people if each.deputy),
+        deputies=frozenset(deputy_common_name(key) for key, each in people if each.deputy),
         owner=next((each.name or key for key, each in people if not each.deputy), "the owner"),
         apps=frozenset(config.provision.apps),
-        fingerprints={
-            name_of_deputy(key): frozenset(each.fingerprints) for key, each in admitted.items()
-        },
-        people={
-            each.name or key: admitted.get(key, Admission()).removed_wall_s for key, each in people
-        },
-        entries=frozenset(map(name_of_entry, entry_machines(config))),
+        fingerprints={deputy_common_name(key): frozenset(each.fingerprints) for key, each in admitted.items()},
+        people={each.name or key: admitted.get(key, DeputyAdmission()).removed_wall_s for key, each in people},
+        entries=frozenset(map(entry_common_name, entry_machines(config))),
     )
 
 
-def expected_of(config: Config, provisioned_s: float | None = None) -> Expected:
+def expected_reporters(config: Config, provisioned_s: float | None = None) -> ExpectedReporters:
     """Return what should report on the customers.  `provision` gives every entry a proxy."""
-    apps = {name: canonical(app.host) for name, app in config.provision.apps.items()}
+    apps = {name: canonical_host(app.host) for name, app in config.provision.apps.items()}
     site = site_of(config)
     if site is not None and provisioned_s is not None:
-        apps |= {each.name: canonical(each.host) for each in site.machines}
+        apps |= {each.name: canonical_host(each.host) for each in site.machines}
     hosts = {name: urlsplit(each.url).hostname or "" for name, each in config.websites.items()}
-    return Expected(
+    return ExpectedReporters(
         tuple(apps.items()),
         tuple(config.websites),
         config.alerts.background_roles,
@@ -195,19 +189,19 @@ def expected_of(config: Config, provisioned_s: float | None = None) -> Expected:
         tuple(
             name
             for name, host in hosts.items()
-            if site and is_covered(domain_of(host), site.domains)
+            if site and is_covered_by_certificate(normalize_domain(host), site.domains)
         ),
         has_cache=config.cache.memory_mb is not None,
-        uses_origins=uses_origins(config),
+        uses_origins=needs_replication_origins(config),
         app_machines=() if provisioned_s is None else app_machines(config),
         workers=tuple(config.app.workers),
         run_once=config.app.run_once,
-        provers=_list_provers(config),
+        provers=_list_nodes_with_proofs(config),
     )
 
 
-def _list_provers(config: Config) -> tuple[str, ...]:
-    """Return the nodes to which `proof_duty.list_needs` gives a need."""
+def _list_nodes_with_proofs(config: Config) -> tuple[str, ...]:
+    """Return the nodes to which `proof_duty.list_required_services` gives a need."""
     site = site_of(config)
     steers = site is not None and (site.ttl_s is not None or site.floating is not None)
     if config.people or config.status_page.bucket:
@@ -215,8 +209,8 @@ def _list_provers(config: Config) -> tuple[str, ...]:
     return list_database_nodes(config) if steers or config.backup.kind is not None else ()
 
 
-async def _beat(
-    link: asyncio.StreamWriter, serving: asyncio.Task[None], inbox: Inbox, every_s: float
+async def _send_roster_to_agent(
+    link: asyncio.StreamWriter, serving: asyncio.Task[None], inbox: ReportInbox, every_s: float
 ) -> None:
     """Send the roster after each change, and regularly as a sign of life.
 
@@ -224,7 +218,7 @@ async def _beat(
     """
     while not serving.done():
         inbox.roster_changed.clear()
-        link.write(frame(inbox.roster()))
+        link.write(encode_frame(inbox.proxy_roster()))
         # A proxy that floods this process must not keep the agent busy.
         await asyncio.sleep(_BETWEEN_ROSTERS_S)
         with contextlib.suppress(TimeoutError):
@@ -233,10 +227,10 @@ async def _beat(
 
 
 def _read_token(secrets_dir: Path) -> str | None:
-    return _read_optional(secrets_dir, API_TOKEN)
+    return _read_optional_secret(secrets_dir, API_TOKEN)
 
 
-def _read_optional(secrets_dir: Path, name: str) -> str | None:
+def _read_optional_secret(secrets_dir: Path, name: str) -> str | None:
     """Read a secret.  Without the file, nothing that depends on it is accepted."""
     try:
         return read_secret(secrets_dir, name)

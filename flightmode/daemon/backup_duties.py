@@ -3,93 +3,98 @@
 from functools import partial
 from typing import TYPE_CHECKING
 
-from flightmode.backup.due import Plan
-from flightmode.backup.stanzas import list_ended
+from flightmode.backup.schedule import BackupSchedule
+from flightmode.backup.stanzas import list_earlier_stanzas
 from flightmode.config import locations_of
 from flightmode.daemon.factories import archive_config, postgres_config
-from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY
-from flightmode.model.protection import PROTECTION_DUTY
-from flightmode.postgres.major.old_wal import OldWal
-from flightmode.postgres.restore.server import Scratch
-from flightmode.postgres.wal.idle import ProbedPrimary
-from flightmode.postgres.wal.padding import pad
-from flightmode.postgres.wal.retention import Archiving
+from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY
+from flightmode.model.backup_protection import PROTECTION_DUTY
+from flightmode.postgres.major_upgrade.old_wal import OldWal
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.wal.idle_detection import IdleAwarePrimary
+from flightmode.postgres.wal.padding import pad_segment
+from flightmode.postgres.wal.retention import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.repository import ancestry_file
-from flightmode.repository.inherited_wal import inherit_wal
+from flightmode.repository.inherited_wal import copy_wal_from_old_stanza
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.steward.backups import (
     archive_from_standby,
     archive_wal,
     base_backup,
+    deletion_protection,
     highest_timeline,
-    old_version,
     pad_wal,
-    protection,
-    rehearsal,
+    pre_upgrade_backups,
+    restore_rehearsal,
     retain_wal,
 )
 from flightmode.steward.backups.forced_failovers import read_forced_failovers
-from flightmode.steward.duty import Duty, Where
+from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.store.port import Store
 
 if TYPE_CHECKING:
     from flightmode.config import Config
 
 
-def backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
+def build_backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
     """Build them.  Raises FlightmodeError, for example without a key for the storage."""
     own = postgres_config(config, node)
-    server, old_wal = Archiving(own), OldWal(own)
+    server, old_wal = LocalWal(own), OldWal(own)
     if config.backup.kind is None:
-        release = retain_wal.ReleaseWal(server)
+        release = retain_wal.ReleaseWalDuty(server)
         return (
-            Duty(retain_wal.NAME, Where.EVERYWHERE, 60.0, release.work),
-            Duty(old_version.NAME, Where.EVERYWHERE, 60.0, partial(old_version.discard, old_wal)),
+            Duty(retain_wal.NAME, DutyPlacement.EVERYWHERE, 60.0, release.work),
+            Duty(
+                pre_upgrade_backups.NAME,
+                DutyPlacement.EVERYWHERE,
+                60.0,
+                partial(pre_upgrade_backups.delete_old_wal, old_wal),
+            ),
         )
     storage = archive_config(config, node)
     archive = PgBackRest(storage)
     section, room = config.backup, locations_of(config, node).restored_dir
-    plan = Plan(section.full_every_days * 86400, section.every_hours * 3600, section.keep_full)
+    plan = BackupSchedule(section.full_every_days * 86400, section.every_hours * 3600, section.keep_full)
     reader = SegmentReader(own, room.with_name(f"{room.name}.wal"))
-    primary = ProbedPrimary(own)
+    primary = IdleAwarePrimary(own)
     place = f"{section.kind}:{section.endpoint}{section.host}/{section.bucket}{section.path}"
     forced = partial(read_forced_failovers, store, config.cluster.name)
-    keep = archive_wal.KeepArchive(
+    keep = archive_wal.WalArchiveDuty(
         primary,
         archive,
         reader,
         every_s=section.archive_every_s,
         place=place,
         read_forced=forced,
-        try_write=partial(archive.try_write, node),
-        inherit=partial(inherit_wal, storage),
+        try_write=partial(archive.write_test_file, node),
+        inherit=partial(copy_wal_from_old_stanza, storage),
     )
-    back_up = base_backup.BackUp(server, archive, plan)
-    hold = retain_wal.HoldWal(server)
-    lend = archive_from_standby.LendWal(server, archive)
+    back_up = base_backup.BaseBackupDuty(server, archive, plan)
+    hold = retain_wal.RetainWalDuty(server)
+    lend = archive_from_standby.StandbyArchiveDuty(server, archive)
     every_s = config.backup.rehearse_every_days * 86400
-    scratch = Scratch(own, room.with_name(f"{room.name}.rehearsal"))
-    highest = partial(highest_timeline.publish, config.cluster.name, store)
-    ancestry = partial(ancestry_file.read_own, storage)
+    scratch = ScratchServer(own, room.with_name(f"{room.name}.rehearsal"))
+    highest = partial(highest_timeline.publish_highest_timeline, config.cluster.name, store)
+    ancestry = partial(ancestry_file.read_full_ancestry, storage)
 
     def list_old_versions() -> list[PgBackRest]:
-        return [archive.reading(each, scratch.data_dir) for each in list_ended(ancestry())]
+        return [archive.read_only_client(each, scratch.data_dir) for each in list_earlier_stanzas(ancestry())]
 
-    rehearse = rehearsal.Rehearse(archive, scratch, every_s, list_old_versions)
-    old = old_version.OldVersion(old_wal, archive, archive.ended, ancestry, plan)
-    alone = partial(old.unless_undecided, keep.alone)
-    padding = partial(pad_wal.work, lambda: keep.ending, partial(pad, own))
-    trial = protection.TryProtection(archive.try_protection)
+    rehearse = restore_rehearsal.RehearsalDuty(archive, scratch, every_s, list_old_versions)
+    old = pre_upgrade_backups.OldVersionDuty(old_wal, archive, archive.old_stanza_client, ancestry, plan)
+    alone = partial(old.run_if_upgrade_final, keep.work_without_etcd)
+    padding = partial(pad_wal.pad_ending_segment, lambda: keep.ending, partial(pad_segment, own))
+    trial = deletion_protection.ProtectionCheckDuty(archive.check_delete_protection)
     return (
-        Duty(REHEARSAL_DUTY, Where.STANDBY, 15.0, rehearse.work),
-        Duty(ARCHIVE_DUTY, Where.LEADER, 5.0, keep.work, alone=alone, urgent=back_up.is_proving),
-        Duty(pad_wal.NAME, Where.EVERYWHERE, 5.0, padding),
-        Duty(old_version.NAME, Where.EVERYWHERE, 5.0, old.work),
-        Duty(BACKUP_DUTY, Where.LEADER, 5.0, back_up.work, urgent=back_up.is_proving),
-        Duty(highest_timeline.NAME, Where.EVERYWHERE, highest_timeline.EVERY_S, highest),
-        Duty(base_backup.HURRY, Where.EVERYWHERE, 5.0, back_up.hurry),
-        Duty(retain_wal.NAME, Where.EVERYWHERE, 10.0, hold.work),
-        Duty(archive_from_standby.NAME, Where.EVERYWHERE, archive_from_standby.EVERY_S, lend.work),
-        Duty(PROTECTION_DUTY, Where.LEADER, protection.EVERY_S, trial.work),
+        Duty(REHEARSAL_DUTY, DutyPlacement.STANDBY, 15.0, rehearse.work),
+        Duty(ARCHIVE_DUTY, DutyPlacement.LEADER, 5.0, keep.work, alone=alone, urgent=back_up.is_awaiting_proof),
+        Duty(pad_wal.NAME, DutyPlacement.EVERYWHERE, 5.0, padding),
+        Duty(pre_upgrade_backups.NAME, DutyPlacement.EVERYWHERE, 5.0, old.work),
+        Duty(BACKUP_DUTY, DutyPlacement.LEADER, 5.0, back_up.work, urgent=back_up.is_awaiting_proof),
+        Duty(highest_timeline.NAME, DutyPlacement.EVERYWHERE, highest_timeline.EVERY_S, highest),
+        Duty(base_backup.HURRY, DutyPlacement.EVERYWHERE, 5.0, back_up.checkpoint_if_urgent),
+        Duty(retain_wal.NAME, DutyPlacement.EVERYWHERE, 10.0, hold.work),
+        Duty(archive_from_standby.NAME, DutyPlacement.EVERYWHERE, archive_from_standby.EVERY_S, lend.work),
+        Duty(PROTECTION_DUTY, DutyPlacement.LEADER, deletion_protection.EVERY_S, trial.work),
     )

@@ -16,14 +16,14 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from flightmode.model import cache as names
-from flightmode.model.cache import GROUP, NODE, STEERER, WATCHER, CacheSeen, CacheSettings
-from flightmode.parts.cache.client import Client, Connection
+from flightmode.model import cache
+from flightmode.model.cache import GROUP, NODE, STEERER, WATCHER, CacheObservation, CacheSettings
+from flightmode.parts.cache.client import CacheAdminClient, CacheConnection
 from flightmode.parts.cache.eviction import keep_evicting
 from flightmode.parts.cache.flush_guard import guard_queues
-from flightmode.parts.cache.reload import digest_fixed_settings, load_secrets
-from flightmode.parts.cache.rules import sentinels as rules
-from flightmode.pki.files import write_private
+from flightmode.parts.cache.reload import digest_fixed_settings, reload_secrets
+from flightmode.parts.cache.rules import startup
+from flightmode.pki.private_files import write_private
 from flightmode.signals import reset_signals
 from flightmode.store import codec
 
@@ -34,106 +34,104 @@ _BACK_S: Final = 600.0
 """How long a restarted server may take to copy its primary."""
 
 
-class Local:
+class LocalCacheNode:
     """The cache's part of this node."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self.settings = codec.load(CacheSettings, (directory / names.SETTINGS).read_bytes())
+        self.settings = codec.load(CacheSettings, (directory / cache.SETTINGS).read_bytes())
         self.me, self.cache = self.settings.host, self.settings.cache
         self._tls = ssl.create_default_context(cafile=directory / "tls" / "ca.crt")
         self._tls.load_cert_chain(directory / "tls" / "peer.pem")
         self.data = Path(self.settings.state_dir, Path(self.settings.program).name)
         # Among the data files, so that it goes when somebody deletes them.
         self.complete = self.data / "appendonlydir" / "complete"
-        self.started = Path(self.settings.run_dir, names.STARTED)
+        self.started = Path(self.settings.run_dir, cache.STARTED)
 
-    def client(self, account: str = WATCHER) -> Client:
-        return Client(self.cache, self._tls, dict(self.settings.passwords)[account], account)
+    def build_client(self, account: str = WATCHER) -> CacheAdminClient:
+        return CacheAdminClient(self.cache, self._tls, dict(self.settings.passwords)[account], account)
 
-    def become(self, name: str, room: str, lines: str, *options: str) -> None:
+    def exec_with_config(self, name: str, room: str, lines: str, *options: str) -> None:
         """Run the program on a copy of the file `name`, with more lines."""
         copy, program = Path(room, name), self.settings.program
         write_private(copy, (self.directory / name).read_text() + lines)
         os.execv(program, [program, str(copy), *options])
 
 
-def run_sentinel(local: Local) -> None:
+def run_sentinel(local: LocalCacheNode) -> None:
     """Become the Sentinel."""
-    path = Path(local.settings.state_dir, names.SENTINEL_CONF)
+    path = Path(local.settings.state_dir, cache.SENTINEL_CONF)
     before = path.read_text(errors="replace") if path.exists() else ""
-    lines = rules.sentinel_state(local.settings, before, asyncio.run(local.client().look()))
-    local.become(names.SENTINEL_CONF, local.settings.state_dir, lines, "--sentinel")
+    lines = startup.render_sentinel_state(local.settings, before, asyncio.run(local.build_client().observe_all()))
+    local.exec_with_config(cache.SENTINEL_CONF, local.settings.state_dir, lines, "--sentinel")
 
 
-def run_server(local: Local) -> None:
+def run_server(local: LocalCacheNode) -> None:
     """Wait until the server's role is clear, and become the server."""
     write_private(local.started, digest_fixed_settings(local.directory))
     began_s, told = time.monotonic(), ""
     while True:
-        seen, waited_s = asyncio.run(local.client().look()), time.monotonic() - began_s
+        seen, waited_s = asyncio.run(local.build_client().observe_all()), time.monotonic() - began_s
         has_data = local.complete.exists()
-        role = rules.server_start(local.me, seen, has_data=has_data, waited_s=waited_s)
-        if isinstance(role, rules.Start):
+        role = startup.decide_server_start(local.me, seen, has_data=has_data, waited_s=waited_s)
+        if isinstance(role, startup.StartCacheServer):
             break
         if role.why != told:
             print(f"waiting: {role.why}", file=sys.stderr)
         told = role.why
-        time.sleep(_POLL_S if waited_s < rules.YIELDS_S else 2.0)
+        time.sleep(_POLL_S if waited_s < startup.YIELDS_S else 2.0)
         # `provision` may have replaced a node meanwhile.
-        local = Local(local.directory)
+        local = LocalCacheNode(local.directory)
     local.data.mkdir(mode=0o700, exist_ok=True)
     lines = f"dir {local.data}\nreplica-priority 0\n"
     lines += f"replicaof {role.follows} {local.cache.server_port}\n" if role.follows else ""
     python = [sys.executable, *sys.orig_argv[1:-2]]
     # They stay in the unit's cgroup, so they end with the server.
-    for program in ([*repeat_beside(os.getpid()), *python, "evict"], [*python, "admit"]):
+    for program in ([*build_respawn_argv(os.getpid()), *python, "evict"], [*python, "admit"]):
         subprocess.run(["setsid", "--fork", *program, str(local.directory)], check=True)
-    local.become(names.SERVER_CONF, local.settings.run_dir, lines)
+    local.exec_with_config(cache.SERVER_CONF, local.settings.run_dir, lines)
 
 
-def repeat_beside(pid: int) -> list[str]:
+def build_respawn_argv(pid: int) -> list[str]:
     """Return the words that run a command again whenever it ends, while that process lives."""
     return ["/bin/sh", "-c", f'while kill -0 {pid}; do "$@"; sleep 1; done', "sh"]
 
 
-async def admit(local: Local) -> None:
+async def allow_promotion(local: LocalCacheNode) -> None:
     """Let the Sentinels promote the starting server, once it has the data."""
-    had_data, began_s, client = local.complete.exists(), time.monotonic(), local.client(NODE)
+    had_data, began_s, client = local.complete.exists(), time.monotonic(), local.build_client(NODE)
     while True:
-        server, waited_s = await client.server(local.me), time.monotonic() - began_s
-        if server and rules.may_be_promoted(server, had_data=had_data, waited_s=waited_s):
+        server, waited_s = await client.observe_server(local.me), time.monotonic() - began_s
+        if server and startup.may_be_promoted(server, had_data=had_data, waited_s=waited_s):
             try:
                 write_private(local.complete, "")
-                await client.ask(
-                    local.me, local.cache.server_port, "CONFIG SET replica-priority 100"
-                )
+                await client.send_commands(local.me, local.cache.server_port, "CONFIG SET replica-priority 100")
             except OSError as failure:
                 print(f"can't make this server promotable yet: {failure!r}", file=sys.stderr)
             else:
                 return
-        await asyncio.sleep(_POLL_S if waited_s < rules.YIELDS_S else 2.0)
+        await asyncio.sleep(_POLL_S if waited_s < startup.YIELDS_S else 2.0)
 
 
-async def keep_room(local: Local) -> None:
+async def evict_when_full(local: LocalCacheNode) -> None:
     """Evict cached values whenever this server is a primary that fills up.  Never returns.
 
     It also keeps `cache.clear()` from erasing a queue.
     """
     # In the middle of an upgrade the file may be missing.  The server then still evicts by itself.
-    path = local.directory / names.EVICTION
+    path = local.directory / cache.EVICTION
     policy = path.read_text().strip() if path.exists() else "noeviction"
     async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(_keep_connected(local, partial(keep_evicting, policy=policy)))
-        tasks.create_task(_keep_connected(local, guard_queues))
+        tasks.create_task(_run_with_reconnect(local, partial(keep_evicting, policy=policy)))
+        tasks.create_task(_run_with_reconnect(local, guard_queues))
 
 
-async def _keep_connected(local: Local, work: Callable[[Connection], Awaitable[None]]) -> None:
+async def _run_with_reconnect(local: LocalCacheNode, work: Callable[[CacheConnection], Awaitable[None]]) -> None:
     told = ""
     while True:
         try:
             # A reload may have changed the password and the certificates.
-            client = Local(local.directory).client(NODE)
+            client = LocalCacheNode(local.directory).build_client(NODE)
             async with client.connect_to_server(local.me) as connection:
                 await work(connection)
         except OSError as failure:
@@ -143,78 +141,80 @@ async def _keep_connected(local: Local, work: Callable[[Connection], Awaitable[N
             await asyncio.sleep(_POLL_S)
 
 
-async def hand_over(local: Local) -> None:
+async def fail_over_before_stop(local: LocalCacheNode) -> None:
     """Before the primary stops, have the Sentinels promote its replica.
 
     Writes are paused first, so the replica has all that were acknowledged.
     """
-    seen = await local.client().look()
+    seen = await local.build_client().observe_all()
     if seen.primary != local.me or not seen.replicas:
         return
     pause = f"CLIENT PAUSE {3000 * _HANDS_OVER_S:.0f} WRITE"
-    await local.client(NODE).ask(local.me, local.cache.server_port, pause)
+    await local.build_client(NODE).send_commands(local.me, local.cache.server_port, pause)
     able = next(each.host for each in seen.sentinels if each.candidates)
-    steerer = replace(local.client(STEERER), account="default")
-    await steerer.ask(able, local.cache.sentinel_port, f"SENTINEL FAILOVER {GROUP}")
-    await _until(
-        local, _HANDS_OVER_S, lambda now: ["a new primary"] * (now.named in (None, local.me))
+    steerer = replace(local.build_client(STEERER), account="default")
+    await steerer.send_commands(able, local.cache.sentinel_port, f"SENTINEL FAILOVER {GROUP}")
+    await _wait_until_healthy(
+        local, _HANDS_OVER_S, lambda now: ["a new primary"] * (now.elected_primary_host in (None, local.me))
     )
 
 
-async def reload_server(local: Local) -> None:
+async def reload_server(local: LocalCacheNode) -> None:
     """Give the running server its new secrets.  Raises OSError if it needs a restart."""
     began_ns = time.time_ns()
     if local.started.read_text() != digest_fixed_settings(local.directory):
         raise OSError("more than the server's secrets have changed")
     async with asyncio.timeout(_RELOADS_S):
-        await load_secrets(local.client(NODE), local.me, local.directory)
+        await reload_secrets(local.build_client(NODE), local.me, local.directory)
     os.utime(local.started, ns=(began_ns, began_ns))
 
 
-async def restart(local: Local, unit: str, *, only_replica: bool = False) -> None:
+async def restart_unit(local: LocalCacheNode, unit: str, *, only_replica: bool = False) -> None:
     """Restart a unit, and wait until the cache has all that it had before."""
-    before = await local.client().look()
+    before = await local.build_client().observe_all()
     if only_replica and local.me not in before.replicas:
         return
     process = await asyncio.create_subprocess_exec("systemctl", "restart", unit)
     if await process.wait() != 0:
         raise OSError(f"{unit} does not restart: see `journalctl -u {unit}`")
-    await _until(local, _BACK_S, lambda now: rules.lost_since(before, now))
+    await _wait_until_healthy(local, _BACK_S, lambda now: startup.list_unrecovered_members(before, now))
 
 
-async def check(local: Local) -> None:
+async def check_local_cache(local: LocalCacheNode) -> None:
     """Raise OSError unless this node's Sentinel and server answer."""
-    client, has_server = local.client(), any(e.host == local.me for e in local.cache.servers)
-    if await client.sentinel(local.me) is None:
-        raise OSError(f"its Sentinel does not answer: see `journalctl -u {names.SENTINEL}`")
-    if has_server and await client.server(local.me) is None:
-        raise OSError(f"its server does not answer: see `journalctl -u {names.SERVER}`")
+    client, has_server = local.build_client(), any(e.host == local.me for e in local.cache.servers)
+    if await client.observe_sentinel(local.me) is None:
+        raise OSError(f"its Sentinel does not answer: see `journalctl -u {cache.SENTINEL}`")
+    if has_server and await client.observe_server(local.me) is None:
+        raise OSError(f"its server does not answer: see `journalctl -u {cache.SERVER}`")
 
 
-async def _until(local: Local, within_s: float, lacks: Callable[[CacheSeen], list[str]]) -> None:
+async def _wait_until_healthy(
+    local: LocalCacheNode, within_s: float, lacks: Callable[[CacheObservation], list[str]]
+) -> None:
     until_s = time.monotonic() + within_s
-    while lacking := lacks(await local.client().look()):
+    while lacking := lacks(await local.build_client().observe_all()):
         if time.monotonic() > until_s:
             raise TimeoutError(f"after {within_s:.0f} s, the cache lacks {', '.join(lacking)}")
         await asyncio.sleep(_POLL_S)
 
 
-VERBS: Final[dict[str, Callable[[Local], None]]] = {
+VERBS: Final[dict[str, Callable[[LocalCacheNode], None]]] = {
     "sentinel": run_sentinel,
     "server": run_server,
-    "admit": lambda local: asyncio.run(admit(local)),
-    "evict": lambda local: asyncio.run(keep_room(local)),
-    "hand-over": lambda local: asyncio.run(hand_over(local)),
-    "check": lambda local: asyncio.run(check(local)),
+    "admit": lambda local: asyncio.run(allow_promotion(local)),
+    "evict": lambda local: asyncio.run(evict_when_full(local)),
+    "hand-over": lambda local: asyncio.run(fail_over_before_stop(local)),
+    "check": lambda local: asyncio.run(check_local_cache(local)),
     "reload-server": lambda local: asyncio.run(reload_server(local)),
-    "restart-sentinel": lambda local: asyncio.run(restart(local, names.SENTINEL)),
-    "restart-server": lambda local: asyncio.run(restart(local, names.SERVER)),
-    "restart-replica": lambda local: asyncio.run(restart(local, names.SERVER, only_replica=True)),
+    "restart-sentinel": lambda local: asyncio.run(restart_unit(local, cache.SENTINEL)),
+    "restart-server": lambda local: asyncio.run(restart_unit(local, cache.SERVER)),
+    "restart-replica": lambda local: asyncio.run(restart_unit(local, cache.SERVER, only_replica=True)),
 }
 
 if __name__ == "__main__":
     reset_signals()
     try:
-        VERBS[sys.argv[1]](Local(Path(sys.argv[2])))
+        VERBS[sys.argv[1]](LocalCacheNode(Path(sys.argv[2])))
     except OSError as failure:
         sys.exit(str(failure) or "the cache does not answer")

@@ -4,28 +4,28 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from flightmode.config import locations_of
-from flightmode.config.derive import cache_of
-from flightmode.model.cache import DUTY, WATCHER_SECRET, CacheSeen
-from flightmode.parts.cache.client import Client
+from flightmode.config.derived_values import cache_of
+from flightmode.model.cache import DUTY, WATCHER_SECRET, CacheObservation
+from flightmode.parts.cache.client import CacheAdminClient
 from flightmode.parts.cache.steward.monitor import EVERY_S, watch_cache
-from flightmode.pki.files import APPS
 from flightmode.pki.passwords import read_secret
-from flightmode.pki.tls_contexts import hasty_context
-from flightmode.steward.duty import Duty, Where
+from flightmode.pki.private_files import APPS
+from flightmode.pki.tls_contexts import fast_client_context
+from flightmode.steward.duty import Duty, DutyPlacement
 
 if TYPE_CHECKING:
     from flightmode.config import Config
 
 
-def cache_duties(config: "Config", node: str) -> tuple[Duty, ...]:
+def build_cache_duties(config: "Config", node: str) -> tuple[Duty, ...]:
     """Build the duty, if there is a cache.  A missing file fails a round, and not the steward."""
     cache, places = cache_of(config), locations_of(config, node)
     if cache is None:
         return ()
 
-    async def look() -> CacheSeen:
-        tls = hasty_context(places.tls_dir)
+    async def look() -> CacheObservation:
+        tls = fast_client_context(places.tls_dir)
         tls.load_verify_locations(cafile=places.tls_dir / APPS)
-        return await Client(cache, tls, read_secret(places.secrets_dir, WATCHER_SECRET)).look()
+        return await CacheAdminClient(cache, tls, read_secret(places.secrets_dir, WATCHER_SECRET)).observe_all()
 
-    return (Duty(DUTY, Where.ANYWHERE, EVERY_S, partial(watch_cache, look)),)
+    return (Duty(DUTY, DutyPlacement.ANYWHERE, EVERY_S, partial(watch_cache, look)),)

@@ -11,10 +11,10 @@ import time
 from pathlib import Path
 from typing import Final
 
-from flightmode.model import cache as names
+from flightmode.model import cache
 from flightmode.signals import reset_signals
 
-_UNIT: Final = Path("/etc/systemd/system", names.PROXY)
+_UNIT: Final = Path("/etc/systemd/system", cache.PROXY)
 _WITHIN_S: Final = 30.0
 _HAS_NEW_CAS: Final = "has-new-cas"
 """A file in the run directory.  After new CAs, HAProxy 2.6 only pretends to take a certificate,
@@ -23,22 +23,22 @@ and then crashes at the next CAs."""
 
 def reload_proxy(directory: Path, run_dir: Path) -> None:
     """Load the secrets, and note when.  Raises OSError."""
-    admin, marker = run_dir / names.PROXY_ADMIN, run_dir / names.STARTED
+    admin, marker = run_dir / cache.PROXY_ADMIN, run_dir / cache.STARTED
     began_ns = time.time_ns()
     # HAProxy creates its socket when it starts.
-    for path in (directory / names.PROXY_CONF, directory / names.PROXY_STATE, _UNIT):
+    for path in (directory / cache.PROXY_CONF, directory / cache.PROXY_STATE, _UNIT):
         if path.exists() and _is_newer(path, admin):
             raise OSError(f"{path.name} has changed")
     loaded = marker if marker.exists() else admin
     if _is_newer(certificate := directory / "tls/peer.pem", loaded):
         if (run_dir / _HAS_NEW_CAS).exists():
             raise OSError("HAProxy takes no certificate after new CAs")
-        _commit_file(admin, "cert", certificate)
+        _update_haproxy_tls_file(admin, "cert", certificate)
     if _is_newer(authorities := directory / "tls/ca.crt", loaded):
         (run_dir / _HAS_NEW_CAS).touch()
-        _commit_file(admin, "ca-file", authorities)
-    logins = directory / names.PROXY_LOGIN
-    if _send(admin, f"set map {logins} {logins.read_text().strip()}"):
+        _update_haproxy_tls_file(admin, "ca-file", authorities)
+    logins = directory / cache.PROXY_LOGIN
+    if _send_admin_command(admin, f"set map {logins} {logins.read_text().strip()}"):
         raise OSError(f"HAProxy refuses {logins.name}")
     marker.touch()
     os.utime(marker, ns=(began_ns, began_ns))
@@ -48,15 +48,15 @@ def _is_newer(path: Path, other: Path) -> bool:
     return path.stat().st_mtime_ns > other.stat().st_mtime_ns
 
 
-def _commit_file(admin: Path, kind: str, path: Path) -> None:
+def _update_haproxy_tls_file(admin: Path, kind: str, path: Path) -> None:
     # An interrupted run may have left a transaction open.
-    _send(admin, f"abort ssl {kind} {path}")
-    _send(admin, f"set ssl {kind} {path} <<\n{path.read_text().strip()}\n")
-    if "Success!" not in (said := _send(admin, f"commit ssl {kind} {path}")):
+    _send_admin_command(admin, f"abort ssl {kind} {path}")
+    _send_admin_command(admin, f"set ssl {kind} {path} <<\n{path.read_text().strip()}\n")
+    if "Success!" not in (said := _send_admin_command(admin, f"commit ssl {kind} {path}")):
         raise OSError(f"HAProxy refuses {path.name}: {said}")
 
 
-def _send(admin: Path, command: str) -> str:
+def _send_admin_command(admin: Path, command: str) -> str:
     with socket.socket(socket.AF_UNIX) as link:
         link.settimeout(_WITHIN_S)
         link.connect(str(admin))

@@ -2,20 +2,20 @@
 
 from typing import TYPE_CHECKING
 
-from flightmode.model.drill import Kind
+from flightmode.model.drill import DrillKind
 
 if TYPE_CHECKING:
     from flightmode.config import Config
-    from flightmode.parts.drills.rules.schedule import Schedule
+    from flightmode.parts.drills.rules.schedule import DrillSchedule
 
 
-def schedule_of(config: "Config") -> "Schedule | None":
+def read_drill_schedule(config: "Config") -> "DrillSchedule | None":
     """Return [drills], or None if it has no schedule."""
     drills = config.drills
     if drills.schedule is None:
         return None
     # Imported here, because a cluster without a schedule does not need the cron library.
-    from flightmode.parts.drills.rules.schedule import Schedule
+    from flightmode.parts.drills.rules.schedule import DrillSchedule
 
-    kinds = tuple(map(Kind, drills.kinds))
-    return Schedule(drills.schedule, drills.time_zone, kinds, drills.quiet_s)
+    kinds = tuple(map(DrillKind, drills.kinds))
+    return DrillSchedule(drills.schedule, drills.time_zone, kinds, drills.quiet_s)

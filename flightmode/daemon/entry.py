@@ -13,95 +13,95 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.agent.clock import SystemClock
-from flightmode.daemon.log import log_as_json, log_unforeseen
+from flightmode.daemon.json_logging import configure_json_logging, log_uncaught_error
 from flightmode.errors import EntryError, EntryFilesUnusable, HaproxyRefuses, HaproxySilent
-from flightmode.model.entry import Site
+from flightmode.model.entry import EntrySite
 from flightmode.model.entry_settings import DIRECTORY, EntrySettings
-from flightmode.parts.drills.fault.client import own_faults
-from flightmode.parts.entry.controller.controller import Controller
-from flightmode.parts.entry.controller.drill_fault import DrillFault
-from flightmode.parts.entry.controller.planner import SITE, Planner
-from flightmode.parts.entry.controller.shipped import (
-    name_of,
+from flightmode.parts.drills.fault.runner_client import local_fault_client
+from flightmode.parts.entry.controller.controller import EntryController
+from flightmode.parts.entry.controller.drill_fault import DrillFaultRelay
+from flightmode.parts.entry.controller.planner import SITE, HaproxyPlanner
+from flightmode.parts.entry.controller.provisioned_files import (
+    hashed_file_name,
     read_certificate,
+    read_provisioned_files,
     read_settings,
-    read_shipped,
 )
-from flightmode.parts.entry.controller.state_dir import StateDir
-from flightmode.parts.entry.floating.announcer import Announcer, anycast_hook
-from flightmode.parts.entry.haproxy.judge import PROGRAM
-from flightmode.parts.entry.haproxy.master import Master
-from flightmode.parts.entry.rules.haproxy_config import stamp_of
+from flightmode.parts.entry.controller.state_dir import EntryStateDir
+from flightmode.parts.entry.floating.anycast_announcer import AnycastAnnouncer, load_anycast_hook
+from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
+from flightmode.parts.entry.haproxy.validate import PROGRAM
+from flightmode.parts.entry.rules.haproxy_config import plan_marker_backend
 from flightmode.signals import reset_signals
 
 CHECK_S: Final = 30.0
 
 
-def settings_of(directory: Path) -> EntrySettings:
+def load_entry_settings(directory: Path) -> EntrySettings:
     """Return the shipped settings.  If they are damaged, the installed entry uses its last ones."""
     try:
         return read_settings(directory)
     except EntryFilesUnusable:
-        usual = Path(EntrySettings("", Site((), ()), ()).state_dir)
-        plan = StateDir(usual).plan() if directory == Path(DIRECTORY) else None
+        usual = Path(EntrySettings("", EntrySite((), ()), ()).state_dir)
+        plan = EntryStateDir(usual).load_plan() if directory == Path(DIRECTORY) else None
         if plan is None:
             raise
         return plan.setup.settings
 
 
-async def prepare(directory: Path, program: str = PROGRAM) -> list[str]:
+async def prepare_haproxy_config(directory: Path, program: str = PROGRAM) -> list[str]:
     """Leave a configuration with which HAProxy starts, and return what was left out of it.
 
     Raises EntryError if there is none.
     """
-    state, clock = StateDir(Path(settings_of(directory).state_dir), program), SystemClock()
-    async with state.locked():
-        _, problems = await Planner(directory, state, clock.now_s, clock.wall_s).update(None)
+    state, clock = (EntryStateDir(Path(load_entry_settings(directory).state_dir), program), SystemClock())
+    async with state.hold_lock():
+        _, problems = await HaproxyPlanner(directory, state, clock.now_s, clock.wall_s).update_plan(None)
         if problems and not state.config.exists():
             raise HaproxyRefuses("; ".join(problems))
         if problems:
-            await state.judge()
+            await state.validate_config()
     return problems
 
 
-async def check(directory: Path, within_s: float = CHECK_S) -> None:
+async def wait_for_haproxy_config(directory: Path, within_s: float = CHECK_S) -> None:
     """Wait until the running HAProxy has what the directory asks for.  Raises EntryError.
 
     It writes nothing, so root may run it.
     """
-    setup = read_shipped(directory).setup
+    setup = read_provisioned_files(directory).setup
     is_own = setup.settings.site.has_own_certificate
-    certificate = name_of(SITE, read_certificate(directory)) if is_own else None
-    state, master = StateDir(Path(setup.settings.state_dir)), Master(Path(setup.settings.run_dir))
+    certificate = hashed_file_name(SITE, read_certificate(directory)) if is_own else None
+    state, master = (EntryStateDir(Path(setup.settings.state_dir)), HaproxyMaster(Path(setup.settings.run_dir)))
     clock = SystemClock()
     ends_s = clock.now_s() + within_s
     while True:
         try:
-            rows, plan = (await master.workers()).current.rows, state.plan()
+            rows, plan = (await master.read_worker_stats()).current.rows, state.load_plan()
         except HaproxySilent:
             if clock.now_s() >= ends_s:
                 raise
         else:
-            is_loaded = plan is not None and plan.setup == setup and stamp_of(plan) in rows
+            is_loaded = plan is not None and plan.setup == setup and plan_marker_backend(plan) in rows
             if plan and is_loaded and certificate in (None, plan.certificate):
                 return
             if clock.now_s() >= ends_s:
-                why = state.problem() or f"the controller has not loaded them in {within_s:g} s"
+                why = state.read_problem() or f"the controller has not loaded them in {within_s:g} s"
                 raise HaproxyRefuses(f"HAProxy runs without the files in {directory}: {why}")
         await asyncio.sleep(0.2)
 
 
-async def control(directory: Path, program: str = PROGRAM) -> None:
+async def run_controller(directory: Path, program: str = PROGRAM) -> None:
     """Run the controller until SIGTERM or SIGINT."""
-    settings, clock = settings_of(directory), SystemClock()
-    state = StateDir(Path(settings.state_dir), program)
-    controller = Controller(directory, settings, state, clock.now_s, clock.wall_s)
-    if (hook := anycast_hook(settings, directory)) is not None:
-        controller.observers.append(Announcer(hook, clock.now_s, controller.wake).observe)
-    fault = DrillFault(own_faults(), clock.now_s, controller.wake)
-    controller.observers.append(lambda report, _site, _: fault.observe(report, controller.orders))
+    settings, clock = load_entry_settings(directory), SystemClock()
+    state = EntryStateDir(Path(settings.state_dir), program)
+    controller = EntryController(directory, settings, state, clock.now_s, clock.wall_s)
+    if (hook := load_anycast_hook(settings, directory)) is not None:
+        controller.observers.append(AnycastAnnouncer(hook, clock.now_s, controller.wake).update_route)
+    fault = DrillFaultRelay(local_fault_client(), clock.now_s, controller.wake)
+    controller.observers.append(lambda report, _site, _: fault.relay_and_report(report, controller.orders))
     loop = asyncio.get_running_loop()
-    loop.set_exception_handler(log_unforeseen)
+    loop.set_exception_handler(log_uncaught_error)
     running = asyncio.create_task(controller.run())
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, running.cancel)
@@ -118,15 +118,15 @@ def main(argv: Sequence[str] | None = None) -> int:
     mode.add_argument("--check", action="store_true", help="wait until HAProxy has loaded it")
     parser.add_argument("--haproxy", default=PROGRAM, help="the program that judges it")
     asked = parser.parse_args(argv)
-    log_as_json()
+    configure_json_logging()
     try:
         if asked.prepare:
-            for problem in asyncio.run(prepare(asked.directory, asked.haproxy)):
+            for problem in asyncio.run(prepare_haproxy_config(asked.directory, asked.haproxy)):
                 print(f"HAProxy starts, but {problem}", file=sys.stderr)
         elif asked.check:
-            asyncio.run(check(asked.directory))
+            asyncio.run(wait_for_haproxy_config(asked.directory))
         else:
-            asyncio.run(control(asked.directory, asked.haproxy))
+            asyncio.run(run_controller(asked.directory, asked.haproxy))
     except (EntryError, OSError) as raised:
         wrong = raised if isinstance(raised, EntryError) else EntryFilesUnusable(str(raised))
         print(f"{wrong}\nNext: {wrong.hint_text}", file=sys.stderr)

@@ -11,32 +11,32 @@ from typing import TYPE_CHECKING, Final
 
 from flightmode.agent.clock import SystemClock
 from flightmode.config import etcd_endpoints, locations_of
-from flightmode.config.derive import hba_of, parameters_of
+from flightmode.config.derived_values import client_hba_lines, postgres_parameters
 from flightmode.errors import FlightmodeError, NoBackups
 from flightmode.machine.memory import memory_mb
 from flightmode.machine.nat import listen_address
-from flightmode.model.contact import bracketed
 from flightmode.model.member import NodeKind
+from flightmode.model.node_contact import bracket_ipv6
 from flightmode.model.node_users import POSTGRES_TLS
-from flightmode.model.order_keys import OrderKeys
+from flightmode.model.signing_keys import OrderKeys
 from flightmode.pki import client_context, read_secret
-from flightmode.pki.files import CLIENTS
-from flightmode.pki.order_keys import read_order_keys
-from flightmode.postgres.datadir.offline_state import major_of
-from flightmode.postgres.settings import Peer, PostgresConfig
-from flightmode.postgres.system.bin_dir import bin_dir_of, find_bin_dir
-from flightmode.postgres.system.os_user import system_user
+from flightmode.pki.private_files import CLIENTS
+from flightmode.pki.signing_keys import read_order_keys
+from flightmode.postgres.datadir.offline_state import read_major_version
+from flightmode.postgres.settings import PostgresConfig, PostgresPeer
+from flightmode.postgres.system.bin_dir import expected_bin_dir, find_bin_dir
+from flightmode.postgres.system.os_user import look_up_system_user
 from flightmode.process.guarded_path import GuardedPath
-from flightmode.repository.ancestry_file import read_renewed
+from flightmode.repository.ancestry_file import read_passphrase_stanzas
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import PASSPHRASE, ArchiveConfig, needed_secrets
+from flightmode.repository.settings import PASSPHRASE, ArchiveConfig, required_secret_names
 from flightmode.store.etcd import EtcdStore
 
 if TYPE_CHECKING:
     from flightmode.config import Config
 
 MakeContext = Callable[[Path], ssl.SSLContext]
-"""Builds a TLS context: `pki.client_context` or `hasty_context`."""
+"""Builds a TLS context: `pki.client_context` or `fast_client_context`."""
 
 
 def postgres_config(config: "Config", node: str, major: int | None = None) -> PostgresConfig:
@@ -45,13 +45,13 @@ def postgres_config(config: "Config", node: str, major: int | None = None) -> Po
     Raises ConfigInvalid if its system user or its programs are missing.
     """
     places, me = locations_of(config, node), config.nodes[node]
-    user = system_user(config.postgres.user)
-    major = major or _major_here(config, places.data_dir)
+    user = look_up_system_user(config.postgres.user)
+    major = major or _local_postgres_major(config, places.data_dir)
     # `provision` gives PostgreSQL a certificate of its own.
     tls_dir = places.tls_dir.with_name(POSTGRES_TLS)
     tls_dir = tls_dir if os.path.exists(tls_dir / "node.key") else places.tls_dir
     peers = tuple(
-        Peer(name, each.host, each.postgres_port)
+        PostgresPeer(name, each.host, each.postgres_port)
         for name, each in config.nodes.items()
         if name != node and each.kind is NodeKind.DATABASE
     )
@@ -60,14 +60,14 @@ def postgres_config(config: "Config", node: str, major: int | None = None) -> Po
         host=me.host,
         port=me.postgres_port,
         data_dir=GuardedPath(places.data_dir),
-        bin_dir=find_bin_dir(programs_of(config, major), major),
+        bin_dir=find_bin_dir(postgres_bin_dir(config, major), major),
         socket_dir=GuardedPath(places.socket_dir),
         secrets_dir=places.secrets_dir,
         log=GuardedPath(places.postgres_log),
         tls_dir=tls_dir if config.postgres.tls else None,
         peers=peers,
-        parameters=parameters_of(config),
-        hba=hba_of(config),
+        parameters=postgres_parameters(config),
+        hba=client_hba_lines(config),
         user=user.pw_name,
         uid=user.pw_uid,
         gid=user.pw_gid,
@@ -81,23 +81,23 @@ def postgres_config(config: "Config", node: str, major: int | None = None) -> Po
     )
 
 
-def programs_of(config: "Config", major: int) -> Path:
+def postgres_bin_dir(config: "Config", major: int) -> Path:
     """Return where that major's programs should be."""
     configured = config.postgres.bin_dir
     if configured is not None and major == config.cluster.postgres_major:
         return configured
-    return bin_dir_of(configured, major)
+    return expected_bin_dir(configured, major)
 
 
-def _major_here(config: "Config", data_dir: Path) -> int:
+def _local_postgres_major(config: "Config", data_dir: Path) -> int:
     """Return the data's major, because flightmode.toml is behind after a major upgrade.
 
     Without data, or without programs for it, return the configured one.
     """
     with suppress(FlightmodeError, OSError):
-        major = major_of(data_dir)
+        major = read_major_version(data_dir)
         if major != config.cluster.postgres_major:
-            find_bin_dir(programs_of(config, major), major)
+            find_bin_dir(postgres_bin_dir(config, major), major)
         return major
     return config.cluster.postgres_major
 
@@ -106,7 +106,7 @@ _AGENTS: Final = ("cluster", "nodes", "timing", "guards", "tls", "secrets", "pat
 """The sections of flightmode.toml that an agent uses."""
 
 
-class Rereading:
+class ConfigReloader:
     """Rereads flightmode.toml for the PostgreSQL settings that need no restart of the agent."""
 
     def __init__(self, read: Callable[[], "Config"], began: "Config", node: str) -> None:
@@ -118,16 +118,18 @@ class Rereading:
     def __call__(self) -> PostgresConfig:
         now = self._read()
         self.waits = tuple(
-            f"[{name}]" for name in _AGENTS if _rest(now, name) != _rest(self._began, name)
+            f"[{name}]"
+            for name in _AGENTS
+            if _non_reloadable_settings(now, name) != _non_reloadable_settings(self._began, name)
         )
         self._last = now
         return self.with_last_settings(postgres_config(self._began, self._node))
 
     def with_last_settings(self, config: PostgresConfig) -> PostgresConfig:
         """Return `config` with the parameters and access rules of the last reading."""
-        return replace(config, parameters=parameters_of(self._last), hba=hba_of(self._last))
+        return replace(config, parameters=postgres_parameters(self._last), hba=client_hba_lines(self._last))
 
-    def backups(self) -> PgBackRest:
+    def build_backup_client(self) -> PgBackRest:
         """Build the repository's client.  Raises like `archive_config`.
 
         It has its own locks, apart from the steward's.
@@ -136,7 +138,7 @@ class Rereading:
         return PgBackRest(replace(found, home=found.home.with_name(f"{found.home.name}.refill")))
 
 
-def _rest(config: "Config", section: str) -> object:
+def _non_reloadable_settings(config: "Config", section: str) -> object:
     """Return a section without the keys that a reload applies."""
     found = getattr(config, section)
     if section != "postgres":
@@ -153,7 +155,7 @@ def archive_config(config: "Config", node: str) -> ArchiveConfig:
     if kind is None:
         raise NoBackups("flightmode.toml does not say where backups are kept: [backup] kind")
     places, server = locations_of(config, node), postgres_config(config, node)
-    secrets = {name: read_secret(places.secrets_dir, name) for name in needed_secrets(kind)}
+    secrets = {name: read_secret(places.secrets_dir, name) for name in required_secret_names(kind)}
     return ArchiveConfig(
         stanza=config.cluster.name,
         place=config.backup,
@@ -166,7 +168,7 @@ def archive_config(config: "Config", node: str) -> ArchiveConfig:
         uid=server.uid,
         gid=server.gid,
         pg_major=server.pg_major,
-        renewed=read_renewed(places.secrets_dir, secrets[PASSPHRASE]),
+        renewed=read_passphrase_stanzas(places.secrets_dir, secrets[PASSPHRASE]),
     )
 
 
@@ -180,7 +182,7 @@ def build_key_reader(config: "Config", node: str) -> Callable[[], OrderKeys] | N
 def open_store(config: "Config", node: str, context: MakeContext = client_context) -> EtcdStore:
     """Build the etcd client, which prefers this node's member.  Raises what `context` raises."""
     me = config.nodes[node]
-    own = f"https://{bracketed(me.host)}:{me.etcd_client_port}"
+    own = f"https://{bracket_ipv6(me.host)}:{me.etcd_client_port}"
     return EtcdStore(
         tuple(sorted(etcd_endpoints(config), key=lambda url: url != own)),
         context(locations_of(config, node).tls_dir),

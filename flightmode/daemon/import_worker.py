@@ -17,15 +17,15 @@ from pathlib import Path
 from flightmode.daemon.factories import postgres_config
 from flightmode.daemon.libpq_variables import drop_libpq_variables
 from flightmode.errors import FlightmodeError, ImportFailed
-from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress import Caution, News
-from flightmode.parts.imports.operations.actions import perform
-from flightmode.parts.imports.postgres.facts import Request
+from flightmode.parts.imports.operations.actions import perform_request
+from flightmode.parts.imports.postgres.facts import ImportRequest
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.signals import reset_signals
 
 
-def _tell(kind: str, what: object) -> None:
+def _write_json_line(kind: str, what: object) -> None:
     data = json.dumps({kind: what}).encode() + b"\n"
     # The error means that the operator's connection is gone.
     with suppress(OSError):
@@ -33,11 +33,11 @@ def _tell(kind: str, what: object) -> None:
             data = data[os.write(1, data) :]
 
 
-def _report(news: News) -> None:
+def _report_progress(news: News) -> None:
     if isinstance(news, Caution):
-        _tell("caution", news.text)
+        _write_json_line("caution", news.text)
     else:
-        _tell("progress", news)
+        _write_json_line("progress", news)
 
 
 def _wait_for_cancel() -> None:
@@ -46,8 +46,8 @@ def _wait_for_cancel() -> None:
             os.kill(os.getpid(), signal.SIGTERM)
 
 
-async def _work(config: PostgresConfig, request: Request) -> None:
-    task = asyncio.create_task(perform(config, request, _report))
+async def _run_import(config: PostgresConfig, request: ImportRequest) -> None:
+    task = asyncio.create_task(perform_request(config, request, _report_progress))
 
     def cancel() -> None:
         # A second signal must not interrupt the clean-up.
@@ -57,7 +57,7 @@ async def _work(config: PostgresConfig, request: Request) -> None:
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, cancel)
     threading.Thread(target=_wait_for_cancel, daemon=True).start()
     try:
-        _tell("result", await task)
+        _write_json_line("result", await task)
     except asyncio.CancelledError:
         raise ImportFailed("the import was stopped") from None
 
@@ -67,9 +67,9 @@ def main(path: str, node: str) -> None:
     drop_libpq_variables()
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     with open(0, "rb", buffering=0, closefd=False) as unbuffered:
-        request = Request(**json.loads(unbuffered.readline()))
+        request = ImportRequest(**json.loads(unbuffered.readline()))
     try:
-        config = postgres_config(place(Path(path)).config, node)
+        config = postgres_config(load_cluster_dir(Path(path)).config, node)
         os.chdir("/")
         # libpq would look for certificates in root's home.
         os.environ["HOME"] = str(config.log.parent)
@@ -77,9 +77,9 @@ def main(path: str, node: str) -> None:
             os.setgroups([])
             os.setgid(config.gid)
             os.setuid(config.uid)
-        asyncio.run(_work(config, request))
+        asyncio.run(_run_import(config, request))
     except FlightmodeError as error:
-        _tell("error", {"code": error.code, "message": error.message, "hint": error.hint_text})
+        _write_json_line("error", {"code": error.code, "message": error.message, "hint": error.hint_text})
         sys.exit(error.exit_status)
 
 

@@ -4,24 +4,24 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from flightmode.config import locations_of
-from flightmode.config.derive import api_url, jobs_of
+from flightmode.config.derived_values import api_url, jobs_of
 from flightmode.daemon.factories import postgres_config
 from flightmode.model.jobs import JOBS_DUTY
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.parts.jobs.postgres.claims import JobsDatabase
-from flightmode.parts.jobs.steward.outcomes import EVERY_S, WatchJobs
-from flightmode.pki.tls_contexts import hasty_context
+from flightmode.parts.jobs.steward.jobs_duty import EVERY_S, JobsDuty
+from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.settings import APPLICATION
 from flightmode.process.guarded_path import GuardedPath
 from flightmode.steward.alerts.status_client import ApiStatusClient
-from flightmode.steward.duty import Duty, Where
+from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.store.port import Store
 
 if TYPE_CHECKING:
     from flightmode.config import Config
 
 
-def job_duty(config: "Config", node: str, store: Store) -> Duty:
+def build_job_duty(config: "Config", node: str, store: Store) -> Duty:
     """Build the duty on a database node of a cluster that has jobs."""
     records = EntryRecords(store, config.cluster.name)
 
@@ -36,15 +36,15 @@ def job_duty(config: "Config", node: str, store: Store) -> Duty:
     places = locations_of(config, node)
 
     async def has_release() -> bool | None:
-        client = ApiStatusClient(node, {node: api_url(config, node)}, hasty_context(places.tls_dir))
-        return find_release(await client.ask("/status"))
+        client = ApiStatusClient(node, {node: api_url(config, node)}, fast_client_context(places.tls_dir))
+        return has_deployed_release(await client.ask("/status"))
 
     room = GuardedPath(places.state_dir, "steward")
-    watch = WatchJobs(jobs_of(config), database, drained, room, has_release)
-    return Duty(JOBS_DUTY, Where.LEADER, EVERY_S, watch.work)
+    watch = JobsDuty(jobs_of(config), database, drained, room, has_release)
+    return Duty(JOBS_DUTY, DutyPlacement.LEADER, EVERY_S, watch.work)
 
 
-def find_release(status: Mapping[str, Any] | None) -> bool | None:
+def has_deployed_release(status: Mapping[str, Any] | None) -> bool | None:
     """Return whether a machine reports a release in this answer of /status.  None: it is unknown.
 
     A cluster that `provision` has not installed lists no machines, and counts as deployed.

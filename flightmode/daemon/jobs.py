@@ -19,36 +19,36 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.agent.clock import SystemClock
-from flightmode.daemon.log import log_as_json
+from flightmode.daemon.json_logging import configure_json_logging
 from flightmode.errors import FlightmodeError
-from flightmode.model.database_url import remove_driver
-from flightmode.model.jobs import Job, RunnerSettings
-from flightmode.parts.jobs.postgres.claims import Claims
-from flightmode.parts.jobs.runner.command import execute
-from flightmode.parts.jobs.runner.runner import Runner
-from flightmode.parts.jobs.runner.supervisor import Supervisor
+from flightmode.model.database_url import strip_sqlalchemy_driver
+from flightmode.model.jobs import JobRunnerSettings, ScheduledJob
+from flightmode.parts.jobs.postgres.claims import PostgresJobClaims
+from flightmode.parts.jobs.runner.command import start_job_command
+from flightmode.parts.jobs.runner.runner import ScheduledJobRunner
+from flightmode.parts.jobs.runner.supervisor import JobSupervisor
 from flightmode.signals import reset_signals
 from flightmode.store import codec
 
 WATCH_S: Final = 5.0
 
 
-def _changed_ns(paths: Sequence[str]) -> list[int]:
+def _file_ctimes_ns(paths: Sequence[str]) -> list[int]:
     return [os.lstat(path).st_ctime_ns for path in paths]
 
 
-async def until_replaced(paths: Sequence[str], every_s: float = WATCH_S) -> None:
+async def wait_for_file_change(paths: Sequence[str], every_s: float = WATCH_S) -> None:
     """Return when the environment or Flightmode's release is not that of this process."""
-    at_start = _changed_ns(paths)
+    at_start = _file_ctimes_ns(paths)
     # A file that is this new may have come after systemd read it.
     is_doubtful = any(0 <= time.time() - each / 1e9 < every_s for each in at_start)
     while True:
         await asyncio.sleep(every_s)
-        if is_doubtful or _changed_ns(paths) != at_start:
+        if is_doubtful or _file_ctimes_ns(paths) != at_start:
             return
 
 
-async def _as_unit(socket: str, job: Job) -> None:
+async def _supervise_in_systemd_unit(socket: str, job: ScheduledJob) -> None:
     """Have systemd start a supervisor in a unit of its own, and wait for its end."""
     reader, writer = await asyncio.open_unix_connection(socket)
     with closing(writer):
@@ -56,13 +56,11 @@ async def _as_unit(socket: str, job: Job) -> None:
         await reader.read()
 
 
-async def _as_child(path: Path, job: Job) -> None:
+async def _supervise_in_subprocess(path: Path, job: ScheduledJob) -> None:
     """Start a supervisor that outlives this process, and wait for its end."""
     argv = [sys.executable, "-m", "flightmode.daemon.jobs", str(path), "--supervise"]
     # asyncio would kill a child of its own when this process ends.
-    child = await asyncio.to_thread(
-        subprocess.Popen, argv, stdin=subprocess.PIPE, start_new_session=True
-    )
+    child = await asyncio.to_thread(subprocess.Popen, argv, stdin=subprocess.PIPE, start_new_session=True)
     assert child.stdin is not None
     with child.stdin:
         child.stdin.write(f"{job.name}\n".encode())
@@ -70,12 +68,16 @@ async def _as_child(path: Path, job: Job) -> None:
         await asyncio.sleep(0.2)
 
 
-async def run(path: Path, settings: RunnerSettings, claims: Claims) -> None:
+async def run_job_runner(path: Path, settings: JobRunnerSettings, claims: PostgresJobClaims) -> None:
     """Run the runner until SIGTERM or SIGINT, or until a watched file is replaced."""
-    start = partial(_as_unit, settings.socket) if settings.socket else partial(_as_child, path)
-    runner = Runner(settings, claims, start, partial(os.path.isdir, settings.release))
+    start = (
+        partial(_supervise_in_systemd_unit, settings.socket)
+        if settings.socket
+        else partial(_supervise_in_subprocess, path)
+    )
+    runner = ScheduledJobRunner(settings, claims, start, partial(os.path.isdir, settings.release))
     running = asyncio.create_task(runner.run())
-    watching = asyncio.create_task(until_replaced(settings.watched))
+    watching = asyncio.create_task(wait_for_file_change(settings.watched))
     watching.add_done_callback(lambda _: running.cancel())
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, running.cancel)
@@ -84,10 +86,10 @@ async def run(path: Path, settings: RunnerSettings, claims: Claims) -> None:
     await claims.close()
 
 
-async def supervise(job: Job, settings: RunnerSettings, claims: Claims) -> None:
+async def supervise_job(job: ScheduledJob, settings: JobRunnerSettings, claims: PostgresJobClaims) -> None:
     """Supervise one run.  SIGTERM and SIGINT cut it off.  Raises PostgresError."""
-    token, start = uuid.uuid4().hex, partial(execute, settings)
-    supervisor = Supervisor(job, settings.machine, token, claims, start, SystemClock().now_s)
+    token, start = uuid.uuid4().hex, partial(start_job_command, settings)
+    supervisor = JobSupervisor(job, settings.machine, token, claims, start, SystemClock().now_s)
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, supervisor.stop)
     await supervisor.run()
@@ -102,17 +104,17 @@ def main(argv: Sequence[str] | None = None) -> int:
     asked = parser.parse_args(argv)
     if "DATABASE_URL" not in os.environ:
         parser.error("DATABASE_URL is not set")
-    log_as_json()
+    configure_json_logging()
     try:
-        settings = codec.load(RunnerSettings, asked.settings.read_bytes())
-        claims = Claims(remove_driver(os.environ["DATABASE_URL"]))
+        settings = codec.load(JobRunnerSettings, asked.settings.read_bytes())
+        claims = PostgresJobClaims(strip_sqlalchemy_driver(os.environ["DATABASE_URL"]))
         if not asked.supervise:
-            asyncio.run(run(asked.settings, settings, claims))
+            asyncio.run(run_job_runner(asked.settings, settings, claims))
             return 0
         name = sys.stdin.readline().strip()
         # `provision` may have removed the job a moment ago.
         for job in (each for each in settings.jobs if each.name == name):
-            asyncio.run(supervise(job, settings, claims))
+            asyncio.run(supervise_job(job, settings, claims))
     except (FlightmodeError, OSError) as failure:
         print(failure, file=sys.stderr)
         return 1

@@ -13,17 +13,17 @@ from typing import Any
 from flightmode.daemon.factories import archive_config, postgres_config
 from flightmode.daemon.libpq_variables import drop_libpq_variables
 from flightmode.errors import FlightmodeError
-from flightmode.operations.backups.new_passphrase import NewPassphrase
-from flightmode.operations.local.cluster_dir import place
-from flightmode.postgres.wal.retention import Archiving
+from flightmode.operations.backups.new_passphrase import StanzaRekeying
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.postgres.wal.retention import LocalWal
 from flightmode.repository import ancestry_file
 from flightmode.signals import reset_signals
 
 
-async def answer_request(renewal: NewPassphrase, request: dict[str, Any]) -> str:
+async def run_rotation_step(renewal: StanzaRekeying, request: dict[str, Any]) -> str:
     """Take one step.  Any other request only shows that this release knows the steps."""
     if request["step"] == "prepare":
-        ancestry = await renewal.prepare(request["passphrase"], request["began_wall_s"])
+        ancestry = await renewal.fill_new_stanza(request["passphrase"], request["began_wall_s"])
         return ancestry_file.dump(ancestry)
     if request["step"] == "finish":
         await renewal.finish(request["stanza"])
@@ -35,11 +35,11 @@ def main(path: str, node: str) -> None:
     drop_libpq_variables()
     request = json.load(sys.stdin)
     try:
-        config = place(Path(path)).config
+        config = load_cluster_dir(Path(path)).config
         os.chdir("/")
-        server = Archiving(postgres_config(config, node))
-        renewal = NewPassphrase(archive_config(config, node), server, request["wait_s"])
-        sys.stdout.write(asyncio.run(answer_request(renewal, request)))
+        server = LocalWal(postgres_config(config, node))
+        renewal = StanzaRekeying(archive_config(config, node), server, request["wait_s"])
+        sys.stdout.write(asyncio.run(run_rotation_step(renewal, request)))
     except FlightmodeError as error:
         sys.exit(error.message.replace("\n", " "))
 

@@ -16,37 +16,37 @@ from prometheus_client import start_http_server
 
 from flightmode import __version__, _native
 from flightmode.config import Config, policy_of
-from flightmode.config.databases import logins, secret_of
-from flightmode.config.derive import api_url
-from flightmode.config.proxy import socket_in
+from flightmode.config.databases import app_login_roles, password_file_name
+from flightmode.config.derived_values import api_url
+from flightmode.config.proxy import unix_socket_path
+from flightmode.daemon.app_worker_monitor import LocalWorkers
+from flightmode.daemon.drill_writer import build_drill_writer
 from flightmode.daemon.libpq_variables import drop_libpq_variables
-from flightmode.daemon.proxy_drills import writer_of
 from flightmode.daemon.proxy_takeover import (
-    RunningProxy,
-    first_news,
-    inherit,
-    start_heir,
-    way_to_store,
+    TakeoverServer,
+    build_store_factory,
+    start_successor,
+    take_over_clients,
+    wait_for_topology,
 )
-from flightmode.daemon.proxy_workers import LocalWorkers
 from flightmode.errors import FlightmodeError, PortTaken, ProxySettingsWrong
-from flightmode.model.planned_stop import Confirmation
-from flightmode.parts.app.workers.units import AppWatcher
-from flightmode.parts.drills.proxy.orders import AnyNode, FollowOrders
-from flightmode.parts.drills.proxy.writer import Writer
-from flightmode.pki import client_context, ends_wall_s, read_secret
-from flightmode.pki.files import check_private, make_directory, write_private
-from flightmode.pki.passwords import accepted
-from flightmode.proxy.cluster_watch import Watcher
-from flightmode.proxy.confirm_stop import Confirmer
-from flightmode.proxy.idle_probe import Prober, configured, knock, through
-from flightmode.proxy.log_limit import Telling
-from flightmode.proxy.metrics import registry
-from flightmode.proxy.reporter import Nodes, Reporter
-from flightmode.proxy.settings import Places, Settings, settings_of
-from flightmode.proxy.socket_dir import make_socket_dir, without_deleted
-from flightmode.proxy.takeover import Heir, is_service
-from flightmode.proxy.topology import News
+from flightmode.model.planned_stop import StopConfirmation
+from flightmode.parts.app.workers.app_watcher import AppWatcher
+from flightmode.parts.drills.proxy.writer import DrillWriter
+from flightmode.parts.drills.proxy.writer_supervisor import WriterOrdersClient, WriterSupervisor
+from flightmode.pki import client_context, expiry_wall_s, read_secret
+from flightmode.pki.passwords import read_valid_passwords
+from flightmode.pki.private_files import check_private, make_private_directory, write_private
+from flightmode.proxy.cluster_watch import ClusterWatcher
+from flightmode.proxy.confirm_planned_stop import StopConfirmer
+from flightmode.proxy.idle_probe import IdleProber, find_default_login, probe_own_port, wrap_native_probe
+from flightmode.proxy.log_rate_limit import LogRateLimiter
+from flightmode.proxy.metrics import build_registry
+from flightmode.proxy.settings import ProxyPaths, Settings, build_data_path_settings
+from flightmode.proxy.socket_dir import drop_deleted_socket, make_socket_dir
+from flightmode.proxy.takeover import TakeoverReceiver, is_systemd_service
+from flightmode.proxy.topology import TopologyUpdate
+from flightmode.proxy.traffic_reporter import NodeReportClient, TrafficReporter
 
 _log = structlog.get_logger("daemon.proxy")
 
@@ -66,7 +66,7 @@ Reading = Callable[[], Config]
 """Reads flightmode.toml again.  Raises ConfigInvalid, ConfigMissing."""
 
 
-def _console_dir(places: Places) -> Path:
+def _console_dir(places: ProxyPaths) -> Path:
     """Return the directory of the console's socket.
 
     libpq names a socket by its port alone, so it would clash with the one in `proxy.socket_dir`.
@@ -74,9 +74,9 @@ def _console_dir(places: Places) -> Path:
     return places.run_dir / "console"
 
 
-def settings_here(config: Config, places: Places) -> Settings:
+def build_proxy_settings(config: Config, places: ProxyPaths) -> Settings:
     """Build and check the data path's settings.  Raises ProxySettingsWrong."""
-    settings = settings_of(
+    settings = build_data_path_settings(
         config,
         users_file=config.proxy.users_file or places.run_dir / "proxy-users",
         ca=places.tls_dir / "ca.crt",
@@ -90,7 +90,7 @@ def settings_here(config: Config, places: Places) -> Settings:
     return settings
 
 
-def _salt_file(places: Places) -> Path | None:
+def _salt_file(places: ProxyPaths) -> Path | None:
     """Return the file that salts are derived from: the password of `app`.
 
     It is random, stable, and the same on all hosts.  With a custom user list it may be missing, and
@@ -103,40 +103,40 @@ def _salt_file(places: Places) -> Path | None:
     return places.secrets_dir / APP_USER
 
 
-def check_here(config: Config, places: Places) -> Settings:
+def check_proxy_can_start(config: Config, places: ProxyPaths) -> Settings:
     """Check that the proxy could start with the local files, and return its settings.
 
     Raises FileMissing, FileUnsafe, CertificateInvalid, ProxySettingsWrong.
     """
     client_context(places.tls_dir, places.tls_stem)
     if config.proxy.users_file is None:
-        _users(config, places)
+        _render_user_list(config, places)
     else:
         check_private(config.proxy.users_file)
     if config.proxy.auth_query is not None:
         check_private(config.proxy.auth_query.secret_file)
     if config.proxy.tls_key is not None:
         check_private(config.proxy.tls_key)
-    return settings_here(config, places)
+    return build_proxy_settings(config, places)
 
 
-def _users(config: Config, places: Places) -> str:
+def _render_user_list(config: Config, places: ProxyPaths) -> str:
     """Return the data path's user list: `app` and the other owners, with their passwords."""
     lines = []
-    for role in logins(config):
-        passwords = accepted(places.secrets_dir, secret_of(role))
+    for role in app_login_roles(config):
+        passwords = read_valid_passwords(places.secrets_dir, password_file_name(role))
         quoted = ('"' + each.replace('"', '""') + '"' for each in passwords)
         lines.append(f'"{role}" {" also ".join(quoted)}\n')
     return "".join(lines)
 
 
-def _write_users(config: Config, places: Places) -> None:
-    users = _users(config, places)
-    make_directory(places.run_dir)
+def _write_users_file(config: Config, places: ProxyPaths) -> None:
+    users = _render_user_list(config, places)
+    make_private_directory(places.run_dir)
     write_private(places.run_dir / "proxy-users", users)
 
 
-def run_proxy(read: Reading, places: Places, *, take_over: bool = False) -> None:
+def run_proxy(read: Reading, places: ProxyPaths, *, take_over: bool = False) -> None:
     """Run the proxy until SIGTERM or SIGINT.  SIGHUP reloads, and SIGUSR2 starts a successor.
 
     With `take_over`, it takes the clients of a running proxy, if there is one.  Raises
@@ -144,144 +144,142 @@ def run_proxy(read: Reading, places: Places, *, take_over: bool = False) -> None
     """
     drop_libpq_variables()
     with contextlib.suppress(asyncio.CancelledError):
-        asyncio.run(_run_until_told(read, places, take_over=take_over))
+        asyncio.run(_run_until_signal(read, places, take_over=take_over))
 
 
-async def _run_until_told(read: Reading, places: Places, *, take_over: bool) -> None:
+async def _run_until_signal(read: Reading, places: ProxyPaths, *, take_over: bool) -> None:
     task = asyncio.current_task()
     assert task is not None
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, task.cancel)
     config = read()
-    heir = Heir.find(places.run_dir) if take_over else None
-    news = None if heir is None else await first_news(config, places, _boottime_s)
-    data_path = _start(config, places, _passed_sockets() if heir is None else heir.sockets)
-    running = Running(data_path, read, places, config, heir)
+    heir = TakeoverReceiver.connect_to_old_proxy(places.run_dir) if take_over else None
+    news = None if heir is None else await wait_for_topology(config, places, _boottime_s)
+    data_path = _start_data_path(config, places, _systemd_sockets() if heir is None else heir.sockets)
+    running = ProxyProcess(data_path, read, places, config, heir)
     loop.add_signal_handler(signal.SIGHUP, running.reload)
-    loop.add_signal_handler(signal.SIGUSR2, running.start_heir)
+    loop.add_signal_handler(signal.SIGUSR2, running.start_successor)
     try:
         if heir is not None and news is not None:
             data_path.topology(json.dumps(news.as_json()))
-            await asyncio.to_thread(heir.begin)
+            await asyncio.to_thread(heir.announce_ready)
         await running.serve()
     finally:
-        await running.end()
+        await running.shut_down()
 
 
 @dataclass
-class Running:
+class ProxyProcess:
     """A running data path, and the tasks that control it."""
 
     data_path: _native.Proxy
     read: Reading
-    places: Places
+    places: ProxyPaths
     config: Config
-    heir: Heir | None = None
+    heir: TakeoverReceiver | None = None
     """The link to the previous proxy, until that has no client left."""
     _metrics: Callable[[], None] | None = None
     _tasks: set[asyncio.Task[None]] = field(default_factory=set)
-    _watcher: Watcher | None = None
+    _watcher: ClusterWatcher | None = None
     _watching: asyncio.Task[None] | None = None
-    _telling: Telling = field(default_factory=Telling)
+    _telling: LogRateLimiter = field(default_factory=LogRateLimiter)
     _serving: str | None = None
     _was_told_to_stop: bool = False
 
     def __post_init__(self) -> None:
         self._began_with = self.config
-        began = json.dumps(settings_here(self.config, self.places))
-        self._place = RunningProxy(
+        began = json.dumps(build_proxy_settings(self.config, self.places))
+        self._place = TakeoverServer(
             self.data_path,
             self.places,
             lambda: began,
-            on_given=self._conceal,
-            on_kept=self._on_kept,
+            on_given=self._stop_metrics_server,
+            on_kept=self._on_takeover_aborted,
             inherits=lambda: self.heir is not None,
         )
-        self._prober = Prober(
-            through(self.data_path.probe, self.data_path.stats),
-            lambda: knock(self._began_with.proxy),
-            lambda: configured(self.config, APP_USER),
+        self._prober = IdleProber(
+            wrap_native_probe(self.data_path.probe, self.data_path.stats),
+            lambda: probe_own_port(self._began_with.proxy),
+            lambda: find_default_login(self.config, APP_USER),
             _boottime_s,
         )
-        self._nodes = Nodes(self._urls, self.places.tls_dir, self.places.tls_stem)
-        self._any_node = AnyNode(self._urls, self.places.tls_dir, self.places.tls_stem)
+        self._nodes = NodeReportClient(self._node_api_urls, self.places.tls_dir, self.places.tls_stem)
+        self._any_node = WriterOrdersClient(self._node_api_urls, self.places.tls_dir, self.places.tls_stem)
         shards = self.config.proxy.shards
         self._workers = LocalWorkers(lambda: self.config, self.places, AppWatcher())
-        get_app, probed = self._workers.get_report, self._prober.observe
-        self._reporter = Reporter(
-            self.data_path.stats, shards, self._nodes, probed, _boottime_s, get_app
-        )
+        get_app, probed = self._workers.get_report, self._prober.observe_traffic
+        self._reporter = TrafficReporter(self.data_path.stats, shards, self._nodes, probed, _boottime_s, get_app)
         process = self._reporter.process
-        self._confirmer = Confirmer(self.data_path.stats, shards, process, self._confirm)
-        self._drills = FollowOrders(self._any_node.ask, self._writer_for, process, _boottime_s)
+        self._confirmer = StopConfirmer(self.data_path.stats, shards, process, self._confirm_planned_stop)
+        self._drills = WriterSupervisor(self._any_node.fetch_orders, self._build_drill_writer, process, _boottime_s)
 
-    def _urls(self) -> list[str]:
+    def _node_api_urls(self) -> list[str]:
         return [api_url(self.config, name) for name in self.config.nodes]
 
-    async def _writer_for(self, drill: str) -> Writer:
+    async def _build_drill_writer(self, drill: str) -> DrillWriter:
         name = f"{drill} {self._reporter.process}"
-        return await writer_of(self._began_with.proxy, self.config, self.places, name, _boottime_s)
+        return await build_drill_writer(self._began_with.proxy, self.config, self.places, name, _boottime_s)
 
     async def serve(self) -> None:
         """Serve until cancelled.  The caller must then call `end`."""
         config = self.config
-        way = way_to_store(config, self.places, _boottime_s)
-        watcher = Watcher(way, config.cluster.name, policy_of(config), _boottime_s, self._on_news)
+        way = build_store_factory(config, self.places, _boottime_s)
+        watcher = ClusterWatcher(way, config.cluster.name, policy_of(config), _boottime_s, self._on_topology_update)
         self._watcher = watcher
         if self.heir is None:
-            self._expose()
+            self._start_metrics_server()
         else:
-            self._expose_if_possible()
+            self._try_start_metrics()
         mine = config.proxy
         _log.info("proxy starting", version=__version__, host=mine.host, port=mine.port)
         self._watching = asyncio.create_task(watcher.run())
         try:
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(_failure_of(self._watching))
-                tasks.create_task(self._heed(watcher))
-                tasks.create_task(self._place.offer())
-                tasks.create_task(self._inherit())
+                tasks.create_task(_await_task_failure(self._watching))
+                tasks.create_task(self._consume_events(watcher))
+                tasks.create_task(self._place.offer_takeover())
+                tasks.create_task(self._take_over_clients())
                 tasks.create_task(self._confirmer.run())
                 tasks.create_task(self._prober.run())
                 tasks.create_task(self._drills.run())
-                await self._workers.take_first_look()
+                await self._workers.inspect_app_at_start()
                 tasks.create_task(self._workers.run())
                 tasks.create_task(self._reporter.run())
         except asyncio.CancelledError:
             self._was_told_to_stop = True
             raise
         finally:
-            self._conceal()
+            self._stop_metrics_server()
 
-    async def end(self) -> None:
+    async def shut_down(self) -> None:
         """Stop gracefully.
 
         The watcher runs until the end, so waiting clients can still get a primary.
         """
         grace_s = self.config.proxy.stop_grace_s
-        await asyncio.gather(asyncio.to_thread(self.data_path.stop, grace_s), self._leave())
+        await asyncio.gather(asyncio.to_thread(self.data_path.stop, grace_s), self._announce_shutdown())
         if self._watcher is not None and self._watching is not None:
             self._watching.cancel()
             await asyncio.gather(self._watching, return_exceptions=True)
             await self._watcher.close()
 
-    async def _leave(self) -> None:
+    async def _announce_shutdown(self) -> None:
         """Tell the nodes that the silence from now on is intended, unless this is a crash."""
         if self._was_told_to_stop:
-            await self._reporter.leave()
+            await self._reporter.send_final_report()
         await self._nodes.close()
         await self._any_node.close()
 
-    async def _inherit(self) -> None:
+    async def _take_over_clients(self) -> None:
         if self.heir is not None:
-            await inherit(self.heir, self.data_path)
+            await take_over_clients(self.heir, self.data_path)
             self.heir = None
 
-    def start_heir(self) -> None:
+    def start_successor(self) -> None:
         """Start a process of the installed version, which takes over."""
         _log.info("starting a new process to take over")
-        task = asyncio.get_running_loop().create_task(start_heir())
+        task = asyncio.get_running_loop().create_task(start_successor())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -292,48 +290,48 @@ class Running:
         """
         try:
             config = self.read()
-            settings = check_here(config, self.places)
-            way = way_to_store(config, self.places, _boottime_s)
+            settings = check_proxy_can_start(config, self.places)
+            way = build_store_factory(config, self.places, _boottime_s)
             if config.proxy.users_file is None:
-                _write_users(config, self.places)
+                _write_users_file(config, self.places)
             self.data_path.reload(json.dumps(settings))
         except (FlightmodeError, ValueError, OSError) as wrong:
             _log.error("the settings were not reloaded", why=str(wrong))
             return
         self.config = config
         if self._watcher is not None:
-            self._watcher.renew(way, policy_of(config))
+            self._watcher.request_reconnect(way, policy_of(config))
         _log.info("the settings were reloaded")
-        if stay := _unread(self._began_with, config):
+        if stay := _changes_needing_restart(self._began_with, config):
             _log.warning("some settings need a restart of the proxy", settings=stay)
 
-    def _on_news(self, news: News) -> None:
+    def _on_topology_update(self, news: TopologyUpdate) -> None:
         self.data_path.topology(json.dumps(news.as_json()))
-        self._confirmer.on_news(news)
-        if news.serving != self._serving:
-            self._serving = news.serving
+        self._confirmer.on_topology_update(news)
+        if news.writable_node != self._serving:
+            self._serving = news.writable_node
             self._prober.on_new_primary()
 
-    async def _confirm(self, leader: str, said: Confirmation) -> None:
+    async def _confirm_planned_stop(self, leader: str, said: StopConfirmation) -> None:
         # While a machine is being replaced, this flightmode.toml may not list the leader yet.
         if leader in self.config.nodes:
-            await self._nodes.confirm(api_url(self.config, leader), said)
+            await self._nodes.confirm_planned_stop(api_url(self.config, leader), said)
 
-    async def _heed(self, watcher: Watcher) -> None:
+    async def _consume_events(self, watcher: ClusterWatcher) -> None:
         """Handle the data path's events.  If it doubts the primary, the watcher asks the store."""
         while True:
             told = await asyncio.to_thread(self.data_path.events, _EVENTS_WITHIN_S)
             for each in json.loads(told):
                 self._on_event(watcher, each)
-            for event, rest in self._telling.due(_boottime_s()):
+            for event, rest in self._telling.due_summaries(_boottime_s()):
                 _log.info(event, **rest)
 
-    def _on_event(self, watcher: Watcher, happened: dict[str, Any]) -> None:
+    def _on_event(self, watcher: ClusterWatcher, happened: dict[str, Any]) -> None:
         kind = happened.pop("event")
         if kind == "cancel_unknown":
             # This event contains a cancel key, so it is never logged.
             if self.heir is not None:
-                self.heir.cancel(happened["client"], happened["secret"])
+                self.heir.forward_cancel(happened["client"], happened["secret"])
             return
         match kind:
             case "found_in_recovery":
@@ -342,23 +340,23 @@ class Running:
                 self.reload()
             case "stop_asked":
                 signal.raise_signal(signal.SIGTERM)
-        for event, rest in self._telling.lines(kind, happened, _boottime_s()):
+        for event, rest in self._telling.lines_to_log(kind, happened, _boottime_s()):
             _log.info(event, **rest)
 
-    def _conceal(self) -> None:
+    def _stop_metrics_server(self) -> None:
         """Stop the metrics server."""
         if self._metrics is not None:
             self._metrics()
             self._metrics = None
 
-    def _expose(self) -> None:
+    def _start_metrics_server(self) -> None:
         """Start the metrics server, if one is configured.  Raises PortTaken."""
         port = self.config.proxy.metrics_port
         if port is None:
             return
         try:
             server, thread = start_http_server(
-                port, addr="127.0.0.1", registry=registry(self.data_path.stats, self._ends)
+                port, addr="127.0.0.1", registry=build_registry(self.data_path.stats, self._certificate_expiries)
             )
         except OSError as wrong:
             raise PortTaken(f"the proxy's metrics can't listen on {port}: {wrong}") from None
@@ -370,7 +368,7 @@ class Running:
 
         self._metrics = end
 
-    def _ends(self) -> dict[str, float]:
+    def _certificate_expiries(self) -> dict[str, float]:
         """Return the expiry of the cluster's certificates and of the one for clients.
 
         Skips unreadable ones.
@@ -381,37 +379,37 @@ class Running:
         found = {}
         for name, path in files.items():
             with contextlib.suppress(FlightmodeError):
-                found[name] = ends_wall_s(path)
+                found[name] = expiry_wall_s(path)
         return found
 
-    def _on_kept(self) -> None:
+    def _on_takeover_aborted(self) -> None:
         """Resume after a successor died during the takeover,
         with the clients that it had not taken.
 
         This process may have an old version and old passwords, and systemd starts no other while it
         lives.  So it reloads the settings, and starts another successor.
         """
-        self._expose_if_possible()
+        self._try_start_metrics()
         self.reload()
-        if is_service():
+        if is_systemd_service():
             loop = asyncio.get_running_loop()
-            loop.call_later(_HEIR_AGAIN_S, self.start_heir)
+            loop.call_later(_HEIR_AGAIN_S, self.start_successor)
 
-    def _expose_if_possible(self) -> None:
+    def _try_start_metrics(self) -> None:
         """Start the metrics server, but only log a failure:
         it must not cost the connected clients."""
         try:
-            self._expose()
+            self._start_metrics_server()
         except PortTaken as wrong:
             _log.error("metrics are unavailable", why=str(wrong))
 
 
-async def _failure_of(task: asyncio.Task[None]) -> None:
+async def _await_task_failure(task: asyncio.Task[None]) -> None:
     """Wait for the task and raise its error.  Cancelling this wait doesn't cancel the task."""
     await asyncio.shield(task)
 
 
-def _unread(began_with: Config, config: Config) -> list[str]:
+def _changes_needing_restart(began_with: Config, config: Config) -> list[str]:
     """Return the settings that changed since the start and need a restart."""
     before, now = began_with.proxy, config.proxy
     changed = [f"proxy.{key}" for key in _OF_THE_START if getattr(before, key) != getattr(now, key)]
@@ -419,27 +417,25 @@ def _unread(began_with: Config, config: Config) -> list[str]:
     return [*(["cluster.name"] if is_another else []), *changed]
 
 
-def _start(config: Config, places: Places, sockets: list[int]) -> _native.Proxy:
-    settings = check_here(config, places)
+def _start_data_path(config: Config, places: ProxyPaths, sockets: list[int]) -> _native.Proxy:
+    settings = check_proxy_can_start(config, places)
     if config.proxy.users_file is None:
-        _write_users(config, places)
-    make_directory(places.run_dir)
-    make_directory(_console_dir(places))
+        _write_users_file(config, places)
+    make_private_directory(places.run_dir)
+    make_private_directory(_console_dir(places))
     if (directory := config.proxy.socket_dir) is not None:
         # This comes after the run directory, which stays private even if the socket is in it.
         make_socket_dir(directory, config.proxy.port)
-        sockets = without_deleted(sockets, socket_in(directory, config.proxy.port))
+        sockets = drop_deleted_socket(sockets, unix_socket_path(directory, config.proxy.port))
     try:
         return _native.Proxy(json.dumps(settings), sockets)
     except OSError as wrong:
-        raise PortTaken(
-            f"the proxy can't listen: {wrong}", hint=f"ss -ltnp 'sport = :{config.proxy.port}'"
-        ) from None
+        raise PortTaken(f"the proxy can't listen: {wrong}", hint=f"ss -ltnp 'sport = :{config.proxy.port}'") from None
     except ValueError as wrong:
         raise ProxySettingsWrong(str(wrong)) from None
 
 
-def _passed_sockets() -> list[int]:
+def _systemd_sockets() -> list[int]:
     """Return the descriptors of the listening sockets from systemd.
 
     Empty without a socket unit.

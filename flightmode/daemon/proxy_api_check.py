@@ -12,9 +12,9 @@ import time
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.derive import api_url
+from flightmode.config.derived_values import api_url
 from flightmode.errors import StoreUnknown
-from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import client_context
 from flightmode.signals import reset_signals
 from flightmode.store import keys
@@ -24,17 +24,17 @@ _DEADLINE_S = 5.0
 _TOML = Path(os.environ.get("FLIGHTMODE_CONFIG", "/etc/flightmode/flightmode.toml"))
 
 
-async def silent(config: Config, tls: Path) -> list[str]:
+async def list_unreachable_nodes(config: Config, tls: Path) -> list[str]:
     """Each node that does not answer this machine, and why."""
-    found = await asyncio.gather(*(_told(config, tls, name) for name in config.nodes))
+    found = await asyncio.gather(*(_probe_node_api(config, tls, name) for name in config.nodes))
     return [each for each in found if each is not None]
 
 
-async def _told(config: Config, tls: Path, name: str) -> str | None:
+async def _probe_node_api(config: Config, tls: Path, name: str) -> str | None:
     url, context = api_url(config, name), client_context(tls, "client")
     store = EtcdStore((url,), context, clock=time.monotonic, deadline_s=_DEADLINE_S)
     try:
-        await store.read(keys.prefix(config.cluster.name))
+        await store.read(keys.cluster_prefix(config.cluster.name))
     except StoreUnknown as failure:
         return f"{name} does not report the leader: {failure.message}"
     finally:
@@ -43,8 +43,8 @@ async def _told(config: Config, tls: Path, name: str) -> str | None:
 
 
 def main() -> None:
-    config = place(_TOML).config
-    for words in asyncio.run(silent(config, config.tls.directory)):
+    config = load_cluster_dir(_TOML).config
+    for words in asyncio.run(list_unreachable_nodes(config, config.tls.directory)):
         print(words)
     print("end")
 

@@ -6,13 +6,13 @@ from contextlib import suppress
 from pathlib import Path
 
 from flightmode.errors import PostgresCommandFailed
-from flightmode.model.staging import EMPTY, HOME, RUN
+from flightmode.model.staging_copy import EMPTY, HOME, RUN
 from flightmode.parts.staging.postgres import copy, directory
 
 _Link = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
-class RunCopy:
+class StagingCopyRunner:
     """Implements `steward.staging.Copy`.  See `staging_runner.py` for the other side."""
 
     def __init__(self, room: Path, bin_dir: Path, socket: Path | None) -> None:
@@ -22,29 +22,29 @@ class RunCopy:
         self._link: _Link | None = None
         self._child: asyncio.subprocess.Process | None = None
 
-    def lives(self) -> bool:
+    def is_running(self) -> bool:
         return self._link is not None and not (self._link[0].at_eof() or self._link[0].exception())
 
     async def start(self) -> None:
         """Start the server and its proxy, without waiting.  Raises PostgresCommandFailed."""
-        await self._order(RUN)
+        await self._send_order(RUN)
 
     async def stop(self) -> None:
         """Stop the server and its proxy, and wait until they are gone."""
-        await self._finish()
+        await self._close_connection()
         # Version 0.1.0 ran the copy in this directory, and its server outlives a killed steward.
-        await asyncio.to_thread(directory.end_server, self.room)
+        await asyncio.to_thread(directory.stop_server, self.room)
 
     async def remove(self) -> None:
         """Stop the copy, and delete it.  May be repeated.  Raises OSError."""
-        await self._finish()
-        if not copy.is_ours(self._home):
-            await self._order(EMPTY)
-            await self._finish()
-        await asyncio.to_thread(copy.remove, self.room)
+        await self._close_connection()
+        if not copy.can_delete_copy(self._home):
+            await self._send_order(EMPTY)
+            await self._close_connection()
+        await asyncio.to_thread(copy.remove_copy, self.room)
 
-    async def _order(self, order: bytes) -> None:
-        await self._finish()
+    async def _send_order(self, order: bytes) -> None:
+        await self._close_connection()
         self._link = await (self._spawn() if self._socket is None else _connect(self._socket))
         self._link[1].write(order)
 
@@ -56,7 +56,7 @@ class RunCopy:
         assert self._child.stdin is not None
         return self._child.stdout, self._child.stdin
 
-    async def _finish(self) -> None:
+    async def _close_connection(self) -> None:
         """Close our side of the connection, and wait until the runner has closed its side."""
         if self._link is None:
             return

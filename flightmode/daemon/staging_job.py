@@ -10,22 +10,20 @@ import time
 from datetime import datetime
 from zoneinfo import ZoneInfo
 
-from flightmode.config.schedule import next_due
-from flightmode.model.jobs import GRACE_S, Job
+from flightmode.config.cron_schedule import next_due_time
+from flightmode.model.jobs import GRACE_S, ScheduledJob
 from flightmode.signals import reset_signals
 from flightmode.store import codec
 
 
-def run_when_due(job: Job) -> int:
+def run_when_due(job: ScheduledJob) -> int:
     """Wait for the next due time, run the command, and return its exit status."""
-    due_wall_s = next_due(job, time.time())
+    due_wall_s = next_due_time(job, time.time())
     while (left_s := due_wall_s - time.time()) > 0:
         time.sleep(min(left_s, 60.0))
     ours = {
         "FLIGHTMODE_JOB": job.name,
-        "FLIGHTMODE_JOB_DUE": datetime.fromtimestamp(
-            due_wall_s, ZoneInfo(job.time_zone)
-        ).isoformat(),
+        "FLIGHTMODE_JOB_DUE": datetime.fromtimestamp(due_wall_s, ZoneInfo(job.time_zone)).isoformat(),
         "FLIGHTMODE_JOB_ATTEMPT": "1",
     }
     limit = ("timeout", f"--kill-after={GRACE_S}", str(job.timeout_s))
@@ -34,8 +32,8 @@ def run_when_due(job: Job) -> int:
 
 
 def main() -> None:
-    """The argument is the `Job` as JSON."""
-    job = codec.load(Job, sys.argv[1])
+    """The argument is the `ScheduledJob` as JSON."""
+    job = codec.load(ScheduledJob, sys.argv[1])
     while True:
         print(f"the job {job.name} has ended with exit status {run_when_due(job)}", flush=True)
 

@@ -3,7 +3,7 @@
     python -m flightmode.daemon.staging_runner HOME BIN_DIR
 
 The steward has no right to change its user.  It connects to a socket, and systemd starts this
-process with the connection as its input and output.  The steward sends one line, `run` or `empty`.
+process with the connection as its input and output.  The steward sends one line, `run` or `empty_directory`.
 The copy runs until the connection closes.  If its server or its proxy fails, both end.
 """
 
@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Final
 
 from flightmode import _native
-from flightmode.model.staging import EMPTY, RUN, SETTINGS
+from flightmode.model.staging_copy import EMPTY, RUN, SETTINGS
 from flightmode.parts.staging.postgres import directory
-from flightmode.postgres.system.bin_dir import bin_dir_of
-from flightmode.proxy.staging_main import report_refusals, started
+from flightmode.postgres.system.bin_dir import expected_bin_dir
+from flightmode.proxy.staging_main import log_refused_logins, start_staging_proxy
 from flightmode.signals import reset_signals
 
 _LOOKS_EVERY_S: Final = 0.2
@@ -36,32 +36,32 @@ def main() -> None:
         os.setuid(owner.st_uid)
     order = sys.stdin.buffer.readline()
     if order == RUN:
-        _run(home, bin_dir)
+        _run_copy_with_proxy(home, bin_dir)
     elif order == EMPTY:
-        directory.empty(home)
+        directory.empty_directory(home)
 
 
-def _run(home: Path, bin_dir: Path) -> None:
+def _run_copy_with_proxy(home: Path, bin_dir: Path) -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    directory.end_server(home)
-    proxy = started((home / SETTINGS).read_text())
+    directory.stop_server(home)
+    proxy = start_staging_proxy((home / SETTINGS).read_text())
     try:
-        _serve(home, bin_dir, proxy)
+        _run_postgres(home, bin_dir, proxy)
     finally:
         proxy.stop()
 
 
-def programs_for(data_dir: Path, bin_dir: Path) -> Path:
+def bin_dir_for_data(data_dir: Path, bin_dir: Path) -> Path:
     """The copy may be from before a major upgrade, and the unit may be too.
 
     A configured path may end with a number that is no version of PostgreSQL.
     """
-    other = bin_dir_of(bin_dir, int((data_dir / "PG_VERSION").read_text()))
+    other = expected_bin_dir(bin_dir, int((data_dir / "PG_VERSION").read_text()))
     return other if (other / "postgres").exists() else bin_dir
 
 
-def _serve(home: Path, bin_dir: Path, proxy: _native.Proxy) -> None:
-    bin_dir = programs_for(home / "data", bin_dir)
+def _run_postgres(home: Path, bin_dir: Path, proxy: _native.Proxy) -> None:
+    bin_dir = bin_dir_for_data(home / "data", bin_dir)
     with (home / "log").open("ab") as log:
         server = subprocess.Popen(
             (bin_dir / "postgres", "-D", home / "data"),
@@ -73,7 +73,7 @@ def _serve(home: Path, bin_dir: Path, proxy: _native.Proxy) -> None:
         )
     try:
         while server.poll() is None and not select.select([sys.stdin], [], [], 0)[0]:
-            report_refusals(proxy, _LOOKS_EVERY_S)
+            log_refused_logins(proxy, _LOOKS_EVERY_S)
     finally:
         server.send_signal(signal.SIGINT)
         if server.wait() != 0:

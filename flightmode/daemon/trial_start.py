@@ -12,34 +12,34 @@ from dataclasses import replace
 
 from flightmode.daemon.factories import postgres_config
 from flightmode.errors import FlightmodeError
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.postgres import settings
-from flightmode.postgres.restore.server import Scratch
-from flightmode.postgres.settings import Changing, PostgresConfig
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.settings import PostgresConfig, ReplicationSettings
 from flightmode.postgres.system import commands, files
-from flightmode.postgres.system.run import run
+from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.signals import reset_signals
 
 _MEMORY = ("huge_pages", "min_dynamic_shared_memory")
 """Left out of the trial: the running server holds that memory, and its size was checked before."""
 
 
-async def rehearse(config: PostgresConfig) -> None:
+async def try_starting_postgres(config: PostgresConfig) -> None:
     """Run the trial.
 
     Raises PostgresError with PostgreSQL's message, or OSError if the disk is full.
     """
     parameters = tuple(each for each in config.parameters if each[0] not in _MEMORY)
-    scratch = Scratch(config, config.data_dir.with_name(f"{config.data_dir.name}.rehearsal"))
-    await scratch.make_room()
+    scratch = ScratchServer(config, config.data_dir.with_name(f"{config.data_dir.name}.rehearsal"))
+    await scratch.reset_directories()
     try:
         password = scratch.room / "password"
-        files.write(config, password, "of nobody")
-        await run(config, commands.initdb(config, scratch.data_dir, password))
-        text = settings.conf(
-            replace(config, parameters=parameters), Changing(None, ()), settings.SLOT_KEEP_LEAST_MB
+        files.write_durably(config, password, "of nobody")
+        await run_as_postgres(config, commands.initdb_argv(config, scratch.data_dir, password))
+        text = settings.render_conf(
+            replace(config, parameters=parameters), ReplicationSettings(None, ()), settings.SLOT_KEEP_LEAST_MB
         )
-        files.write(config, scratch.data_dir / "postgresql.conf", text)
+        files.write_durably(config, scratch.data_dir / "postgresql.conf", text)
         await scratch.start()
     finally:
         await scratch.remove()
@@ -47,7 +47,7 @@ async def rehearse(config: PostgresConfig) -> None:
 
 def main() -> None:
     try:
-        asyncio.run(rehearse(postgres_config(place(DEFAULT_CONFIG).config, sys.argv[1])))
+        asyncio.run(try_starting_postgres(postgres_config(load_cluster_dir(DEFAULT_CONFIG).config, sys.argv[1])))
     except (FlightmodeError, OSError) as failure:
         sys.exit(str(failure))
 

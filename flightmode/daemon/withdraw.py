@@ -9,14 +9,14 @@ from pathlib import Path
 
 from flightmode.errors import FlightmodeError
 from flightmode.model.entry_settings import SETTINGS, EntrySettings
-from flightmode.parts.entry.floating.announcer import anycast_hook
+from flightmode.parts.entry.floating.anycast_announcer import load_anycast_hook
 from flightmode.signals import reset_signals
 from flightmode.store import codec
 
 
-async def withdraw(settings: EntrySettings, directory: Path) -> None:
+async def withdraw_anycast_route(settings: EntrySettings, directory: Path) -> None:
     """Call the hook, if the site uses anycast.  Raises HookFailed."""
-    hook = anycast_hook(settings, directory)
+    hook = load_anycast_hook(settings, directory)
     if hook is not None:
         machine = next(each for each in settings.site.machines if each.name == settings.machine)
         await hook("withdraw", machine)
@@ -26,6 +26,6 @@ if __name__ == "__main__":
     reset_signals()
     home = Path(sys.argv[1])
     try:
-        asyncio.run(withdraw(codec.load(EntrySettings, (home / SETTINGS).read_bytes()), home))
+        asyncio.run(withdraw_anycast_route(codec.load(EntrySettings, (home / SETTINGS).read_bytes()), home))
     except (FlightmodeError, OSError) as failure:
         sys.exit(str(failure))

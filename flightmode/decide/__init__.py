@@ -10,42 +10,42 @@ docs/development/invariants.md defines the numbered rules (S1-S12, I1-I10).
 
 from typing import assert_never
 
-from flightmode.decide.bootstrap import bootstrap
-from flightmode.decide.duplicate_name import beside_a_namesake, stand_back
-from flightmode.decide.etcd_outage import isolation
-from flightmode.decide.etcd_restored import stand_still
-from flightmode.decide.follower import following
-from flightmode.decide.invariants import check
-from flightmode.decide.leader import leading
-from flightmode.decide.major_upgrade.background import beside_an_upgrade
-from flightmode.decide.member_record import publish
-from flightmode.decide.situation import Situation, situation
-from flightmode.decide.update_memory import refresh
-from flightmode.decide.witness import observing
+from flightmode.decide.bootstrap import decide_bootstrap
+from flightmode.decide.duplicate_name import decide_to_stay_idle, report_duplicate_name
+from flightmode.decide.etcd_outage import decide_without_etcd
+from flightmode.decide.etcd_restored import report_outdated_state
+from flightmode.decide.follower import decide_as_follower
+from flightmode.decide.invariants import check_invariants
+from flightmode.decide.leader import decide_as_leader
+from flightmode.decide.major_upgrade.background import add_background_step
+from flightmode.decide.member_record import add_publish_if_due
+from flightmode.decide.situation import NodeSituation, classify_situation
+from flightmode.decide.update_memory import refresh_memory
+from flightmode.decide.witness import decide_as_witness
 from flightmode.model.decision import Decision
 from flightmode.model.view import View
 
 
 def decide(view: View) -> Decision:
     """Decide what this node does now, and why. An AssertionError always means a bug in our code."""
-    view = refresh(view)
-    match situation(view):
-        case Situation.ISOLATION:
-            decision = isolation(view)
-        case Situation.OBSERVING:
-            decision = observing(view)
-        case Situation.NAMESAKE:
-            decision = stand_back(view)
-        case Situation.BOOTSTRAP:
-            decision = bootstrap(view)
-        case Situation.SUPERSEDED:
-            decision = stand_still(view)
-        case Situation.LEADING:
-            decision = beside_an_upgrade(view, leading(view))
-        case Situation.FOLLOWING:
-            decision = beside_an_upgrade(view, following(view))
+    view = refresh_memory(view)
+    match classify_situation(view):
+        case NodeSituation.ISOLATION:
+            decision = decide_without_etcd(view)
+        case NodeSituation.OBSERVING:
+            decision = decide_as_witness(view)
+        case NodeSituation.NAMESAKE:
+            decision = decide_to_stay_idle(view)
+        case NodeSituation.BOOTSTRAP:
+            decision = decide_bootstrap(view)
+        case NodeSituation.SUPERSEDED:
+            decision = report_outdated_state(view)
+        case NodeSituation.LEADING:
+            decision = add_background_step(view, decide_as_leader(view))
+        case NodeSituation.FOLLOWING:
+            decision = add_background_step(view, decide_as_follower(view))
         case never:
             assert_never(never)
-    decision = publish(view, beside_a_namesake(view, decision))
-    check(view, decision)
+    decision = add_publish_if_due(view, report_duplicate_name(view, decision))
+    check_invariants(view, decision)
     return decision

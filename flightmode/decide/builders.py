@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from flightmode.model.action import Action
 from flightmode.model.decision import Decision
-from flightmode.model.memory import Memory
+from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.view import JobKind, View
 
 AT_ONCE_S = 0.001
@@ -20,12 +20,12 @@ _WAITING_S = 0.1
 """The longest delay during a start or a promotion. No client can write until its end is seen."""
 
 
-def answer(
+def make_decision(
     view: View,
     rule: str,
     why: str,
     *actions: Action,
-    memory: Memory | None = None,
+    memory: DecisionMemory | None = None,
     wake_s: float = IDLE_S,
     problem: str | None = None,
 ) -> Decision:
@@ -33,7 +33,7 @@ def answer(
     return Decision(rule, why, actions, view.memory if memory is None else memory, wake_s, problem)
 
 
-def while_waiting(waited_s: float, least_s: float = SOON_S) -> float:
+def backoff_delay_s(waited_s: float, least_s: float = SOON_S) -> float:
     """Return the delay until the next iteration, which grows with the time already waited.
 
     A long wait is unlikely to end in the next moment, and each poll loads a server that is busy
@@ -42,22 +42,22 @@ def while_waiting(waited_s: float, least_s: float = SOON_S) -> float:
     return min(_WAITING_S, max(least_s, waited_s / 10))
 
 
-def before(decision: Decision, *actions: Action) -> Decision:
+def prepend_actions(decision: Decision, *actions: Action) -> Decision:
     """Return the decision with `actions` in front of its own."""
     return replace(decision, actions=(*actions, *decision.actions)) if actions else decision
 
 
-def died_starting(view: View) -> str | None:
+def early_exit_error(view: View) -> str | None:
     """Return an error if PostgreSQL exited within `job_retry_s` of a start in this term.
 
     Call this only while PostgreSQL is stopped. Returns None if a stop, clone, refill or rewind has
     ended since the start, because that job explains why it is down.
     """
-    started = view.result(JobKind.START)
+    started = view.job_result(JobKind.START)
     if started is None or started.error is not None or started.term != view.memory.term:
         return None
     ours = (JobKind.STOP, JobKind.CLONE, JobKind.REFILL, JobKind.REWIND)
-    if any((result := view.result(kind)) and result.ended_s > started.ended_s for kind in ours):
+    if any((result := view.job_result(kind)) and result.ended_s > started.ended_s for kind in ours):
         return None
     if view.now_s - started.ended_s >= view.policy.job_retry_s:
         return None
@@ -65,10 +65,10 @@ def died_starting(view: View) -> str | None:
     return f"FM612: PostgreSQL was started and exited before it came up{said}"
 
 
-def recently_failed(view: View, *kinds: str) -> str | None:
+def recent_job_error(view: View, *kinds: str) -> str | None:
     """The error of a job of these kinds that failed less than `job_retry_s` ago in this term."""
     for kind in kinds:
-        result = view.result(kind)
+        result = view.job_result(kind)
         if (
             result is not None
             and result.error is not None

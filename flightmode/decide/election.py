@@ -8,62 +8,62 @@ term, or another node changed the state first and nothing was lost.
 
 from dataclasses import replace
 
-from flightmode.decide.builders import AT_ONCE_S, SOON_S, answer
-from flightmode.decide.duplicate_name import namesake
-from flightmode.decide.etcd_restored import newer_elsewhere
-from flightmode.decide.host_loss import second_observer, silence_s, suspects
-from flightmode.decide.permission import lease_s, silent_for_s, state_of, swap
-from flightmode.decide.requests import wanted
-from flightmode.decide.timeline import at_claim
-from flightmode.decide.unusable_data import wrong_data
+from flightmode.decide.builders import AT_ONCE_S, SOON_S, make_decision
+from flightmode.decide.duplicate_name import find_duplicate_machine
+from flightmode.decide.etcd_restored import evidence_of_newer_state
+from flightmode.decide.host_loss import find_second_observer, leader_silence_s, term_if_leader_lost
+from flightmode.decide.next_timeline import timeline_for_claim
+from flightmode.decide.primary_permission import build_swap, cluster_state_of, leader_ttl_s, state_unchanged_s
+from flightmode.decide.requests import request_for_this_node
+from flightmode.decide.unusable_data import unusable_data_reason
 from flightmode.model.action import Detach, FinishRequest, SwapState
-from flightmode.model.cluster import FORCED, HistoryEntry, Mode, Request, RequestKind
+from flightmode.model.cluster_state import FORCED, ClusterRequest, CommitMode, LeaderChange, RequestKind
 from flightmode.model.decision import Decision
-from flightmode.model.major_upgrade import Phase
+from flightmode.model.major_upgrade import UpgradePhase
 from flightmode.model.member import NodeKind
-from flightmode.model.server import Run
+from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import View
 
 
-def election(view: View) -> Decision | None:
+def decide_election(view: View) -> Decision | None:
     """The next step of a claim; None: this node has no reason, or no right, to claim."""
-    reason = _reason(view) if newer_elsewhere(view) is None else None
+    reason = _reason_to_claim(view) if evidence_of_newer_state(view) is None else None
     # A forced failover may be unnecessary: prefer a claim that loses no data.
-    forced = _forced(view) if reason is None else None
+    forced = _forced_failover_request(view) if reason is None else None
     if forced is not None:
-        reason = _forced_reason(view, forced)
-    if reason is None or not _able(view):
+        reason = _forced_reason_if_ready(view, forced)
+    if reason is None or not _can_claim(view):
         return None
     if view.server.following is not None or view.server.receiver is not None:
         why = f"{reason}: detaching first, so that the old primary can't acknowledge more commits"
         # PostgreSQL stops a remaining WAL receiver in its own time: polling faster does not help.
         wake_s = SOON_S if view.server.following is None else AT_ONCE_S
-        return answer(view, "following: detach", why, Detach(view.memory.term), wake_s=wake_s)
+        return make_decision(view, "following: detach", why, Detach(view.memory.term), wake_s=wake_s)
     why = f"{reason}; detached at {view.server.position}: claiming the lead"
-    actions: tuple[SwapState | FinishRequest, ...] = (_claim(view, reason, forced),)
+    actions: tuple[SwapState | FinishRequest, ...] = (_build_claim_swap(view, reason, forced),)
     if forced is not None:
         actions = (*actions, FinishRequest(forced, True, f"{view.me.name} leads now"))
-    return answer(view, "following: claim", why, *actions, wake_s=AT_ONCE_S)
+    return make_decision(view, "following: claim", why, *actions, wake_s=AT_ONCE_S)
 
 
 def claim_while_stopped(view: View) -> Decision | None:
     """The claim of a standby that was stopped for a major upgrade. It is detached as it is."""
-    reason = _reason(view)
-    if reason is None or newer_elsewhere(view) is not None:
+    reason = _reason_to_claim(view)
+    if reason is None or evidence_of_newer_state(view) is not None:
         return None
-    if wrong_data(view, view.server.data) is not None or not _able(view, Run.STOPPED):
+    if unusable_data_reason(view, view.server.data) is not None or not _can_claim(view, PostgresRunState.STOPPED):
         return None
     why = f"{reason}: claiming the lead, with the old version's data"
-    return answer(view, "following: claim", why, _claim(view, reason, None), wake_s=AT_ONCE_S)
+    return make_decision(view, "following: claim", why, _build_claim_swap(view, reason, None), wake_s=AT_ONCE_S)
 
 
-def paused(view: View) -> bool:
+def is_paused(view: View) -> bool:
     """Whether a pause applies. Followers add a grace period, because wall clocks differ (I7)."""
-    pause = state_of(view).pause
+    pause = cluster_state_of(view).pause
     return pause is not None and view.wall_s < pause.until_wall_s + view.policy.pause_grace_s
 
 
-def promised(view: View) -> bool:
+def has_active_promise(view: View) -> bool:
     """Whether this node's promise to the leader not to claim is still running (S6)."""
     return view.now_s < view.granted_until_s
 
@@ -71,53 +71,53 @@ def promised(view: View) -> bool:
 def _may_have_promised(view: View) -> bool:
     """Whether a promise of an earlier agent process may still run. It lasts one ttl at most."""
     since_s = view.store.first_read_s
-    return since_s is None or view.now_s - since_s < lease_s(view)
+    return since_s is None or view.now_s - since_s < leader_ttl_s(view)
 
 
-def _reason(view: View) -> str | None:
+def _reason_to_claim(view: View) -> str | None:
     """The reason to claim (S3.1). Only a node in the recorded sync set can have one (I5)."""
-    state = state_of(view)
-    if state.mode is not Mode.SYNC or view.me.name not in state.sync or paused(view):
+    state = cluster_state_of(view)
+    if state.mode is not CommitMode.SYNC or view.me.name not in state.sync or is_paused(view):
         return None
     if state.handover is not None and state.handover.to == view.me.name:
         return state.handover.why
-    if promised(view):
+    if has_active_promise(view):
         return None
     upgrade = state.upgrade
-    if upgrade is not None and upgrade.phase is Phase.RETURNING and not _may_have_promised(view):
+    if upgrade is not None and upgrade.phase is UpgradePhase.RETURNING and not _may_have_promised(view):
         return f"the upgrade to PostgreSQL {upgrade.new_major} was given up"
-    if silent_for_s(view) >= lease_s(view):
-        return f"{state.leader} has been silent for {silent_for_s(view):.1f} s"
-    return _lost(view)
+    if state_unchanged_s(view) >= leader_ttl_s(view):
+        return f"{state.leader} has been silent for {state_unchanged_s(view):.1f} s"
+    return _host_lost_reason(view)
 
 
-def _lost(view: View) -> str | None:
+def _host_lost_reason(view: View) -> str | None:
     """Return the fast path's reason to claim: two nodes miss every sign of the leader's host.
 
     The fast path only saves the wait for the ttl. As on the slow path, the detach and the swap stop
     the old primary from acknowledging commits.
     """
-    other = second_observer(view)
-    if suspects(view) is None or other is None:
+    other = find_second_observer(view)
+    if term_if_leader_lost(view) is None or other is None:
         return None
-    leader, me = state_of(view).leader, view.me.name
-    return f"{leader} is lost: {me} and {other} have heard nothing of it for {_silence(view)}"
+    leader, me = cluster_state_of(view).leader, view.me.name
+    return f"{leader} is lost: {me} and {other} have heard nothing of it for {_format_leader_silence(view)}"
 
 
-def _silence(view: View) -> str:
-    return f"{silence_s(view) or 0.0:.1f} s"
+def _format_leader_silence(view: View) -> str:
+    return f"{leader_silence_s(view) or 0.0:.1f} s"
 
 
-def _able(view: View, run: Run = Run.STANDBY) -> bool:
+def _can_claim(view: View, run: PostgresRunState = PostgresRunState.STANDBY) -> bool:
     """Whether this node meets the preconditions for a claim (S3.2)."""
-    state, data = state_of(view), view.server.data
+    state, data = cluster_state_of(view), view.server.data
     ours = data is None or data.system_identifier == state.system_identifier
     return (
         view.server.run is run
         # Without its fence this node can't promote, and no node could take the term back (S4).
         and view.fence.reachable
         # Commits acknowledged under this node's name may be on the other machine (I2).
-        and namesake(view) is None
+        and find_duplicate_machine(view) is None
         and view.job is None
         and ours
         and view.memory.term == state.term
@@ -125,32 +125,32 @@ def _able(view: View, run: Run = Run.STANDBY) -> bool:
     )
 
 
-def _claim(view: View, reason: str, forced: Request | None) -> SwapState:
-    state = state_of(view)
+def _build_claim_swap(view: View, reason: str, forced: ClusterRequest | None) -> SwapState:
+    state = cluster_state_of(view)
     passed_over = {*state.passed_over}
     if forced is not None:
         # A third node may hold more acknowledged commits than this node.
-        passed_over |= {state.leader, *view.policy.databases, *_that_have_published(view)}
+        passed_over |= {state.leader, *view.policy.database_nodes, *_nodes_with_member_record(view)}
     claimed = replace(
         state,
         term=state.term + 1,
         leader=view.me.name,
         previous=state.leader,
-        mode=Mode.SOLO,
+        mode=CommitMode.SOLO,
         sync=(),
         handover=None,
         given=False,
         reason=reason,
         since_wall_s=view.wall_s,
         passed_over=tuple(sorted(passed_over - {view.me.name})),
-        timeline=at_claim(view, forced=forced is not None),
+        timeline=timeline_for_claim(view, forced=forced is not None),
     )
     position = view.server.position
-    history = HistoryEntry(claimed.term, view.me.name, state.leader, reason, view.wall_s, position)
-    return replace(swap(view, "claim", claimed), history=history)
+    history = LeaderChange(claimed.term, view.me.name, state.leader, reason, view.wall_s, position)
+    return replace(build_swap(view, "claim", claimed), history=history)
 
 
-def _that_have_published(view: View) -> set[str]:
+def _nodes_with_member_record(view: View) -> set[str]:
     """All database nodes with a member record, including any not in this node's flightmode.toml.
 
     While a machine is being replaced, that file lacks the outgoing or the incoming node, and both
@@ -160,21 +160,21 @@ def _that_have_published(view: View) -> set[str]:
     return {member.name for member in told if member.kind is NodeKind.DATABASE}
 
 
-def forced_now(view: View) -> str | None:
+def forced_claim_reason(view: View) -> str | None:
     """Why this node claims although acknowledged commits may be missing here; None: it does not."""
-    forced = _forced(view)
-    return None if forced is None else _forced_reason(view, forced)
+    forced = _forced_failover_request(view)
+    return None if forced is None else _forced_reason_if_ready(view, forced)
 
 
-def _forced(view: View) -> Request | None:
+def _forced_failover_request(view: View) -> ClusterRequest | None:
     """Return the unexpired request for a forced failover to this node, or None."""
-    request = wanted(view, RequestKind.FAILOVER)
+    request = request_for_this_node(view, RequestKind.FAILOVER)
     if request is None or request.node != view.me.name or request.expires_wall_s < view.wall_s:
         return None
     return request
 
 
-def _forced_reason(view: View, request: Request) -> str | None:
+def _forced_reason_if_ready(view: View, request: ClusterRequest) -> str | None:
     """Return the reason for a forced claim, or None while the claim must wait.
 
     It waits until the old leader's lease, and any promise of this node, has expired. A leader in
@@ -182,6 +182,6 @@ def _forced_reason(view: View, request: Request) -> str | None:
     leader may acknowledge commits until it learns of the claim. The person was warned of this
     (docs/guarantees.md).
     """
-    if silent_for_s(view) < lease_s(view) or promised(view):
+    if state_unchanged_s(view) < leader_ttl_s(view) or has_active_promise(view):
         return None
     return f"{request.asked_by}{FORCED}"

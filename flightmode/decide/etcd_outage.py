@@ -5,12 +5,12 @@ standby continues as it is. A leader in mode solo continues without a deadline (
 kept the fence or PostgreSQL from learning of mode solo, they are told now.
 """
 
-from flightmode.decide.builders import IDLE_S, answer
-from flightmode.decide.permission import fence_actions, solo_confirmed
-from flightmode.decide.quorum import wait_for_nobody
+from flightmode.decide.builders import IDLE_S, make_decision
+from flightmode.decide.primary_permission import fence_actions, is_solo_confirmed
+from flightmode.decide.sync_set import clear_sync_standby_names
 from flightmode.model.action import Action
 from flightmode.model.decision import Decision
-from flightmode.model.server import Run
+from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import View
 
 _WAITING_S = 0.1
@@ -19,42 +19,46 @@ _WAITING_S = 0.1
 _NEWLY_S = 10.0
 
 
-def isolation(view: View) -> Decision:
+def decide_without_etcd(view: View) -> Decision:
     """Wait until etcd answers and accepts writes again."""
     if view.store.refuses_since_s is not None:
-        return _refused(view, view.now_s - view.store.refuses_since_s)
+        return _report_etcd_read_only(view, view.now_s - view.store.refuses_since_s)
     silent_s = view.now_s - view.store.read_s
     why = f"etcd has not answered for {silent_s:.1f} s: leaving everything as it is"
     if view.store.read_s < 0:
         why = "etcd has not answered since this agent started: waiting for it"
-    if view.server.run is Run.PRIMARY:
-        why += _until(view)
+    if view.server.run is PostgresRunState.PRIMARY:
+        why += _describe_time_left(view)
     problem = "FM101: no majority of etcd answers" if silent_s > view.policy.ttl_s else None
-    return answer(view, "isolation: wait", why, *_agreed(view), wake_s=_WAITING_S, problem=problem)
+    return make_decision(
+        view, "isolation: wait", why, *_actions_from_last_state(view), wake_s=_WAITING_S, problem=problem
+    )
 
 
-def _agreed(view: View) -> tuple[Action, ...]:
+def _actions_from_last_state(view: View) -> tuple[Action, ...]:
     """Return the actions that the last known state allows a leader in mode solo or in a pause."""
-    state, runs = view.store.state, view.server.run in (Run.PRIMARY, Run.SILENT)
+    state, runs = (view.store.state, view.server.run in (PostgresRunState.PRIMARY, PostgresRunState.SILENT))
     if state is None or state.leader != view.me.name or state.given or not runs:
         return ()
-    alone = solo_confirmed(view)
+    alone = is_solo_confirmed(view)
     if view.fence.term != state.term or not (alone or state.pause is not None):
         return ()
-    step = wait_for_nobody(view) if alone else None
+    step = clear_sync_standby_names(view) if alone else None
     return (*fence_actions(view), *(() if step is None else step[1]))
 
 
-def _refused(view: View, for_s: float) -> Decision:
+def _report_etcd_read_only(view: View, for_s: float) -> Decision:
     why = f"etcd answers but has accepted no writes for {for_s:.0f} s"
-    then = _until(view) if view.server.run is Run.PRIMARY else ""
+    then = _describe_time_left(view) if view.server.run is PostgresRunState.PRIMARY else ""
     problem = "FM103: etcd answers but accepts no writes: no standby can take over until it does"
     told = f"{why}: leaving everything as it is{then}"
     wake_s = _WAITING_S if for_s < _NEWLY_S else IDLE_S
-    return answer(view, "isolation: refused", told, *_agreed(view), wake_s=wake_s, problem=problem)
+    return make_decision(
+        view, "isolation: refused", told, *_actions_from_last_state(view), wake_s=wake_s, problem=problem
+    )
 
 
-def _until(view: View) -> str:
+def _describe_time_left(view: View) -> str:
     if view.fence.lifted:
         return "; PostgreSQL keeps serving, because no other node can be promoted"
     if view.fence.deadline_s is None:

@@ -7,9 +7,9 @@ Safety does not depend on this, so it is done only when there is nothing else to
 
 from math import inf
 
-from flightmode.model.etcd_placement import Placement
+from flightmode.model.etcd_placement import EtcdLeaderLocation
 from flightmode.model.member import NodeKind
-from flightmode.model.server import Run
+from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import View
 
 _FARTHER_MS = 50
@@ -17,7 +17,7 @@ _FARTHER_MS = 50
 trips.  That is about what etcd's election adds to the loss of a standby whose member leads."""
 
 
-def better_place(view: View, etcd: Placement) -> str | None:
+def better_etcd_leader(view: View, etcd: EtcdLeaderLocation) -> str | None:
     """Return the node that should take over etcd's leadership, or None to leave it where it is.
 
     Only the cluster's leader asks for a move, and only while the cluster is quiet. During a
@@ -26,7 +26,7 @@ def better_place(view: View, etcd: Placement) -> str | None:
     state = view.store.state
     if not view.store.reachable or state is None or state.leader != view.me.name:
         return None
-    if etcd.leader is None or view.server.run is not Run.PRIMARY or anything_on(view):
+    if etcd.leader is None or view.server.run is not PostgresRunState.PRIMARY or is_cluster_busy(view):
         return None
     others = [node for node in view.policy.nodes if node.name in etcd.well]
     witnesses = [node.name for node in others if node.kind is NodeKind.WITNESS]
@@ -41,7 +41,7 @@ def better_place(view: View, etcd: Placement) -> str | None:
     return usual
 
 
-def anything_on(view: View) -> bool:
+def is_cluster_busy(view: View) -> bool:
     """Whether a suspicion, handover, pause, request, job or swap of unknown outcome is pending."""
     suspected = any(seen.member.suspects is not None for seen in view.store.members)
     state = view.store.state

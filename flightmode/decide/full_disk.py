@@ -7,12 +7,12 @@ On a full disk every INSERT fails, and PostgreSQL may keep running like that. So
 from dataclasses import replace
 from typing import Final
 
-from flightmode.decide.builders import SOON_S, answer
-from flightmode.decide.permission import state_of
-from flightmode.decide.requests import asked
-from flightmode.decide.successor import successor_of
+from flightmode.decide.builders import SOON_S, make_decision
+from flightmode.decide.primary_permission import cluster_state_of
+from flightmode.decide.requests import find_request
+from flightmode.decide.successor import find_successor
 from flightmode.model.action import Ask
-from flightmode.model.cluster import DISK_FULL, Request, RequestKind
+from flightmode.model.cluster_state import DISK_FULL, ClusterRequest, RequestKind
 from flightmode.model.decision import Decision
 from flightmode.model.view import View
 
@@ -22,22 +22,22 @@ _AGAIN_S: Final = 60.0
 _EXPIRES_S: Final = 60.0
 
 
-def moves_out(view: View) -> Decision | None:
+def switch_over_if_disk_full(view: View) -> Decision | None:
     """Request a switchover if the disk is nearly full.
 
     Returns None if there is enough space, or if a switchover would not help.
     """
-    state, policy, successor = state_of(view), view.policy, successor_of(view)
+    state, policy, successor = cluster_state_of(view), view.policy, find_successor(view)
     if view.server.disk_free >= policy.disk_floor or successor is None or state.pause is not None:
         return None
-    member, asked_s = view.store.member(successor), view.memory.moved_out_s
+    member, asked_s = view.store.find_member(successor), view.memory.moved_out_s
     if member is None or member.disk_free < _ROOMY * policy.disk_floor:
         return None
     if asked_s is not None and view.now_s - asked_s < _AGAIN_S:
         return None
-    if asked(view, RequestKind.SWITCHOVER) is not None or _came_for_it(view):
+    if find_request(view, RequestKind.SWITCHOVER) is not None or _took_over_from_full_disk(view):
         return None
-    request = Request(
+    request = ClusterRequest(
         id=f"full-disk-{state.term}-{view.wall_s:.0f}",
         kind=RequestKind.SWITCHOVER,
         node=None,
@@ -46,15 +46,13 @@ def moves_out(view: View) -> Decision | None:
     )
     why = f"this disk is nearly full and {successor} has space: asking for a switchover"
     memory = replace(view.memory, moved_out_s=view.now_s)
-    return answer(view, "leading: no room", why, Ask(request), memory=memory, wake_s=SOON_S)
+    return make_decision(view, "leading: no room", why, Ask(request), memory=memory, wake_s=SOON_S)
 
 
-def _came_for_it(view: View) -> bool:
+def _took_over_from_full_disk(view: View) -> bool:
     """Whether this node recently became leader because the previous leader's disk was full.
 
     A workload that fills each disk in turn must not move the lead back and forth.
     """
-    state = state_of(view)
-    return (
-        DISK_FULL in state.reason and view.wall_s - state.since_wall_s < view.policy.crash_window_s
-    )
+    state = cluster_state_of(view)
+    return DISK_FULL in state.reason and view.wall_s - state.since_wall_s < view.policy.crash_window_s

@@ -19,7 +19,7 @@ from flightmode.model.view import View
 _UNHEARD_S = 10.0
 
 
-def silence_s(view: View) -> float | None:
+def leader_silence_s(view: View) -> float | None:
     """How long the leader's host has been silent; None: this node can't tell."""
     state, listening = view.store.state, view.listening
     if view.policy.suspect_after_s <= 0 or state is None or not view.store.reachable:
@@ -30,8 +30,8 @@ def silence_s(view: View) -> float | None:
     if database and view.now_s - listening.since_s < max(view.policy.ttl_s, state.ttl_s):
         # Wait one ttl, as on the slow path, so that an earlier agent process's promise has expired.
         return None
-    heard = listening.of(state.leader)
-    beats = None if heard is None else heard.all_known
+    heard = listening.times_for_node(state.leader)
+    beats = None if heard is None else heard.times_if_all_known
     if beats is None:
         return None
     last_s = max(*beats, view.store.state_changed_s, listening.attentive_since_s)
@@ -44,29 +44,29 @@ def silence_s(view: View) -> float | None:
 
 def host_silence_s(view: View, node: str) -> float:
     """How long ago that host's last heartbeat arrived; 0: just now, or this node can't tell."""
-    heard = view.listening.of(node)
-    beats = None if heard is None else heard.all_known
+    heard = view.listening.times_for_node(node)
+    beats = None if heard is None else heard.times_if_all_known
     if beats is None or view.listening.since_s is None:
         return 0.0
     return view.now_s - max(*beats, view.listening.attentive_since_s)
 
 
-def suspects(view: View) -> int | None:
+def term_if_leader_lost(view: View) -> int | None:
     """The current term, if this node considers the leader's host lost."""
-    silent_s, state = silence_s(view), view.store.state
+    silent_s, state = leader_silence_s(view), view.store.state
     if state is None or silent_s is None or silent_s < view.policy.suspect_after_s:
         return None
     return state.term
 
 
-def deaf_to(view: View) -> str | None:
+def missing_heartbeat_warning(view: View) -> str | None:
     """A message on why this node could not detect the loss of the leader's host before the ttl."""
     state, listening = view.store.state, view.listening
     if view.policy.suspect_after_s <= 0 or state is None or state.leader == view.me.name:
         return None
     if listening.deaf is not None or listening.since_s is None:
         return listening.deaf
-    heard = listening.of(state.leader)
+    heard = listening.times_for_node(state.leader)
     if view.now_s - listening.since_s < view.policy.ttl_s or heard is None:
         return None
     never = [
@@ -81,7 +81,7 @@ def deaf_to(view: View) -> str | None:
     return f"{state.leader}: never heard from {', '.join(never)}" if never else None
 
 
-def unheard(view: View) -> str | None:
+def missing_promise_warning(view: View) -> str | None:
     """A warning that an etcd outage would stop writes, because no promise reaches the leader (S6).
 
     The leader renews, so its host is up, but none of its heartbeats has arrived for a long time.
@@ -95,23 +95,23 @@ def unheard(view: View) -> str | None:
     return f"heartbeats from {state.leader} no longer arrive; a firewall may block them"
 
 
-def second_observer(view: View) -> str | None:
+def find_second_observer(view: View) -> str | None:
     """Another node that also suspects the leader of this term, and has just reported so."""
     state = view.store.state
     fresh_s = min(view.policy.member_fresh_s, 2 * view.policy.renew_every_s)
     for seen in view.store.members:
         if state is None or seen.member.name in (view.me.name, state.leader):
             continue
-        known = view.policy.node(seen.member.name) is not None
+        known = view.policy.find_node(seen.member.name) is not None
         said_now = view.now_s - seen.changed_s <= fresh_s
         if known and said_now and seen.member.suspects == state.term:
             return seen.member.name
     return None
 
 
-def until_suspicion_s(view: View) -> float:
+def delay_until_suspicion_s(view: View) -> float:
     """The delay until the next iteration, timed to notice as soon as a silence is long enough."""
-    silent_s = silence_s(view)
+    silent_s = leader_silence_s(view)
     if silent_s is None:
         return IDLE_S
     left_s = view.policy.suspect_after_s - silent_s

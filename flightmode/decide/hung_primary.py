@@ -2,12 +2,12 @@
 
 from dataclasses import replace
 
-from flightmode.decide.builders import SOON_S, answer
-from flightmode.decide.permission import state_of
-from flightmode.decide.successor import crashes_go_round, successor_of
+from flightmode.decide.builders import SOON_S, make_decision
+from flightmode.decide.primary_permission import cluster_state_of
+from flightmode.decide.successor import find_successor, is_crash_looping
 from flightmode.model.action import KillRemnants
 from flightmode.model.decision import Decision
-from flightmode.model.server import Run
+from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import JobKind, View
 
 # A primary without a successor gets this multiple of `hang_after_s`, because it may still be
@@ -19,7 +19,7 @@ _TIMES_STARTING = 15
 _TIMES_AGAIN = 15
 
 
-def hung_primary(view: View) -> Decision | None:
+def kill_hung_primary(view: View) -> Decision | None:
     """Kill a primary that accepts no new connection, or whose disk accepts no write (S10).
 
     It gets SIGKILL at once, because a frozen postmaster handles no other signal. The leader then
@@ -28,53 +28,53 @@ def hung_primary(view: View) -> Decision | None:
     policy, memory = view.policy, view.memory
     if view.probe.failing_since_s is None or policy.hang_after_s <= 0:
         return None
-    if state_of(view).pause is not None or begins_or_ends(view):
+    if cluster_state_of(view).pause is not None or is_starting_or_stopping(view):
         return None
-    successor = successor_of(view)
-    limit_s = policy.hang_after_s * (_times_alone(view) if successor is None else 1)
-    if successor is None or crashes_go_round(view):
+    successor = find_successor(view)
+    limit_s = policy.hang_after_s * (_solo_timeout_factor(view) if successor is None else 1)
+    if successor is None or is_crash_looping(view):
         before_s = memory.started_anew_s
         if before_s is None or view.now_s - before_s >= policy.crash_window_s:
             memory = replace(memory, started_anew_s=view.now_s)
         elif view.now_s - before_s >= policy.hang_after_s:
             # The last restart did not cure the hang, so another one is unlikely to.
             limit_s *= _TIMES_AGAIN
-    hangs_s = _deaf_s(view) if successor is None else _useless_s(view)
+    hangs_s = _no_connection_s(view) if successor is None else _probe_failing_s(view)
     if hangs_s < limit_s:
         return None
     then = f"{successor} can take over at once" if successor else "no standby can take over"
     why = f"PostgreSQL hangs ({view.probe.why}) and {then}: killing PostgreSQL"
     # From now on PostgreSQL counts as dying, even if it still appears to run.
     memory = replace(memory, crashed=True, starting_since_s=None, dying_since_s=view.now_s)
-    kill = KillRemnants(state_of(view).term)
-    return answer(view, "leading: hung", why, kill, memory=memory, wake_s=SOON_S)
+    kill = KillRemnants(cluster_state_of(view).term)
+    return make_decision(view, "leading: hung", why, kill, memory=memory, wake_s=SOON_S)
 
 
-def _times_alone(view: View) -> int:
-    return _TIMES_STARTING if view.server.run is Run.STARTING else _TIMES_ALONE
+def _solo_timeout_factor(view: View) -> int:
+    return _TIMES_STARTING if view.server.run is PostgresRunState.STARTING else _TIMES_ALONE
 
 
-def _useless_s(view: View) -> float:
+def _probe_failing_s(view: View) -> float:
     """Return how long PostgreSQL has failed its probes since it became the primary."""
-    if view.server.run not in (Run.PRIMARY, Run.SILENT):
+    if view.server.run not in (PostgresRunState.PRIMARY, PostgresRunState.SILENT):
         return 0.0
-    return _hangs_s(view, view.probe.failing_since_s, view.memory.primary_since_s)
+    return _hang_duration_s(view, view.probe.failing_since_s, view.memory.primary_since_s)
 
 
-def _deaf_s(view: View) -> float:
+def _no_connection_s(view: View) -> float:
     """Return how long PostgreSQL has accepted no new connection.
 
     Only this counts when no standby can take over: a slow disk still serves, and a stalled disk may
     recover at any moment. But a hung postmaster can't apply a setting that stops commits from
     waiting for a lost standby, and can't let that standby reconnect.
     """
-    if view.server.run not in (Run.PRIMARY, Run.SILENT, Run.STARTING):
+    if view.server.run not in (PostgresRunState.PRIMARY, PostgresRunState.SILENT, PostgresRunState.STARTING):
         return 0.0
     begun_s, starting_s = view.memory.primary_since_s, view.memory.starting_since_s
-    return _hangs_s(view, view.probe.deaf_since_s, starting_s if begun_s is None else begun_s)
+    return _hang_duration_s(view, view.probe.deaf_since_s, starting_s if begun_s is None else begun_s)
 
 
-def _hangs_s(view: View, since_s: float | None, begun_s: float | None) -> float:
+def _hang_duration_s(view: View, since_s: float | None, begun_s: float | None) -> float:
     """Return the time from `since_s` to the last failed probe. Nothing later is known yet.
 
     Failures before `begun_s` don't count, because they concern an earlier PostgreSQL process.
@@ -85,7 +85,7 @@ def _hangs_s(view: View, since_s: float | None, begun_s: float | None) -> float:
     return until_s - (since_s if begun_s is None else max(since_s, begun_s))
 
 
-def begins_or_ends(view: View) -> bool:
+def is_starting_or_stopping(view: View) -> bool:
     """Whether a start or stop job is running.
 
     Any other job of a leader needs PostgreSQL, and hangs when PostgreSQL hangs. Such a job must

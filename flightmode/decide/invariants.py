@@ -7,7 +7,7 @@ actions.
 
 from dataclasses import replace
 
-from flightmode.decide.duplicate_name import holds, namesake
+from flightmode.decide.duplicate_name import find_duplicate_machine, holds_term_here
 from flightmode.model.action import (
     Admit,
     ExtendFence,
@@ -18,15 +18,15 @@ from flightmode.model.action import (
     SwapState,
     UpgradeStep,
 )
-from flightmode.model.cluster import ClusterState, Mode
+from flightmode.model.cluster_state import ClusterState, CommitMode
 from flightmode.model.decision import Decision
-from flightmode.model.major_directory import Stage
-from flightmode.model.major_upgrade import IN_BETWEEN, Step
-from flightmode.model.server import Role, Run
+from flightmode.model.major_upgrade import IN_BETWEEN, UpgradeStepKind
+from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.upgrade_disk_state import UpgradeStage
 from flightmode.model.view import View
 
 
-def check(view: View, decision: Decision) -> None:
+def check_invariants(view: View, decision: Decision) -> None:
     """Check the decision against the safety rules. Raises AssertionError if it breaks one."""
     swaps = [action for action in decision.actions if isinstance(action, SwapState)]
     assert len(swaps) <= 1, "more than one swap of the state in a decision"
@@ -41,13 +41,11 @@ def check(view: View, decision: Decision) -> None:
 
 def _check_swap(view: View, decision: Decision, swap: SwapState) -> None:
     old, new = view.store.state, swap.state
-    assert swap.expected_revision == view.store.state_revision, (
-        "a swap must be based on the state that was read"
-    )
-    alone = namesake(view) is None
-    assert alone or holds(view), "another machine has this name, and this one does not lead (I1)"
+    assert swap.expected_revision == view.store.state_revision, "a swap must be based on the state that was read"
+    alone = find_duplicate_machine(view) is None
+    assert alone or holds_term_here(view), "another machine has this name, and this one does not lead (I1)"
     if old is None:
-        assert swap.purpose == "create" and new.mode is Mode.SOLO
+        assert swap.purpose == "create" and new.mode is CommitMode.SOLO
         return
     assert new.renewal == old.renewal + 1, "every swap is a renewal"
     if new.system_identifier != old.system_identifier:
@@ -58,40 +56,36 @@ def _check_swap(view: View, decision: Decision, swap: SwapState) -> None:
         assert old.given or not new.given, "only the previous leader can give a term (S7)"
     else:
         _check_change_of_leader(view, old, new)
-    if new.mode is Mode.SYNC and new.sync != old.sync:
-        _check_added(view, decision, new)
+    if new.mode is CommitMode.SYNC and new.sync != old.sync:
+        _check_sync_set_addition(view, decision, new)
 
 
 def _check_new_major(view: View, old: ClusterState, new: ClusterState) -> None:
     assert old.upgrade is not None and old.upgrade.phase in IN_BETWEEN, (
         "only an upgrade changes the system identifier (S12)"
     )
-    assert new.leader == old.leader and view.server.run is Run.PRIMARY
-    standby = view.store.member(old.upgrade.standby)
-    built = standby is not None and standby.upgrade and standby.upgrade.stage is Stage.BUILT
+    assert new.leader == old.leader and view.server.run is PostgresRunState.PRIMARY
+    standby = view.store.find_member(old.upgrade.standby)
+    built = standby is not None and standby.upgrade and standby.upgrade.stage is UpgradeStage.BUILT
     assert built or not new.sync, "a standby stays promotable only with the new data (S12)"
 
 
 def _check_change_of_leader(view: View, old: ClusterState, new: ClusterState) -> None:
     assert new.term == old.term + 1, "a term grows by exactly one (I1)"
-    assert new.mode is Mode.SOLO and not new.sync, "a new leader starts in mode solo"
+    assert new.mode is CommitMode.SOLO and not new.sync, "a new leader starts in mode solo"
     if old.leader != view.me.name:
         assert not new.given, "only the previous leader can give a term (S7)"
-    if new.leader == old.previous and old.mode is Mode.SOLO and new.leader == view.me.name:
-        clean = view.server.data is not None and view.server.data.shut_down_cleanly
+    if new.leader == old.previous and old.mode is CommitMode.SOLO and new.leader == view.me.name:
+        clean = view.server.data is not None and view.server.data.is_cleanly_shut_down
         forced = new.leader not in new.passed_over and old.leader in new.passed_over
         assert forced or (old.given and clean), "only an unaccepted term can be taken back (S7)"
     if new.leader == view.me.name:
         assert view.server.following is None and view.server.receiver is None, "detach first (S3)"
 
 
-def _check_added(view: View, decision: Decision, new: ClusterState) -> None:
-    assert view.server.sync_names == new.sync, (
-        "commits must wait for a standby before it joins the sync set (S2)"
-    )
-    assert view.server.sync_since is not None, (
-        "the wait must be proven before a standby is added (S2)"
-    )
+def _check_sync_set_addition(view: View, decision: Decision, new: ClusterState) -> None:
+    assert view.server.sync_names == new.sync, "commits must wait for a standby before it joins the sync set (S2)"
+    assert view.server.sync_since is not None, "the wait must be proven before a standby is added (S2)"
     armed = not view.fence.lifted and view.fence.term == new.term
     arms = any(isinstance(action, ExtendFence) for action in decision.actions)
     assert armed or arms, "the fence has a deadline before anyone is promotable (S2)"
@@ -103,22 +97,18 @@ def _check_action(view: View, action: object) -> None:
     match action:
         case Admit():
             assert not between, "no client reaches the new version before the swap (S12)"
-        case UpgradeStep(step=Step.UPGRADE):
+        case UpgradeStep(step=UpgradeStepKind.UPGRADE):
             assert between, "the standby is the way back before pg_upgrade runs (S12)"
         case LiftFence():
-            assert state is not None and state.mode is Mode.SOLO, (
-                "only mode solo has no deadline (I6)"
-            )
+            assert state is not None and state.mode is CommitMode.SOLO, "only mode solo has no deadline (I6)"
             assert view.store.in_doubt is None, "the outcome of a swap is still unknown (S1)"
         case SetSyncNames(names=()):
-            assert state is not None and state.mode is Mode.SOLO, "recorded before cleared (S2)"
+            assert state is not None and state.mode is CommitMode.SOLO, "recorded before cleared (S2)"
             assert view.store.in_doubt is None, "the outcome of a swap is still unknown (S1)"
-        case Promote() | StartPostgres(role=Role.PRIMARY):
-            assert state is not None and state.leader == view.me.name, (
-                "only the leader runs a primary (I1)"
-            )
-            alone = namesake(view) is None
-            assert alone or holds(view), "another machine has this name (I1)"
+        case Promote() | StartPostgres(role=PostgresRole.PRIMARY):
+            assert state is not None and state.leader == view.me.name, "only the leader runs a primary (I1)"
+            alone = find_duplicate_machine(view) is None
+            assert alone or holds_term_here(view), "another machine has this name (I1)"
             assert state.handover is None, "a handover is still on offer"
             assert not state.given, "a given term must be accepted before a promotion (S7)"
             renewed = view.renewed is not None and view.renewed.term == state.term

@@ -9,13 +9,13 @@ counts from when it asked, less the margin. An earlier claim can't be applied af
 because a node never promises while one of its own swaps may still arrive.
 """
 
-from flightmode.model.cluster import ClusterState, Mode
-from flightmode.model.lease import Leased
+from flightmode.model.cluster_state import ClusterState, CommitMode
+from flightmode.model.lease import PeerLease
 from flightmode.model.policy import Policy
 from flightmode.model.view import StoreView
 
 
-def promises(store: StoreView, me: str, asker: str, term: int) -> bool:
+def may_give_promise(store: StoreView, me: str, asker: str, term: int) -> bool:
     """Whether this node may promise `asker` not to claim for a while.
 
     `store` dates from the last iteration. A swap of this node with an unknown outcome may be a
@@ -29,12 +29,12 @@ def promises(store: StoreView, me: str, asker: str, term: int) -> bool:
         and store.in_doubt is None
         and store.saw_change
         and (state.term, state.leader) == (term, asker)
-        and state.mode is Mode.SYNC
+        and state.mode is CommitMode.SYNC
         and me in state.sync
     )
 
 
-def promised_for_s(state: ClusterState | None, policy: Policy) -> float:
+def promise_duration_s(state: ClusterState | None, policy: Policy) -> float:
     """Return how long a promise lasts.
 
     A restarted agent forgets its promise, so it must not outlast that agent's wait before a claim.
@@ -43,20 +43,20 @@ def promised_for_s(state: ClusterState | None, policy: Policy) -> float:
     return min(policy.ttl_s, recorded_s or policy.ttl_s)
 
 
-def whom_to_ask(state: ClusterState | None, me: str) -> tuple[str, ...]:
+def nodes_to_ask_for_promise(state: ClusterState | None, me: str) -> tuple[str, ...]:
     """Return the nodes whose promise the leader needs: all promotable standbys."""
-    if state is None or state.leader != me or state.mode is not Mode.SYNC:
+    if state is None or state.leader != me or state.mode is not CommitMode.SYNC:
         return ()
     return state.sync
 
 
-def leased_until_s(state: ClusterState, leased: Leased | None, policy: Policy) -> float | None:
+def promise_deadline_s(state: ClusterState, leased: PeerLease | None, policy: Policy) -> float | None:
     """Return until when the promise lets the primary run, or None if it does not apply.
 
     The state may have changed without this leader's knowledge, in only two ways. Either the standby
     left the sync set, and can't claim. Or the standby claimed, and then it gives no promise.
     """
-    if leased is None or leased.term != state.term or state.mode is not Mode.SYNC:
+    if leased is None or leased.term != state.term or state.mode is not CommitMode.SYNC:
         return None
     if state.sync != (leased.by,):
         return None

@@ -3,18 +3,18 @@
 from dataclasses import fields, replace
 from operator import attrgetter
 
-from flightmode.decide.duplicate_name import keeps_silent
-from flightmode.decide.etcd_upkeep import fills_up
-from flightmode.decide.host_loss import deaf_to, suspects, unheard
-from flightmode.decide.major_upgrade.facts import own_report
+from flightmode.decide.duplicate_name import must_not_publish
+from flightmode.decide.etcd_upkeep import etcd_quota_warnings
+from flightmode.decide.host_loss import missing_heartbeat_warning, missing_promise_warning, term_if_leader_lost
+from flightmode.decide.major_upgrade.shared_rules import local_upgrade_report
 from flightmode.model.action import Detach, Publish, SwapState
-from flightmode.model.cluster import RequestKind
+from flightmode.model.cluster_state import RequestKind
 from flightmode.model.decision import Decision
-from flightmode.model.distance import NEAR_S, longest_s
-from flightmode.model.major_upgrade import Phase
-from flightmode.model.member import NO_FENCE, Member
-from flightmode.model.memory import Memory
-from flightmode.model.server import Run, Slot
+from flightmode.model.decision_memory import DecisionMemory
+from flightmode.model.major_upgrade import UpgradePhase
+from flightmode.model.member import NO_FENCE, MemberRecord
+from flightmode.model.network_latency import NEAR_S, longest_round_trip_s
+from flightmode.model.postgres_state import PhysicalSlot, PostgresRunState
 from flightmode.model.view import View
 
 _FEW = 5
@@ -32,103 +32,104 @@ _OFTEN_CHANGES = {
     "round_trips",
     "wall_s",
 }
-_LASTING = attrgetter(*(each.name for each in fields(Member) if each.name not in _OFTEN_CHANGES))
-_HELD = attrgetter(*(each.name for each in fields(Slot) if each.name != "active"))
+_LASTING = attrgetter(*(each.name for each in fields(MemberRecord) if each.name not in _OFTEN_CHANGES))
+_HELD = attrgetter(*(each.name for each in fields(PhysicalSlot) if each.name != "active"))
 
 
 KEPT = "PostgreSQL keeps the settings of before"
 """The suffix of a warning about configured settings that PostgreSQL has refused."""
 
 
-def publish(view: View, decision: Decision) -> Decision:
+def add_publish_if_due(view: View, decision: Decision) -> Decision:
     """Add a Publish action if one is due, or if the record has an important change.
 
     A change waits during the urgent steps of a failover. A node also publishes while etcd refuses
     writes, because the first accepted write shows all nodes that etcd has recovered.
     """
     refuses = view.store.refuses_since_s is not None
-    if not (view.store.reachable or refuses) or keeps_silent(view):
+    if not (view.store.reachable or refuses) or must_not_publish(view):
         return decision
     memory = decision.memory
-    member = _member(view, decision)
-    hurries = _hurries(view, decision)
-    every_s = view.policy.renew_every_s + (_put_off_s(view) if hurries else 0.0)
+    member = _build_member_record(view, decision)
+    hurries = _is_changing_leader(view, decision)
+    every_s = view.policy.renew_every_s + (_max_publish_delay_s(view) if hurries else 0.0)
     due = view.now_s - memory.published_s >= every_s
-    waits = refuses or hurries or not _weighty(view, _there(view), member)
+    waits = refuses or hurries or not _is_urgent_change(view, _last_published_record(view), member)
     if waits and not due:
         return decision
     memory = replace(memory, published=member, published_s=view.now_s)
     return replace(decision, actions=(*decision.actions, Publish(member)), memory=memory)
 
 
-def _hurries(view: View, decision: Decision) -> bool:
+def _is_changing_leader(view: View, decision: Decision) -> bool:
     """Whether this node is handing over, detaching, claiming or promoting.
 
     No client can write until these steps end, and they don't need the member record.
     """
     state = view.store.state
     promotes = state is not None and state.leader == view.me.name
-    return (promotes and view.server.run is Run.STANDBY) or any(
-        isinstance(action, Detach)
-        or (isinstance(action, SwapState) and action.purpose in ("hand over", "claim"))
+    return (promotes and view.server.run is PostgresRunState.STANDBY) or any(
+        isinstance(action, Detach) or (isinstance(action, SwapState) and action.purpose in ("hand over", "claim"))
         for action in decision.actions
     )
 
 
-def _put_off_s(view: View) -> float:
+def _max_publish_delay_s(view: View) -> float:
     """How long an urgent step may put off a routine record, which costs it two round trips.
 
     The record must stay fresh, also if a packet is lost.
     """
-    round_trip_s = longest_s(view.listening.round_trips)
+    round_trip_s = longest_round_trip_s(view.listening.round_trips)
     spare_s = max(0.0, view.policy.member_fresh_s - view.policy.renew_every_s)
     return 0.0 if round_trip_s < NEAR_S else min(_PUT_OFF * round_trip_s, spare_s / 3)
 
 
-def _there(view: View) -> Member | None:
+def _last_published_record(view: View) -> MemberRecord | None:
     """Return this machine's record as etcd shows it, or else the last one that it published.
 
     The two can differ, because a delayed write may overwrite a newer one.
     """
-    shown = view.store.member(view.me.name)
+    shown = view.store.find_member(view.me.name)
     return shown if shown and shown.machine == view.machine else view.memory.published
 
 
-def _parts(view: View, memory: Memory) -> bool:
+def _is_planned_stop_near(view: View, memory: DecisionMemory) -> bool:
     """Whether a requested stop of the primary is near, so that proxies must hold clients (S7)."""
     planned = memory.task is not None and memory.task_stage == "stop"
-    return (planned or _stops_for_upgrade(view)) and view.server.run is Run.PRIMARY
+    return (planned or _is_stopping_for_upgrade(view)) and view.server.run is PostgresRunState.PRIMARY
 
 
-def _stops_for_upgrade(view: View) -> bool:
+def _is_stopping_for_upgrade(view: View) -> bool:
     upgrade = None if view.store.state is None else view.store.state.upgrade
-    return upgrade is not None and upgrade.phase is Phase.STOPPING
+    return upgrade is not None and upgrade.phase is UpgradePhase.STOPPING
 
 
-def _weighty(view: View, before: Member | None, now: Member) -> bool:
+def _is_urgent_change(view: View, before: MemberRecord | None, now: MemberRecord) -> bool:
     """Whether other nodes wait for this change. During a switchover, every change counts."""
     if before is None:
         return True
     if any(request.kind is RequestKind.SWITCHOVER for request in view.store.requests):
         return before != now
-    if _stops_for_upgrade(view) and before.replayed != now.replayed:
+    if _is_stopping_for_upgrade(view) and before.replayed != now.replayed:
         return True
-    return says_more(before, now)
+    return differs_materially(before, now)
 
 
-def says_more(before: Member, now: Member) -> bool:
+def differs_materially(before: MemberRecord, now: MemberRecord) -> bool:
     """Whether the records differ in more than the fields that change often, such as positions."""
-    return _LASTING(before) != _LASTING(now) or _idle(before.slots) != _idle(now.slots)
+    return _LASTING(before) != _LASTING(now) or _slots_without_active_flag(before.slots) != _slots_without_active_flag(
+        now.slots
+    )
 
 
-def _idle(slots: tuple[Slot, ...]) -> list[object]:
+def _slots_without_active_flag(slots: tuple[PhysicalSlot, ...]) -> list[object]:
     """Return the slots' fields, without `active`."""
     return [_HELD(slot) for slot in slots]
 
 
-def _member(view: View, decision: Decision) -> Member:
+def _build_member_record(view: View, decision: Decision) -> MemberRecord:
     server, data = view.server, view.server.data
-    return Member(
+    return MemberRecord(
         name=view.me.name,
         kind=view.me.kind,
         version=view.version,
@@ -148,65 +149,65 @@ def _member(view: View, decision: Decision) -> Member:
         disk_free=round(server.disk_free, 2),
         fence_level=view.fence.level if view.fence.reachable else NO_FENCE,
         pending_restart=server.pending_restart,
-        warnings=_warnings(view),
-        suspects=suspects(view),
+        warnings=_local_warnings(view),
+        suspects=term_if_leader_lost(view),
         takes_up=True,
         fence_term=view.fence.term if view.fence.reachable else 0,
-        parting=_parts(view, decision.memory),
+        parting=_is_planned_stop_near(view, decision.memory),
         oldest_wal=server.oldest_wal,
-        readiness=view.survey.readiness_at(view.now_s),
+        readiness=view.survey.readiness_if_fresh(view.now_s),
         certificate_ends_wall_s=view.certificate_ends_s,
         wall_s=float(int(view.wall_s)),
         replaced=server.replaced,
-        writes_fail=_writes_fail(view),
+        writes_fail=_write_probe_failure(view),
         round_trips=view.listening.round_trips,
-        upgrade=own_report(view),
+        upgrade=local_upgrade_report(view),
     )
 
 
-def _writes_fail(view: View) -> str | None:
+def _write_probe_failure(view: View) -> str | None:
     """Return why the primary fails its write probe, once that has lasted.
 
     Probes also fail while PostgreSQL starts.  That time does not count.
     """
     since_s, primary_s = view.probe.unwritten_since_s, view.memory.primary_since_s
-    if since_s is None or primary_s is None or view.server.run is not Run.PRIMARY:
+    if since_s is None or primary_s is None or view.server.run is not PostgresRunState.PRIMARY:
         return None
     lasts = view.now_s - max(since_s, primary_s) >= _UNWRITTEN_S
     return view.probe.unwritten_why.partition("\n")[0][:300] if lasts else None
 
 
-def _warnings(view: View) -> tuple[str, ...]:
+def _local_warnings(view: View) -> tuple[str, ...]:
     """Return the warnings that only this node knows, each with its code (errors/node_reports.py).
 
     Readers of the record derive all other findings themselves (preflight/).
     """
     lowered = [f"synchronous_commit is lowered for {who}" for who in view.server.lowered_commit]
-    warnings = _few("FM641", lowered)
-    warnings += [f"FM642: {_undone(stray)}" for stray in view.server.stray_settings]
+    warnings = _truncate_warnings("FM641", lowered)
+    warnings += [f"FM642: {_unsafe_setting_warning(stray)}" for stray in view.server.stray_settings]
     warnings += [f"FM643: {unfit}" for unfit in view.server.unfit_locales]
     refused = view.server.refused_settings
     warnings += [f"FM206: {each}: {KEPT}" for each in refused]
     taken = ", ".join(view.server.taken_out)
     if taken:
         warnings.append(f"FM646: removed a manual setting of {taken}: Flightmode manages it")
-    if view.server.last_words and view.server.run in (Run.STARTING, Run.SILENT):
+    if view.server.last_words and view.server.run in (PostgresRunState.STARTING, PostgresRunState.SILENT):
         warnings.append(f"FM211: PostgreSQL refuses logins: {view.server.last_words}")
     if view.probe.failing_since_s is not None:
         warnings.append(f"FM644: PostgreSQL fails its probe: {view.probe.why}")
     unread = [f"this version cannot read an entry in etcd: {key}" for key in view.store.unreadable]
-    warnings += _few("FM110", unread)
-    warnings += [f"FM647: {each}" for each in fills_up(view)]
-    deaf = deaf_to(view)
+    warnings += _truncate_warnings("FM110", unread)
+    warnings += [f"FM647: {each}" for each in etcd_quota_warnings(view)]
+    deaf = missing_heartbeat_warning(view)
     if deaf is not None:
         warnings.append(f"FM645: detecting a lost primary takes the whole ttl; {deaf}")
-    silence = unheard(view)
+    silence = missing_promise_warning(view)
     if silence is not None:
         warnings.append(f"FM645: an outage of etcd would stop writes; {silence}")
     return tuple(warnings)
 
 
-def _undone(stray: str) -> str:
+def _unsafe_setting_warning(stray: str) -> str:
     """Build the warning for an unsafe `name = value`.
 
     It asks the user to reset the value, because the agent removes only reserved settings.
@@ -215,7 +216,7 @@ def _undone(stray: str) -> str:
     return f"{stray}: this value is unsafe; remove it with ALTER SYSTEM RESET {name}"
 
 
-def _few(code: str, warnings: list[str]) -> list[str]:
+def _truncate_warnings(code: str, warnings: list[str]) -> list[str]:
     """Keep only the first few warnings.
 
     There may be thousands, and they go to etcd every second.

@@ -7,72 +7,72 @@ S7).
 
 from dataclasses import replace
 
-from flightmode.decide.builders import AT_ONCE_S, SOON_S, answer, while_waiting
-from flightmode.decide.etcd_restored import outdated
-from flightmode.decide.members import fresh
-from flightmode.decide.permission import (
-    confirmed,
+from flightmode.decide.builders import AT_ONCE_S, SOON_S, backoff_delay_s, make_decision
+from flightmode.decide.etcd_restored import hold_if_state_outdated
+from flightmode.decide.member_freshness import is_member_fresh
+from flightmode.decide.next_timeline import timeline_for_promotion, timelines_to_skip
+from flightmode.decide.primary_permission import (
+    build_renewal,
+    build_swap,
+    cluster_state_of,
     fence_actions,
-    renew,
-    solo_confirmed,
-    state_of,
-    swap,
+    is_solo_confirmed,
+    is_state_confirmed,
 )
-from flightmode.decide.timeline import at_promotion, skipped
 from flightmode.model.action import Promote, SetSyncNames, StopPostgres, SwapState
-from flightmode.model.cluster import Mode
+from flightmode.model.cluster_state import CommitMode
 from flightmode.model.decision import Decision
-from flightmode.model.major_upgrade import Phase
+from flightmode.model.decision_memory import DecisionMemory
+from flightmode.model.major_upgrade import UpgradePhase
 from flightmode.model.member import NO_FENCE
-from flightmode.model.memory import Memory
-from flightmode.model.server import Run
+from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import View
 
 # A promotion is stuck after this many times `promote_patience_s` without replay progress.
 _STANDS_STILL = 4
 
 
-def taking_over(view: View) -> Decision:
+def decide_promotion(view: View) -> Decision:
     """Take the next step to promote PostgreSQL, on a leader that still runs a standby (S3.5)."""
-    state = state_of(view)
-    if not confirmed(view):
-        return answer(view, "leading: confirm", "confirming the term", renew(view), wake_s=SOON_S)
+    state = cluster_state_of(view)
+    if not is_state_confirmed(view):
+        return make_decision(view, "leading: confirm", "confirming the term", build_renewal(view), wake_s=SOON_S)
     if not view.fence.reachable:
-        return _unguarded(view)
+        return _wait_for_fence(view)
     since_s = view.memory.promoting_since_s
     if since_s is not None:
-        return _promoting(view, since_s)
-    older = outdated(view)
+        return _await_promotion(view, since_s)
+    older = hold_if_state_outdated(view)
     if older is not None:
         return older
-    if view.server.sync_names and solo_confirmed(view):
+    if view.server.sync_names and is_solo_confirmed(view):
         why = "the new primary must not wait for the old one: clearing synchronous_standby_names"
-        return answer(view, "leading: promote", why, SetSyncNames(state.term, ()), wake_s=SOON_S)
+        return make_decision(view, "leading: promote", why, SetSyncNames(state.term, ()), wake_s=SOON_S)
     memory = replace(view.memory, promoting_since_s=view.now_s, promote_asked=True)
-    timeline = at_promotion(view)
-    promote = Promote(state.term, skipped(view, timeline))
-    actions = (*fence_actions(view), *_recorded(view, promote, timeline), promote)
+    timeline = timeline_for_promotion(view)
+    promote = Promote(state.term, timelines_to_skip(view, timeline))
+    actions = (*fence_actions(view), *_swap_before_promotion(view, promote, timeline), promote)
     why = f"this node leads term {state.term} ({state.reason}): promoting PostgreSQL"
-    return answer(view, "leading: promote", why, *actions, memory=memory, wake_s=AT_ONCE_S)
+    return make_decision(view, "leading: promote", why, *actions, memory=memory, wake_s=AT_ONCE_S)
 
 
-def _recorded(view: View, promote: Promote, timeline: int) -> tuple[SwapState, ...]:
+def _swap_before_promotion(view: View, promote: Promote, timeline: int) -> tuple[SwapState, ...]:
     """Return the swap that must precede the promotion. After a claim there is usually none."""
-    state = replace(state_of(view), timeline=timeline)
+    state = replace(cluster_state_of(view), timeline=timeline)
     if state.given:
-        return (swap(view, "take up", replace(state, given=False)),)
-    if promote.skipped and timeline > state_of(view).timeline:
+        return (build_swap(view, "take up", replace(state, given=False)),)
+    if promote.skipped and timeline > cluster_state_of(view).timeline:
         # No later claim could guess this number (B3).
-        return (swap(view, "reserve timeline", state),)
+        return (build_swap(view, "reserve timeline", state),)
     return ()
 
 
-def take_up(view: View) -> SwapState:
+def accept_given_term(view: View) -> SwapState:
     """Accept a given term, so that it can't be taken back (S7). This comes BEFORE any promotion."""
-    return swap(view, "take up", replace(state_of(view), given=False))
+    return build_swap(view, "take up", replace(cluster_state_of(view), given=False))
 
 
-def _unguarded(view: View) -> Decision:
+def _wait_for_fence(view: View) -> Decision:
     """Wait for the fence, and then hand the lead back if possible. A promotion needs a fence (S4).
 
     Without the fence PostgreSQL can't be stopped, so handing back requires certainty that no
@@ -83,107 +83,102 @@ def _unguarded(view: View) -> Decision:
     left_s = view.policy.promote_patience_s - waited_s
     why = "the fence does not answer, and without it PostgreSQL is not promoted"
     if left_s > 0:
-        return answer(view, "leading: unguarded", why, wake_s=0.1)
-    if previous is None or not _never_asked(view) or state_of(view).pause is not None:
+        return make_decision(view, "leading: unguarded", why, wake_s=0.1)
+    if previous is None or not _is_promotion_unrequested(view) or cluster_state_of(view).pause is not None:
         problem = f"FM603: the fence has not answered for {waited_s:.0f} s: nothing is promoted"
-        return answer(view, "leading: unguarded", why, problem=problem)
-    return _hand_back(view, previous, f"{why}: {previous} gets the lead back", view.memory)
+        return make_decision(view, "leading: unguarded", why, problem=problem)
+    return _hand_back_leadership(view, previous, f"{why}: {previous} gets the lead back", view.memory)
 
 
-def _never_asked(view: View) -> bool:
+def _is_promotion_unrequested(view: View) -> bool:
     """Whether neither this nor an earlier agent process has requested a promotion in this term."""
     first_life = view.store.saw_term_begin and not view.memory.promote_asked
-    return first_life or state_of(view).given
+    return first_life or cluster_state_of(view).given
 
 
-def _promoting(view: View, since_s: float) -> Decision:
+def _await_promotion(view: View, since_s: float) -> Decision:
     waited_s = view.now_s - since_s
-    state = state_of(view)
+    state = cluster_state_of(view)
     if waited_s < view.policy.promote_patience_s:
         why = f"waiting for the promotion to finish ({waited_s:.1f} s)"
-        wake_s = while_waiting(waited_s)
-        return answer(view, "leading: promoting", why, *fence_actions(view), wake_s=wake_s)
+        wake_s = backoff_delay_s(waited_s)
+        return make_decision(view, "leading: promoting", why, *fence_actions(view), wake_s=wake_s)
     stop = StopPostgres(state.term, fast=False, patience_s=0)
-    if _handback_target(view) is None and _stands_still(view):
+    if _handback_target(view) is None and _is_replay_stalled(view):
         why = "the promotion is stuck and no other node can lead: restarting PostgreSQL"
-        return answer(view, "leading: promote anew", why, stop, wake_s=0.1)
+        return make_decision(view, "leading: promote anew", why, stop, wake_s=0.1)
     if _handback_target(view) is None:
         memory = replace(view.memory, promoting_since_s=None)
         why = "the promotion is taking too long and no other node can lead: trying again"
         problem = f"FM603: the promotion has not finished after {waited_s:.0f} s"
-        return answer(view, "leading: promote again", why, memory=memory, problem=problem)
+        return make_decision(view, "leading: promote again", why, memory=memory, problem=problem)
     why = "the promotion is taking too long: stopping PostgreSQL to give the lead back"
-    return answer(view, "leading: give up", why, stop, wake_s=0.1)
+    return make_decision(view, "leading: give up", why, stop, wake_s=0.1)
 
 
-def _stands_still(view: View) -> bool:
+def _is_replay_stalled(view: View) -> bool:
     """Whether replay has stalled for far longer than a slow disk or a WAL backlog can explain."""
     since_s = view.memory.standing_since_s
-    return (
-        since_s is not None
-        and view.now_s - since_s >= _STANDS_STILL * view.policy.promote_patience_s
-    )
+    return since_s is not None and view.now_s - since_s >= _STANDS_STILL * view.policy.promote_patience_s
 
 
-def promotion_ended(view: View) -> Decision:
+def handle_crash_in_promotion(view: View) -> Decision:
     """Hand the lead back or restart PostgreSQL, after it went down during its promotion."""
     data, previous = view.server.data, _handback_target(view)
-    memory: Memory = replace(view.memory, promoting_since_s=None)
+    memory: DecisionMemory = replace(view.memory, promoting_since_s=None)
     if data is not None and data.standby_signal and previous is not None:
         why = f"PostgreSQL was never promoted here: {previous} gets the lead back"
-        return _hand_back(view, previous, why, memory)
-    return answer(
-        view, "leading: start over", "starting PostgreSQL again", memory=memory, wake_s=SOON_S
-    )
+        return _hand_back_leadership(view, previous, why, memory)
+    return make_decision(view, "leading: start over", "starting PostgreSQL again", memory=memory, wake_s=SOON_S)
 
 
-def unused(view: View) -> Decision | None:
+def hand_back_unused_term(view: View) -> Decision | None:
     """Hand the lead back if PostgreSQL is dead, can't start and was never primary in this term."""
     data, previous = view.server.data, _handback_target(view)
-    if data is None or data.was_primary or previous is None or state_of(view).pause is not None:
+    if data is None or data.was_primary or previous is None or cluster_state_of(view).pause is not None:
         return None
     why = f"PostgreSQL is dead and was never promoted here: {previous} gets the lead back"
-    return _hand_back(view, previous, why, view.memory)
+    return _hand_back_leadership(view, previous, why, view.memory)
 
 
 def _handback_target(view: View) -> str | None:
     """Return the previous leader if it can take the lead back, or else None (S3.6)."""
-    previous = state_of(view).previous
-    member = view.store.member(previous) if previous else None
-    if member is None or not fresh(view, member.name):
+    previous = cluster_state_of(view).previous
+    member = view.store.find_member(previous) if previous else None
+    if member is None or not is_member_fresh(view, member.name):
         return None
     if _pg_upgrade_may_have_run(view):
         return None
-    sound = member.run in (Run.STOPPED, Run.STANDBY) and member.job is None
+    sound = member.run in (PostgresRunState.STOPPED, PostgresRunState.STANDBY) and member.job is None
     able = member.problem is None and member.fence_level != NO_FENCE
     return previous if sound and able else None
 
 
 def _pg_upgrade_may_have_run(view: View) -> bool:
     """Whether this term ended an upgrade that may have used up the previous leader's data (S12)."""
-    state = state_of(view)
+    state = cluster_state_of(view)
     upgrade = state.upgrade
-    if upgrade is None or upgrade.phase is not Phase.FAILED:
+    if upgrade is None or upgrade.phase is not UpgradePhase.FAILED:
         return False
     return bool(upgrade.stopped_at) and state.term == upgrade.term + 1
 
 
-def _hand_back(view: View, previous: str, why: str, memory: Memory) -> Decision:
+def _hand_back_leadership(view: View, previous: str, why: str, memory: DecisionMemory) -> Decision:
     """Give the lead back to `previous`.
 
     Call this only if no node was or will be promoted in this term (S3.6).
     """
     state = replace(
-        state_of(view),
-        term=state_of(view).term + 1,
+        cluster_state_of(view),
+        term=cluster_state_of(view).term + 1,
         leader=previous,
         previous=view.me.name,
-        mode=Mode.SOLO,
+        mode=CommitMode.SOLO,
         sync=(),
         handover=None,
         given=False,
         reason=f"{view.me.name} could not be promoted",
-        passed_over=tuple(name for name in state_of(view).passed_over if name != previous),
+        passed_over=tuple(name for name in cluster_state_of(view).passed_over if name != previous),
         since_wall_s=view.wall_s,
     )
-    return answer(view, "leading: hand back", why, swap(view, "hand back", state), memory=memory)
+    return make_decision(view, "leading: hand back", why, build_swap(view, "hand back", state), memory=memory)

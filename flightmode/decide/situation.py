@@ -2,13 +2,13 @@
 
 from enum import Enum, auto
 
-from flightmode.decide.duplicate_name import stands_back
-from flightmode.decide.etcd_restored import superseded
+from flightmode.decide.duplicate_name import must_stay_idle
+from flightmode.decide.etcd_restored import is_state_superseded
 from flightmode.model.member import NodeKind
 from flightmode.model.view import View
 
 
-class Situation(Enum):
+class NodeSituation(Enum):
     """A node's situation. `decide` in `__init__.py` calls one handler for each."""
 
     ISOLATION = auto()
@@ -20,18 +20,18 @@ class Situation(Enum):
     FOLLOWING = auto()
 
 
-def situation(view: View) -> Situation:
+def classify_situation(view: View) -> NodeSituation:
     """The first situation that applies."""
     if not view.store.reachable:
-        return Situation.ISOLATION
+        return NodeSituation.ISOLATION
     if view.me.kind is NodeKind.WITNESS:
-        return Situation.OBSERVING
-    if stands_back(view):
-        return Situation.NAMESAKE
+        return NodeSituation.OBSERVING
+    if must_stay_idle(view):
+        return NodeSituation.NAMESAKE
     if view.store.state is None:
-        return Situation.BOOTSTRAP
-    if superseded(view):
-        return Situation.SUPERSEDED
+        return NodeSituation.BOOTSTRAP
+    if is_state_superseded(view):
+        return NodeSituation.SUPERSEDED
     if view.store.state.leader == view.me.name:
-        return Situation.LEADING
-    return Situation.FOLLOWING
+        return NodeSituation.LEADING
+    return NodeSituation.FOLLOWING

@@ -7,9 +7,9 @@ So both backlogs must be small first: nearly zero, or quick to clear at the meas
 from dataclasses import replace
 from typing import Final
 
+from flightmode.model.decision_memory import CatchUpSpeed
 from flightmode.model.lsn import Lsn
-from flightmode.model.memory import Pace
-from flightmode.model.server import Replica
+from flightmode.model.postgres_state import ReplicationRow
 from flightmode.model.view import View
 
 _LITTLE_TO_GET: Final = 1 << 20
@@ -19,15 +19,15 @@ _MOMENT_S: Final = 0.3
 _MEASURED_S: Final = 2.0
 
 
-def paced(view: View, target: str) -> View:
+def measure_target_speed(view: View, target: str) -> View:
     """Return the view with an updated measurement of the target's speed."""
-    row, before = view.server.replica(target), view.memory.pace
+    row, before = view.server.find_replica(target), view.memory.pace
     if row is None:
         return view
     passed_s = 0.0 if before is None else view.now_s - before.since_s
     if before is not None and passed_s < _MEASURED_S:
         return view
-    pace = Pace(view.now_s, row.flushed, row.replayed)
+    pace = CatchUpSpeed(view.now_s, row.flushed, row.replayed)
     if before is not None:
         flushes = (row.flushed - before.flushed) / passed_s
         replays = (row.replayed - before.replayed) / passed_s
@@ -35,25 +35,25 @@ def paced(view: View, target: str) -> View:
     return replace(view, memory=replace(view.memory, pace=pace))
 
 
-def behind(view: View, target: str) -> str | None:
+def describe_target_lag(view: View, target: str) -> str | None:
     """Describe the target's lag, or return None if clients would not notice it."""
-    row, pace = view.server.replica(target), view.memory.pace
+    row, pace = view.server.find_replica(target), view.memory.pace
     if row is None:
         return f"{target} is not streaming"
-    to_get, to_replay = _left(view, row)
+    to_get, to_replay = _lag_bytes(view, row)
     gets, replays = (None, None) if pace is None else (pace.flushes, pace.replays)
     if to_get > max(_LITTLE_TO_GET, (gets or 0.0) * _MOMENT_S):
-        return f"{target} lacks {_megabytes(to_get)} of WAL"
+        return f"{target} lacks {_format_megabytes(to_get)} of WAL"
     if to_replay > max(_LITTLE_TO_REPLAY, (replays or 0.0) * _MOMENT_S):
         stands = " and is stalled: a query there may be blocking it" if replays == 0 else ""
-        return f"{target} has {_megabytes(to_replay)} of WAL to replay{stands}"
+        return f"{target} has {_format_megabytes(to_replay)} of WAL to replay{stands}"
     return None
 
 
-def _left(view: View, row: Replica) -> tuple[int, int]:
+def _lag_bytes(view: View, row: ReplicationRow) -> tuple[int, int]:
     here: Lsn = view.server.position
     return max(0, here - row.flushed), max(0, here - row.replayed)
 
 
-def _megabytes(size: int) -> str:
+def _format_megabytes(size: int) -> str:
     return f"{max(1, size >> 20)} MB"

@@ -1,11 +1,11 @@
 """Reasons why a node must not start PostgreSQL on its data directory."""
 
 from flightmode.model.major_upgrade import SWAPPED
-from flightmode.model.server import DataDirectory
+from flightmode.model.postgres_state import DataDirectory
 from flightmode.model.view import View
 
 
-def wrong_data(view: View, data: DataDirectory | None) -> str | None:
+def unusable_data_reason(view: View, data: DataDirectory | None) -> str | None:
     """Why this data directory must not be used here, or None if it may.
 
     Before bootstrap there is no cluster, so the data may have any system identifier.
@@ -18,18 +18,15 @@ def wrong_data(view: View, data: DataDirectory | None) -> str | None:
             f"FM606: the data directory belongs to another cluster (system identifier "
             f"{data.system_identifier}, the cluster's is {state.system_identifier})"
         )
-    major = view.policy.pg_major if state is None else state.major(view.policy.pg_major)
+    major = view.policy.pg_major if state is None else state.postgres_major(view.policy.pg_major)
     if data.pg_major != major:
-        return (
-            f"FM607: the data directory is from PostgreSQL {data.pg_major}, "
-            f"flightmode.toml says {major}"
-        )
+        return f"FM607: the data directory is from PostgreSQL {data.pg_major}, flightmode.toml says {major}"
     if data.unfinished is not None:
         return f"FM608: a {data.unfinished} was started here but did not finish"
     return None
 
 
-def of_old_major(view: View, data: DataDirectory | None) -> bool:
+def is_pre_upgrade_data(view: View, data: DataDirectory | None) -> bool:
     """Whether this is the cluster's own data from before its major upgrade (S12)."""
     upgrade = None if view.store.state is None else view.store.state.upgrade
     if upgrade is None or data is None or upgrade.phase not in SWAPPED:

@@ -2,26 +2,26 @@
 
 from typing import Final
 
-from flightmode.decide.builders import died_starting
-from flightmode.decide.permission import state_of
-from flightmode.model.member import Member
+from flightmode.decide.builders import early_exit_error
+from flightmode.decide.primary_permission import cluster_state_of
+from flightmode.model.member import MemberRecord
 from flightmode.model.view import JobKind, JobResult, View
 
 _AGAIN_S: Final = 3600.0
 """A node that lacks WAL again within this time after a refill is cloned instead."""
 
 
-def lacks_only_wal(view: View, leader: Member) -> bool:
+def lacks_only_wal(view: View, leader: MemberRecord) -> bool:
     """Whether WAL from the backups can repair a standby whose WAL `leader` no longer has.
 
     If in doubt, the standby is cloned. After a forced failover, two timelines may have the same
     number, and the WAL of both would be stored under the same names (I2).
     """
     data, history = view.server.data, view.server.history
-    tried = view.result(JobKind.REFILL)
+    tried = view.job_result(JobKind.REFILL)
     return (
         view.policy.backups
-        and not state_of(view).passed_over
+        and not cluster_state_of(view).passed_over
         and data is not None
         and data.was_standby
         and data.unfinished is None
@@ -31,21 +31,25 @@ def lacks_only_wal(view: View, leader: Member) -> bool:
     )
 
 
-def refill_failed(view: View) -> bool:
+def has_refill_failed(view: View) -> bool:
     """Whether a refill failed in this term, and no clone has replaced the data since.
 
     The new slot on the leader does not show that WAL is missing. A running standby shows that
     itself, but a server that exits at once does not. So such an exit counts as a failed refill.
     """
-    refill = view.result(JobKind.REFILL)
-    if refill is None or refill.term != state_of(view).term or _since(view, refill, JobKind.CLONE):
+    refill = view.job_result(JobKind.REFILL)
+    if (
+        refill is None
+        or refill.term != cluster_state_of(view).term
+        or _has_succeeded_since_refill(view, refill, JobKind.CLONE)
+    ):
         return False
-    if _since(view, refill, JobKind.START):
-        return view.now_s - refill.ended_s <= _AGAIN_S and died_starting(view) is not None
+    if _has_succeeded_since_refill(view, refill, JobKind.START):
+        return view.now_s - refill.ended_s <= _AGAIN_S and early_exit_error(view) is not None
     return refill.error is not None
 
 
-def _since(view: View, refill: JobResult, kind: str) -> bool:
+def _has_succeeded_since_refill(view: View, refill: JobResult, kind: str) -> bool:
     """Whether a job of this kind has succeeded since the refill ended."""
-    result = view.result(kind)
+    result = view.job_result(kind)
     return result is not None and result.error is None and result.ended_s >= refill.ended_s

@@ -12,29 +12,29 @@ from rich.console import Console
 
 from flightmode.agent.clock import SystemClock
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.dropped_table import drop_and_restore
-from flightmode.demo.failures import (
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.failure_scenarios import (
     KILL,
     PARTITION,
     POWER,
     SWITCHOVER,
-    Rehearsal,
-    Stage,
-    rehearse,
+    FailureScenario,
+    ScenarioStage,
+    run_scenario,
 )
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.demo.final_report import print_client_errors, print_report
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.demo.lab.port import Lab
-from flightmode.demo.lab.run_record import record_in
-from flightmode.demo.lab.sweep import sweep
-from flightmode.demo.live_view import LivePicture, tell
-from flightmode.demo.load.ledger import check
-from flightmode.demo.load.proxied import Application, seen
-from flightmode.demo.report import show, show_errors
-from flightmode.demo.wrong_update import MISTAKE, update_and_undo
+from flightmode.demo.lab.run_record import record_for_directory
+from flightmode.demo.lab.sweep import remove_dead_runs
+from flightmode.demo.live_view import LiveDisplay, print_unwrapped
+from flightmode.demo.load.lost_commit_check import check_ledger
+from flightmode.demo.load.proxied_workload import ProxiedWorkload, summarize_errors
+from flightmode.demo.restore_dropped_table import drop_and_restore
+from flightmode.demo.undo_wrong_update import MISTAKE, update_and_undo
 from flightmode.errors import ProgramMissing, RehearsalFailed
-from flightmode.model.plural import counted
+from flightmode.model.plural import format_count
 
 CLIENTS = 16
 HOSTS = (*NODES, APP)
@@ -50,7 +50,7 @@ _GUARDS = {"crashes_max": 10}
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class DemoOptions:
     """The options of `flightmode demo`."""
 
     bin_dir: Path
@@ -63,27 +63,27 @@ class Wanted:
     """The command by which the user runs Flightmode, for hints."""
 
 
-def run(wanted: Wanted, console: Console) -> int:
+def run_demo(wanted: DemoOptions, console: Console) -> int:
     """Run the demo, and return its exit status.  Raises ProgramMissing."""
     _check_programs(wanted.bin_dir)
-    for each in sweep():
+    for each in remove_dead_runs():
         console.print(f"removed what an earlier run left: {each.run_id}")
-    missing = NamespaceLab.missing() if wanted.namespaces else "not wanted"
+    missing = NamespaceLab.unavailable_reason() if wanted.namespaces else "not wanted"
     lab: Lab = NamespaceLab(HOSTS) if missing is None else LoopbackLab(HOSTS)
     if missing is not None:
         console.print(f"on loopback, without the partition rehearsal ({missing})")
     try:
-        return asyncio.run(_interruptible(lab, console, wanted))
+        return asyncio.run(_run_until_interrupted(lab, console, wanted))
     except (KeyboardInterrupt, asyncio.CancelledError):
         console.print("interrupted" if wanted.keep else "interrupted; everything was removed")
         return _INTERRUPTED
     except RehearsalFailed as error:
         console.print(str(error), style="red", markup=False)
-        tell(console, f"  hint: {error.hint_text}")
+        print_unwrapped(console, f"  hint: {error.hint_text}")
         return 1
 
 
-def newest_postgres() -> Path:
+def newest_postgres_bin_dir() -> Path:
     """Where Debian puts the programs of PostgreSQL: of the newest version that is installed."""
     found = [each for each in _DEBIANS.glob("*/bin/postgres") if each.parts[-3].isdecimal()]
     newest = max(found, key=lambda each: int(each.parts[-3]), default=_DEBIANS / "15/bin/postgres")
@@ -103,7 +103,7 @@ def _check_programs(bin_dir: Path) -> None:
         raise ProgramMissing(text, hint=f"apt-get install {missing}")
 
 
-async def _interruptible(lab: Lab, console: Console, wanted: Wanted) -> int:
+async def _run_until_interrupted(lab: Lab, console: Console, wanted: DemoOptions) -> int:
     """Run the demo, and take everything down on Ctrl-C, SIGTERM or a closed terminal."""
     task = asyncio.current_task()
     assert task is not None
@@ -114,17 +114,17 @@ async def _interruptible(lab: Lab, console: Console, wanted: Wanted) -> int:
             loop.add_signal_handler(number, task.cancel)
     async with lab:
         if wanted.keep:
-            lab.keep()
+            lab.keep_after_exit()
         try:
-            kept_promises = await in_time(wanted.longest_s, _demo(lab, console, wanted))
+            kept_promises = await await_with_timeout(wanted.longest_s, _play_scenarios(lab, console, wanted))
         finally:
             # Print this after an interruption or a failure too, when the user wants to investigate.
             if wanted.keep:
-                _tell_kept(console, lab, wanted.typed)
+                _print_kept_lab_help(console, lab, wanted.typed)
     return 0 if kept_promises else 1
 
 
-async def in_time(longest_s: float, playing: Awaitable[bool]) -> bool:
+async def await_with_timeout(longest_s: float, playing: Awaitable[bool]) -> bool:
     """Return the result of `playing`.  Raises RehearsalFailed after `longest_s`."""
     try:
         async with asyncio.timeout(longest_s) as bound:
@@ -137,53 +137,53 @@ async def in_time(longest_s: float, playing: Awaitable[bool]) -> bool:
         raise RehearsalFailed(text, hint="flightmode demo --keep") from error
 
 
-async def _demo(lab: Lab, console: Console, wanted: Wanted) -> bool:
+async def _play_scenarios(lab: Lab, console: Console, wanted: DemoOptions) -> bool:
     clock = SystemClock()
     async with (
-        DemoCluster(
-            lab, wanted.bin_dir, backups=True, timing=_TIMING, guards=_GUARDS, drills=wanted.keep
-        ) as cluster,
-        LivePicture(console, clock) as picture,
+        DemoCluster(lab, wanted.bin_dir, backups=True, timing=_TIMING, guards=_GUARDS, drills=wanted.keep) as cluster,
+        LiveDisplay(console, clock) as picture,
     ):
-        cluster.operator_toml()
-        picture.say(f"starting three nodes; their files are in {cluster.directory}")
+        cluster.write_operator_toml()
+        picture.add_message(f"starting three nodes; their files are in {cluster.directory}")
         await cluster.start()
         await cluster.make_database()
-        clients = counted(wanted.clients, "client writes", "clients write")
-        picture.say(f"{clients} through the proxy beside them")
-        async with Application(cluster.proxied(), writers=wanted.clients, clock=clock) as workload:
-            await workload.prepare()
+        clients = format_count(wanted.clients, "client writes", "clients write")
+        picture.add_message(f"{clients} through the proxy beside them")
+        async with ProxiedWorkload(cluster.proxy_conninfo(), writers=wanted.clients, clock=clock) as workload:
+            await workload.create_tables()
             workload.start()
-            picture.watch(cluster, workload)
-            stage = Stage(cluster, workload, clock, picture.say)
-            results = [await rehearse(each, stage) for each in _programme(lab)]
-            picture.say("somebody drops a table")
+            picture.start_drawing(cluster, workload)
+            stage = ScenarioStage(cluster, workload, clock, picture.add_message)
+            results = [await run_scenario(each, stage) for each in _select_scenarios(lab)]
+            picture.add_message("somebody drops a table")
             brought = await drop_and_restore(cluster, clock)
-            picture.say(f"somebody forgets a WHERE: {MISTAKE}")
+            picture.add_message(f"somebody forgets a WHERE: {MISTAKE}")
             undone = await update_and_undo(cluster, clock)
             await workload.stop()
-            picture.say("counting the ledger")
-            verdict = check(
-                workload.history, await workload.rows(), imbalance=await workload.imbalance()
+            picture.add_message("counting the ledger")
+            verdict = check_ledger(
+                workload.history, await workload.read_ledger_rows(), imbalance=await workload.read_imbalance()
             )
-    show(console, results, verdict, brought, undone)
+    print_report(console, results, verdict, brought, undone)
     # This includes the errors between the rehearsals.
-    show_errors(console, workload.faults)
+    print_client_errors(console, workload.faults)
     planned = [each.errors for each in results if each.title == SWITCHOVER.title and each.errors]
-    is_calm = seen(workload.faults).is_resolved and all(each.unnoticed for each in planned)
-    return verdict.sound and is_calm and brought.whole
+    is_calm = summarize_errors(workload.faults).is_every_outcome_known and all(
+        each.is_failure_hidden for each in planned
+    )
+    return verdict.is_consistent and is_calm and brought.has_all_rows
 
 
-def _tell_kept(console: Console, lab: Lab, typed: str) -> None:
-    toml = lab.scratch / "cluster" / "operator.toml"
-    run_id = record_in(lab.scratch).run_id
+def _print_kept_lab_help(console: Console, lab: Lab, typed: str) -> None:
+    toml = lab.scratch_dir / "cluster" / "operator.toml"
+    run_id = record_for_directory(lab.scratch_dir).run_id
     # What root made through sudo is root's.
     sudo = "sudo " if "SUDO_USER" in os.environ else ""
-    tell(console, f"kept: {typed} status --config {toml}")
-    tell(console, f"rehearse failures on it: {sudo}{typed} drill --all --config {toml}")
-    tell(console, f"remove it, and nothing else: {sudo}{typed} demo --remove {run_id}")
+    print_unwrapped(console, f"kept: {typed} status --config {toml}")
+    print_unwrapped(console, f"rehearse failures on it: {sudo}{typed} drill --all --config {toml}")
+    print_unwrapped(console, f"remove it, and nothing else: {sudo}{typed} demo --remove {run_id}")
 
 
-def _programme(lab: Lab) -> list[Rehearsal]:
+def _select_scenarios(lab: Lab) -> list[FailureScenario]:
     all_of_them = [SWITCHOVER, KILL, POWER, PARTITION]
     return [each for each in all_of_them if lab.partitions or each is not PARTITION]

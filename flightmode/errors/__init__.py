@@ -38,22 +38,44 @@ from flightmode.errors.backup import (
     MomentUnreachable,
     NoBackups,
     NoSuchTransaction,
-    StoredDiffers,
+    StoredFileDiffers,
     UndoBlocked,
     UndoRefused,
     UndoUnknown,
 )
-from flightmode.errors.base import FlightmodeError, typed
+from flightmode.errors.base import FlightmodeError, shell_quote
+from flightmode.errors.cli_and_api import (
+    AgentUnavailable,
+    CheckFailed,
+    InterfaceError,
+    NodeUnnamed,
+    NodeUnreachable,
+    NotAllowed,
+    NotConfirmed,
+    NotNeeded,
+    PortTaken,
+    ProgramMissing,
+    RehearsalFailed,
+    ReplayDiffers,
+    RequestOpen,
+    RequestRefused,
+    RequestUnfinished,
+    RequestUnknown,
+    RequestWrong,
+    UnexpectedError,
+    WrongAnswer,
+)
 from flightmode.errors.config import (
-    AlreadyThere,
     CertificateInvalid,
     ConfigError,
     ConfigInvalid,
     ConfigMissing,
+    DirectoryUnwritable,
     FileMissing,
+    FilesAlreadyExist,
     FileUnsafe,
-    PlaceUnusable,
 )
+from flightmode.errors.dashboard_and_bundle import BundleUnsafe, NodeTooOld, StatusPageNotPushed
 from flightmode.errors.databases import (
     DatabaseNotMade,
     DirectoryOutdated,
@@ -75,13 +97,13 @@ from flightmode.errors.deploy import (
     PythonUnfit,
     ReleaseUnhealthy,
 )
-from flightmode.errors.disaster import CopyLeft, DisasterDrillFailed, NotASpare
+from flightmode.errors.disaster import DisasterDrillFailed, DrillCopyNotRemoved, NotASpare
 from flightmode.errors.drill import DrillRefused
 from flightmode.errors.drill_outcomes import (
-    DrillInTheWay,
-    DrillLeftOut,
+    DrillInProgress,
+    DrillOutcomeUnknown,
     DrillProvedNothing,
-    DrillUnseen,
+    DrillSkipped,
     DrillWentWrong,
 )
 from flightmode.errors.entry import (
@@ -94,6 +116,7 @@ from flightmode.errors.entry import (
     EntryError,
     EntryFilesUnusable,
     EntryFileWrong,
+    EntryRequestChanged,
     EntryUnfinished,
     HaproxyRefuses,
     HaproxySilent,
@@ -101,7 +124,6 @@ from flightmode.errors.entry import (
     NoEntry,
     OrderFailed,
     SiteCertificateInvalid,
-    WishChanged,
 )
 from flightmode.errors.fault import FaultRefused, FaultUnknown
 from flightmode.errors.fence import FenceError, FenceRefused, FenceUnreachable
@@ -116,27 +138,6 @@ from flightmode.errors.imports import (
     SourceUnreachable,
 )
 from flightmode.errors.incident import NoIncident, NoRecord, ReportUnwritable
-from flightmode.errors.interface import (
-    AgentUnseen,
-    CheckFailed,
-    InterfaceError,
-    NodeUnnamed,
-    NodeUnreachable,
-    NotAllowed,
-    NotConfirmed,
-    NotNeeded,
-    PortTaken,
-    ProgramMissing,
-    RehearsalFailed,
-    ReplayDiffers,
-    RequestOpen,
-    RequestRefused,
-    RequestUnfinished,
-    RequestUnknown,
-    RequestWrong,
-    Unforeseen,
-    WrongAnswer,
-)
 from flightmode.errors.jobs import JobCutOff, JobFailed, JobMissed, JobsUnknown
 from flightmode.errors.limits import (
     ExpiresSoon,
@@ -150,18 +151,8 @@ from flightmode.errors.limits import (
     VacuumOff,
     XidsRunOut,
 )
-from flightmode.errors.major_command import (
-    MajorGivenUp,
-    MajorRefused,
-    MajorRehearsalFailed,
-    MajorUnfinished,
-)
-from flightmode.errors.major_directory import (
-    BeforeUpgrade,
-    StandbyDiffers,
-    UpgradeBlocked,
-    UpgradeFailed,
-)
+from flightmode.errors.major_upgrade_command import MajorGivenUp, MajorRefused, MajorRehearsalFailed, MajorUnfinished
+from flightmode.errors.major_upgrade_node import BeforeUpgrade, StandbyDiffers, UpgradeBlocked, UpgradeFailed
 from flightmode.errors.node_reports import NodeProblem, NodeWarning
 from flightmode.errors.notify import (
     AddressWrong,
@@ -184,11 +175,10 @@ from flightmode.errors.notify import (
     ServiceSilent,
     StewardSilent,
 )
-from flightmode.errors.outside import BundleUnsafe, NodeTooOld, StatusPageNotPushed
 from flightmode.errors.postgres import (
     AgentOutdated,
-    DataInTheWay,
-    DataModes,
+    DataDirModeUnsafe,
+    DataDirNotEmpty,
     DataUnreadable,
     DiskSilent,
     NoRoomForCopy,
@@ -196,9 +186,9 @@ from flightmode.errors.postgres import (
     PostgresCommandFailed,
     PostgresError,
     PostgresPortTaken,
-    ServerDeaf,
+    ServerConnectTimeout,
+    ServerRefusedConnection,
     ServerSilent,
-    ServerUnwilling,
     SettingsRefused,
     SourceNotReady,
     SyncNamesUnproven,
@@ -215,36 +205,19 @@ from flightmode.errors.provision import (
     SudoRefused,
     WheelRefused,
 )
-from flightmode.errors.proxy import (
-    ProxyError,
-    ProxySettingsWrong,
-    SocketDirUnusable,
-    TakeOverFailed,
-)
+from flightmode.errors.proxy import ProxyError, ProxySettingsWrong, SocketDirUnusable, TakeOverFailed
 from flightmode.errors.record import RecordUnavailable, RecordUnwritable
-from flightmode.errors.run_and_logs import (
-    CommandCutOff,
-    CommandNotStarted,
-    LogsIncomplete,
-    NoMachineToRunOn,
-)
+from flightmode.errors.run_and_logs import CommandCutOff, CommandNotStarted, LogsIncomplete, NoMachineToRunOn
 from flightmode.errors.staging_site import StagingCopyUnusable, StagingSiteUnreachable
-from flightmode.errors.store import (
-    RecordUnreadable,
-    StoreError,
-    StoreReadOnly,
-    StoreRefused,
-    StoreUnknown,
-)
+from flightmode.errors.store import RecordUnreadable, StoreError, StoreReadOnly, StoreRefused, StoreUnknown
 
 __all__ = [
     "AcmeError",
     "AddressWrong",
     "AgentError",
     "AgentOutdated",
-    "AgentUnseen",
+    "AgentUnavailable",
     "AgentsSilent",
-    "AlreadyThere",
     "AppChangeFailed",
     "AppProgramMissing",
     "AppSecretsWrong",
@@ -271,14 +244,14 @@ __all__ = [
     "ConfigInvalid",
     "ConfigMissing",
     "CopyDiffers",
-    "CopyLeft",
-    "DataInTheWay",
-    "DataModes",
+    "DataDirModeUnsafe",
+    "DataDirNotEmpty",
     "DataUnreadable",
     "DatabaseNotMade",
     "DeployBusy",
     "DeployUnfinished",
     "DirectoryOutdated",
+    "DirectoryUnwritable",
     "DisasterDrillFailed",
     "DiskFillsSoon",
     "DiskSilent",
@@ -288,16 +261,18 @@ __all__ = [
     "DnsRefused",
     "DnsSettingsInvalid",
     "DrainRefused",
-    "DrillInTheWay",
-    "DrillLeftOut",
+    "DrillCopyNotRemoved",
+    "DrillInProgress",
+    "DrillOutcomeUnknown",
     "DrillProvedNothing",
     "DrillRefused",
-    "DrillUnseen",
+    "DrillSkipped",
     "DrillWentWrong",
     "DutyLost",
     "EntryError",
     "EntryFileWrong",
     "EntryFilesUnusable",
+    "EntryRequestChanged",
     "EntryUnfinished",
     "ExpiresSoon",
     "ExportFailed",
@@ -310,6 +285,7 @@ __all__ = [
     "FenceUnreachable",
     "FileMissing",
     "FileUnsafe",
+    "FilesAlreadyExist",
     "FirstAidFailed",
     "FirstAidGiven",
     "FirstAidUnknown",
@@ -373,7 +349,6 @@ __all__ = [
     "PasswordChangeOpen",
     "PasswordNotChanged",
     "PersonUnreached",
-    "PlaceUnusable",
     "PortTaken",
     "PostgresCommandFailed",
     "PostgresError",
@@ -398,9 +373,9 @@ __all__ = [
     "RequestUnfinished",
     "RequestUnknown",
     "RequestWrong",
-    "ServerDeaf",
+    "ServerConnectTimeout",
+    "ServerRefusedConnection",
     "ServerSilent",
-    "ServerUnwilling",
     "ServiceSilent",
     "SettingsRefused",
     "SiteCertificateInvalid",
@@ -419,7 +394,7 @@ __all__ = [
     "StoreReadOnly",
     "StoreRefused",
     "StoreUnknown",
-    "StoredDiffers",
+    "StoredFileDiffers",
     "SudoRefused",
     "SyncNamesUnproven",
     "TakeOverFailed",
@@ -427,23 +402,22 @@ __all__ = [
     "UndoBlocked",
     "UndoRefused",
     "UndoUnknown",
-    "Unforeseen",
+    "UnexpectedError",
     "UpgradeBlocked",
     "UpgradeFailed",
     "VacuumHeldBack",
     "VacuumOff",
     "WheelRefused",
-    "WishChanged",
     "WrongAnswer",
     "XidsRunOut",
-    "every_error",
-    "from_answer",
-    "hint_for",
-    "typed",
+    "all_error_classes",
+    "error_from_code",
+    "hint_for_message",
+    "shell_quote",
 ]
 
 
-def every_error() -> tuple[type[FlightmodeError], ...]:
+def all_error_classes() -> tuple[type[FlightmodeError], ...]:
     """The whole tree, in the order of the codes."""
 
     def below(kind: type[FlightmodeError]) -> list[type[FlightmodeError]]:
@@ -452,16 +426,16 @@ def every_error() -> tuple[type[FlightmodeError], ...]:
     return tuple(sorted(below(FlightmodeError), key=lambda kind: kind.code))
 
 
-def from_answer(code: str, message: str, hint: str) -> FlightmodeError:
+def error_from_code(code: str, message: str, hint: str) -> FlightmodeError:
     """The error of that code, as another node told it."""
-    kind = next((each for each in every_error() if each.code == code), FlightmodeError)
+    kind = next((each for each in all_error_classes() if each.code == code), FlightmodeError)
     failure = FlightmodeError.__new__(kind)
     FlightmodeError.__init__(failure, message, hint=hint)
     return failure
 
 
-def hint_for(told: str) -> str | None:
+def hint_for_message(told: str) -> str | None:
     """The command to type next, for what a node tells as `CODE: text`; None: no code that is
     known here."""
     code = told.partition(":")[0]
-    return next((kind.hint for kind in every_error() if kind.code == code), None)
+    return next((kind.hint for kind in all_error_classes() if kind.code == code), None)

@@ -68,7 +68,7 @@ class NoBackups(ArchiveError):
     hint = "flightmode check"
 
 
-class StoredDiffers(ArchiveError):
+class StoredFileDiffers(ArchiveError):
     """The repository has a file of that name with other content."""
 
     code = "FM908"

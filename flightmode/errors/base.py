@@ -4,7 +4,7 @@ import shlex
 from typing import ClassVar
 
 
-def typed(value: object) -> str:
+def shell_quote(value: object) -> str:
     """A path or name as one word of a hint: people type those, often as root."""
     return shlex.quote(str(value))
 

@@ -47,7 +47,7 @@ class FileMissing(ConfigError):
     hint = "flightmode init --help"
 
 
-class AlreadyThere(ConfigError):
+class FilesAlreadyExist(ConfigError):
     """The files already exist. `flightmode init` and `regain` never overwrite anything."""
 
     code = "FM403"
@@ -55,7 +55,7 @@ class AlreadyThere(ConfigError):
     hint = "flightmode init --help"
 
 
-class PlaceUnusable(ConfigError):
+class DirectoryUnwritable(ConfigError):
     """`flightmode init` or `regain` can't write to the given directory."""
 
     code = "FM404"

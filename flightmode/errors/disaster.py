@@ -1,6 +1,6 @@
 """Errors of the disaster drill."""
 
-from flightmode.errors.interface import InterfaceError
+from flightmode.errors.cli_and_api import InterfaceError
 
 
 class NotASpare(InterfaceError):
@@ -19,7 +19,7 @@ class DisasterDrillFailed(InterfaceError):
     hint = "flightmode backup list"
 
 
-class CopyLeft(InterfaceError):
+class DrillCopyNotRemoved(InterfaceError):
     """A disaster drill's copy could not be removed. The spare machines may have customers' data."""
 
     code = "FM542"

@@ -1,6 +1,6 @@
 """The codes of drills."""
 
-from flightmode.errors.interface import InterfaceError
+from flightmode.errors.cli_and_api import InterfaceError
 
 
 class DrillRefused(InterfaceError):

@@ -1,10 +1,10 @@
 """The codes of `flightmode drill`, and of the alerts about drills."""
 
 from flightmode.errors.agent import AgentError
-from flightmode.errors.interface import InterfaceError
+from flightmode.errors.cli_and_api import InterfaceError
 
 
-class DrillInTheWay(InterfaceError):
+class DrillInProgress(InterfaceError):
     """A drill is running, or is about to. Nothing was done."""
 
     code = "FM538"
@@ -13,7 +13,7 @@ class DrillInTheWay(InterfaceError):
     hint = "flightmode drill"
 
 
-class DrillUnseen(InterfaceError):
+class DrillOutcomeUnknown(InterfaceError):
     """The command did not see how the drill ended. The cluster ends its fault by itself."""
 
     code = "FM539"
@@ -37,7 +37,7 @@ class DrillProvedNothing(AgentError):
     hint = "flightmode explain FM688"
 
 
-class DrillLeftOut(AgentError):
+class DrillSkipped(AgentError):
     """A scheduled drill did not run, because its guard refused."""
 
     code = "FM689"

@@ -56,7 +56,7 @@ class EntryUnfinished(EntryError):
     retry = True
 
 
-class WishChanged(EntryError):
+class EntryRequestChanged(EntryError):
     """Somebody changed the drain or the maintenance while the command waited."""
 
     code = "FM734"
@@ -101,9 +101,7 @@ class AcmeError(EntryError):
     retry = True
     hint = "flightmode explain FM730"
 
-    def __init__(
-        self, message: str, *, hint: str | None = None, retry_after_s: float = 0.0
-    ) -> None:
+    def __init__(self, message: str, *, hint: str | None = None, retry_after_s: float = 0.0) -> None:
         super().__init__(message, hint=hint)
         self.retry_after_s = retry_after_s
 

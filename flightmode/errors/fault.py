@@ -1,6 +1,6 @@
 """Errors of the runner that makes a drill's fault."""
 
-from flightmode.errors.interface import InterfaceError
+from flightmode.errors.cli_and_api import InterfaceError
 
 
 class FaultRefused(InterfaceError):

@@ -1,6 +1,6 @@
 """Errors of `flightmode import` and `flightmode export`, FM57x."""
 
-from flightmode.errors.interface import InterfaceError
+from flightmode.errors.cli_and_api import InterfaceError
 
 
 class SourceUnreachable(InterfaceError):

@@ -1,6 +1,6 @@
 """Errors of `flightmode incident` and `flightmode uptime`."""
 
-from flightmode.errors.interface import InterfaceError
+from flightmode.errors.cli_and_api import InterfaceError
 
 
 class NoIncident(InterfaceError):

@@ -40,7 +40,7 @@ class PausedDown(NodeProblem):
     hint = "flightmode resume"
 
 
-class DataUnseen(NodeProblem):
+class DataDirUnreadable(NodeProblem):
     """The data directory can't be read."""
 
     code = "FM605"
@@ -89,21 +89,21 @@ class DataWithoutCluster(NodeProblem):
     hint = "flightmode why"
 
 
-class StartedAndEnded(NodeProblem):
+class PostgresStartFailed(NodeProblem):
     """PostgreSQL did not start. Its log has the reason."""
 
     code = "FM612"
     hint = "flightmode logs --postgres"
 
 
-class LedByAStranger(NodeProblem):
+class LeaderNotInConfig(NodeProblem):
     """This node's flightmode.toml is out of date: it does not list the leader."""
 
     code = "FM613"
     hint = "flightmode provision"
 
 
-class TwoOfOneName(NodeProblem):
+class DuplicateNodeName(NodeProblem):
     """Two machines have this node's name. The leader keeps running; the duplicate stays idle."""
 
     code = "FM614"
@@ -117,7 +117,7 @@ class UpgradeStranded(NodeProblem):
     hint = "flightmode why"
 
 
-class NamesOverruled(NodeProblem):
+class SyncNamesOverridden(NodeProblem):
     """Another setting of synchronous_standby_names overrides Flightmode's, so no standby can take
     over.
     """
@@ -143,7 +143,7 @@ class RuleBroken(NodeProblem):
     hint = "flightmode why"
 
 
-class BugOfOurs(NodeProblem):
+class InternalBug(NodeProblem):
     """This should never happen: a bug in Flightmode. Please report it with the journal."""
 
     code = "FM699"
@@ -161,13 +161,10 @@ class CommitsLowered(NodeWarning):
     """`synchronous_commit` is lowered: commits can be acknowledged before a standby has them."""
 
     code = "FM641"
-    hint = (
-        "runuser -u postgres -- psql -h /run/flightmode/postgres -d options=-csearch_path= "
-        "-c '\\drds'"
-    )
+    hint = "runuser -u postgres -- psql -h /run/flightmode/postgres -d options=-csearch_path= -c '\\drds'"
 
 
-class SettingStrays(NodeWarning):
+class UnsafeSettingChanged(NodeWarning):
     """Somebody has changed a setting that safety depends on."""
 
     code = "FM642"
@@ -197,7 +194,7 @@ class HeartbeatsMissing(NodeWarning):
     hint = "flightmode provision"
 
 
-class SettingTakenOut(NodeWarning):
+class SettingReverted(NodeWarning):
     """ALTER SYSTEM had changed a setting that Flightmode controls. The change was removed a few
     minutes ago.
     """
@@ -206,7 +203,7 @@ class SettingTakenOut(NodeWarning):
     hint = "flightmode config --help"
 
 
-class StoreFills(NodeWarning):
+class StoreHalfFull(NodeWarning):
     """An etcd member has used half of its quota. Once it is full, no standby can take over."""
 
     code = "FM647"

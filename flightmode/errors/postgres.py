@@ -34,7 +34,7 @@ class DiskSilent(DataUnreadable):
     hint = "flightmode logs"
 
 
-class DataInTheWay(PostgresError):
+class DataDirNotEmpty(PostgresError):
     """The directory for the new database is not empty."""
 
     code = "FM203"
@@ -42,7 +42,7 @@ class DataInTheWay(PostgresError):
     hint = "flightmode init --help"
 
 
-class DataModes(PostgresError):
+class DataDirModeUnsafe(PostgresError):
     """Other users can access the data directory, so PostgreSQL would refuse to start."""
 
     code = "FM204"
@@ -82,13 +82,13 @@ class ServerSilent(PostgresError):
     retry = True
 
 
-class ServerDeaf(ServerSilent):
+class ServerConnectTimeout(ServerSilent):
     """PostgreSQL seems to be running, but did not accept a new connection in time."""
 
     code = "FM215"
 
 
-class ServerUnwilling(PostgresError):
+class ServerRefusedConnection(PostgresError):
     """PostgreSQL refused the connection: it is starting, stopping, or has no connection left."""
 
     code = "FM211"

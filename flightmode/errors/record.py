@@ -1,6 +1,6 @@
 """Errors of the record that each node keeps."""
 
-from flightmode.errors.interface import InterfaceError
+from flightmode.errors.cli_and_api import InterfaceError
 
 
 class RecordUnwritable(InterfaceError):

@@ -15,14 +15,14 @@ from typing import Any, Final
 
 from flightmode.errors import FenceRefused, FenceUnreachable
 from flightmode.fence.port import (
-    Exited,
-    Fenced,
     FenceEvent,
     FenceReport,
-    StartRequest,
-    TreeEmpty,
+    FenceStartRequest,
+    PostmasterExited,
+    PrimaryFenced,
+    ProcessTreeEmpty,
 )
-from flightmode.model.server import FenceView, Role
+from flightmode.model.postgres_state import FenceView, PostgresRole
 
 CALL_S: Final = 1.0
 _PACKET_MAX: Final = 64 * 1024
@@ -37,9 +37,9 @@ class FenceClient:
         self._heartbeats_to: tuple[str, ...] = ()
         """The fence's heartbeat targets at the last status.  Empty while it doesn't answer."""
 
-    async def start(self, request: StartRequest) -> int:
+    async def start_postgres(self, request: FenceStartRequest) -> int:
         command = request.command
-        started = await self._call(
+        started = await self._call_fence(
             "start",
             argv=command.argv,
             env=dict(command.environment),
@@ -54,57 +54,57 @@ class FenceClient:
         )
         return int(started["pid"])
 
-    async def extend(self, term: int, deadline_s: float, counted_s: float | None = None) -> None:
-        await self._call("extend", term=term, deadline_s=deadline_s, counted_s=counted_s)
+    async def extend_deadline(self, term: int, deadline_s: float, counted_s: float | None = None) -> None:
+        await self._call_fence("extend", term=term, deadline_s=deadline_s, counted_s=counted_s)
 
-    async def lift(self, term: int) -> None:
-        await self._call("lift", term=term)
+    async def lift_deadline(self, term: int) -> None:
+        await self._call_fence("lift", term=term)
 
-    async def set_role(self, role: Role, term: int) -> None:
-        await self._call("set_role", role=role, term=term)
+    async def set_role(self, role: PostgresRole, term: int) -> None:
+        await self._call_fence("set_role", role=role, term=term)
 
-    async def stop(self, mode: str) -> None:
-        await self._call("stop", mode=mode)
+    async def stop_postgres(self, mode: str) -> None:
+        await self._call_fence("stop", mode=mode)
 
-    async def void(self) -> None:
-        await self._call("void")
+    async def revoke_permission(self) -> None:
+        await self._call_fence("void")
 
-    async def kill(self) -> None:
-        await self._call("kill")
+    async def kill_postgres(self) -> None:
+        await self._call_fence("kill")
 
     async def status(self) -> FenceView:
         self._heartbeats_to = ()
-        said = await self._call("status")
-        with _understood():
+        said = await self._call_fence("status")
+        with _translate_parse_errors():
             self._heartbeats_to = tuple(said.get("heartbeats", {}).get("to", ()))
-            return _view(said)
+            return _parse_fence_view(said)
 
     async def report(self) -> FenceReport:
-        said = await self._call("status")
-        with _understood():
-            return _report(said)
+        said = await self._call_fence("status")
+        with _translate_parse_errors():
+            return _parse_fence_report(said)
 
     async def send_heartbeats(self, to: tuple[str, ...]) -> None:
         # A restarted fence has forgotten its targets, which the next status shows.
         if to != self._heartbeats_to:
-            await self._call("heartbeat", to=to)
+            await self._call_fence("heartbeat", to=to)
 
     async def events(self) -> AsyncIterator[FenceEvent]:
         with self._connection() as door:
             async with asyncio.timeout(self._timeout_s):
-                await self._ask(door, "subscribe", {})
+                await self._send_request(door, "subscribe", {})
             while True:
-                said = await self._packet(door)
-                with _understood():
-                    event = _event(said)
+                said = await self._receive_packet(door)
+                with _translate_parse_errors():
+                    event = _parse_event(said)
                 yield event
 
     # ------------------------------------------------------------------ the wire
 
-    async def _call(self, command: str, **arguments: object) -> dict[str, Any]:
+    async def _call_fence(self, command: str, **arguments: object) -> dict[str, Any]:
         with self._connection() as door:
             async with asyncio.timeout(self._timeout_s):
-                return await self._ask(door, command, arguments)
+                return await self._send_request(door, command, arguments)
 
     @contextmanager
     def _connection(self) -> Iterator[socket.socket]:
@@ -119,25 +119,23 @@ class FenceClient:
         except OSError as error:
             raise FenceUnreachable(f"{self.path}: {error.strerror or error}") from error
 
-    async def _ask(
-        self, door: socket.socket, command: str, arguments: dict[str, object]
-    ) -> dict[str, Any]:
+    async def _send_request(self, door: socket.socket, command: str, arguments: dict[str, object]) -> dict[str, Any]:
         loop = asyncio.get_running_loop()
         await loop.sock_connect(door, str(self.path))
         request = {"id": 1, "cmd": command, **arguments}
         await loop.sock_sendall(door, json.dumps(request).encode())
-        reply = await self._packet(door)
-        with _understood():
+        reply = await self._receive_packet(door)
+        with _translate_parse_errors():
             if (error := reply.get("error")) is not None:
                 raise FenceRefused(error["code"], error["message"])
             done: dict[str, Any] = reply["ok"]
         return done
 
-    async def _packet(self, door: socket.socket) -> dict[str, Any]:
+    async def _receive_packet(self, door: socket.socket) -> dict[str, Any]:
         packet = await asyncio.get_running_loop().sock_recv(door, _PACKET_MAX)
         if not packet:
             raise FenceUnreachable(f"the fence at {self.path} has closed the connection")
-        with _understood():
+        with _translate_parse_errors():
             said = json.loads(packet)
             if not isinstance(said, dict):
                 raise ValueError(said)
@@ -145,7 +143,7 @@ class FenceClient:
 
 
 @contextmanager
-def _understood() -> Iterator[None]:
+def _translate_parse_errors() -> Iterator[None]:
     """Turn a parse error into FenceUnreachable.
 
     A fence of another version may send other fields.
@@ -153,19 +151,17 @@ def _understood() -> Iterator[None]:
     try:
         yield
     except (KeyError, TypeError, ValueError) as error:
-        raise FenceUnreachable(
-            f"this version does not understand the fence's message: {error}"
-        ) from None
+        raise FenceUnreachable(f"this version does not understand the fence's message: {error}") from None
 
 
-def _view(said: dict[str, Any]) -> FenceView:
+def _parse_fence_view(said: dict[str, Any]) -> FenceView:
     verdict = said["verdict"]
     exit_ = said["last_exit"]
     return FenceView(
         reachable=True,
         running=said["pid"] is not None,
         tree_empty=said["tree_empty"],
-        role=None if said["role"] is None else Role(said["role"]),
+        role=None if said["role"] is None else PostgresRole(said["role"]),
         term=said["term"],
         deadline_s=said["deadline_s"] if verdict == "armed" else None,
         lifted=verdict == "lifted",
@@ -176,10 +172,10 @@ def _view(said: dict[str, Any]) -> FenceView:
     )
 
 
-def _report(said: dict[str, Any]) -> FenceReport:
+def _parse_fence_report(said: dict[str, Any]) -> FenceReport:
     exit_, heartbeats = said["last_exit"], said["heartbeats"]
     return FenceReport(
-        view=_view(said),
+        view=_parse_fence_view(said),
         node=said["node"],
         version=said["version"],
         fence_pid=said["fence_pid"],
@@ -196,7 +192,7 @@ def _report(said: dict[str, Any]) -> FenceReport:
         port_cut=said["port_cut"],
         watchdog_timeout_s=said["watchdog_timeout_s"],
         missing=tuple(said["missing"]),
-        last_exit=None if exit_ is None else _exited(exit_),
+        last_exit=None if exit_ is None else _parse_exit(exit_),
         subscribers=said["subscribers"],
         heartbeats_to=tuple(heartbeats["to"]),
         heartbeats_sent=heartbeats["sent"],
@@ -204,17 +200,17 @@ def _report(said: dict[str, Any]) -> FenceReport:
     )
 
 
-def _exited(said: dict[str, Any]) -> Exited:
-    return Exited(said["pid"], said["exit_code"], said["signal"], said["boottime_s"])
+def _parse_exit(said: dict[str, Any]) -> PostmasterExited:
+    return PostmasterExited(said["pid"], said["exit_code"], said["signal"], said["boottime_s"])
 
 
-def _event(said: dict[str, Any]) -> FenceEvent:
+def _parse_event(said: dict[str, Any]) -> FenceEvent:
     match said["event"]:
         case "exited":
-            return _exited(said)
+            return _parse_exit(said)
         case "tree_empty":
-            return TreeEmpty()
+            return ProcessTreeEmpty()
         case "fenced":
-            return Fenced(said["term"], said["why"])
+            return PrimaryFenced(said["term"], said["why"])
         case other:
             raise ValueError(f"event {other}")

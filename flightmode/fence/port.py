@@ -16,10 +16,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from flightmode.model.server import FenceView, Role
+from flightmode.model.postgres_state import FenceView, PostgresRole
 
 
-class Command(Protocol):
+class PostmasterCommand(Protocol):
     """How to start the postmaster.  The result of `Postgres.configure` fits this protocol."""
 
     @property
@@ -48,24 +48,24 @@ class Command(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class StartRequest:
+class FenceStartRequest:
     """A request to start PostgreSQL.
 
     A primary's permission for `term` MUST be granted BEFORE the start,
     or with it by `deadline_s` (I1).
     """
 
-    command: Command
-    role: Role
+    command: PostmasterCommand
+    role: PostgresRole
     term: int
     deadline_s: float | None
-    """The end of a primary's permission.  None: the earlier grant (`extend`, `lift`) holds."""
+    """The end of a primary's permission.  None: the earlier grant (`extend_deadline`, `lift_deadline`) holds."""
     counted_s: float | None = None
-    """As for `Fence.extend`."""
+    """As for `Fence.extend_deadline`."""
 
 
 @dataclass(frozen=True, slots=True)
-class Exited:
+class PostmasterExited:
     """The postmaster has ended; some of its children may still live."""
 
     pid: int
@@ -75,12 +75,12 @@ class Exited:
 
 
 @dataclass(frozen=True, slots=True)
-class TreeEmpty:
+class ProcessTreeEmpty:
     """Nothing of Postgres is left."""
 
 
 @dataclass(frozen=True, slots=True)
-class Fenced:
+class PrimaryFenced:
     """The permission has ended; a primary is being stopped."""
 
     term: int
@@ -88,7 +88,7 @@ class Fenced:
     """deadline | clock jump | void"""
 
 
-FenceEvent = Exited | TreeEmpty | Fenced
+FenceEvent = PostmasterExited | ProcessTreeEmpty | PrimaryFenced
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +117,7 @@ class FenceReport:
     watchdog_timeout_s: int | None
     missing: tuple[str, ...]
     """The protections that were requested or recommended, but are not available."""
-    last_exit: Exited | None
+    last_exit: PostmasterExited | None
     subscribers: int
     """The number of subscribers to its events."""
     heartbeats_to: tuple[str, ...]
@@ -128,15 +128,15 @@ class FenceReport:
 class Fence(Protocol):
     """The local fence.  Every call takes at most a second."""
 
-    async def start(self, request: StartRequest) -> int:
+    async def start_postgres(self, request: FenceStartRequest) -> int:
         """Start Postgres and return the postmaster's pid, once its program runs.
 
-        Refused: already_running, remnants (something of an earlier Postgres lives: `kill`),
+        Refused: already_running, remnants (something of an earlier Postgres lives: `kill_postgres`),
         older_term, no_permission, not_stopped, past_deadline, stood_still, wrong_user,
         start_failed, leaving.
         """
 
-    async def extend(self, term: int, deadline_s: float, counted_s: float | None = None) -> None:
+    async def extend_deadline(self, term: int, deadline_s: float, counted_s: float | None = None) -> None:
         """Permit a primary to run until `deadline_s`, which may move in either direction.
 
         `counted_s` is when the renewal or promise that allows this was sent.  None means now.
@@ -146,25 +146,25 @@ class Fence(Protocol):
         over); stood_still (this machine may have been frozen since `counted_s`: S1).
         """
 
-    async def lift(self, term: int) -> None:
+    async def lift_deadline(self, term: int) -> None:
         """Permission without an end (I6).  Repeatable.  Refused: older_term, not_stopped."""
 
-    async def set_role(self, role: Role, term: int) -> None:
+    async def set_role(self, role: PostgresRole, term: int) -> None:
         """The running standby is about to be promoted.  Repeatable.
 
         MUST be confirmed BEFORE the promotion: a standby is not stopped at a deadline.
         Refused: older_term, no_permission, not_running, still_primary (no way back but a restart).
         """
 
-    async def stop(self, mode: str) -> None:
+    async def stop_postgres(self, mode: str) -> None:
         """Ask the postmaster to end: smart, fast or immediate.  Does not wait.
 
         Source: Postgres manual, 19.5.  Refused: not_running."""
 
-    async def void(self) -> None:
+    async def revoke_permission(self) -> None:
         """End the permission and whatever runs, now: SIGQUIT, after 2 s SIGKILL.  Repeatable."""
 
-    async def kill(self) -> None:
+    async def kill_postgres(self) -> None:
         """SIGKILL for everything of Postgres, until nothing is left.  Repeatable, does not wait."""
 
     async def status(self) -> FenceView:

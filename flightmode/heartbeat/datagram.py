@@ -11,44 +11,39 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from flightmode.heartbeat.last_heard import Channel
+from flightmode.heartbeat.last_heard import HeartbeatChannel
 
 MAX_BYTES: Final = 1024
 KEY_MIN: Final = 16
 """The shortest key.  The fence has the same limit."""
 _LIVES: Final = 8
 _PROCESSES: Final = {
-    Channel.AGENT_UDP.value: Channel.AGENT_UDP,
-    Channel.AGENT_TCP.value: Channel.AGENT_TCP,
-    None: Channel.FENCE,
+    HeartbeatChannel.AGENT_UDP.value: HeartbeatChannel.AGENT_UDP,
+    HeartbeatChannel.AGENT_TCP.value: HeartbeatChannel.AGENT_TCP,
+    None: HeartbeatChannel.FENCE,
 }
 
 
 @dataclass(frozen=True, slots=True)
-class Beat:
+class HeartbeatMessage:
     """One heartbeat."""
 
     node: str
-    channel: Channel
+    channel: HeartbeatChannel
     started_s: float
     """When the sending process started, by its own clock.  It distinguishes restarts."""
     sequence: int
 
 
-def encode(beat: Beat, key: bytes) -> bytes:
+def encode_heartbeat(beat: HeartbeatMessage, key: bytes) -> bytes:
     """Encode and sign an agent's heartbeat."""
-    said = {
-        "node": beat.node,
-        "process": beat.channel.value,
-        "started_s": beat.started_s,
-        "sequence": beat.sequence,
-    }
-    return sign(said, key)
+    said = {"node": beat.node, "process": beat.channel.value, "started_s": beat.started_s, "sequence": beat.sequence}
+    return sign_message(said, key)
 
 
-def decode(datagram: bytes, key: bytes) -> Beat | None:
+def decode_heartbeat(datagram: bytes, key: bytes) -> HeartbeatMessage | None:
     """Decode a heartbeat.  Returns None if it is malformed or not signed with our key."""
-    said = verify(datagram, key)
+    said = verify_message(datagram, key)
     if said is None:
         return None
     try:
@@ -57,19 +52,19 @@ def decode(datagram: bytes, key: bytes) -> Beat | None:
     except (ValueError, KeyError, TypeError):
         return None
     fits = isinstance(node, str) and type(sequence) is int and math.isfinite(started_s)
-    return Beat(node, channel, started_s, sequence) if fits else None
+    return HeartbeatMessage(node, channel, started_s, sequence) if fits else None
 
 
-def sign(said: Mapping[str, object], key: bytes) -> bytes:
+def sign_message(said: Mapping[str, object], key: bytes) -> bytes:
     """Encode an object as JSON, and append its signature."""
     body = json.dumps(said, separators=(",", ":")).encode()
-    return body + b"\n" + _tag(body, key)
+    return body + b"\n" + _hmac_hex(body, key)
 
 
-def verify(datagram: bytes, key: bytes) -> dict[str, Any] | None:
+def verify_message(datagram: bytes, key: bytes) -> dict[str, Any] | None:
     """Decode a signed object.  Returns None if it is malformed or not signed with our key."""
     body, _, tag = datagram.rstrip(b"\n").partition(b"\n")
-    if len(datagram) > MAX_BYTES or not hmac.compare_digest(_tag(body, key), tag):
+    if len(datagram) > MAX_BYTES or not hmac.compare_digest(_hmac_hex(body, key), tag):
         return None
     try:
         said = json.loads(body)
@@ -78,11 +73,11 @@ def verify(datagram: bytes, key: bytes) -> dict[str, Any] | None:
     return said if isinstance(said, dict) else None
 
 
-def _tag(body: bytes, key: bytes) -> bytes:
+def _hmac_hex(body: bytes, key: bytes) -> bytes:
     return hmac.digest(key, body, "sha256").hex().encode()
 
 
-class Gate:
+class ReplayGuard:
     """Accepts each heartbeat only once, so that a replayed one has no effect.
 
     A restarted process begins again at sequence 1 with another `started_s`.  That is the machine's
@@ -95,7 +90,7 @@ class Gate:
         self._nodes = nodes
         self._lives: dict[tuple[str, str], OrderedDict[float, int]] = {}
 
-    def admits(self, node: str, kind: str, started_s: float, sequence: int) -> bool:
+    def accept_if_new(self, node: str, kind: str, started_s: float, sequence: int) -> bool:
         """Whether the message is new, and from a known node."""
         if node not in self._nodes:
             return False

@@ -4,13 +4,13 @@ from collections.abc import Iterable
 from enum import Enum
 from typing import Final
 
-from flightmode.model.heartbeat import Heard, Listening
+from flightmode.model.heartbeat import HeartbeatTimes, ReceivedHeartbeats
 
 GAP_S: Final = 0.5
 """If the loop stalls for longer than this, the node counts as not having listened meanwhile."""
 
 
-class Channel(Enum):
+class HeartbeatChannel(Enum):
     """The process and the transport that a heartbeat came from."""
 
     AGENT_UDP = "agent udp"
@@ -18,17 +18,17 @@ class Channel(Enum):
     FENCE = "fence udp"
 
 
-class Ears:
+class HeartbeatTracker:
     """The heartbeats that one agent process has heard."""
 
     def __init__(self, nodes: Iterable[str]) -> None:
         """Only heartbeats from `nodes` count."""
-        self._heard = {node: Heard(node) for node in nodes}
+        self._heard = {node: HeartbeatTimes(node) for node in nodes}
         self._since_s: float | None = None
         self._attentive_since_s = 0.0
         self._tick_s = 0.0
 
-    def tick(self, now_s: float) -> None:
+    def mark_loop_alive(self, now_s: float) -> None:
         """Note that the receiving loop is running.  It calls this several times per `GAP_S`."""
         if self._since_s is None:
             self._since_s = self._attentive_since_s = now_s
@@ -36,27 +36,27 @@ class Ears:
             self._attentive_since_s = now_s
         self._tick_s = now_s
 
-    def stopped(self) -> None:
+    def mark_stopped(self) -> None:
         """Note that the node no longer listens."""
         self._since_s = None
 
-    def hear(self, node: str, channel: Channel, now_s: float) -> None:
+    def record_heartbeat(self, node: str, channel: HeartbeatChannel, now_s: float) -> None:
         """Record an authenticated heartbeat."""
         heard = self._heard.get(node)
         if heard is not None:
             udp_s, tcp_s, fence_s = heard.agent_udp_s, heard.agent_tcp_s, heard.fence_s
             match channel:
-                case Channel.AGENT_UDP:
+                case HeartbeatChannel.AGENT_UDP:
                     udp_s = now_s
-                case Channel.AGENT_TCP:
+                case HeartbeatChannel.AGENT_TCP:
                     tcp_s = now_s
-                case Channel.FENCE:
+                case HeartbeatChannel.FENCE:
                     fence_s = now_s
-            self._heard[node] = Heard(node, udp_s, tcp_s, fence_s)
+            self._heard[node] = HeartbeatTimes(node, udp_s, tcp_s, fence_s)
 
-    def listening(self, now_s: float, deaf: str | None = None) -> Listening:
+    def snapshot(self, now_s: float, deaf: str | None = None) -> ReceivedHeartbeats:
         attentive_since_s = self._attentive_since_s
         if self._since_s is not None and now_s - self._tick_s > GAP_S:
             # The tick that would notice the gap is itself late.
             attentive_since_s = now_s
-        return Listening(self._since_s, attentive_since_s, tuple(self._heard.values()), deaf)
+        return ReceivedHeartbeats(self._since_s, attentive_since_s, tuple(self._heard.values()), deaf)

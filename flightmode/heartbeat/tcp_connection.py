@@ -14,7 +14,7 @@ _MIN_RTT: Final = struct.Struct("=148xI")
 _NOT_MEASURED: Final = 0xFFFFFFFF
 
 
-class Speaking(asyncio.Protocol):
+class HeartbeatConnection(asyncio.Protocol):
     """A connection to a neighbour, which lasts until it breaks or stalls."""
 
     def __init__(self) -> None:
@@ -34,7 +34,7 @@ class Speaking(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self.lost.set()
 
-    def say(self, beat: bytes) -> None:
+    def send_heartbeat(self, beat: bytes) -> None:
         """Send without waiting.  The kernel drops a stalled connection."""
         if self._transport is not None and not self._transport.is_closing():
             self._transport.write(beat)
@@ -58,7 +58,7 @@ class Speaking(asyncio.Protocol):
             return None
         return None if shortest_us == _NOT_MEASURED else round(int(shortest_us) / 1e3)
 
-    def drop(self) -> None:
+    def abort(self) -> None:
         """Abort the connection.  A clean close would wait for undeliverable data."""
         if self._transport is not None:
             self._transport.abort()

@@ -12,9 +12,9 @@ from typing import Final
 
 import psutil
 
-from flightmode.machine.port import Load, Upkeep
-from flightmode.machine.updates import NEWER_KERNEL, REFRESHING, STALE, UPGRADE, security_updates
-from flightmode.model.duration import duration
+from flightmode.machine.port import MachineLoad, PendingUpdates
+from flightmode.machine.updates import NEWER_KERNEL, REFRESHING, STALE, UPGRADE, count_security_updates
+from flightmode.model.duration import humanize_duration
 from flightmode.process.landlock import has_landlock
 
 _REBOOT: Final = Path("/run/reboot-required")
@@ -38,10 +38,10 @@ class DebianMachine:
         # The first answer of psutil counts from its import.
         psutil.cpu_percent()
 
-    def load(self) -> Load:
+    def measure_load(self) -> MachineLoad:
         memory, disk = psutil.virtual_memory(), psutil.disk_usage(str(self._directory))
         cores = psutil.cpu_count() or 1
-        return Load(
+        return MachineLoad(
             busy_cores=psutil.cpu_percent() / 100 * cores,
             cores=cores,
             memory_used=memory.total - memory.available,
@@ -51,16 +51,16 @@ class DebianMachine:
             lacks_landlock=not has_landlock(),
         )
 
-    def stale_units(self) -> tuple[str, ...]:
+    def list_stale_units(self) -> tuple[str, ...]:
         try:
             lines, noted_s = self._stale.read_text().splitlines(), self._stale.stat().st_mtime
         except FileNotFoundError:
             return ()
         noted = (line.partition(" ") for line in lines)
-        return tuple(dict.fromkeys(u for u, _, pid in noted if _still_runs(int(pid), noted_s)))
+        return tuple(dict.fromkeys(u for u, _, pid in noted if _is_process_running(int(pid), noted_s)))
 
-    async def upkeep(self) -> Upkeep:
-        reboot, run = _reboot(), partial(_run, self._path)
+    async def check_pending_updates(self) -> PendingUpdates:
+        reboot, run = _read_reboot_reason(), partial(_run_command, self._path)
         try:
             if await run("sh", "-c", NEWER_KERNEL):
                 reboot = reboot or "a newer kernel is installed"
@@ -68,32 +68,32 @@ class DebianMachine:
             told = await run("apt-get", "--simulate", *UPGRADE)
         except (OSError, TimeoutError) as failure:
             reason = "apt does not answer" if isinstance(failure, TimeoutError) else str(failure)
-            return Upkeep(reboot, unseen=reason)
-        unseen = _judge_lists(Path("/" if lists is None else lists[1]))
-        return Upkeep(reboot, security_updates(told), unseen)
+            return PendingUpdates(reboot, unseen=reason)
+        unseen = _find_apt_list_problem(Path("/" if lists is None else lists[1]))
+        return PendingUpdates(reboot, count_security_updates(told), unseen)
 
 
-def _judge_lists(lists: Path) -> str:
+def _find_apt_list_problem(lists: Path) -> str:
     """Return why apt's package lists may lack updates, or ""."""
     now_s = time.time()
     with suppress(OSError):
         failing_s = now_s - (lists.parent / "periodic" / Path(REFRESHING).name).stat().st_mtime
         if failing_s > _WITHIN_S:
-            return f"apt has failed to refresh its package lists for {duration(failing_s)}"
-    if (old_s := now_s - _fetched_s(lists)) > _OLD_S:
-        return f"apt's package lists are {duration(old_s)} old"
+            return f"apt has failed to refresh its package lists for {humanize_duration(failing_s)}"
+    if (old_s := now_s - _last_apt_update_s(lists)) > _OLD_S:
+        return f"apt's package lists are {humanize_duration(old_s)} old"
     # To apt, a refresh has succeeded if any source answers.  The list of security updates expires.
     for release in sorted(lists.glob("*Release")):
         with suppress(OSError, ValueError):
             ends = _VALID_UNTIL.search(release.read_text(errors="replace"))
             if ends and (over_s := now_s - parsedate_to_datetime(ends[1]).timestamp()) > 0:
                 name = release.name.rpartition("_")[0].rpartition("_")[2]
-                ago = duration(over_s)
+                ago = humanize_duration(over_s)
                 return f"apt has not refreshed its list of {name}, which expired {ago} ago"
     return ""
 
 
-def _still_runs(pid: int, noted_s: float) -> bool:
+def _is_process_running(pid: int, noted_s: float) -> bool:
     """Whether the process is there, and is not a later one that has got the same pid."""
     try:
         return psutil.Process(pid).create_time() <= noted_s
@@ -101,7 +101,7 @@ def _still_runs(pid: int, noted_s: float) -> bool:
         return False
 
 
-def _reboot() -> str:
+def _read_reboot_reason() -> str:
     """Read the packages' requests.  A kernel only makes one if unattended-upgrades is there."""
     if not _REBOOT.exists():
         return ""
@@ -109,12 +109,12 @@ def _reboot() -> str:
     return ", ".join(dict.fromkeys(packages)) or "a package asked for it"
 
 
-def _fetched_s(lists: Path) -> float:
+def _last_apt_update_s(lists: Path) -> float:
     """When `apt-get update` ran last.  What it fetches has the server's time, and its room ours."""
     return max(each.stat().st_mtime for each in (lists, lists / "partial") if each.exists())
 
 
-async def _run(path: str, *argv: str) -> str:
+async def _run_command(path: str, *argv: str) -> str:
     """What it prints.  Changes nothing.  Raises OSError, TimeoutError."""
     settings = {name: each for name, each in os.environ.items() if name in _SETTINGS}
     process = await asyncio.create_subprocess_exec(

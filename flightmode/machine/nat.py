@@ -7,7 +7,7 @@ MARK: Final = Path("/etc/flightmode/behind-nat")
 """`provision` writes the node's address here if the machine has it on no interface."""
 
 
-def anywhere(host: str) -> str:
+def wildcard_address(host: str) -> str:
     """Return the wildcard address of this address's family."""
     return "::" if ":" in host else "0.0.0.0"
 
@@ -18,6 +18,6 @@ def listen_address(host: str, mark: Path = MARK) -> str:
     Behind NAT their packets arrive for a private address, which may change.
     """
     try:
-        return anywhere(host) if mark.read_text().strip() == host else host
+        return wildcard_address(host) if mark.read_text().strip() == host else host
     except (FileNotFoundError, PermissionError):
         return host

@@ -5,7 +5,7 @@ from typing import Protocol
 
 
 @dataclass(frozen=True, slots=True)
-class Load:
+class MachineLoad:
     """One moment."""
 
     busy_cores: float
@@ -21,7 +21,7 @@ class Load:
 
 
 @dataclass(frozen=True, slots=True)
-class Upkeep:
+class PendingUpdates:
     """What Debian waits for."""
 
     reboot: str = ""
@@ -35,11 +35,11 @@ class Upkeep:
 class Machine(Protocol):
     """The machine that this process runs on."""
 
-    def load(self) -> Load:
+    def measure_load(self) -> MachineLoad:
         """Cheap: every minute."""
 
-    def stale_units(self) -> tuple[str, ...]:
+    def list_stale_units(self) -> tuple[str, ...]:
         """Our units that still run files which an update has replaced.  Cheap: every minute."""
 
-    async def upkeep(self) -> Upkeep:
+    async def check_pending_updates(self) -> PendingUpdates:
         """Takes seconds of a processor: every few hours.  Raises nothing."""

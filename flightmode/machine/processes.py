@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from flightmode.model.processes import CURRENT, UNIT, Process, process_of, release_of
+from flightmode.model.processes import CURRENT, UNIT, HostProcess, identify_process, release_from_path
 
 _TOML = Path("/etc/flightmode/flightmode.toml")
 
@@ -14,19 +14,19 @@ class Installation:
 
     release: str
     installed_wall_s: float
-    processes: tuple[Process, ...]
+    processes: tuple[HostProcess, ...]
 
 
-def installation(current: Path = Path(CURRENT), proc: Path = Path("/proc")) -> Installation | None:
+def inspect_installation(current: Path = Path(CURRENT), proc: Path = Path("/proc")) -> Installation | None:
     """Look at this machine; any user may.  None: `provision` has not installed Flightmode here."""
     if not current.is_symlink():
         return None
-    found = (_process(each) for each in proc.glob("[0-9]*"))
-    release = release_of(str(current.readlink()))
+    found = (_read_process(each) for each in proc.glob("[0-9]*"))
+    release = release_from_path(str(current.readlink()))
     return Installation(release, current.lstat().st_mtime, tuple(filter(None, found)))
 
 
-def _process(directory: Path) -> Process | None:
+def _read_process(directory: Path) -> HostProcess | None:
     """Read one process from /proc.
 
     Returns None if it is not one of ours, or has exited meanwhile.
@@ -35,7 +35,7 @@ def _process(directory: Path) -> Process | None:
         unit = UNIT.search((directory / "cgroup").read_text(errors="replace"))
         if unit is None:
             return None
-        return process_of(unit[1], (directory / "cmdline").read_text(errors="replace").split("\0"))
+        return identify_process(unit[1], (directory / "cmdline").read_text(errors="replace").split("\0"))
     except OSError:
         return None
 

@@ -19,8 +19,7 @@ REFRESHING: Final = "/var/lib/apt/periodic/flightmode-refreshing"
 """apt creates this file when it begins to refresh its lists, and removes it when it succeeds."""
 
 _SECURITY: Final = re.compile(
-    r"^Inst (?:linux-image-|postgresql-\d+ .*\(\S+ [^)]*-pgdg|.*\(\S+ [^)]*[Ss]ecurity)",
-    re.MULTILINE,
+    r"^Inst (?:linux-image-|postgresql-\d+ .*\(\S+ [^)]*-pgdg|.*\(\S+ [^)]*[Ss]ecurity)", re.MULTILINE
 )
 """PGDG has no security archive, so each of its minor releases of PostgreSQL counts."""
 
@@ -53,7 +52,7 @@ A container runs its host's kernel, which no reboot of the container changes.
 """
 
 
-def security_updates(simulated: str) -> int:
+def count_security_updates(simulated: str) -> int:
     """Count the packages of `apt-get --simulate` that come from a security archive.
 
     A kernel always counts.  That of a point release has all earlier fixes, and replaces the one

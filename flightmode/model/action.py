@@ -1,6 +1,6 @@
 """Every action that the system can take, as a closed union of values.
 
-Most actions carry the term in which they were decided. The executor (`agent/act.py`) checks an
+Most actions carry the term in which they were decided. The executor (`agent/action_executor.py`) checks an
 action's precondition again before it runs the action. Every action is safe to repeat. MUST, BEFORE
 and AFTER mark an order that callers have to keep. A "job" runs in the background.
 """
@@ -8,10 +8,10 @@ and AFTER mark an order that callers have to keep. A "job" runs in the backgroun
 from dataclasses import dataclass
 from typing import Literal
 
-from flightmode.model.cluster import ClusterState, HistoryEntry, Request
-from flightmode.model.major_upgrade import Step
-from flightmode.model.member import Member
-from flightmode.model.server import Role
+from flightmode.model.cluster_state import ClusterRequest, ClusterState, LeaderChange
+from flightmode.model.major_upgrade import UpgradeStepKind
+from flightmode.model.member import MemberRecord
+from flightmode.model.postgres_state import PostgresRole
 
 Purpose = Literal[
     "renew",
@@ -40,28 +40,28 @@ class SwapState:
     purpose: Purpose
     expected_revision: int
     state: ClusterState
-    history: HistoryEntry | None = None
+    history: LeaderChange | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Publish:
     """Write this node's member record."""
 
-    member: Member
+    member: MemberRecord
 
 
 @dataclass(frozen=True, slots=True)
 class Ask:
     """File a request as a person would. Does nothing if a request of that kind is open."""
 
-    request: Request
+    request: ClusterRequest
 
 
 @dataclass(frozen=True, slots=True)
 class FinishRequest:
     """Remove a request and record its outcome."""
 
-    request: Request
+    request: ClusterRequest
     ok: bool
     why: str
 
@@ -103,7 +103,7 @@ class StartPostgres:
     `deadline_s` (None: mode solo, no deadline), and closed to clients (S8).
     """
 
-    role: Role
+    role: PostgresRole
     term: int
     deadline_s: float | None
     following: str | None
@@ -249,7 +249,7 @@ class UpgradeStep:
     """Take a step of the upgrade to `major` (S12); a job, which runs beside the other jobs."""
 
     term: int
-    step: Step
+    step: UpgradeStepKind
     major: int
     source: str
     """The node that runs pg_upgrade."""

@@ -68,7 +68,7 @@ class CacheNode:
 
 
 @dataclass(frozen=True, slots=True)
-class Cache:
+class CacheTopology:
     """Where the servers and Sentinels listen."""
 
     nodes: tuple[CacheNode, ...]
@@ -86,7 +86,7 @@ class CacheSettings:
 
     host: str
     program: str
-    cache: Cache
+    cache: CacheTopology
     passwords: tuple[tuple[str, str], ...]
     """By account."""
     state_dir: str = STATE_DIR
@@ -94,7 +94,7 @@ class CacheSettings:
 
 
 @dataclass(frozen=True, slots=True)
-class ServerSeen:
+class CacheServerState:
     """What a server says about itself."""
 
     host: str
@@ -112,7 +112,7 @@ class ServerSeen:
 
 
 @dataclass(frozen=True, slots=True)
-class SentinelSeen:
+class SentinelState:
     """One Sentinel's view of the primary and its replicas."""
 
     host: str
@@ -126,18 +126,18 @@ class SentinelSeen:
 
 
 @dataclass(frozen=True, slots=True)
-class CacheSeen:
+class CacheObservation:
     """The answers of all servers and Sentinels.  Those that gave none are left out."""
 
-    cache: Cache
-    servers: tuple[ServerSeen, ...] = ()
-    sentinels: tuple[SentinelSeen, ...] = ()
+    cache: CacheTopology
+    servers: tuple[CacheServerState, ...] = ()
+    sentinels: tuple[SentinelState, ...] = ()
 
-    def server(self, host: str | None) -> ServerSeen | None:
+    def find_server(self, host: str | None) -> CacheServerState | None:
         return next((each for each in self.servers if each.host == host), None)
 
     @property
-    def named(self) -> str | None:
+    def elected_primary_host(self) -> str | None:
         """The address that a majority of all Sentinels names as the primary."""
         votes = Counter(each.names for each in self.sentinels)
         return next((host for host, count in votes.items() if self._is_majority(count)), None)
@@ -145,7 +145,7 @@ class CacheSeen:
     @property
     def primary(self) -> str | None:
         """The named server, if it serves as a primary."""
-        server = self.server(self.named)
+        server = self.find_server(self.elected_primary_host)
         return None if server is None or server.follows or server.is_loading else server.host
 
     @property
@@ -164,4 +164,4 @@ class CacheReport:
     """The report of the steward's duty."""
 
     wall_s: float
-    seen: CacheSeen
+    seen: CacheObservation

@@ -16,6 +16,6 @@ def database_url(*, host: str, port: int, user: str, password: str, database: st
     return f"postgresql://{who}@{where}:{port}/{path}"
 
 
-def remove_driver(url: str) -> str:
+def strip_sqlalchemy_driver(url: str) -> str:
     """Return a URL of SQLAlchemy, such as postgresql+asyncpg://…, as libpq reads it."""
     return re.sub(r"^(\w+)\+\w+://", r"\1://", url)

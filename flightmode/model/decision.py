@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from flightmode.model.action import Action
-from flightmode.model.memory import Memory
+from flightmode.model.decision_memory import DecisionMemory
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,7 +16,7 @@ class Decision:
     """One sentence for a person at 3 a.m."""
     actions: tuple[Action, ...]
     """Run in this order. If an action fails, the rest are skipped."""
-    memory: Memory
+    memory: DecisionMemory
     wake_s: float
     """The delay until the next iteration, unless an event wakes the loop earlier."""
     problem: str | None = None

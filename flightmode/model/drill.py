@@ -9,20 +9,20 @@ from enum import StrEnum
 from typing import Final
 
 DRILL_DUTY: Final = "drills"
-"""The stewards' duty.  Its report is a `Drills`."""
+"""The stewards' duty.  Its report is a `DrillsRecord`."""
 
 PATH: Final = "/drills"
-"""GET answers a `DrillsAnswer`.  POST takes a `Start`, and answers `Started` (202) or 409."""
+"""GET answers a `DrillsAnswer`.  POST takes a `DrillStartRequest`, and answers `DrillStartReply` (202) or 409."""
 PLAN_PATH: Final = "/drills/plan"
-"""GET with `?kinds=primary,host` answers `Plans`, and changes nothing.  The default is all."""
+"""GET with `?kinds=primary,host` answers `DrillPlanList`, and changes nothing.  The default is all."""
 ABORT_PATH: Final = "/drills/abort"
-"""POST ends the running drill and drops the waiting ones.  It answers `Started` (202) or 404."""
+"""POST ends the running drill and drops the waiting ones.  It answers `DrillStartReply` (202) or 404."""
 HISTORY_PATH: Final = "/drills/history"
-"""GET answers `History`."""
+"""GET answers `DrillResultHistory`."""
 DISASTER_PATH: Final = "/drills/disaster"
-"""POST takes the `Result` of a disaster drill, and answers `Started` (202).  It may be repeated."""
+"""POST takes the `DrillResultRecord` of a disaster drill, and answers `DrillStartReply` (202).  It may be repeated."""
 HOLD_PATH: Final = "/drills/hold"
-"""A command that changes the cluster POSTs a `HoldRequest`, and gets a `DrillsAnswer` (202)."""
+"""A command that changes the cluster POSTs a `DrillHoldRequest`, and gets a `DrillsAnswer` (202)."""
 WRITER_PATH: Final = "/drills/writer"
 """A proxy POSTs a `WriterReport` to any one node, and gets `WriterOrders`."""
 
@@ -34,7 +34,7 @@ SETTLE_S: Final = 90.0
 """How long a drill's effects stay visible after its end.  Proxies report a whole minute."""
 
 
-class Kind(StrEnum):
+class DrillKind(StrEnum):
     """What a drill rehearses."""
 
     PRIMARY = "primary"
@@ -57,14 +57,14 @@ class Kind(StrEnum):
     """A command builds a cluster on spare machines.  The cluster only stores the result."""
 
 
-ALL: Final = tuple(each for each in Kind if each is not Kind.DISASTER)
+ALL: Final = tuple(each for each in DrillKind if each is not DrillKind.DISASTER)
 """The kinds that the cluster runs itself, in the order of `--all`."""
-WITH_FAULT: Final = frozenset(ALL) - {Kind.RESTORE, Kind.ALERT}
-NEW_LEADER: Final = frozenset((Kind.PRIMARY, Kind.HOST, Kind.LINK))
+WITH_FAULT: Final = frozenset(ALL) - {DrillKind.RESTORE, DrillKind.ALERT}
+NEW_LEADER: Final = frozenset((DrillKind.PRIMARY, DrillKind.HOST, DrillKind.LINK))
 """The drills that end with a failover."""
 
 
-class Phase(StrEnum):
+class DrillPhase(StrEnum):
     """The steps of one drill, in their order.  Each has a deadline."""
 
     GUARD = "guard"
@@ -79,7 +79,7 @@ class Phase(StrEnum):
     """The writers stop, and look for every row that was acknowledged."""
 
 
-class Verdict(StrEnum):
+class DrillVerdict(StrEnum):
     """How a drill ended."""
 
     PASSED = "passed"
@@ -93,7 +93,7 @@ class Verdict(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Reason:
+class DrillRefusal:
     """Why the guard refuses."""
 
     what: str
@@ -104,10 +104,10 @@ class Reason:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class DrillPlan:
     """What a drill would do now."""
 
-    kind: Kind
+    kind: DrillKind
     target: str = ""
     """The node, or for `entry` the application's machine.  Empty if there is no fault."""
     fault: str = ""
@@ -118,23 +118,23 @@ class Plan:
     """The target ends the fault by itself after this time."""
     limit_s: float | None = None
     """The longest pause that passes.  For `restore` and `alert`: the longest duration."""
-    refusals: tuple[Reason, ...] = ()
+    refusals: tuple[DrillRefusal, ...] = ()
     """If all of them have a `wait_s`, a request is accepted, and waits."""
     not_applicable: str = ""
     """Why this cluster has no such drill, if it has none."""
 
 
 @dataclass(frozen=True, slots=True)
-class Plans:
+class DrillPlanList:
     cluster: str
-    plans: tuple[Plan, ...] = ()
+    plans: tuple[DrillPlan, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Start:
+class DrillStartRequest:
     """Asks for drills, which run one after the other.  One that goes wrong ends the rest."""
 
-    kinds: tuple[Kind, ...]
+    kinds: tuple[DrillKind, ...]
     cluster: str
     """The cluster's name, as the confirmation."""
     id: str = ""
@@ -142,17 +142,17 @@ class Start:
 
 
 @dataclass(frozen=True, slots=True)
-class Started:
+class DrillStartReply:
     id: str
     """The `request` of its drills and results."""
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
-    """An accepted `Start`, or a run of the schedule.  It is open until its last drill ends."""
+class DrillRequest:
+    """An accepted `DrillStartRequest`, or a run of the schedule.  It is open until its last drill ends."""
 
     id: str
-    kinds: tuple[Kind, ...]
+    kinds: tuple[DrillKind, ...]
     """The kinds that have not begun yet."""
     asked_by: str
     asked_wall_s: float
@@ -163,7 +163,7 @@ class Request:
 
 
 @dataclass(frozen=True, slots=True)
-class HoldRequest:
+class DrillHoldRequest:
     """A command says that it runs, or that it has ended.  It may be repeated."""
 
     id: str
@@ -174,7 +174,7 @@ class HoldRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class Hold:
+class DrillHold:
     """A command that changes the cluster.  No drill begins while it runs."""
 
     id: str
@@ -184,7 +184,7 @@ class Hold:
 
 
 @dataclass(frozen=True, slots=True)
-class Figures:
+class DrillMeasurements:
     """What was measured.  None means not measured, never zero."""
 
     pause_s: float | None = None
@@ -199,17 +199,17 @@ class Figures:
 
 
 @dataclass(frozen=True, slots=True)
-class Window:
+class DrillWindow:
     """Where and when a drill disturbs the cluster.  Trouble outside it is real."""
 
     id: str
-    kind: Kind
+    kind: DrillKind
     target: str
     from_wall_s: float
     until_wall_s: float
     """Always set: a drill that nobody finishes excuses nothing for long."""
     failover_term: int | None = None
-    """As in `Result`."""
+    """As in `DrillResultRecord`."""
 
     def covers(self, wall_s: float, node: str | None = None) -> bool:
         """Whether trouble at that time, of that node or of the whole cluster, is the drill's."""
@@ -217,13 +217,13 @@ class Window:
 
 
 @dataclass(frozen=True, slots=True)
-class Drill:
+class RunningDrill:
     """The drill that runs."""
 
     id: str
     request: str
-    plan: Plan
-    phase: Phase
+    plan: DrillPlan
+    phase: DrillPhase
     began_wall_s: float
     deadline_wall_s: float
     """When this phase ends at the latest."""
@@ -237,7 +237,7 @@ class Drill:
     seen: str = ""
     """The evidence that the fault has happened."""
     whole_wall_s: float | None = None
-    ending: Verdict | None = None
+    ending: DrillVerdict | None = None
     """Set when the drill is cut short.  The fault ends at once, and the way back is watched."""
     why: str = ""
     """The reason for `ending`, or what the drill waits for."""
@@ -245,29 +245,29 @@ class Drill:
     """For `entry`: whether DNS or the floating address has sent customers to another entry."""
 
     @property
-    def window(self) -> Window | None:
+    def window(self) -> DrillWindow | None:
         """None before the fault, and once the drill has failed."""
-        plan, failed = self.plan, self.ending is Verdict.FAILED
+        plan, failed = self.plan, self.ending is DrillVerdict.FAILED
         if self.fault_wall_s is None or plan.kind not in WITH_FAULT or failed:
             return None
         until_wall_s = self.deadline_wall_s + SETTLE_S
         term = self.failover_term
-        return Window(self.id, plan.kind, plan.target, self.fault_wall_s, until_wall_s, term)
+        return DrillWindow(self.id, plan.kind, plan.target, self.fault_wall_s, until_wall_s, term)
 
     @property
     def failover_term(self) -> int:
         """The term that the fault begins.  0 if it begins none, or had no effect in its time."""
-        is_due = self.phase is Phase.FAULT or bool(self.seen)
+        is_due = self.phase is DrillPhase.FAULT or bool(self.seen)
         return self.term + 1 if is_due and self.plan.kind in NEW_LEADER else 0
 
 
 @dataclass(frozen=True, slots=True)
-class Result:
+class DrillResultRecord:
     """A drill that has ended."""
 
     id: str
-    kind: Kind
-    verdict: Verdict
+    kind: DrillKind
+    verdict: DrillVerdict
     reason: str
     began_wall_s: float
     ended_wall_s: float
@@ -277,56 +277,56 @@ class Result:
     target: str = ""
     fault_wall_s: float | None = None
     limit_s: float | None = None
-    figures: Figures = Figures()
-    refusals: tuple[Reason, ...] = ()
+    figures: DrillMeasurements = DrillMeasurements()
+    refusals: tuple[DrillRefusal, ...] = ()
     failover_term: int | None = None
     """The one term that the drill has begun.  0 if none, and None from an older release."""
 
     @property
-    def window(self) -> Window | None:
+    def window(self) -> DrillWindow | None:
         """None if there was no fault, or if the drill has failed: that trouble is real."""
-        failed = self.verdict is Verdict.FAILED
+        failed = self.verdict is DrillVerdict.FAILED
         if self.fault_wall_s is None or self.kind not in WITH_FAULT or failed:
             return None
         until_wall_s = self.ended_wall_s + SETTLE_S
         term = self.failover_term
-        return Window(self.id, self.kind, self.target, self.fault_wall_s, until_wall_s, term)
+        return DrillWindow(self.id, self.kind, self.target, self.fault_wall_s, until_wall_s, term)
 
     @property
     def is_unhealed(self) -> bool:
         """Whether nobody saw the cluster recover from the fault.  It may have been an outage."""
-        is_lost = self.verdict is Verdict.UNKNOWN and self.figures.whole_after_s is None
+        is_lost = self.verdict is DrillVerdict.UNKNOWN and self.figures.whole_after_s is None
         return is_lost and self.window is not None
 
 
 @dataclass(frozen=True, slots=True)
-class Drills:
+class DrillsRecord:
     """The one record that decides.  Every change is a compare-and-swap."""
 
-    request: Request | None = None
-    running: Drill | None = None
-    recent: tuple[Result, ...] = ()
+    request: DrillRequest | None = None
+    running: RunningDrill | None = None
+    recent: tuple[DrillResultRecord, ...] = ()
     """The last result of each kind, and any other whose window is still open.  Oldest first."""
-    failed: tuple[Kind, ...] = ()
+    failed: tuple[DrillKind, ...] = ()
     """The kinds that have failed, and not passed since.  They stop the schedule."""
     scheduled_wall_s: float = 0.0
     """When the schedule last asked for drills."""
-    holds: tuple[Hold, ...] = ()
+    holds: tuple[DrillHold, ...] = ()
 
     @property
-    def windows(self) -> tuple[Window, ...]:
+    def windows(self) -> tuple[DrillWindow, ...]:
         found = [each.window for each in (*self.recent, self.running) if each is not None]
         return tuple(each for each in found if each is not None)
 
 
 @dataclass(frozen=True, slots=True)
-class History:
+class DrillResultHistory:
     """The last results of each kind, oldest first.  The last one that passed is always kept."""
 
-    results: tuple[Result, ...] = ()
+    results: tuple[DrillResultRecord, ...] = ()
 
     @property
-    def windows(self) -> tuple[Window, ...]:
+    def windows(self) -> tuple[DrillWindow, ...]:
         return tuple(each.window for each in self.results if each.window is not None)
 
 
@@ -360,7 +360,7 @@ class WriterOrders:
 
     drill: str = ""
     """The drill to write for.  If it is empty or another one, stop and clean up."""
-    kind: Kind | None = None
+    kind: DrillKind | None = None
     target: str = ""
     count: bool = False
     """Stop writing, look for the acknowledged rows, and report `rows_lost`."""
@@ -388,7 +388,7 @@ class DrillsAnswer:
     """What a command watches.  Its request has ended once `drills.request` is not that one."""
 
     wall_s: float
-    drills: Drills = Drills()
+    drills: DrillsRecord = DrillsRecord()
     writers: tuple[WriterReport, ...] = ()
     next_wall_s: float | None = None
     """When the schedule runs next.  None without a schedule."""

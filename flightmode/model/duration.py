@@ -1,7 +1,7 @@
 """Formats a duration for people, the same way in commands, findings and alerts."""
 
 
-def duration(seconds: float) -> str:
+def humanize_duration(seconds: float) -> str:
     """Return a text like 0.4 s, 12 s, 3 min, 5 h or 2 days.
 
     A negative duration counts as zero: it comes from two clocks that differ.

@@ -8,12 +8,12 @@ from collections.abc import Container, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from flightmode.model.fault import FaultOrder
-from flightmode.model.floating import Floating
-from flightmode.model.totals import Totals
+from flightmode.model.drill_fault import FaultOrder
+from flightmode.model.floating_address import FloatingSettings
+from flightmode.model.traffic_totals import TrafficTotals
 
 REPORT_PATH: Final = "/entry/report"
-"""Each entry posts its `EntryReport` here, on every node.  The answer has its `Orders`."""
+"""Each entry posts its `EntryReport` here, on every node.  The answer has its `EntryOrders`."""
 REPORT_EVERY_S: Final = 5.0
 _PREFIX: Final = "entry."
 _WILDCARD: Final = "*."
@@ -21,22 +21,22 @@ PROBE_LABEL: Final = "flightmode-probe"
 """It takes the place of the `*` wherever a request needs a host."""
 
 
-def name_of_entry(machine: str) -> str:
+def entry_common_name(machine: str) -> str:
     """Return the common name on the certificate of that machine's entry."""
     return f"{_PREFIX}{machine}"
 
 
-def machine_of(name: str) -> str | None:
+def machine_from_common_name(name: str) -> str | None:
     """Return the machine on an entry's certificate, or None for any other common name."""
     return name.removeprefix(_PREFIX) if name.startswith(_PREFIX) else None
 
 
-def kind_of(address: str) -> str:
+def dns_record_type(address: str) -> str:
     """Return the type of the DNS record for an IP address."""
     return "AAAA" if ":" in address else "A"
 
 
-def zone_in(zones: Iterable[str], name: str) -> str | None:
+def longest_matching_zone(zones: Iterable[str], name: str) -> str | None:
     """Return the longest of the zones that holds this DNS name."""
     return max((each for each in zones if f".{name}".endswith(f".{each}")), key=len, default=None)
 
@@ -51,12 +51,12 @@ def strip_wildcard(domain: str) -> str:
     return domain.removeprefix(_WILDCARD)
 
 
-def choose_host(domain: str) -> str:
+def concrete_host_name(domain: str) -> str:
     """Return a name that a client can ask for: the domain, or one name of a wildcard."""
     return f"{PROBE_LABEL}.{strip_wildcard(domain)}" if is_wildcard(domain) else domain
 
 
-def is_covered(domain: str, names: Container[str]) -> bool:
+def is_covered_by_certificate(domain: str, names: Container[str]) -> bool:
     """Whether a certificate for these names is valid for the domain.  A `*` is one label."""
     return domain in names or f"{_WILDCARD}{domain.partition('.')[2]}" in names
 
@@ -76,7 +76,7 @@ class EntryMachine:
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
+class EntrySite:
     """[entry] of flightmode.toml, with the machines filled in.  `config/entry.py` has the keys."""
 
     domains: tuple[str, ...]
@@ -95,7 +95,7 @@ class Site:
     trusted_proxies: tuple[str, ...] = ()
     ttl_s: int | None = None
     """The TTL of the DNS records; None: Flightmode does not manage them."""
-    floating: Floating | None = None
+    floating: FloatingSettings | None = None
     publish_s: int = 0
     """How long the provider's name servers may lag behind its API."""
     static: tuple[str, ...] = ()
@@ -111,10 +111,10 @@ class Site:
     def host(self) -> str:
         """The `Host` of probes and health checks: the first domain that is no wildcard, if any."""
         of_customers = (each for each in self.domains if each != self.staging_domain)
-        return choose_host(min(of_customers, key=is_wildcard))
+        return concrete_host_name(min(of_customers, key=is_wildcard))
 
     @property
-    def addresses(self) -> dict[str, str]:
+    def machine_by_address(self) -> dict[str, str]:
         """The machine of each public address."""
         return {address: each.name for each in self.machines for address in each.addresses}
 
@@ -124,16 +124,16 @@ class Site:
         return self.health_path if self.has_health_page else "/.well-known/flightmode-probe"
 
     @property
-    def probed(self) -> tuple[str, ...]:
+    def probed_addresses(self) -> tuple[str, ...]:
         """The addresses that the nodes probe."""
-        return (*self.addresses, *((self.floating.address,) if self.floating else ()))
+        return (*self.machine_by_address, *((self.floating.address,) if self.floating else ()))
 
 
 # ------------------------------------------------------------------------- what people ask for
 
 
 @dataclass(frozen=True, slots=True)
-class Drain:
+class MachineDrain:
     """A machine whose application gets no new requests."""
 
     machine: str
@@ -146,7 +146,7 @@ class Drain:
 
 
 @dataclass(frozen=True, slots=True)
-class Maintenance:
+class MaintenanceMode:
     """Every entry shows the maintenance page.  Only the health path reaches the application."""
 
     by: str = ""
@@ -154,16 +154,16 @@ class Maintenance:
 
 
 @dataclass(frozen=True, slots=True)
-class Wishes:
+class EntryRequests:
     """What people have asked for."""
 
-    drains: tuple[Drain, ...] = ()
-    maintenance: Maintenance | None = None
+    drains: tuple[MachineDrain, ...] = ()
+    maintenance: MaintenanceMode | None = None
     trial: str = ""
     """The ID of the latest request to write a test record."""
 
     @property
-    def withdrawn(self) -> frozenset[str]:
+    def withdrawn_machines(self) -> frozenset[str]:
         """The machines that no customer should connect to."""
         return frozenset(each.machine for each in self.drains if not each.app_only)
 
@@ -172,7 +172,7 @@ class Wishes:
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class AddressProbe:
     """What one node's probes of one address have found."""
 
     address: str
@@ -186,16 +186,16 @@ class Look:
 
 
 @dataclass(frozen=True, slots=True)
-class Probes:
+class EntryProbes:
     """One node's view of all entries.  An address to which it has no route is left out."""
 
     node: str
     wall_s: float
-    looks: tuple[Look, ...] = ()
+    looks: tuple[AddressProbe, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class RecordSet:
+class DnsRecordSet:
     """All DNS records of one name and type."""
 
     name: str
@@ -209,7 +209,7 @@ class RecordSet:
 
 
 @dataclass(frozen=True, slots=True)
-class Removal:
+class DnsRemoval:
     """The removal of an address, which may still reach the provider."""
 
     id: str
@@ -219,7 +219,7 @@ class Removal:
 
 
 @dataclass(frozen=True, slots=True)
-class Ejection:
+class AddressEjection:
     """An address that has failed recently."""
 
     address: str
@@ -259,13 +259,13 @@ class FailoverTrial:
 
 
 @dataclass(frozen=True, slots=True)
-class DnsLedger:
+class DnsDutyState:
     """What the duty `dns` knows and has done."""
 
     node: str = ""
     wall_s: float = 0.0
     """When it was written.  The duty writes it at least once a minute."""
-    records: tuple[RecordSet, ...] = ()
+    records: tuple[DnsRecordSet, ...] = ()
     """What the provider had at `read_wall_s`."""
     read_wall_s: float = 0.0
     problem: str = ""
@@ -274,8 +274,8 @@ class DnsLedger:
     """Since when calls fail."""
     owned: tuple[str, ...] = ()
     """The published addresses that are or were an entry's.  No others are ever removed."""
-    removals: tuple[Removal, ...] = ()
-    ejections: tuple[Ejection, ...] = ()
+    removals: tuple[DnsRemoval, ...] = ()
+    ejections: tuple[AddressEjection, ...] = ()
     changes: tuple[DnsChange, ...] = ()
     """The latest ones, oldest first."""
     cached_until_wall_s: float = 0.0
@@ -285,7 +285,7 @@ class DnsLedger:
 
 
 @dataclass(frozen=True, slots=True)
-class Subject:
+class CertificateSubject:
     """What a certificate is ordered for, and where."""
 
     directory: str = ""
@@ -311,18 +311,18 @@ class ChallengeRecord:
 
 
 @dataclass(frozen=True, slots=True)
-class Issuance:
+class CertificateIssuance:
     """A certificate that the authority has issued, or may have."""
 
-    subject: Subject
+    subject: CertificateSubject
     counts_until_wall_s: float
 
 
 @dataclass(frozen=True, slots=True)
-class Attempts:
+class AcmeAttempts:
     """The orders since the last certificate.  Times are by the authority's clock."""
 
-    subject: Subject = Subject()
+    subject: CertificateSubject = CertificateSubject()
     count: int = 0
     next_wall_s: float = 0.0
     """No attempt for this subject begins earlier."""
@@ -332,7 +332,7 @@ class Attempts:
 
 
 @dataclass(frozen=True, slots=True)
-class Certificate:
+class SiteCertificate:
     """The site's certificate from an ACME authority, and the state of its renewal."""
 
     account_key: str = field(default="", repr=False)
@@ -353,8 +353,8 @@ class Certificate:
     """Since when orders fail."""
     directory: str = ""
     """The authority that has issued it."""
-    attempts: Attempts = Attempts()
-    issuances: tuple[Issuance, ...] = ()
+    attempts: AcmeAttempts = AcmeAttempts()
+    issuances: tuple[CertificateIssuance, ...] = ()
     """Those that still count toward the authority's weekly limit."""
     challenges: tuple[ChallengeRecord, ...] = ()
     """Those that may be in DNS.  No other TXT record of their names is ever removed."""
@@ -363,13 +363,13 @@ class Certificate:
     is_exposed: bool = False
     """Whether the key in `pem` is from before that, so that the witness may know it."""
 
-    def without_keys(self) -> "Certificate":
+    def strip_private_keys(self) -> "SiteCertificate":
         """Return the record without any private key, for showing."""
         return replace(self, account_key="", pem="", attempts=replace(self.attempts, order=None))
 
 
 @dataclass(frozen=True, slots=True)
-class Trial:
+class DnsProviderTrial:
     """One node's test of the DNS provider."""
 
     node: str
@@ -390,14 +390,14 @@ class Trial:
 
 
 @dataclass(frozen=True, slots=True)
-class Orders:
+class EntryOrders:
     """What an entry must do."""
 
     revision: int
     """etcd's revision when the node read them.  Of two answers, the higher one counts."""
     wishes_revision: int = 0
     """The revision at which the wishes last changed; 0: there are none."""
-    wishes: Wishes = Wishes()
+    wishes: EntryRequests = EntryRequests()
     thumbprint: str = ""
     fingerprint: str = ""
     pem: str = field(default="", repr=False)
@@ -453,7 +453,7 @@ class EntryReport:
     """Whether the hook has seen the anycast route announced, or withdrawn.  None: unknown."""
     hook_problem: str = ""
     """Why the last call of the anycast hook failed."""
-    totals: Totals | None = None
+    totals: TrafficTotals | None = None
     """The customers' requests, for the nodes' records.  None: an older release."""
     fault_obstacle: str | None = None
     """Why it can't make a drill's fault.  Empty: it can.  None: its release knows no drills."""

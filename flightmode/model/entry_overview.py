@@ -3,8 +3,16 @@
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.model.entry import Certificate, DnsLedger, EntryReport, Probes, Site, Trial, Wishes
-from flightmode.model.floating import FloatingRecord
+from flightmode.model.entry import (
+    DnsDutyState,
+    DnsProviderTrial,
+    EntryProbes,
+    EntryReport,
+    EntryRequests,
+    EntrySite,
+    SiteCertificate,
+)
+from flightmode.model.floating_address import FloatingRecord
 
 PATH: Final = "/entry"
 DRAIN_PATH: Final = "/entry/drain"
@@ -14,7 +22,7 @@ TRIAL_PATH: Final = "/entry/trial"
 
 
 @dataclass(frozen=True, slots=True)
-class HeardEntry:
+class LatestEntryReport:
     """The latest report of one entry."""
 
     ago_s: float
@@ -25,21 +33,21 @@ class HeardEntry:
 class EntryOverview:
     """The entries' reports, and the records in etcd."""
 
-    site: Site
+    site: EntrySite
     wall_s: float
     listened_s: float = 0.0
     """How long this node has been listening to the entries."""
-    entries: tuple[HeardEntry, ...] = ()
+    entries: tuple[LatestEntryReport, ...] = ()
     records_ago_s: float | None = None
     """When etcd last confirmed the fields below.  None: never, so they say nothing."""
     wishes_revision: int = 0
-    wishes: Wishes = field(default_factory=Wishes)
-    probes: tuple[Probes, ...] = ()
+    wishes: EntryRequests = field(default_factory=EntryRequests)
+    probes: tuple[EntryProbes, ...] = ()
     """Only the fresh ones."""
-    dns: DnsLedger = field(default_factory=DnsLedger)
-    certificate: Certificate = field(default_factory=Certificate)
+    dns: DnsDutyState = field(default_factory=DnsDutyState)
+    certificate: SiteCertificate = field(default_factory=SiteCertificate)
     """Without `account_key` and `pem`."""
-    trials: tuple[Trial, ...] = ()
+    trials: tuple[DnsProviderTrial, ...] = ()
     orders_ago_s: float = 0.0
     """How long this node has had these wishes and this certificate."""
     maintenance_ago_s: float | None = None

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.entry import Site
+from flightmode.model.entry import EntrySite
 from flightmode.model.staging_site import StagingSite
 
 USER: Final = "flightmode-entry"
@@ -22,7 +22,7 @@ class EntrySettings:
     """The content of settings.json."""
 
     machine: str
-    site: Site
+    site: EntrySite
     nodes: tuple[str, ...]
     """The base URL of each node's API."""
     listen: str = ""

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class Placement:
+class EtcdLeaderLocation:
     """The node whose etcd member leads, and the nodes whose members are healthy (`well`)."""
 
     leader: str | None

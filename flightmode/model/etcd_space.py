@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class MemberRoom:
+class EtcdMemberSpace:
     """The size of one etcd member's database file. etcd never shrinks the file by itself."""
 
     node: str
@@ -20,16 +20,16 @@ class MemberRoom:
 
 
 @dataclass(frozen=True, slots=True)
-class StoreRoom:
+class EtcdSpace:
     """The quota of the etcd cluster, and the space that its members use."""
 
     quota: int
     leader: str | None
     """The node whose member leads etcd; None: the members disagree, or the leader is silent."""
-    members: tuple[MemberRoom, ...] = ()
+    members: tuple[EtcdMemberSpace, ...] = ()
     """The members that answer and have a leader."""
     full: bool = False
     """A member reached its quota. etcd accepts no writes until that alarm is disarmed."""
 
 
-NOT_MEASURED = StoreRoom(1, None)
+NOT_MEASURED = EtcdSpace(1, None)

@@ -12,7 +12,7 @@ _CRON_WORKERS: Final = "cron.use_background_workers"
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class ExtensionNeeds:
     """What an extension needs on a node."""
 
     package: str = ""
@@ -21,8 +21,8 @@ class Known:
     """The library that PostgreSQL must load when it starts, if any."""
 
 
-def _in(package: str, preload: str = "") -> Known:
-    return Known(f"postgresql-{{major}}-{package}", preload)
+def _needs_package(package: str, preload: str = "") -> ExtensionNeeds:
+    return ExtensionNeeds(f"postgresql-{{major}}-{package}", preload)
 
 
 _WITH_THE_SERVER: Final = """amcheck bloom btree_gin btree_gist citext cube dblink dict_int
@@ -34,55 +34,55 @@ adminpack old_snapshot"""
 _WITH_POSTGIS: Final = """postgis postgis_raster postgis_sfcgal postgis_tiger_geocoder
 postgis_topology address_standardizer"""
 
-KNOWN: Final[Mapping[str, Known]] = {
-    **dict.fromkeys(_WITH_THE_SERVER.split(), Known()),
-    **dict.fromkeys(_WITH_POSTGIS.split(), _in("postgis-3")),
-    "auto_explain": Known(preload="auto_explain"),
-    "pg_stat_statements": Known(preload="pg_stat_statements"),
-    "h3": _in("h3"),
-    "hll": _in("hll"),
-    "hypopg": _in("hypopg"),
-    "ip4r": _in("ip4r"),
-    "orafce": _in("orafce"),
-    "pg_cron": _in("cron", "pg_cron"),
-    "pg_hint_plan": _in("pg-hint-plan", "pg_hint_plan"),
-    "pg_partman": _in("partman"),
-    "pg_repack": _in("repack"),
-    "pg_similarity": _in("similarity"),
-    "pgaudit": _in("pgaudit", "pgaudit"),
-    "pgrouting": _in("pgrouting"),
-    "pgtap": _in("pgtap"),
-    "plperl": Known("postgresql-plperl-{major}"),
-    "plpgsql_check": _in("plpgsql-check"),
-    "plpython3u": Known("postgresql-plpython3-{major}"),
-    "pltcl": Known("postgresql-pltcl-{major}"),
-    "rum": _in("rum"),
-    "timescaledb": _in("timescaledb", "timescaledb"),
-    "vector": _in("pgvector"),
-    "wal2json": _in("wal2json"),
+KNOWN: Final[Mapping[str, ExtensionNeeds]] = {
+    **dict.fromkeys(_WITH_THE_SERVER.split(), ExtensionNeeds()),
+    **dict.fromkeys(_WITH_POSTGIS.split(), _needs_package("postgis-3")),
+    "auto_explain": ExtensionNeeds(preload="auto_explain"),
+    "pg_stat_statements": ExtensionNeeds(preload="pg_stat_statements"),
+    "h3": _needs_package("h3"),
+    "hll": _needs_package("hll"),
+    "hypopg": _needs_package("hypopg"),
+    "ip4r": _needs_package("ip4r"),
+    "orafce": _needs_package("orafce"),
+    "pg_cron": _needs_package("cron", "pg_cron"),
+    "pg_hint_plan": _needs_package("pg-hint-plan", "pg_hint_plan"),
+    "pg_partman": _needs_package("partman"),
+    "pg_repack": _needs_package("repack"),
+    "pg_similarity": _needs_package("similarity"),
+    "pgaudit": _needs_package("pgaudit", "pgaudit"),
+    "pgrouting": _needs_package("pgrouting"),
+    "pgtap": _needs_package("pgtap"),
+    "plperl": ExtensionNeeds("postgresql-plperl-{major}"),
+    "plpgsql_check": _needs_package("plpgsql-check"),
+    "plpython3u": ExtensionNeeds("postgresql-plpython3-{major}"),
+    "pltcl": ExtensionNeeds("postgresql-pltcl-{major}"),
+    "rum": _needs_package("rum"),
+    "timescaledb": _needs_package("timescaledb", "timescaledb"),
+    "vector": _needs_package("pgvector"),
+    "wal2json": _needs_package("wal2json"),
 }
 
 
-def known(name: str) -> Known:
+def look_up_extension(name: str) -> ExtensionNeeds:
     """Return what an entry of `postgres.extensions` needs.  An unlisted one is a package."""
-    return KNOWN.get(name) or Known(name)
+    return KNOWN.get(name) or ExtensionNeeds(name)
 
 
-def packages_of(extensions: Iterable[str], major: int) -> tuple[str, ...]:
+def extension_packages(extensions: Iterable[str], major: int) -> tuple[str, ...]:
     """Return the packages of these extensions for one major version, each once."""
-    packages = (known(name).package.replace("{major}", str(major)) for name in extensions)
+    packages = (look_up_extension(name).package.replace("{major}", str(major)) for name in extensions)
     return tuple(dict.fromkeys(filter(None, packages)))
 
 
-def libraries_in(setting: str) -> dict[str, str]:
+def parse_library_list(setting: str) -> dict[str, str]:
     """Return the entries of a list of libraries by their plain names, without path or suffix."""
     entries = filter(None, (each.strip() for each in setting.split(",")))
     return {each.strip('"').rpartition("/")[2].removesuffix(".so"): each for each in entries}
 
 
-def in_use(has_files: Collection[str], parameters: Mapping[str, object]) -> list[str]:
+def installed_extensions(has_files: Collection[str], parameters: Mapping[str, object]) -> list[str]:
     """Return one name for each known package that a server has, unless it would add a preload."""
-    loaded = {"", *libraries_in(str(parameters.get(PRELOAD, "")))}
+    loaded = {"", *parse_library_list(str(parameters.get(PRELOAD, "")))}
     found: dict[str, str] = {}
     for name, each in KNOWN.items():
         if each.package and name in has_files and each.preload in loaded:
@@ -90,15 +90,15 @@ def in_use(has_files: Collection[str], parameters: Mapping[str, object]) -> list
     return [*found.values()]
 
 
-def with_preloads(parameters: Mapping[str, str], extensions: Iterable[str]) -> dict[str, str]:
+def add_preload_libraries(parameters: Mapping[str, str], extensions: Iterable[str]) -> dict[str, str]:
     """Add the extensions' libraries to the user's settings.
 
     The user's own come first and keep their order, which matters to some libraries.  pg_cron would
     log in at localhost, where each of its jobs fails, so it gets background workers instead.
     """
     key = next((name for name in parameters if name.lower() == PRELOAD), PRELOAD)
-    own = libraries_in(parameters.get(key, ""))
-    more = [each for name in extensions if (each := known(name).preload) and each not in own]
+    own = parse_library_list(parameters.get(key, ""))
+    more = [each for name in extensions if (each := look_up_extension(name).preload) and each not in own]
     if not more:
         return dict(parameters)
     is_unset = not {"cron.host", _CRON_WORKERS}.intersection(map(str.lower, parameters))

@@ -21,7 +21,7 @@ _KEPT: Final = 100
 """For each author, so that nobody's requests push the others out of the record."""
 
 
-class Kind(StrEnum):
+class RemedyKind(StrEnum):
     """The three remedies."""
 
     CANCEL = "cancel"
@@ -29,7 +29,7 @@ class Kind(StrEnum):
     VACUUM = "vacuum"
 
 
-class Outcome(StrEnum):
+class RemedyOutcome(StrEnum):
     """What was seen after a remedy."""
 
     RUNNING = "running"
@@ -45,7 +45,7 @@ class Remedy:
 
     id: str
     """It stays the same while the same statement or transaction is in the way."""
-    kind: Kind
+    kind: RemedyKind
     what: str
     """Like "cancel the statement of session 7 (…)"."""
     why: str
@@ -56,7 +56,7 @@ class Remedy:
 
 
 @dataclass(frozen=True, slots=True)
-class Act:
+class AppliedRemedy:
     """A remedy that was tried."""
 
     id: str
@@ -65,7 +65,7 @@ class Act:
     by: str
     wall_s: float
     """When the outcome was seen."""
-    outcome: Outcome
+    outcome: RemedyOutcome
     seen: str
     """The outcome in sentences."""
     wish: str = ""
@@ -73,7 +73,7 @@ class Act:
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class RemedyRequest:
     """A person's request for remedies that the rule has chosen."""
 
     id: str
@@ -82,29 +82,29 @@ class Wish:
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class FirstAidReport:
     """What the primary's steward would do, and what was done."""
 
     plan: tuple[Remedy, ...] = ()
-    acts: tuple[Act, ...] = ()
+    acts: tuple[AppliedRemedy, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class FirstAidState:
     """What one node knows of first aid."""
 
     looked_ago_s: float | None = None
     """None if this node knows of no recent look at the primary."""
     plan: tuple[Remedy, ...] = ()
-    acts: tuple[Act, ...] = ()
-    wishes: tuple[Wish, ...] = ()
+    acts: tuple[AppliedRemedy, ...] = ()
+    wishes: tuple[RemedyRequest, ...] = ()
 
 
-def merged(acts: Iterable[Act]) -> tuple[Act, ...]:
+def merge_applied_remedies(acts: Iterable[AppliedRemedy]) -> tuple[AppliedRemedy, ...]:
     """Return the newest acts, each once and oldest first.  An outcome replaces `RUNNING`."""
-    ended_last = sorted(acts, key=lambda each: each.outcome is not Outcome.RUNNING)
+    ended_last = sorted(acts, key=lambda each: each.outcome is not RemedyOutcome.RUNNING)
     once = {each.id: each for each in ended_last}.values()
-    counts, kept = Counter[str](), list[Act]()
+    counts, kept = Counter[str](), list[AppliedRemedy]()
     for each in sorted(once, key=lambda each: (each.wall_s, each.id), reverse=True):
         counts[each.by] += 1
         if counts[each.by] <= _KEPT:
@@ -112,16 +112,16 @@ def merged(acts: Iterable[Act]) -> tuple[Act, ...]:
     return tuple(reversed(kept))
 
 
-def proposed(remedy: Remedy) -> str:
+def describe_remedy(remedy: Remedy) -> str:
     """Describe a remedy, its reason and its statement."""
     what = f"{remedy.what[:1].upper()}{remedy.what[1:]}: {remedy.why}."
-    if remedy.kind is Kind.VACUUM:
+    if remedy.kind is RemedyKind.VACUUM:
         return what
-    label = "Statement" if remedy.kind is Kind.CANCEL else "Last statement"
+    label = "Statement" if remedy.kind is RemedyKind.CANCEL else "Last statement"
     return f"{what} {label}: `{remedy.statement}`."
 
 
-def told(act: Act) -> str:
+def describe_applied_remedy(act: AppliedRemedy) -> str:
     """Describe an act: the remedy, what was seen afterwards, and who asked for it."""
     asked = "" if act.by == AUTOMATIC else f" Asked for by {act.by}."
-    return f"{proposed(act.remedy)}{asked} {act.seen}"
+    return f"{describe_remedy(act.remedy)}{asked} {act.seen}"

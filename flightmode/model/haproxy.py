@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.model.entry import Wishes
+from flightmode.model.entry import EntryRequests
 from flightmode.model.entry_settings import EntrySettings
 
 ROUTER_SOCKET: Final = "router.sock"
@@ -12,7 +12,7 @@ ROUTER_SOCKET: Final = "router.sock"
 
 
 @dataclass(frozen=True, slots=True)
-class Setup:
+class HaproxySetup:
     """What `provision` has shipped.
 
     The files are copies in the state directory, named after their content.  So a configuration
@@ -28,13 +28,13 @@ class Setup:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class HaproxyPlan:
     """All that HAProxy's configuration is rendered from.  It is stored, to survive a reboot."""
 
-    setup: Setup
+    setup: HaproxySetup
     certificate: str
     """The name of the file with the site's certificate, or with the placeholder."""
-    wishes: Wishes = field(default_factory=Wishes)
+    wishes: EntryRequests = field(default_factory=EntryRequests)
     wishes_revision: int = -1
     """-1: no orders have come yet."""
     thumbprint: str = ""
@@ -42,14 +42,14 @@ class Plan:
     """The former names of the staging site.  Their requests must not reach production."""
 
     @property
-    def files(self) -> tuple[str, ...]:
+    def referenced_files(self) -> tuple[str, ...]:
         """The names of all files that the configuration refers to."""
         setup = self.setup
         return setup.page, setup.peer_certificate, setup.peer_authority, self.certificate
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class HaproxyStatsRow:
     """One server or backend in HAProxy's statistics."""
 
     status: str = ""
@@ -66,19 +66,19 @@ class Row:
 
 
 @dataclass(frozen=True, slots=True)
-class Worker:
+class HaproxyWorker:
     """One process of HAProxy."""
 
     pid: int
-    rows: Mapping[str, Row]
+    rows: Mapping[str, HaproxyStatsRow]
     """By `BACKEND/SERVER`, or by `BACKEND` for its sums."""
 
 
 @dataclass(frozen=True, slots=True)
-class Workers:
+class HaproxyWorkers:
     """The worker that takes new connections, and those from before a reload."""
 
-    current: Worker
-    old: tuple[Worker, ...] = ()
+    current: HaproxyWorker
+    old: tuple[HaproxyWorker, ...] = ()
     silent: int = 0
     """How many old workers gave no answer."""

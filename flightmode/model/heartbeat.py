@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class Heard:
+class HeartbeatTimes:
     """When each heartbeat of one database node last arrived; None: not since listening began."""
 
     node: str
@@ -17,7 +17,7 @@ class Heard:
     """The fence sends only over UDP, because it must never block."""
 
     @property
-    def all_known(self) -> tuple[float, float, float] | None:
+    def times_if_all_known(self) -> tuple[float, float, float] | None:
         """The three times, or None if one heartbeat never arrived: its silence proves nothing."""
         agent_udp_s, agent_tcp_s, fence_s = self.agent_udp_s, self.agent_tcp_s, self.fence_s
         if agent_udp_s is None or agent_tcp_s is None or fence_s is None:
@@ -34,21 +34,21 @@ class RoundTrip:
 
 
 @dataclass(frozen=True, slots=True)
-class Listening:
+class ReceivedHeartbeats:
     """The heartbeats that a node has received, and since when it has been listening."""
 
     since_s: float | None = None
     """When this agent began to listen; None: it is not listening."""
     attentive_since_s: float = 0.0
     """The start of uninterrupted listening. A stalled node can't tell that others were silent."""
-    heard: tuple[Heard, ...] = ()
+    heard: tuple[HeartbeatTimes, ...] = ()
     deaf: str | None = None
     """A message that says why the agent is not listening."""
     round_trips: tuple[RoundTrip, ...] = ()
     """As measured on the connections that carry this node's own heartbeats."""
 
-    def of(self, node: str) -> Heard | None:
+    def times_for_node(self, node: str) -> HeartbeatTimes | None:
         return next((heard for heard in self.heard if heard.node == node), None)
 
 
-NOT_LISTENING = Listening()
+NOT_LISTENING = ReceivedHeartbeats()

@@ -22,7 +22,7 @@ The margin covers a difference between the clocks of the old and the new primary
 
 
 @dataclass(frozen=True, slots=True)
-class Job:
+class ScheduledJob:
     """One table [jobs.NAME]."""
 
     name: str
@@ -40,11 +40,11 @@ class Job:
 
 
 @dataclass(frozen=True, slots=True)
-class RunnerSettings:
+class JobRunnerSettings:
     """What `provision` ships to a machine's runner."""
 
     machine: str
-    jobs: tuple[Job, ...]
+    jobs: tuple[ScheduledJob, ...]
     release: str
     """The directory in which commands run.  A machine without it claims nothing."""
     script: str
@@ -55,7 +55,7 @@ class RunnerSettings:
     """The runner exits when one of these files is replaced, and systemd starts a new one."""
 
 
-class State(StrEnum):
+class JobRunState(StrEnum):
     """What has become of a run."""
 
     RUNNING = "running"
@@ -68,12 +68,12 @@ class State(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Run:
+class JobRun:
     """One attempt at one due time."""
 
     due_wall_s: int
     attempt: int
-    state: State
+    state: JobRunState
     machine: str
     began_wall_s: float
     seen_wall_s: float
@@ -83,7 +83,7 @@ class Run:
 
 
 @dataclass(frozen=True, slots=True)
-class History:
+class JobHistory:
     """What the database knows of one job."""
 
     timetable: str
@@ -91,20 +91,20 @@ class History:
     """When the job got this timetable.  Nothing is due before."""
     drained: tuple[str, ...] = ()
     """The machines that must not start it."""
-    runs: tuple[Run, ...] = ()
+    runs: tuple[JobRun, ...] = ()
     """The oldest first."""
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class JobsSnapshot:
     """One consistent reading of all jobs."""
 
     wall_s: float
-    jobs: dict[str, History]
+    jobs: dict[str, JobHistory]
 
 
 @dataclass(frozen=True, slots=True)
-class Start:
+class DueJobRun:
     """A run that may be claimed now."""
 
     job: str
@@ -123,8 +123,8 @@ class JobStatus:
     schedule: str
     time_zone: str
     next_wall_s: int
-    last: Run | None = None
-    trouble: Run | None = None
+    last: JobRun | None = None
+    trouble: JobRun | None = None
     """The run that somebody must look at."""
     is_held: bool = False
     """Whether it skips due times, because the database's clock was ahead."""
@@ -143,20 +143,20 @@ class JobsReport:
 
 
 @dataclass(frozen=True, slots=True)
-class KeptRun:
+class JobRunWithOutput:
     """A run with its output.  Bytes that are not UTF-8 appear as \\xNN."""
 
-    run: Run
+    run: JobRun
     output: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class KeptRuns:
+class CachedJobRuns:
     """The leader's copy of one job's runs, which its API serves.  The newest comes first."""
 
-    runs: tuple[KeptRun, ...] = ()
+    runs: tuple[JobRunWithOutput, ...] = ()
 
 
-def runs_file(job: str) -> str:
+def runs_file_name(job: str) -> str:
     """Return the name of that copy in the steward's directory."""
     return f"job-{job}.json"

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class Leased:
+class PeerLease:
     """A standby's promise to this leader not to claim for a given time."""
 
     by: str

@@ -9,7 +9,7 @@ from enum import StrEnum
 from typing import Final
 
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.major_directory import Stage
+from flightmode.model.upgrade_disk_state import UpgradeStage
 
 PATH: Final = "/major-upgrade"
 """POST asks for an upgrade.  GET shows the cluster's major and the last upgrade."""
@@ -19,7 +19,7 @@ STANDBY_STARTS_S: Final = 15.0
 """How long after the swap clients wait for a standby that is on its way.  Then S2 applies."""
 
 
-class Phase(StrEnum):
+class UpgradePhase(StrEnum):
     """How far an upgrade has come, in order."""
 
     PREPARING = "preparing"
@@ -41,17 +41,17 @@ class Phase(StrEnum):
     """The cluster keeps the old version, with every commit unless `may_lack_commits`."""
 
 
-ENDED: Final = (Phase.DONE, Phase.FAILED)
-SWAPPED: Final = (Phase.STARTING, Phase.FINISHING, Phase.DONE)
+ENDED: Final = (UpgradePhase.DONE, UpgradePhase.FAILED)
+SWAPPED: Final = (UpgradePhase.STARTING, UpgradePhase.FINISHING, UpgradePhase.DONE)
 """The phases after the point of no return."""
-IN_BETWEEN: Final = (Phase.UPGRADING, Phase.COPYING, Phase.RETURNING)
+IN_BETWEEN: Final = (UpgradePhase.UPGRADING, UpgradePhase.COPYING, UpgradePhase.RETURNING)
 """The phases in which only the standby is sure to have the old version's data."""
-HOLDING: Final = (Phase.STOPPING, *IN_BETWEEN, Phase.STARTING)
+HOLDING: Final = (UpgradePhase.STOPPING, *IN_BETWEEN, UpgradePhase.STARTING)
 """The phases in which clients wait."""
 
 
-class Step(StrEnum):
-    """What a node does to its directories.  `postgres/major/port.py` describes each step."""
+class UpgradeStepKind(StrEnum):
+    """What a node does to its directories.  `postgres/major_upgrade/port.py` describes each step."""
 
     PREPARE = "check"
     UPGRADE = "pg_upgrade"
@@ -65,13 +65,13 @@ class Step(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Upgrade:
+class MajorUpgradeRecord:
     """One attempt to move the cluster to another major version.  Times are the leader's."""
 
     id: str
     """The id of the request."""
     asked_by: str
-    phase: Phase
+    phase: UpgradePhase
     term: int
     """The term in which it began.  A change of leader before the swap ends it."""
     primary: str
@@ -101,7 +101,7 @@ class Upgrade:
     """A person has ended it, by a forced failover or by a restore."""
 
     @property
-    def keeps(self) -> str:
+    def failure_outcome_text(self) -> str:
         """What the cluster has after a failure."""
         has = ", but may lack the last commits" if self.may_lack_commits else " with every commit"
         return f"PostgreSQL {self.old_major}{has}"
@@ -113,14 +113,14 @@ class Upgrade:
             return self.began_wall_s + PREPARES_S
         return self.held_wall_s + self.within_s
 
-    def under_new_leader(self, reason: str, wall_s: float, *, forced: bool) -> "Upgrade":
+    def after_leader_change(self, reason: str, wall_s: float, *, forced: bool) -> "MajorUpgradeRecord":
         """Return the record after a change of leader, which ends an upgrade before its swap."""
         if self.phase in SWAPPED or self.phase in ENDED:
             return self
-        failed = replace(self, phase=Phase.FAILED, why=self.why or reason, ended_wall_s=wall_s)
+        failed = replace(self, phase=UpgradePhase.FAILED, why=self.why or reason, ended_wall_s=wall_s)
         return replace(failed, may_lack_commits=forced)
 
-    def major_of(self, system_identifier: str) -> int | None:
+    def major_for_system_id(self, system_identifier: str) -> int | None:
         """Return the major of the data with this identifier, or None if the record doesn't know."""
         known = {self.old_identifier: self.old_major, self.new_identifier: self.new_major}
         return known.get(system_identifier)
@@ -132,6 +132,6 @@ class UpgradeReport:
 
     id: str
     """The upgrade that the node last saw in etcd."""
-    stage: Stage
+    stage: UpgradeStage
     error: str | None = None
     """Why its last step of this upgrade failed."""

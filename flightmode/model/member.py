@@ -7,9 +7,9 @@ from typing import Final
 from flightmode.model.heartbeat import RoundTrip
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.major_upgrade import UpgradeReport
-from flightmode.model.server import Run, Slot
-from flightmode.model.survey import Readiness
-from flightmode.model.timeline import History
+from flightmode.model.postgres_state import PhysicalSlot, PostgresRunState
+from flightmode.model.readiness_survey import NodeReadiness
+from flightmode.model.timeline import TimelineHistory
 
 OPERATOR: Final = "operator"
 """The name on the cluster operator's certificate. No application host has this name."""
@@ -27,7 +27,7 @@ class NodeKind(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Node:
+class ClusterNode:
     """A node as configured in flightmode.toml."""
 
     name: str
@@ -40,7 +40,7 @@ class Node:
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class MemberRecord:
     """A node's report about itself."""
 
     name: str
@@ -50,14 +50,14 @@ class Member:
     """The host's machine id, to detect two agents with the same name."""
     term: int
     """The term it last saw."""
-    run: Run
+    run: PostgresRunState
     system_identifier: str | None
-    history: History | None
+    history: TimelineHistory | None
     position: Lsn
     replayed: Lsn
     following: str | None
     streaming: bool
-    slots: tuple[Slot, ...]
+    slots: tuple[PhysicalSlot, ...]
     admits_clients: bool
     job: str | None
     problem: str | None
@@ -77,7 +77,7 @@ class Member:
     """The node's primary is about to be stopped on purpose: start no new work there."""
     oldest_wal: Lsn = NOWHERE
     """A standby whose WAL ends before this position can't stream from this node."""
-    readiness: Readiness | None = None
+    readiness: NodeReadiness | None = None
     """The last readiness check. None if it is over a minute old, or the node's version has none."""
     certificate_ends_wall_s: float | None = None
     wall_s: float | None = None
@@ -93,9 +93,9 @@ class Member:
 
 
 @dataclass(frozen=True, slots=True)
-class MemberSeen:
+class ObservedMember:
     """A member's record, and when this node first saw its last change (own clock)."""
 
-    member: Member
+    member: MemberRecord
     revision: int
     changed_s: float

@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 from typing import Final
 
-from flightmode.model.plural import counted
+from flightmode.model.plural import format_count
 
 REMEDY: Final = "flightmode upgrade --system"
 
 
-def what_is_due(node: str, reboot: str, stale: Sequence[str], updates: int) -> str:
+def describe_pending_update(node: str, reboot: str, stale: Sequence[str], updates: int) -> str:
     """Describe the first thing that `REMEDY` would do on this node.  Empty if there is nothing."""
     if reboot:
         return f"{node} needs a reboot: {reboot}"
@@ -16,4 +16,4 @@ def what_is_due(node: str, reboot: str, stale: Sequence[str], updates: int) -> s
         names = (each.removeprefix("flightmode-").removesuffix(".service") for each in stale)
         programs = ", ".join("PostgreSQL" if each == "fence" else each for each in names)
         return f"{node} needs a restart after an update: {programs}"
-    return f"{node} is missing {counted(updates, 'security update')}" if updates else ""
+    return f"{node} is missing {format_count(updates, 'security update')}" if updates else ""

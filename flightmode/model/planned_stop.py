@@ -13,7 +13,7 @@ SILENT_S: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
-class Confirmation:
+class StopConfirmation:
     """A proxy's word that it starts no transaction on the primary."""
 
     process: str
@@ -26,31 +26,31 @@ class Confirmation:
 
 
 @dataclass(frozen=True, slots=True)
-class Announcement:
+class StopAnnouncement:
     """The write to etcd that announced a planned stop."""
 
     term: int
     revision: int
 
-    def is_confirmed_by(self, said: Confirmation | None) -> bool:
+    def is_confirmed_by(self, said: StopConfirmation | None) -> bool:
         """Whether the confirmation is about this stop, and not about an earlier one."""
         return said is not None and said.term == self.term and said.revision >= self.revision
 
 
 @dataclass(frozen=True, slots=True)
-class Roster:
+class ProxyRoster:
     """The live proxies that the leader's API knows."""
 
-    confirming: tuple[tuple[str, Confirmation | None], ...] = ()
+    confirming: tuple[tuple[str, StopConfirmation | None], ...] = ()
     """For each process that confirms stops: its machine, and its last confirmation."""
     complete: bool = False
     """Whether there is no other live proxy.  Release 0.1 never confirms, for example."""
 
-    def unaware(self, stop: Announcement) -> tuple[str, ...]:
+    def unconfirmed_machines(self, stop: StopAnnouncement) -> tuple[str, ...]:
         """Return the machines whose proxy is expected to confirm the stop, and has not yet."""
         return tuple(name for name, said in self.confirming if not stop.is_confirmed_by(said))
 
-    def are_idle(self, stop: Announcement) -> bool:
+    def are_idle(self, stop: StopAnnouncement) -> bool:
         """Whether it is certain that no proxy has a transaction open, or will begin one."""
         words = [said for _, said in self.confirming]
         idle = all(said and said.idle and stop.is_confirmed_by(said) for said in words)

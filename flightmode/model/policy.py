@@ -2,14 +2,14 @@
 
 from dataclasses import dataclass
 
-from flightmode.model.member import Node, NodeKind
+from flightmode.model.member import ClusterNode, NodeKind
 
 
 @dataclass(frozen=True, slots=True)
 class Policy:
     """The settings from flightmode.toml. They are meant to be equal on all nodes."""
 
-    nodes: tuple[Node, ...]
+    nodes: tuple[ClusterNode, ...]
     bootstrap: str
     """The database node that creates the cluster when there is none yet."""
     pg_major: int
@@ -63,9 +63,9 @@ class Policy:
     people: tuple[str, ...] = ()
     """The people who get alerts, in calling order. No failover decision depends on this."""
 
-    def node(self, name: str) -> Node | None:
+    def find_node(self, name: str) -> ClusterNode | None:
         return next((node for node in self.nodes if node.name == name), None)
 
     @property
-    def databases(self) -> tuple[str, ...]:
+    def database_nodes(self) -> tuple[str, ...]:
         return tuple(node.name for node in self.nodes if node.kind is NodeKind.DATABASE)

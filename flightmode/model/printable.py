@@ -7,26 +7,26 @@ words around it.
 from typing import Any
 
 
-def printable(text: str, keep: str = "") -> str:
+def escape_unprintable(text: str, keep: str = "") -> str:
     """Replace each unprintable character with its escape, such as `\\x1b`.
 
     The characters in `keep` stay unchanged, for example the line breaks of a multi-line text.
     """
     if text.isprintable():
         return text
-    return "".join(each if each.isprintable() or each in keep else _escaped(each) for each in text)
+    return "".join(each if each.isprintable() or each in keep else _escape_character(each) for each in text)
 
 
-def _escaped(character: str) -> str:
+def _escape_character(character: str) -> str:
     return character.encode("unicode_escape").decode("ascii")
 
 
-def all_printable(value: Any) -> Any:
-    """Apply `printable` to every string in a JSON value, including the keys."""
+def escape_json_strings(value: Any) -> Any:
+    """Apply `escape_unprintable` to every string in a JSON value, including the keys."""
     if isinstance(value, str):
-        return printable(value)
+        return escape_unprintable(value)
     if isinstance(value, dict):
-        return {all_printable(key): all_printable(each) for key, each in value.items()}
+        return {escape_json_strings(key): escape_json_strings(each) for key, each in value.items()}
     if isinstance(value, (list, tuple)):
-        return type(value)(all_printable(each) for each in value)
+        return type(value)(escape_json_strings(each) for each in value)
     return value

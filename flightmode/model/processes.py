@@ -23,7 +23,7 @@ USER_AGENT: Final = "flightmode/"
 
 
 @dataclass(frozen=True, slots=True)
-class Process:
+class HostProcess:
     """One running process."""
 
     unit: str
@@ -33,28 +33,28 @@ class Process:
     """Whether this is an old proxy that a new one has replaced. It exits after its last client."""
 
 
-def release_of(path: str) -> str:
+def release_from_path(path: str) -> str:
     """The release that a path belongs to; empty if it is outside of all releases."""
     if not path.startswith(f"{RELEASES}/"):
         return ""
     return path.removeprefix(f"{RELEASES}/").partition("/")[0].removesuffix(AGAIN)
 
 
-def process_of(unit: str, argv: Sequence[str], *, is_main: bool = True) -> Process | None:
+def identify_process(unit: str, argv: Sequence[str], *, is_main: bool = True) -> HostProcess | None:
     """Identify a process of a unit.  None: it is another program, such as PostgreSQL.
 
     The first argument decides the release, because it selects Python's virtual environment.  The
     script does not: an old interpreter that runs the current script imports the old release.
     """
-    release = release_of(argv[0]) if argv else ""
+    release = release_from_path(argv[0]) if argv else ""
     if not release:
         return None
     name = unit.removeprefix("flightmode-").removesuffix(".service")
     if name == AGENT and "flightmode.daemon.api" in argv:
         name = API
-    return Process(unit, name, release, replaced=name == PROXY and not is_main)
+    return HostProcess(unit, name, release, replaced=name == PROXY and not is_main)
 
 
-def of_a_node(*, database: bool) -> tuple[str, ...]:
+def node_process_names(*, database: bool) -> tuple[str, ...]:
     """The names of the processes that a node runs."""
     return (AGENT, API, STEWARD, *((FENCE,) if database else ()))

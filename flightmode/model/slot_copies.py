@@ -12,7 +12,7 @@ import zlib
 from collections.abc import Collection
 from typing import Final
 
-from flightmode.model.consumers import LogicalSlot, SlotsReport
+from flightmode.model.logical_slots import LogicalSlot, SlotsReport
 
 PENDING: Final = "fm_pending_"
 """The prefix of pending names."""
@@ -20,35 +20,33 @@ _TOLD_S: Final = 86400.0
 """How long a lost slot is reported if nobody creates it again."""
 
 
-def pending_name(name: str) -> str:
+def pending_slot_name(name: str) -> str:
     """Return the name of a slot's pending copy. It fits PostgreSQL's limit of 63 bytes."""
     return f"{PENDING}{name[:42]}_{zlib.crc32(name.encode()):08x}"
 
 
-def skips_nothing(copy: LogicalSlot, source: LogicalSlot) -> bool:
+def has_all_unconfirmed_changes(copy: LogicalSlot, source: LogicalSlot) -> bool:
     """Whether `copy` would deliver every change that the consumer of `source` has not confirmed."""
-    return _mirrors(copy, source) and copy.confirmed <= source.confirmed
+    return _is_valid_copy(copy, source) and copy.confirmed <= source.confirmed
 
 
-def keeps_its_name(copy: LogicalSlot, source: LogicalSlot | None, *, proven: bool) -> bool:
+def may_keep_real_name(copy: LogicalSlot, source: LogicalSlot | None, *, proven: bool) -> bool:
     """Whether a copy may stay under its real name.
 
     `proven`: the consumer has once been at or beyond this copy. The leader's slot may be behind it
     all the same, after a crash or a switchover. Older releases created copies without that proof.
     """
-    if source is None or not _mirrors(copy, source):
+    if source is None or not _is_valid_copy(copy, source):
         return False
-    return proven or skips_nothing(copy, source)
+    return proven or has_all_unconfirmed_changes(copy, source)
 
 
-def stays_pending(copy: LogicalSlot, source: LogicalSlot | None) -> bool:
+def may_stay_pending(copy: LogicalSlot, source: LogicalSlot | None) -> bool:
     """Whether a pending copy can still get its real name."""
-    return source is not None and not source.lost and _mirrors(copy, source)
+    return source is not None and not source.lost and _is_valid_copy(copy, source)
 
 
-def next_report(
-    before: SlotsReport, term: int, names: Collection[str], wall_s: float
-) -> SlotsReport:
+def next_slots_report(before: SlotsReport, term: int, names: Collection[str], wall_s: float) -> SlotsReport:
     """Return the report of a primary that has these slots.
 
     A slot that vanishes within a term is not lost: its user has dropped it.
@@ -61,5 +59,5 @@ def next_report(
     return SlotsReport(term, tuple(sorted(names)), tuple(sorted(newly | still)), lost_wall_s)
 
 
-def _mirrors(copy: LogicalSlot, source: LogicalSlot) -> bool:
+def _is_valid_copy(copy: LogicalSlot, source: LogicalSlot) -> bool:
     return not copy.lost and (copy.plugin, copy.database) == (source.plugin, source.database)

@@ -22,7 +22,7 @@ class StagingSite:
     """The result of `digest_password`."""
 
 
-def build_authorization(password: str) -> str:
+def authorization_header(password: str) -> str:
     """Return the value of the header `Authorization`."""
     return f"Basic {base64.b64encode(f'{LOGIN}:{password}'.encode()).decode()}"
 
@@ -32,5 +32,5 @@ def digest_password(password: str) -> str:
 
     The password is random, so a fast hash is enough.
     """
-    cookie = hashlib.sha256(build_authorization(password).encode()).hexdigest().upper()
+    cookie = hashlib.sha256(authorization_header(password).encode()).hexdigest().upper()
     return hashlib.sha256(cookie.encode()).hexdigest().upper()

@@ -8,7 +8,7 @@ UPGRADES: Final = "flightmode.upgrades"
 
 
 @dataclass(frozen=True, slots=True)
-class Upgraded:
+class StanzaUpgrade:
     """A major upgrade.  It ends one stanza and begins the next, because no WAL crosses it."""
 
     wall_s: float
@@ -22,7 +22,7 @@ class Upgraded:
 
 
 @dataclass(frozen=True, slots=True)
-class Birth:
+class ClusterOrigin:
     """How a cluster began.  The first one has only its `stanza`, which is the cluster name."""
 
     stanza: str
@@ -32,7 +32,7 @@ class Birth:
     """The time of the last commit that it got from its parent."""
     asked_wall_s: float | None = None
     """The moment that the operator asked for.  None: the newest."""
-    upgrade: Upgraded | None = None
+    upgrade: StanzaUpgrade | None = None
     """Set if it is its parent after a major upgrade."""
     sealed_passphrase: str | None = None
     """Set if it is its parent with a new passphrase: the old one, encrypted with the new one."""
@@ -40,7 +40,7 @@ class Birth:
     """The stanza is being filled for a new passphrase, and the cluster still uses the parent's."""
 
 
-Ancestry = tuple[Birth, ...]
+Ancestry = tuple[ClusterOrigin, ...]
 """A cluster's ancestors, oldest first, and then the cluster itself."""
 
 
@@ -54,5 +54,5 @@ class StoredCluster:
     system_identifier: str | None = None
 
     @property
-    def birth(self) -> Birth:
+    def birth(self) -> ClusterOrigin:
         return self.ancestry[-1]

@@ -9,7 +9,7 @@ KEY: Final = "status-key"
 
 
 @dataclass(frozen=True, slots=True)
-class Push:
+class StatusPagePush:
     """The last attempt to push the page."""
 
     wall_s: float

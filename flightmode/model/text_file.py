@@ -14,13 +14,13 @@ _MARKS: Final = (
 _RICH: Final = "{\\rtf"
 
 
-def decoded(data: bytes) -> str:
+def decode_text_file(data: bytes) -> str:
     """Decode `data` and normalize its line endings. Raises ValueError if it is not plain text."""
-    encoding, mark = _encoding(data)
+    encoding, mark = _detect_encoding(data)
     try:
         text = data[len(mark) :].decode(encoding)
     except UnicodeDecodeError as wrong:
-        raise ValueError(_unreadable(data, encoding, wrong.start)) from None
+        raise ValueError(_describe_decode_error(data, encoding, wrong.start)) from None
     if "\0" in text:
         raise ValueError("it is not a text file: it contains NUL bytes")
     if text.startswith(_RICH):
@@ -28,7 +28,7 @@ def decoded(data: bytes) -> str:
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
-def _encoding(data: bytes) -> tuple[str, bytes]:
+def _detect_encoding(data: bytes) -> tuple[str, bytes]:
     for mark, encoding in _MARKS:
         if data.startswith(mark):
             return encoding, mark
@@ -40,7 +40,7 @@ def _encoding(data: bytes) -> tuple[str, bytes]:
     return "utf-8", b""
 
 
-def _unreadable(data: bytes, encoding: str, start: int) -> str:
+def _describe_decode_error(data: bytes, encoding: str, start: int) -> str:
     if encoding != "utf-8":
         return f"it looks like {encoding.upper()} but is damaged: save it as UTF-8"
     if b"\0" in data:

@@ -6,7 +6,7 @@ from flightmode.model.lsn import NOWHERE, Lsn
 
 
 @dataclass(frozen=True, slots=True)
-class Switch:
+class TimelineSwitch:
     """One line of a .history file: `timeline` ended at `end`, where the next timeline began."""
 
     timeline: int
@@ -14,18 +14,18 @@ class Switch:
 
 
 @dataclass(frozen=True, slots=True)
-class History:
+class TimelineHistory:
     """A server's current timeline and its ancestors, oldest first."""
 
     timeline: int
-    ancestors: tuple[Switch, ...] = ()
+    ancestors: tuple[TimelineSwitch, ...] = ()
 
     @property
     def timelines(self) -> tuple[int, ...]:
         """All timelines of this history, oldest first."""
         return (*(each.timeline for each in self.ancestors), self.timeline)
 
-    def end_of(self, timeline: int) -> Lsn | None:
+    def timeline_end_lsn(self, timeline: int) -> Lsn | None:
         """Return the LSN up to which the WAL of `timeline` belongs to this history.
 
         Returns None for the current timeline, which has no end, and NOWHERE for a timeline that is
@@ -39,13 +39,13 @@ class History:
                 return min(each.end for each in self.ancestors[at:])
         return NOWHERE
 
-    def up_to(self, timeline: int) -> "History":
+    def truncate_at(self, timeline: int) -> "TimelineHistory":
         """Return the history of one of `timelines`."""
-        return History(timeline, self.ancestors[: self.timelines.index(timeline)])
+        return TimelineHistory(timeline, self.ancestors[: self.timelines.index(timeline)])
 
-    def contains(self, timeline: int, position: Lsn) -> bool:
+    def contains_position(self, timeline: int, position: Lsn) -> bool:
         """Whether a server at `position` of `timeline` is an ancestor of (or on) this history."""
-        end = self.end_of(timeline)
+        end = self.timeline_end_lsn(timeline)
         return end is None or position <= end
 
 
@@ -57,21 +57,21 @@ class StoredTimeline:
     highest: int
 
 
-def parse(timeline: int, text: str) -> History:
+def parse_history_file(timeline: int, text: str) -> TimelineHistory:
     """Parse the .history file of `timeline` (timeline.c defines the format)."""
     switches = []
     for line in text.splitlines():
         fields = line.partition("#")[0].split()
         if len(fields) >= 2:
-            switches.append(Switch(int(fields[0]), Lsn.parse(fields[1])))
-    return History(timeline, tuple(switches))
+            switches.append(TimelineSwitch(int(fields[0]), Lsn.parse(fields[1])))
+    return TimelineHistory(timeline, tuple(switches))
 
 
-def text_of(history: History) -> str:
+def render_history_file(history: TimelineHistory) -> str:
     """Return the content of a .history file."""
     return "".join(f"{each.timeline}\t{each.end}\tswitch\n" for each in history.ancestors)
 
 
-def file_name(timeline: int) -> str:
+def history_file_name(timeline: int) -> str:
     """Return the name of a timeline's .history file."""
     return f"{timeline:08X}.history"

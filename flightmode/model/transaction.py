@@ -7,7 +7,7 @@ from typing import Final
 
 from flightmode.errors import RequestWrong
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History
+from flightmode.model.timeline import TimelineHistory
 
 _ID: Final = re.compile(r"([0-9]{1,9})-([0-9A-Fa-f]{1,16})")
 
@@ -29,20 +29,20 @@ class TransactionId:
         return cls(int(found[1]), Lsn(int(found[2], 16)))
 
     @classmethod
-    def on(cls, history: History, lsn: Lsn) -> "TransactionId":
+    def from_lsn(cls, history: TimelineHistory, lsn: Lsn) -> "TransactionId":
         """Return the ID of the record that begins at `lsn` of this history."""
-        ends = ((each, history.end_of(each)) for each in history.timelines)
+        ends = ((each, history.timeline_end_lsn(each)) for each in history.timelines)
         return cls(next(each for each, end in ends if end is None or lsn < end), lsn)
 
-    def is_in(self, history: History, end: Lsn) -> bool:
+    def is_in_history(self, history: TimelineHistory, end: Lsn) -> bool:
         """Whether this place lies in the WAL of a history that has come as far as `end`."""
-        return self.lsn < end and self.on(history, self.lsn) == self
+        return self.lsn < end and self.from_lsn(history, self.lsn) == self
 
     def __str__(self) -> str:
         return f"{self.timeline}-{self.lsn:X}"
 
 
-class Loss(StrEnum):
+class ObjectLoss(StrEnum):
     """What a transaction did to a whole object."""
 
     DROP_DATABASE = "DROP DATABASE"
@@ -57,28 +57,28 @@ class Loss(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class ObjectChange:
     """What one transaction did to one table, schema or database."""
 
     database: str
     name: str
     """A table's name includes its schema, and a column's name its table."""
-    loss: Loss | None = None
+    loss: ObjectLoss | None = None
     inserted: int = 0
     updated: int = 0
     deleted: int = 0
 
     @property
-    def rows(self) -> int:
+    def row_count(self) -> int:
         return self.inserted + self.updated + self.deleted
 
 
 @dataclass(frozen=True, slots=True)
-class Transaction:
+class TransactionSummary:
     """A committed transaction, with its subtransactions."""
 
     id: TransactionId
     wall_s: float
-    changes: tuple[Change, ...]
+    changes: tuple[ObjectChange, ...]
     whole: bool = True
     """False: it may have begun before the oldest readable WAL, so the counts may be too low."""

@@ -4,10 +4,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from flightmode.model.plural import counted
+from flightmode.model.plural import format_count
 
 
-class State(StrEnum):
+class UndoRowState(StrEnum):
     """What has happened to a row since the transaction."""
 
     UNTOUCHED = "untouched"
@@ -19,11 +19,11 @@ class State(StrEnum):
     """It was changed again in the same columns or deleted, or a later row has taken its key."""
 
 
-def chosen_states(*, merge: bool, overwrite: bool) -> tuple[State, ...]:
+def row_states_to_undo(*, merge: bool, overwrite: bool) -> tuple[UndoRowState, ...]:
     """Return the states of the rows that go back.  Later changes stay unless the user says so."""
     if overwrite:
-        return State.UNTOUCHED, State.MERGEABLE, State.CONFLICT
-    return (State.UNTOUCHED, State.MERGEABLE) if merge else (State.UNTOUCHED,)
+        return UndoRowState.UNTOUCHED, UndoRowState.MERGEABLE, UndoRowState.CONFLICT
+    return (UndoRowState.UNTOUCHED, UndoRowState.MERGEABLE) if merge else (UndoRowState.UNTOUCHED,)
 
 
 Values = Mapping[str, str | None]
@@ -31,10 +31,10 @@ Values = Mapping[str, str | None]
 
 
 @dataclass(frozen=True, slots=True)
-class Example:
+class UndoRowExample:
     """One row before the transaction, after it, and today.  None: it does not exist then."""
 
-    state: State
+    state: UndoRowState
     before: Values | None
     after: Values | None
     today: Values | None
@@ -65,8 +65,8 @@ class TableRepair:
     left_alone: int = 0
     mergeable: int = 0
     """How many of `left_alone` would go back with `--merge`."""
-    examples: tuple[Example, ...] = ()
-    left_alone_examples: tuple[Example, ...] = ()
+    examples: tuple[UndoRowExample, ...] = ()
+    left_alone_examples: tuple[UndoRowExample, ...] = ()
     found_back: int = 0
     """How many of `already_back` look as before, although no known undo has repaired them."""
     overwritten: int = 0
@@ -78,29 +78,29 @@ class TableRepair:
     """How many rows go back although a later transaction has written the same values again."""
 
     @property
-    def rows(self) -> int:
+    def row_count(self) -> int:
         return self.updated + self.deleted + self.inserted
 
 
-def find_gaps(tables: Sequence[TableRepair]) -> list[str]:
+def describe_undo_caveats(tables: Sequence[TableRepair]) -> list[str]:
     """Say where the rows may differ from what they would be without the transaction."""
-    return [f"{each.table}: {gap}" for each in tables for gap in _find_gaps_of(each, tables)]
+    return [f"{each.table}: {gap}" for each in tables for gap in _describe_table_caveats(each, tables)]
 
 
-def _find_gaps_of(table: TableRepair, tables: Sequence[TableRepair]) -> Iterator[str]:
+def _describe_table_caveats(table: TableRepair, tables: Sequence[TableRepair]) -> Iterator[str]:
     if table.left_alone:
-        yield f"left alone, because of later changes: {counted(table.left_alone, 'row')}."
+        yield f"left alone, because of later changes: {format_count(table.left_alone, 'row')}."
     if table.written_again:
         yield (
-            f"written again since, with the mistake's values: {counted(table.written_again, 'row')}"
+            f"written again since, with the mistake's values: {format_count(table.written_again, 'row')}"
             ". The undo takes that back too. If it was meant, repeat that write."
         )
     if table.recomputed:
-        rows = counted(table.recomputed, "row")
+        rows = format_count(table.recomputed, "row")
         yield f"a generated column has a new value in {rows}. A function or a setting has changed."
     if table.found_back and not table.key:
         yield (
-            f"left alone: {counted(table.found_back, 'row')}. The table has no key, so nothing "
+            f"left alone: {format_count(table.found_back, 'row')}. The table has no key, so nothing "
             "says whether later writes have repaired these rows or are equal by chance."
         )
     # A trigger that keeps a counter would have added its later changes to the old value.
@@ -108,13 +108,13 @@ def _find_gaps_of(table: TableRepair, tables: Sequence[TableRepair]) -> Iterator
         trigger.name
         for each in tables
         for trigger in each.triggers
-        if each.rows and (each is not table or trigger.is_after)
+        if each.row_count and (each is not table or trigger.is_after)
     ]
     if writers and (later := table.overwritten + (table.found_back if table.key else 0)):
         yield (
-            f"later writes have changed {counted(later, 'row')} too. If the trigger {writers[0]} "
+            f"later writes have changed {format_count(later, 'row')} too. If the trigger {writers[0]} "
             "or another one keeps a count or a sum there, compute it again."
         )
-    for trigger in table.triggers if table.rows else ():
+    for trigger in table.triggers if table.row_count else ():
         if trigger.is_new:
             yield f"the trigger {trigger.name} is newer, and did not fire for the repaired rows."

@@ -2,17 +2,17 @@
 
 from dataclasses import dataclass
 
-from flightmode.model.cluster import ClusterState, Request
-from flightmode.model.etcd_space import NOT_MEASURED, StoreRoom
-from flightmode.model.heartbeat import NOT_LISTENING, Listening
-from flightmode.model.lease import Leased
-from flightmode.model.major_directory import Progress
-from flightmode.model.member import Member, MemberSeen, Node
-from flightmode.model.memory import Memory
+from flightmode.model.cluster_state import ClusterRequest, ClusterState
+from flightmode.model.decision_memory import DecisionMemory
+from flightmode.model.etcd_space import NOT_MEASURED, EtcdSpace
+from flightmode.model.heartbeat import NOT_LISTENING, ReceivedHeartbeats
+from flightmode.model.lease import PeerLease
+from flightmode.model.member import ClusterNode, MemberRecord, ObservedMember
 from flightmode.model.policy import Policy
-from flightmode.model.server import NOT_PROBED, FenceView, Probe, Server
-from flightmode.model.survey import NOT_SURVEYED, Survey
+from flightmode.model.postgres_state import NOT_PROBED, FenceView, PostgresView, PrimaryProbe
+from flightmode.model.readiness_survey import NOT_SURVEYED, ReadinessSurvey
 from flightmode.model.timeline import StoredTimeline
+from flightmode.model.upgrade_disk_state import UpgradeDiskState
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,8 +32,8 @@ class StoreView:
     in_doubt: int | None
     """The revision that a swap of unknown outcome compared with, as long as `state_revision` still
     equals it. The swap may still be applied, so no decision may assume that it failed (S1)."""
-    members: tuple[MemberSeen, ...] = ()
-    requests: tuple[Request, ...] = ()
+    members: tuple[ObservedMember, ...] = ()
+    requests: tuple[ClusterRequest, ...] = ()
     first_read_s: float | None = None
     """When this agent's first answered read was sent."""
     unreadable: tuple[str, ...] = ()
@@ -53,12 +53,12 @@ class StoreView:
     stored_timeline: StoredTimeline | None = None
     """The highest timeline in the backups. None without backups, or with an older steward."""
 
-    def member(self, name: str) -> Member | None:
+    def find_member(self, name: str) -> MemberRecord | None:
         return next((seen.member for seen in self.members if seen.member.name == name), None)
 
 
 @dataclass(frozen=True, slots=True)
-class Renewed:
+class LastRenewal:
     """This node's last swap that etcd confirmed while the node led `term`."""
 
     term: int
@@ -84,7 +84,7 @@ class JobKind:
 
 
 @dataclass(frozen=True, slots=True)
-class Job:
+class RunningAgentJob:
     """The long job that runs now."""
 
     kind: str
@@ -105,7 +105,7 @@ class JobResult:
     """`CODE: text`; None: it succeeded."""
 
     @property
-    def code(self) -> str | None:
+    def error_code(self) -> str | None:
         """The code of the error's class."""
         return None if self.error is None else self.error.partition(":")[0]
 
@@ -114,15 +114,15 @@ class JobResult:
 class MajorView:
     """This node's part of the major upgrade that the state records."""
 
-    progress: Progress | None = None
+    progress: UpgradeDiskState | None = None
     """What the disk shows; None: there is no upgrade, or the disk can't be read."""
-    job: Job | None = None
+    job: RunningAgentJob | None = None
     """The step that runs now. Its kind is a `major_upgrade.Step`."""
     results: tuple[JobResult, ...] = ()
     since_s: float = 0.0
     """When this agent first saw this upgrade."""
 
-    def result(self, step: str) -> JobResult | None:
+    def step_result(self, step: str) -> JobResult | None:
         return next((result for result in self.results if result.kind == step), None)
 
 
@@ -139,22 +139,22 @@ class View:
     """Unix time, for display and for the expiry of requests and pauses."""
     looked_s: float
     """When the local observation began (own clock). `now_s` is taken after etcd's answer."""
-    me: Node
+    me: ClusterNode
     machine: str
     version: str
     policy: Policy
     store: StoreView
-    server: Server
+    server: PostgresView
     fence: FenceView
-    renewed: Renewed | None
-    job: Job | None
+    renewed: LastRenewal | None
+    job: RunningAgentJob | None
     results: tuple[JobResult, ...]
     """The last result of each kind of job."""
-    memory: Memory
-    listening: Listening = NOT_LISTENING
+    memory: DecisionMemory
+    listening: ReceivedHeartbeats = NOT_LISTENING
     """Heartbeats of the other nodes. They are only hints: safety never rests on them (S3)."""
-    probe: Probe = NOT_PROBED
-    leased: Leased | None = None
+    probe: PrimaryProbe = NOT_PROBED
+    leased: PeerLease | None = None
     """The promotable standby's promise to this leader (S6)."""
     granted_until_s: float = -1e9
     """This node has promised the leader not to claim before this time (S6)."""
@@ -164,13 +164,13 @@ class View:
     """When this node's certificate expires (wall clock); None: it has no certificate."""
     authority_ends_s: float | None = None
     """When the CA certificate that signed it expires."""
-    survey: Survey = NOT_SURVEYED
-    store_room: StoreRoom = NOT_MEASURED
+    survey: ReadinessSurvey = NOT_SURVEYED
+    store_room: EtcdSpace = NOT_MEASURED
     """How full etcd is."""
     major: MajorView = NO_UPGRADE
 
     @property
-    def counted_s(self) -> float:
+    def deadline_base_s(self) -> float:
         """The time from which deadlines count: when the renewal or the promise request was sent.
 
         An expired promise allows no deadline, so it is left out. It may predate a clock jump that
@@ -181,5 +181,5 @@ class View:
             sent.append(self.leased.sent_s)
         return min(sent, default=self.now_s)
 
-    def result(self, kind: str) -> JobResult | None:
+    def job_result(self, kind: str) -> JobResult | None:
         return next((result for result in self.results if result.kind == kind), None)

@@ -12,14 +12,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from flightmode.errors import NotDelivered
-from flightmode.notify.connection import greet_mail_server, try_connection
-from flightmode.notify.port import Note
-from flightmode.process import run
+from flightmode.notify.connection_check import probe_smtp_server, try_connection
+from flightmode.notify.port import Notification
+from flightmode.process import run_program
 
 WITHIN_S: Final = 45.0
 
 
-class Others:
+class AppriseChannel:
     """Implements `port.Channel`.  It has no button, so an alarm comes with its link."""
 
     def __init__(self, address: str) -> None:
@@ -30,7 +30,7 @@ class Others:
     def label(self) -> str:
         return self._address.partition(":")[0]
 
-    async def send(self, note: Note) -> str:
+    async def send(self, note: Notification) -> str:
         body = f"{note.body}\nConfirm that you're on it: {note.link}" if note.link else note.body
         told = json.dumps({"address": self._address, "title": note.title, "body": body})
         process = await asyncio.create_subprocess_exec(
@@ -61,7 +61,7 @@ class Others:
         if self._server is None:
             self._server = await self._find_server()
         if self._server.startswith("smtp"):
-            await asyncio.to_thread(greet_mail_server, self._server)
+            await asyncio.to_thread(probe_smtp_server, self._server)
         elif self._server:
             await try_connection(self._server)
 
@@ -69,20 +69,18 @@ class Others:
         argv = (sys.executable, "-m", "flightmode.notify.apprised", "server")
         given = json.dumps({"address": self._address}).encode()
         try:
-            ended = await run(argv, os.environ, within_s=WITHIN_S, given=given)
+            ended = await run_program(argv, os.environ, within_s=WITHIN_S, given=given)
         except TimeoutError:
-            raise NotDelivered(
-                f"Apprise did not read the address of {self.label} in time"
-            ) from None
+            raise NotDelivered(f"Apprise did not read the address of {self.label} in time") from None
         if ended.status != 0:
             text = f"Apprise could not read the address of {self.label}: exit status {ended.status}"
             raise NotDelivered(text)
         return ended.output.strip()
 
-    async def answers(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
+    async def fetch_acks(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
         return ()
 
-    async def hush(self, receipt: str) -> None:
+    async def stop_ringing(self, receipt: str) -> None:
         """Do nothing: these messages ring only once."""
 
     async def close(self) -> None:

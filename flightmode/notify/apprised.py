@@ -22,19 +22,19 @@ def main() -> int:
 
     told = json.load(sys.stdin)
     if sys.argv[1:] == ["read"]:
-        parts = parts_of(told["address"])
+        parts = parse_address_parts(told["address"])
         json.dump(parts, sys.stdout)
         return 0 if parts else 2
     sender = apprise.Apprise()
     if not sender.add(told["address"]):
         return 2
     if sys.argv[1:] == ["server"]:
-        print(find_server(sender[0]))
+        print(find_server_url(sender[0]))
         return 0
     return 0 if sender.notify(title=told["title"], body=told["body"]) else 1
 
 
-def find_server(service: Any) -> str:
+def find_server_url(service: Any) -> str:
     """Return the URL of the server that gets this service's messages.  Empty if that is unknown."""
     if getattr(service, "smtp_host", ""):
         scheme = "smtps" if service.secure_mode == "ssl" else "smtp"
@@ -47,7 +47,7 @@ def find_server(service: Any) -> str:
     return f"https://{urlsplit(url).netloc}" if url else ""
 
 
-def parts_of(address: str) -> dict[str, Any]:
+def parse_address_parts(address: str) -> dict[str, Any]:
     """Return the fields of `addresses.Parts`, as Apprise reads them.
 
     Empty if it is no such address.  Apprise raises an error if a part is invalid.
@@ -66,10 +66,10 @@ def parts_of(address: str) -> dict[str, Any]:
     if kind is NotifyTelegram:
         chats = [f"{chat}:{topic}" if topic else str(chat) for chat, topic in found.targets]
         return {"token": found.bot_token, "targets": chats}
-    return _of_pushover(found) if kind is NotifyPushover else _of_ntfy(found)
+    return _extract_pushover_parts(found) if kind is NotifyPushover else _extract_ntfy_parts(found)
 
 
-def _of_pushover(found: Any) -> dict[str, Any]:
+def _extract_pushover_parts(found: Any) -> dict[str, Any]:
     # Older versions have only `targets`, and no groups.
     devices = found.devices if hasattr(found, "devices") else found.targets
     return {
@@ -79,7 +79,7 @@ def _of_pushover(found: Any) -> dict[str, Any]:
     }
 
 
-def _of_ntfy(found: Any) -> dict[str, Any]:
+def _extract_ntfy_parts(found: Any) -> dict[str, Any]:
     parts = {"targets": found.topics, "token": found.token or ""}
     if found.mode == "private":
         port = f":{found.port}" if found.port else ""

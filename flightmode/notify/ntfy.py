@@ -13,11 +13,11 @@ from http import HTTPStatus
 from typing import Any, Final
 
 from flightmode.errors import NotDelivered
-from flightmode.notify.address_parts import PUBLIC_NTFY
-from flightmode.notify.port import Note
-from flightmode.notify.several_targets import at_least_one
-from flightmode.notify.shorten import shortened
-from flightmode.notify.web import Web
+from flightmode.notify.address_parser import PUBLIC_NTFY
+from flightmode.notify.http_client import ProviderHttpClient
+from flightmode.notify.multi_target_channel import call_all_targets
+from flightmode.notify.port import Notification
+from flightmode.notify.shorten import truncate_middle
 
 _ANSWERS: Final = "-answers"
 _SINCE: Final = "12h"
@@ -47,7 +47,7 @@ class Ntfy:
         The topics in `also` get each message too.  Their buttons answer for the first topic.
         """
         self.topics = (topic, *also)
-        self._web = Web(f"ntfy at {server}", server)
+        self._web = ProviderHttpClient(f"ntfy at {server}", server)
         self._server, self._topic, self._token = server.rstrip("/"), topic, token
         self._authorization = f"Bearer {token}" if token else ""
         if login is not None and not token:
@@ -63,11 +63,11 @@ class Ntfy:
         return self._server, self._authorization
 
     @property
-    def logs_in(self) -> bool:
+    def has_credentials(self) -> bool:
         return bool(self._authorization)
 
     @property
-    def answers_topic(self) -> str:
+    def ack_topic(self) -> str:
         """The topic to which the button publishes.  It is as secret as the address."""
         return f"{self._topic}{_ANSWERS}"
 
@@ -75,31 +75,31 @@ class Ntfy:
     def _headers(self) -> dict[str, str]:
         return {"Authorization": self._authorization} if self._authorization else {}
 
-    async def send(self, note: Note) -> str:
-        title, room = shortened(note.title, _TITLE_BYTES, _json_bytes), _BODY_BYTES
+    async def send(self, note: Notification) -> str:
+        title, room = truncate_middle(note.title, _TITLE_BYTES, _json_size), _BODY_BYTES
         if note.question and self._server == PUBLIC_NTFY:
-            room = _PUSHED_BYTES - _json_bytes(title) * 3 // 2
+            room = _PUSHED_BYTES - _json_size(title) * 3 // 2
         message: dict[str, Any] = {
             "title": title,
-            "message": shortened(note.body, room, _json_bytes),
+            "message": truncate_middle(note.body, room, _json_size),
             "priority": _LOUD if note.loud else _CALM,
         }
         if note.question:
-            message["actions"] = [self._button(note.question)]
+            message["actions"] = [self._build_ack_button(note.question)]
         headers = {**self._headers, "Content-Type": "application/json"}
 
         async def publish(_: int, topic: str) -> None:
-            data = _encoded({"topic": topic, **message})
-            await self._web.json("POST", "/", data=data, headers=headers)
+            data = _encode_json({"topic": topic, **message})
+            await self._web.request_json("POST", "/", data=data, headers=headers)
 
-        await at_least_one(self.topics, publish)
+        await call_all_targets(self.topics, publish)
         return ""
 
-    def _button(self, question: str) -> dict[str, Any]:
+    def _build_ack_button(self, question: str) -> dict[str, Any]:
         return {
             "action": "http",
             "label": "I'm on it",
-            "url": f"{self._server}/{self.answers_topic}",
+            "url": f"{self._server}/{self.ack_topic}",
             "method": "POST",
             "body": question,
             "clear": True,
@@ -107,45 +107,45 @@ class Ntfy:
 
     async def probe(self) -> None:
         """Poll for nothing.  That tries the credentials, and is none of the day's messages."""
-        path, params = f"/{self.answers_topic}/json", {"poll": "1", "since": "1s"}
+        path, params = f"/{self.ack_topic}/json", {"poll": "1", "since": "1s"}
         try:
-            await self._web.ask("GET", path, params=params, headers=self._headers)
+            await self._web.request("GET", path, params=params, headers=self._headers)
         except NotDelivered as failure:
             if failure.status != HTTPStatus.FORBIDDEN:
                 raise
             # An account may only write.  A firewall that answers 403 refuses this request too.
-            await self._web.json("GET", "/v1/health", headers=self._headers)
+            await self._web.request_json("GET", "/v1/health", headers=self._headers)
 
-    async def try_button(self) -> None:
+    async def probe_ack_button(self) -> None:
         """Publish as the button does, but a text that acknowledges nothing and is not stored.
 
         Raises NotDelivered.  It counts as one of the day's messages.
         """
         headers = {"Cache": "no", "Firebase": "no"}
         try:
-            await self._web.ask("POST", f"/{self.answers_topic}", data=b"test", headers=headers)
+            await self._web.request("POST", f"/{self.ack_topic}", data=b"test", headers=headers)
         except NotDelivered as failure:
-            raise self._explained(failure, "does not let the button write to") from None
+            raise self._explain_refusal(failure, "does not let the button write to") from None
 
-    async def answers(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
+    async def fetch_acks(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
         if not receipts:
             return ()
-        said = await self.poll([self.answers_topic])
-        return [each for each, _ in receipts if (self.answers_topic, each) in said]
+        said = await self.poll_acks([self.ack_topic])
+        return [each for each, _ in receipts if (self.ack_topic, each) in said]
 
-    async def poll(self, topics: Collection[str]) -> frozenset[tuple[str, str]]:
+    async def poll_acks(self, topics: Collection[str]) -> frozenset[tuple[str, str]]:
         """Fetch the answers on these topics in one request, as pairs of topic and text.
 
         Raises NotDelivered, also if only one of the topics is forbidden.
         """
         path, params = f"/{','.join(sorted(topics))}/json", {"poll": "1", "since": _SINCE}
         try:
-            body = await self._web.ask("GET", path, params=params, headers=self._headers)
+            body = await self._web.request("GET", path, params=params, headers=self._headers)
         except NotDelivered as failure:
-            raise self._explained(failure, "does not let Flightmode read") from None
-        return frozenset(filter(None, map(_message, body.splitlines())))
+            raise self._explain_refusal(failure, "does not let Flightmode read") from None
+        return frozenset(filter(None, map(_parse_message_line, body.splitlines())))
 
-    def _explained(self, failure: NotDelivered, what: str) -> NotDelivered:
+    def _explain_refusal(self, failure: NotDelivered, what: str) -> NotDelivered:
         """Say in a refusal that it concerns the second topic, without its secret name."""
         if not failure.refused:
             return failure
@@ -156,32 +156,32 @@ class Ntfy:
     def has_token(self) -> bool:
         return bool(self._token)
 
-    async def token_ends_wall_s(self) -> float | None:
+    async def fetch_token_expiry(self) -> float | None:
         """Return when the token expires, or None if it never does.  Raises NotDelivered."""
-        account = await self._web.json("GET", "/v1/account", headers=self._headers)
+        account = await self._web.request_json("GET", "/v1/account", headers=self._headers)
         for each in account.get("tokens") or ():
             if isinstance(each, dict) and each.get("token") == self._token:
                 ends_s = each.get("expires")
                 return float(ends_s) if isinstance(ends_s, int) and ends_s > 0 else None
         raise NotDelivered(f"{self.label} does not say when its token expires")
 
-    async def hush(self, receipt: str) -> None:
+    async def stop_ringing(self, receipt: str) -> None:
         """Do nothing: these messages ring only once."""
 
     async def close(self) -> None:
         await self._web.close()
 
 
-def _encoded(value: object) -> bytes:
+def _encode_json(value: object) -> bytes:
     """Encode JSON without escaping other alphabets, because ntfy limits its size too."""
     return json.dumps(value, ensure_ascii=False).encode(errors="replace")
 
 
-def _json_bytes(text: str) -> int:
-    return len(_encoded(text))
+def _json_size(text: str) -> int:
+    return len(_encode_json(text))
 
 
-def _message(line: bytes) -> tuple[str, str] | None:
+def _parse_message_line(line: bytes) -> tuple[str, str] | None:
     """The topic and text of a published message; None for the other lines of a subscription."""
     try:
         event = json.loads(line)

@@ -9,7 +9,7 @@ RINGS_S: Final = 10800
 
 
 @dataclass(frozen=True, slots=True)
-class Note:
+class Notification:
     """One message to one person."""
 
     title: str
@@ -22,15 +22,15 @@ class Note:
     """A URL that acknowledges it in a browser, for channels without a button."""
 
 
-class Channel(Protocol):
+class NotificationChannel(Protocol):
     """One address of a person."""
 
     @property
     def label(self) -> str:
         """A description without any token, for logs and for people."""
 
-    async def send(self, note: Note) -> str:
-        """Deliver a note, and return the receipt that `answers` needs (empty if it needs none).
+    async def send(self, note: Notification) -> str:
+        """Deliver a note, and return the receipt that `fetch_acks` needs (empty if it needs none).
 
         Raises NotDelivered.  A repeated call delivers the note twice.
         """
@@ -38,14 +38,14 @@ class Channel(Protocol):
     async def probe(self) -> None:
         """Show that this machine reaches the provider, without a message.  Raises NotDelivered."""
 
-    async def answers(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
+    async def fetch_acks(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
         """Return the IDs that were acknowledged, among these pairs of ID and receipt.
 
         An ID may be returned repeatedly.  A channel without buttons returns none.
         Raises NotDelivered.
         """
 
-    async def hush(self, receipt: str) -> None:
+    async def stop_ringing(self, receipt: str) -> None:
         """Stop the message of that receipt from ringing.  Raises NotDelivered.  May be repeated."""
 
     async def close(self) -> None:

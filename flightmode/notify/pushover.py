@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from flightmode.errors import NotDelivered
-from flightmode.notify.port import RINGS_S, Note
-from flightmode.notify.shorten import shortened
-from flightmode.notify.web import Web
+from flightmode.notify.http_client import ProviderHttpClient
+from flightmode.notify.port import RINGS_S, Notification
+from flightmode.notify.shorten import truncate_middle
 
 SERVER: Final = "https://api.pushover.net"
 _EMERGENCY, _NORMAL = 2, 0
@@ -20,37 +20,37 @@ class Pushover:
     """Implements `port.Channel`."""
 
     def __init__(self, user: str, token: str, server: str = SERVER, *, devices: str = "") -> None:
-        self._web = Web("Pushover", f"{server}/1")
+        self._web = ProviderHttpClient("Pushover", f"{server}/1")
         self._user, self._token, self._devices = user, token, devices
 
     @property
     def label(self) -> str:
         return "Pushover"
 
-    async def send(self, note: Note) -> str:
+    async def send(self, note: Notification) -> str:
         urgent = note.loud and bool(note.question)
         message: dict[str, str | int] = {
             "token": self._token,
             "user": self._user,
-            "title": shortened(note.title, 250),
-            "message": shortened(note.body or note.title, 1024),
+            "title": truncate_middle(note.title, 250),
+            "message": truncate_middle(note.body or note.title, 1024),
             "priority": _EMERGENCY if urgent else _NORMAL,
         }
         if self._devices:
             message["device"] = self._devices
         if urgent:
             message |= {"retry": _RETRY_S, "expire": RINGS_S}
-        answer = await self._web.json("POST", "/messages.json", data=message)
+        answer = await self._web.request_json("POST", "/messages.json", data=message)
         if answer.get("status") != 1:
             raise NotDelivered("Pushover refused the message")
         return str(answer.get("receipt") or "")
 
     async def probe(self) -> None:
         login = {"token": self._token, "user": self._user}
-        if (await self._web.json("POST", "/users/validate.json", data=login)).get("status") != 1:
+        if (await self._web.request_json("POST", "/users/validate.json", data=login)).get("status") != 1:
             raise NotDelivered("Pushover does not confirm the user and the token")
 
-    async def answers(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
+    async def fetch_acks(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
         """Return the acknowledged IDs.
 
         A receipt that Pushover has forgotten doesn't hide the others.
@@ -61,7 +61,7 @@ class Pushover:
                 continue
             path = f"/receipts/{receipt}.json"
             try:
-                answer = await self._web.json("GET", path, params={"token": self._token})
+                answer = await self._web.request_json("GET", path, params={"token": self._token})
             except NotDelivered as failure:
                 failures.append(failure)
                 if failure.wait_s or not failure.status:
@@ -73,8 +73,8 @@ class Pushover:
             raise failures[0]
         return found
 
-    async def hush(self, receipt: str) -> None:
-        await self._web.ask("POST", f"/receipts/{receipt}/cancel.json", data={"token": self._token})
+    async def stop_ringing(self, receipt: str) -> None:
+        await self._web.request("POST", f"/receipts/{receipt}/cancel.json", data={"token": self._token})
 
     async def close(self) -> None:
         await self._web.close()

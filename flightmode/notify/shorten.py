@@ -7,7 +7,7 @@ from typing import Final
 GAP: Final = " […]"
 
 
-def shortened(text: str, most: int, size: Callable[[str], int] = len) -> str:
+def truncate_middle(text: str, most: int, size: Callable[[str], int] = len) -> str:
     """Cut out the middle of a text, so that its `size` is at most `most`.
 
     The last lines stay whole, because they have the command and the way to acknowledge.  They get
@@ -26,6 +26,6 @@ def shortened(text: str, most: int, size: Callable[[str], int] = len) -> str:
     return head[:kept] + GAP + tail
 
 
-def utf16_units(text: str) -> int:
+def utf16_length(text: str) -> int:
     """Measure a text as Telegram does: an emoji counts twice."""
     return len(text.encode("utf-16-le", "replace")) // 2

@@ -10,35 +10,35 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from flightmode.config import Config, parse
+from flightmode.config import Config, parse_config
 from flightmode.config.api import OF_NEW_CLUSTERS
-from flightmode.config.reference import sample
+from flightmode.config.reference_docs import render_sample_config
 from flightmode.config.schema import NodeSettings
-from flightmode.errors import AlreadyThere, ConfigInvalid, PlaceUnusable, RequestWrong, typed
-from flightmode.model.contact import SSH_PORT, SSH_USER
-from flightmode.model.extensions import in_use
+from flightmode.errors import ConfigInvalid, DirectoryUnwritable, FilesAlreadyExist, RequestWrong, shell_quote
+from flightmode.model.extensions import installed_extensions
 from flightmode.model.member import OPERATOR, NodeKind
-from flightmode.model.order_keys import ORDER_KEY
-from flightmode.operations.local.cluster_dir import place
+from flightmode.model.node_contact import SSH_PORT, SSH_USER
+from flightmode.model.signing_keys import ORDER_KEY
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.gitignore import ignore_secrets
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.parts.app.operations.describe import (
+from flightmode.parts.app.operations.init_options import (
     SiteOptions,
     build_app_tables,
     build_entry_table,
     describe_app,
     write_secrets,
 )
-from flightmode.parts.app.project.describe.description import Description
-from flightmode.parts.cache.provision.bundle import issue_cache
-from flightmode.parts.entry.provision.bundle import issue_entries
-from flightmode.pki import Authority, applications, make_secrets
-from flightmode.pki.files import APPS, CLIENTS, write_private, write_public
-from flightmode.postgres.adopt.obstacles import Adoptable, inspect
-from flightmode.postgres.system.environment import ENVIRONMENT, environment_text
-from flightmode.provision.adopt_inspect import look_from_afar
-from flightmode.provision.node_secrets import share_secrets
-from flightmode.remote.ssh import Login
+from flightmode.parts.app.project.detect.description import ProjectDescription
+from flightmode.parts.cache.provision.credentials import issue_cache_certificates
+from flightmode.parts.entry.provision.operator_files import issue_entry_certificates
+from flightmode.pki import CertificateAuthority, app_certificates, create_missing_secrets
+from flightmode.pki.private_files import APPS, CLIENTS, write_private, write_public
+from flightmode.postgres.adopt.obstacles import AdoptableServer, inspect_for_adoption
+from flightmode.postgres.system.environment import ENVIRONMENT, render_environment_file
+from flightmode.provision.adopt_inspect import inspect_remote_postgres
+from flightmode.provision.node_secrets import copy_secrets_to_node_dir
+from flightmode.remote.ssh import SshLogin
 
 _TOML: Final = "flightmode.toml"
 ADVISED_POSTGRES: Final = 18
@@ -49,7 +49,7 @@ _PORT: Final = NodeSettings.model_fields["postgres_port"].default
 
 
 @dataclass(frozen=True, slots=True)
-class Made:
+class NewClusterDir:
     """A cluster's directory."""
 
     path: Path
@@ -57,10 +57,10 @@ class Made:
     config: Config
     notes: tuple[str, ...] = ()
     """Notes about the adopted PostgreSQL, and the edits that the file still needs."""
-    description: Description | None = None
+    description: ProjectDescription | None = None
 
 
-def make_cluster(
+def create_cluster_dir(
     directory: Path,
     name: str,
     machines: tuple[list[str], str],
@@ -70,45 +70,45 @@ def make_cluster(
     report: Report,
     postgres_major: int,
     site: SiteOptions,
-) -> Made:
+) -> NewClusterDir:
     """Create a cluster's directory.  Never overwrites anything.
 
     `machines` are the database nodes and the witness, each NAME=HOST.  `adopt` is the data
     directory to adopt, [HOST:]PATH.  `login` is the SSH user, port and key.  Raises RequestWrong,
     ConfigInvalid, AlreadyThere, PlaceUnusable, NotAdoptable and related errors.
     """
-    nodes, ssh = _nodes(*machines), Login(*login, directory / "known_hosts")
+    nodes, ssh = _build_node_settings(*machines), SshLogin(*login, directory / "known_hosts")
     given, description = build_entry_table(site), describe_app(site)
     if site.project is not None and description is not None:
         given |= build_app_tables(description, site.project, directory)
-    found = _adopted(adopt, ssh, report)
+    found = _inspect_server_to_adopt(adopt, ssh, report)
     major = found.get("postgres_major", postgres_major)
-    given |= _settings(found, nodes, ssh)
+    given |= _adoption_settings(found, nodes, ssh)
     given |= {"cluster": {"name": name, "postgres_major": major}, "nodes": nodes}
     given["api"] = dict(OF_NEW_CLUSTERS)
-    config, edits = _begin(directory, given, description)
-    _brought(directory, found)
-    _issue(directory, config, renew=False)
-    return Made(directory / _TOML, config, (*found.get("notes", ()), *edits), description)
+    config, edits = _write_initial_config(directory, given, description)
+    _save_adopted_files(directory, found)
+    _issue_credentials(directory, config, renew=False)
+    return NewClusterDir(directory / _TOML, config, (*found.get("notes", ()), *edits), description)
 
 
-def renew_cluster(directory: Path) -> Made:
+def reissue_certificates(directory: Path) -> NewClusterDir:
     """Issue new certificates from the directory's CA.  Raises ConfigMissing, PlaceUnusable."""
-    config = place(directory / _TOML).config
-    _issue(directory, config, renew=True)
-    return Made(directory / _TOML, config)
+    config = load_cluster_dir(directory / _TOML).config
+    _issue_credentials(directory, config, renew=True)
+    return NewClusterDir(directory / _TOML, config)
 
 
-def _issue(directory: Path, config: Config, *, renew: bool) -> None:
-    with _writing(directory):
-        _certificates(directory, config, renew=renew)
+def _issue_credentials(directory: Path, config: Config, *, renew: bool) -> None:
+    with _convert_os_errors(directory):
+        _issue_certificates(directory, config, renew=renew)
         if not renew:
-            # An older cluster gets its key from `provide_order_keys`.
-            make_secrets(directory / "secrets", (ORDER_KEY,))
-        _share(directory, config)
+            # An older cluster gets its key from `read_or_create_order_keys`.
+            create_missing_secrets(directory / "secrets", (ORDER_KEY,))
+        _copy_files_to_node_dirs(directory, config)
 
 
-def _nodes(databases: list[str], witness: str) -> dict[str, dict[str, Any]]:
+def _build_node_settings(databases: list[str], witness: str) -> dict[str, dict[str, Any]]:
     nodes: dict[str, dict[str, Any]] = {}
     pairs = [(each, NodeKind.DATABASE) for each in databases]
     if len(databases) < 3:
@@ -121,9 +121,9 @@ def _nodes(databases: list[str], witness: str) -> dict[str, dict[str, Any]]:
     return nodes
 
 
-def _login_given(login: Login) -> dict[str, Any]:
+def _non_default_ssh_settings(login: SshLogin) -> dict[str, Any]:
     """Return the SSH settings that differ from the defaults."""
-    usual = Login(SSH_USER, SSH_PORT, None, login.known_hosts)
+    usual = SshLogin(SSH_USER, SSH_PORT, None, login.known_hosts)
     given = {
         "ssh_user": login.user if login.user != usual.user else None,
         "ssh_port": login.port if login.port != usual.port else None,
@@ -132,23 +132,23 @@ def _login_given(login: Login) -> dict[str, Any]:
     return {name: value for name, value in given.items() if value is not None}
 
 
-def _adopted(adopt: str | None, login: Login, report: Report) -> dict[str, Any]:
+def _inspect_server_to_adopt(adopt: str | None, login: SshLogin, report: Report) -> dict[str, Any]:
     """Inspect the server to adopt.  Returns an empty dict if there is none."""
     if adopt is None:
         return {}
     host, colon, path = adopt.rpartition(":")
     if colon:
         report(Caution(f"inspecting {path} on {host}; the server keeps running"))
-        return asyncio.run(look_from_afar(host, path, login, report))
-    here = inspect(Path(path).absolute())
-    return {**as_told(here), "environment": here.brings.environment}
+        return asyncio.run(inspect_remote_postgres(host, path, login, report))
+    here = inspect_for_adoption(Path(path).absolute())
+    return {**inspection_to_json(here), "environment": here.brings.environment}
 
 
-def _settings(
-    found: Mapping[str, Any], nodes: Mapping[str, Any], login: Login
+def _adoption_settings(
+    found: Mapping[str, Any], nodes: Mapping[str, Any], login: SshLogin
 ) -> dict[str, dict[str, Any]]:
     """Return the settings that adopt the server, and keep it reachable as before."""
-    given = {"provision": _login_given(login)}
+    given = {"provision": _non_default_ssh_settings(login)}
     if not found:
         return given
     databases = [each for each in nodes.values() if each["kind"] == NodeKind.DATABASE]
@@ -166,29 +166,27 @@ def _settings(
     }
 
 
-def _brought(directory: Path, found: Mapping[str, Any]) -> None:
+def _save_adopted_files(directory: Path, found: Mapping[str, Any]) -> None:
     """Save the adopted server's client CAs and environment, which every database node needs."""
-    with _writing(directory):
+    with _convert_os_errors(directory):
         if found.get("clients_ca"):
             write_public(directory / CLIENTS, found["clients_ca"])
         if found.get("environment"):
-            make_secrets(directory / "secrets")
-            text = environment_text(found["environment"])
+            create_missing_secrets(directory / "secrets")
+            text = render_environment_file(found["environment"])
             write_private(directory / "secrets" / ENVIRONMENT, text)
 
 
-def _begin(
-    directory: Path, given: Mapping[str, Any], description: Description | None
+def _write_initial_config(
+    directory: Path, given: Mapping[str, Any], description: ProjectDescription | None
 ) -> tuple[Config, list[str]]:
     """Write flightmode.toml and the application's secrets.  Also returns the missing edits."""
     path = directory / _TOML
     if path.exists():
-        raise AlreadyThere(
-            f"{path} already exists", hint=f"flightmode check --config {typed(path)}"
-        )
-    text, edits = sample(given, description.guesses if description else ()), []
+        raise FilesAlreadyExist(f"{path} already exists", hint=f"flightmode check --config {shell_quote(path)}")
+    text, edits = render_sample_config(given, description.guesses if description else ()), []
     try:
-        config = parse(text)
+        config = parse_config(text)
     except ConfigInvalid as wrong:
         if not all(each.startswith(_NEEDS_AN_EDIT) for each in wrong.problems):
             # Drop the line numbers, because the file was never written.
@@ -196,9 +194,9 @@ def _begin(
             hint = "flightmode init --help"
             raise ConfigInvalid("the command line", problems, hint=hint) from None
         # An entry gets its certificate later, when `provision` first asks for it.
-        config = parse(sample({key: value for key, value in given.items() if key != "entry"}))
+        config = parse_config(render_sample_config({key: value for key, value in given.items() if key != "entry"}))
         edits = [f"Edit {path}: {each}" for each in wrong.problems]
-    with _writing(directory):
+    with _convert_os_errors(directory):
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         ignore_secrets(directory)
         path.write_text(text, encoding="utf-8")
@@ -208,46 +206,46 @@ def _begin(
 
 
 @contextmanager
-def _writing(directory: Path) -> Iterator[None]:
+def _convert_os_errors(directory: Path) -> Iterator[None]:
     """Turn any OSError into PlaceUnusable."""
     try:
         yield
     except OSError as wrong:
         there = next(each for each in directory.absolute().parents if os.path.exists(each))
         text = f"can't write to {directory}: {wrong.filename or directory}: {wrong.strerror}"
-        raise PlaceUnusable(text, hint=f"ls -ld {typed(there)}") from None
+        raise DirectoryUnwritable(text, hint=f"ls -ld {shell_quote(there)}") from None
 
 
-def _certificates(directory: Path, config: Config, *, renew: bool) -> None:
+def _issue_certificates(directory: Path, config: Config, *, renew: bool) -> None:
     """Create the CA if needed, and issue the certificates of nodes,
     applications and the operator."""
     home = directory / "ca"
     if renew or (home / "ca.key").exists():
-        authority = Authority.load(home)
+        authority = CertificateAuthority.load(home)
     else:
-        authority = Authority.create(config.cluster.name)
+        authority = CertificateAuthority.create(config.cluster.name)
         authority.save(home)
-    apps = applications.authority_of_apps(directory)
+    apps = app_certificates.load_or_create_apps_ca(directory)
     for name, node in config.nodes.items():
         tls = directory / "nodes" / name / "tls"
         authority.issue_node(name, [node.host]).save(tls, "node")
         write_public(tls / APPS, apps.pem)
     for name in config.provision.apps:
-        applications.issue_app(directory, name)
-    issue_entries(config, directory)
-    issue_cache(config, directory)
+        app_certificates.renew_app_certificate(directory, name)
+    issue_entry_certificates(config, directory)
+    issue_cache_certificates(config, directory)
     authority.issue_client(OPERATOR).save(directory / "operator", "client")
 
 
-def _share(directory: Path, config: Config) -> None:
+def _copy_files_to_node_dirs(directory: Path, config: Config) -> None:
     """Give every node flightmode.toml and the secrets that it needs."""
-    make_secrets(directory / "secrets")
+    create_missing_secrets(directory / "secrets")
     for name, node in config.nodes.items():
-        share_secrets(directory, name, node.kind)
+        copy_secrets_to_node_dir(directory, name, node.kind)
         shutil.copy(directory / _TOML, directory / "nodes" / name / _TOML)
 
 
-def as_told(found: Adoptable) -> dict[str, Any]:
+def inspection_to_json(found: AdoptableServer) -> dict[str, Any]:
     """Convert an inspection to the JSON that `init --adopt` reads from another machine."""
     controls = Path(f"/usr/share/postgresql/{found.data.pg_major}/extension").glob("*.control")
     return {
@@ -256,7 +254,7 @@ def as_told(found: Adoptable) -> dict[str, Any]:
         "system_identifier": found.data.system_identifier,
         "running": found.running,
         "parameters": found.brings.parameters,
-        "extensions": in_use({each.stem for each in controls}, found.brings.parameters),
+        "extensions": installed_extensions({each.stem for each in controls}, found.brings.parameters),
         "port": found.brings.port,
         "also_at": list(found.brings.also_at),
         "clients_ca": found.brings.clients_ca,

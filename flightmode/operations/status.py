@@ -4,56 +4,56 @@ import asyncio
 from typing import Any
 
 from flightmode.errors import FlightmodeError
-from flightmode.operations.backups.backup import backups_of
-from flightmode.operations.checks.behind import releases_of
-from flightmode.operations.checks.limits import limit_findings
-from flightmode.operations.checks.not_green import are_hurt, concerns
-from flightmode.operations.checks.passwords import password_findings
-from flightmode.operations.checks.updates import updates_due
-from flightmode.operations.clients.api import Cluster
-from flightmode.operations.clients.best_answer import best_status
-from flightmode.operations.local.node_addresses import Glance
+from flightmode.operations.backups.backup import fetch_backups
+from flightmode.operations.checks.outdated_processes import fetch_process_releases
+from flightmode.operations.checks.pending_updates import fetch_pending_updates
+from flightmode.operations.checks.resource_limits import fetch_limit_findings
+from flightmode.operations.checks.status_concerns import are_customers_affected, list_concerns
+from flightmode.operations.checks.unfinished_passwords import fetch_password_findings
+from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.clients.best_answer import choose_best_status
+from flightmode.operations.local.node_addresses import QuickConfig
 
 
-async def status_of(here: Glance, cluster: Cluster) -> dict[str, Any]:
+async def fetch_full_status(here: QuickConfig, cluster: ClusterClient) -> dict[str, Any]:
     """Return the best informed node's status.  Raises NodeUnreachable and related errors.
 
     If backups are configured, adds `backups`, or `backups_unknown` with the reason why no node
     reports them.  If people are configured, adds `mute`: the nodes that could not alert them.  If
-    `provision` installed the nodes, adds `release` and `processes`.  `updates_due` is what
+    `provision` installed the nodes, adds `release` and `processes`.  `fetch_pending_updates` is what
     `upgrade --system` has to do.  It adds the things that run out, and unfinished changes of a
     password, to the `findings`.  An agent sees none of these, so this function corrects
     its `green` and `headline`.
     """
-    answers, _ = await cluster.all("/status")
-    seen = best_status(answers)
+    answers, _ = await cluster.get_from_all("/status")
+    seen = choose_best_status(answers)
     nodes = [each.node for each in answers]
-    seen |= await releases_of(cluster, nodes, seen["nodes"])
+    seen |= await fetch_process_releases(cluster, nodes, seen["nodes"])
     if "findings" in seen:
-        seen["findings"] = [*seen["findings"], *await limit_findings(cluster, seen)]
-        seen["findings"] += await password_findings(cluster, nodes)
-        seen |= await updates_due(cluster, seen)
+        seen["findings"] = [*seen["findings"], *await fetch_limit_findings(cluster, seen)]
+        seen["findings"] += await fetch_password_findings(cluster, nodes)
+        seen |= await fetch_pending_updates(cluster, seen)
     if here.jobs and "findings" in seen:
         # Imported here, because `status` must start quickly, and most clusters have no jobs.
-        from flightmode.parts.jobs.operations.checks import job_findings
+        from flightmode.parts.jobs.operations.job_status import fetch_job_findings
 
-        seen["findings"] += await job_findings(cluster, seen, here.jobs)
+        seen["findings"] += await fetch_job_findings(cluster, seen, here.jobs)
     if here.makes_backups:
         try:
-            seen["backups"] = await backups_of(cluster)
+            seen["backups"] = await fetch_backups(cluster)
         except FlightmodeError as failure:
             seen["backups_unknown"] = failure.message
     if here.calls_people:
-        found = await asyncio.gather(*(_is_mute(cluster, node) for node in nodes))
+        found = await asyncio.gather(*(_cannot_send_alerts(cluster, node) for node in nodes))
         seen["mute"] = [node for node, mute in zip(nodes, found, strict=True) if mute]
     # Only "all is well" is corrected: any other headline says something more urgent.
-    if seen.get("green") and not are_hurt(seen) and concerns(seen):
+    if seen.get("green") and not are_customers_affected(seen) and list_concerns(seen):
         served = f"{seen['writes']} is primary and your customers are served"
         seen |= {"green": False, "headline": f"{served}; something needs your attention"}
     return seen
 
 
-async def _is_mute(cluster: Cluster, node: str) -> bool:
+async def _cannot_send_alerts(cluster: ClusterClient, node: str) -> bool:
     """Whether the node reports that it can't send alerts.
 
     False for an older version, and for a node that doesn't answer, which the findings report.

@@ -3,22 +3,22 @@
 from typing import Any, Final
 
 from flightmode.errors import InterfaceError, RequestRefused
-from flightmode.operations.clients.api import Answer, Cluster
-from flightmode.operations.clients.requests import Asking, freshness
+from flightmode.operations.clients.api import ClusterClient, NodeResponse
+from flightmode.operations.clients.requests import OperatorRequest, freshness_rank
 
 USUAL_S: Final = 60
 """The default time limit for the part of a switchover before writes stop."""
 
 
-async def switchover_to(
-    cluster: Cluster, target: str | None, wait_s: float
-) -> tuple[Asking, str | None]:
+async def build_switchover_request(
+    cluster: ClusterClient, target: str | None, wait_s: float
+) -> tuple[OperatorRequest, str | None]:
     """Return the request and the likely new leader.  The default target is the standby in sync.
 
     Raises RequestRefused if the leader is silent.
     """
-    seen: dict[str, Any] = (await cluster.best("/status", freshness)).body
-    refuse_while_silent(seen)
+    seen: dict[str, Any] = (await cluster.get_best("/status", freshness_rank)).body
+    refuse_if_leader_silent(seen)
     state = seen["state"]
     old, in_sync = (state["leader"], next(iter(state["sync"]), None)) if state else (None, None)
 
@@ -32,10 +32,10 @@ async def switchover_to(
     if wait_s > USUAL_S:
         # Send it only if needed, because an older node doesn't know this field.
         body["within_s"] = wait_s
-    return Asking("/switchover", body, wait_s, done), target or in_sync
+    return OperatorRequest("/switchover", body, wait_s, done), target or in_sync
 
 
-def refuse_while_silent(status: dict[str, Any]) -> None:
+def refuse_if_leader_silent(status: dict[str, Any]) -> None:
     """Raise RequestRefused if the leader is silent, because only the leader can hand over."""
     state = status["state"]
     if state is None or not status["store_reachable"] or status["node"] == state["leader"]:
@@ -46,10 +46,10 @@ def refuse_while_silent(status: dict[str, Any]) -> None:
         raise RequestRefused(f"{text}: nothing was done", hint="flightmode status")
 
 
-async def costs_of(cluster: Cluster, target: str | None) -> list[str]:
+async def list_switchover_losses(cluster: ClusterClient, target: str | None) -> list[str]:
     """List the logical slots and unlogged tables that a switchover to that node would lose."""
     try:
-        found: dict[str, Any] = (await cluster.best("/consumers", _age)).body
+        found: dict[str, Any] = (await cluster.get_best("/consumers", _staleness_rank)).body
     except InterfaceError:
         # Older nodes lack this endpoint.
         return []
@@ -67,5 +67,5 @@ async def costs_of(cluster: Cluster, target: str | None) -> list[str]:
     return costs
 
 
-def _age(answer: Answer) -> float:
+def _staleness_rank(answer: NodeResponse) -> float:
     return -float(answer.body["heard_wall_s"] or 0.0)

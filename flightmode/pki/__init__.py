@@ -8,26 +8,31 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
-    from flightmode.pki.authority import BEFORE, Authority, Leaf
-    from flightmode.pki.files import private_text, write_private, write_public
-    from flightmode.pki.passwords import SECRETS, make_secrets, read_secret
+    from flightmode.pki.authority import BEFORE, CertificateAuthority, LeafCertificate
+    from flightmode.pki.certificate_checks import (
+        CertificateValidity,
+        check_certificate,
+        expiry_wall_s,
+        extract_public_keys,
+    )
+    from flightmode.pki.passwords import SECRETS, create_missing_secrets, read_secret
+    from flightmode.pki.private_files import read_private_text, write_private, write_public
     from flightmode.pki.renewal_hint import RENEWAL
     from flightmode.pki.tls_contexts import client_context, server_context
-    from flightmode.pki.validity import Standing, check_certificate, ends_wall_s, keys_of
 
 __all__ = [
     "BEFORE",
     "RENEWAL",
     "SECRETS",
-    "Authority",
-    "Leaf",
-    "Standing",
+    "CertificateAuthority",
+    "CertificateValidity",
+    "LeafCertificate",
     "check_certificate",
     "client_context",
-    "ends_wall_s",
-    "keys_of",
-    "make_secrets",
-    "private_text",
+    "create_missing_secrets",
+    "expiry_wall_s",
+    "extract_public_keys",
+    "read_private_text",
     "read_secret",
     "server_context",
     "write_private",
@@ -35,22 +40,22 @@ __all__ = [
 ]
 
 _FROM: Final = {
-    "Authority": "authority",
+    "CertificateAuthority": "authority",
     "BEFORE": "authority",
-    "Leaf": "authority",
+    "LeafCertificate": "authority",
     "RENEWAL": "renewal_hint",
     "SECRETS": "passwords",
-    "Standing": "validity",
-    "check_certificate": "validity",
+    "CertificateValidity": "certificate_checks",
+    "check_certificate": "certificate_checks",
     "client_context": "tls_contexts",
-    "ends_wall_s": "validity",
-    "keys_of": "validity",
-    "make_secrets": "passwords",
-    "private_text": "files",
+    "expiry_wall_s": "certificate_checks",
+    "extract_public_keys": "certificate_checks",
+    "create_missing_secrets": "passwords",
+    "read_private_text": "private_files",
     "read_secret": "passwords",
     "server_context": "tls_contexts",
-    "write_private": "files",
-    "write_public": "files",
+    "write_private": "private_files",
+    "write_public": "private_files",
 }
 """The module of each name.  Imports are lazy, because the certificate library takes longer to load
 than many commands take to run."""

@@ -17,10 +17,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from flightmode.errors import CertificateInvalid
-from flightmode.pki.files import (
-    check_present,
+from flightmode.pki.private_files import (
     check_private,
-    make_directory,
+    check_readable,
+    make_private_directory,
     write_private,
     write_public,
 )
@@ -39,7 +39,7 @@ _LOCAL: Final = ("localhost", "127.0.0.1", "::1")
 
 
 @dataclass(frozen=True, slots=True)
-class Leaf:
+class LeafCertificate:
     """A certificate and its key, in PEM, with the authority's certificate."""
 
     certificate: bytes
@@ -48,14 +48,14 @@ class Leaf:
 
     def save(self, directory: Path, stem: str) -> None:
         """Write `ca.crt`, `<stem>.crt` and `<stem>.key` (0600); make the directory if need be."""
-        make_directory(directory)
+        make_private_directory(directory)
         write_public(directory / "ca.crt", self.authority)
         write_private(directory / f"{stem}.key", self.key)
         write_public(directory / f"{stem}.crt", self.certificate)
 
 
 @dataclass(frozen=True, slots=True)
-class Authority:
+class CertificateAuthority:
     """The authority's certificate and key."""
 
     certificate: x509.Certificate
@@ -65,23 +65,23 @@ class Authority:
     has a certificate from this one."""
 
     @classmethod
-    def create(cls, cluster: str) -> "Authority":
+    def create(cls, cluster: str) -> "CertificateAuthority":
         """Create a CA that is valid for ten years."""
         key = ec.generate_private_key(ec.SECP256R1())
-        subject = _name(f"{_PREFIX}{cluster}")
+        subject = _build_x509_name(f"{_PREFIX}{cluster}")
         certificate = (
-            _begin(subject, subject, key.public_key(), CA_DAYS)
+            _new_certificate_builder(subject, subject, key.public_key(), CA_DAYS)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-            .add_extension(_usage(signs_certificates=True), critical=True)
-            .add_extension(_key_id(key.public_key()), critical=False)
+            .add_extension(_build_key_usage(signs_certificates=True), critical=True)
+            .add_extension(_subject_key_id(key.public_key()), critical=False)
             .sign(key, hashes.SHA256())
         )
         return cls(certificate, key)
 
     @classmethod
-    def load(cls, directory: Path) -> "Authority":
+    def load(cls, directory: Path) -> "CertificateAuthority":
         """Load `ca.crt` and `ca.key`.  Raises FileMissing, FileUnsafe, CertificateInvalid."""
-        check_present(directory / "ca.crt")
+        check_readable(directory / "ca.crt")
         check_private(directory / "ca.key")
         try:
             certificate = x509.load_pem_x509_certificate((directory / "ca.crt").read_bytes())
@@ -95,14 +95,14 @@ class Authority:
 
     def save(self, directory: Path) -> None:
         """Write `ca.crt` and `ca.key` (0600); make the directory if need be."""
-        make_directory(directory)
+        make_private_directory(directory)
         write_private(directory / "ca.key", _key_pem(self.key))
         write_public(directory / "ca.crt", self.pem)
         if self.before:
             write_public(directory / BEFORE, self.before)
 
     @property
-    def name(self) -> str:
+    def common_name(self) -> str:
         """The CA's common name, without its prefix."""
         (attribute,) = self.certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
         return str(attribute.value).removeprefix(_PREFIX)
@@ -112,52 +112,48 @@ class Authority:
         return self.certificate.public_bytes(serialization.Encoding.PEM)
 
     @property
-    def trusted(self) -> bytes:
+    def trusted_ca_pem(self) -> bytes:
         """The CA certificates that all machines must trust now."""
         return self.pem + self.before
 
-    def issue_node(self, node: str, hosts: Iterable[str], days: float = LEAF_DAYS) -> Leaf:
+    def issue_node(self, node: str, hosts: Iterable[str], days: float = LEAF_DAYS) -> LeafCertificate:
         """Issue a node's certificate, as a server at `hosts` and on localhost, and as a client."""
         return self.issue_peer(node, (*hosts, node, *_LOCAL), days)
 
-    def issue_peer(self, name: str, hosts: Iterable[str], days: float = LEAF_DAYS) -> Leaf:
+    def issue_peer(self, name: str, hosts: Iterable[str], days: float = LEAF_DAYS) -> LeafCertificate:
         """Issue a certificate for a server at exactly these `hosts`, and for a client."""
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-        return self._issue(_name(name), dict.fromkeys(hosts), usages, days)
+        return self._issue(_build_x509_name(name), dict.fromkeys(hosts), usages, days)
 
-    def issue_server(self, name: str, hosts: Iterable[str], days: float = LEAF_DAYS) -> Leaf:
+    def issue_server(self, name: str, hosts: Iterable[str], days: float = LEAF_DAYS) -> LeafCertificate:
         """Issue a certificate for a server only.  No server accepts it from a client."""
-        return self._issue(_name(name), hosts, [ExtendedKeyUsageOID.SERVER_AUTH], days)
+        return self._issue(_build_x509_name(name), hosts, [ExtendedKeyUsageOID.SERVER_AUTH], days)
 
-    def issue_client(self, name: str, days: float = LEAF_DAYS, *, unit: str = "") -> Leaf:
+    def issue_client(self, name: str, days: float = LEAF_DAYS, *, unit: str = "") -> LeafCertificate:
         """Issue a certificate for a client only, optionally with an organizational unit."""
-        return self._issue(_name(name, unit), (), [ExtendedKeyUsageOID.CLIENT_AUTH], days)
+        return self._issue(_build_x509_name(name, unit), (), [ExtendedKeyUsageOID.CLIENT_AUTH], days)
 
     def _issue(
-        self,
-        name: x509.Name,
-        hosts: Iterable[str],
-        usages: list[x509.ObjectIdentifier],
-        days: float,
-    ) -> Leaf:
+        self, name: x509.Name, hosts: Iterable[str], usages: list[x509.ObjectIdentifier], days: float
+    ) -> LeafCertificate:
         key = ec.generate_private_key(ec.SECP256R1())
         builder = (
-            _begin(name, self.certificate.subject, key.public_key(), days)
+            _new_certificate_builder(name, self.certificate.subject, key.public_key(), days)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(_usage(signs_certificates=False), critical=True)
+            .add_extension(_build_key_usage(signs_certificates=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
-            .add_extension(_key_id(key.public_key()), critical=False)
-            .add_extension(_issuer_id(self.key.public_key()), critical=False)
+            .add_extension(_subject_key_id(key.public_key()), critical=False)
+            .add_extension(_authority_key_id(self.key.public_key()), critical=False)
         )
-        names = [_general_name(host) for host in hosts]
+        names = [_build_alt_name(host) for host in hosts]
         if names:
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         certificate = builder.sign(self.key, hashes.SHA256())
         pem = certificate.public_bytes(serialization.Encoding.PEM)
-        return Leaf(pem, _key_pem(key), self.trusted)
+        return LeafCertificate(pem, _key_pem(key), self.trusted_ca_pem)
 
 
-def _begin(
+def _new_certificate_builder(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, days: float
 ) -> x509.CertificateBuilder:
     now = datetime.datetime.now(datetime.UTC)
@@ -172,19 +168,19 @@ def _begin(
     )
 
 
-def _name(common: str, unit: str = "") -> x509.Name:
+def _build_x509_name(common: str, unit: str = "") -> x509.Name:
     units = [x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, unit)] if unit else []
     return x509.Name([*units, x509.NameAttribute(NameOID.COMMON_NAME, common)])
 
 
-def _general_name(host: str) -> x509.GeneralName:
+def _build_alt_name(host: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:
         return x509.DNSName(host)
 
 
-def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
+def _build_key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=not signs_certificates,
         content_commitment=False,
@@ -198,17 +194,15 @@ def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
     )
 
 
-def _key_id(key: ec.EllipticCurvePublicKey) -> x509.SubjectKeyIdentifier:
+def _subject_key_id(key: ec.EllipticCurvePublicKey) -> x509.SubjectKeyIdentifier:
     return x509.SubjectKeyIdentifier.from_public_key(key)
 
 
-def _issuer_id(key: ec.EllipticCurvePublicKey) -> x509.AuthorityKeyIdentifier:
+def _authority_key_id(key: ec.EllipticCurvePublicKey) -> x509.AuthorityKeyIdentifier:
     return x509.AuthorityKeyIdentifier.from_issuer_public_key(key)
 
 
 def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
     return key.private_bytes(
-        serialization.Encoding.PEM,
-        serialization.PrivateFormat.PKCS8,
-        serialization.NoEncryption(),
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )

@@ -9,21 +9,21 @@ import time
 from pathlib import Path
 from typing import Final
 
-from flightmode.pki.files import private_text, write_private
+from flightmode.pki.private_files import read_private_text, write_private
 
 CHANGES: Final = "password-changes"
 """The name of the list, in the secrets directory."""
 
 
-def changes_in(directory: Path) -> list[str]:
+def read_password_changes(directory: Path) -> list[str]:
     """Return the lines, oldest first.  Raises FileUnsafe, FileMissing."""
     path = directory / CHANGES
-    return private_text(path).splitlines() if path.exists() else []
+    return read_private_text(path).splitlines() if path.exists() else []
 
 
-def note_change(directory: Path, name: str) -> bytes:
+def record_password_change(directory: Path, name: str) -> bytes:
     """Add a line, before the secret `name` is written.  Returns the whole list."""
     line = f"{time.strftime('%Y-%m-%d %H:%M UTC', time.gmtime())} {name} {secrets.token_hex(4)}"
-    content = "".join(f"{each}\n" for each in (*changes_in(directory), line)).encode()
+    content = "".join(f"{each}\n" for each in (*read_password_changes(directory), line)).encode()
     write_private(directory / CHANGES, content)
     return content

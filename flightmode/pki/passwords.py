@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import FileMissing
-from flightmode.pki.files import make_directory, private_text, write_private
+from flightmode.pki.private_files import make_private_directory, read_private_text, write_private
 
 HEARTBEAT_KEY: Final = "heartbeat"
 """The only secret that the witness shares with the database nodes."""
@@ -22,16 +22,16 @@ afterwards."""
 _BYTES: Final = 24
 
 
-def make_secrets(directory: Path, names: Iterable[str] = SECRETS) -> tuple[str, ...]:
+def create_missing_secrets(directory: Path, names: Iterable[str] = SECRETS) -> tuple[str, ...]:
     """Create the missing secrets, and return their names.  Existing ones are never changed."""
-    make_directory(directory)
+    make_private_directory(directory)
     made = tuple(name for name in names if not (directory / name).exists())
     for name in made:
-        write_private(directory / name, f"{new_secret()}\n")
+        write_private(directory / name, f"{generate_secret()}\n")
     return made
 
 
-def new_secret() -> str:
+def generate_secret() -> str:
     """Generate a random secret."""
     return secrets.token_urlsafe(_BYTES)
 
@@ -41,25 +41,25 @@ def read_secret(directory: Path, name: str) -> str:
 
     Raises FileUnsafe, or FileMissing if it is missing or is not a single word.
     """
-    value = private_text(directory / name)
+    value = read_private_text(directory / name)
     if len(value.split()) != 1 or not value.isprintable():
         raise FileMissing(f"{directory / name} must contain exactly one word")
     return value
 
 
-def old_and_new(directory: Path, name: str) -> tuple[str, str] | None:
+def read_old_and_new_password(directory: Path, name: str) -> tuple[str, str] | None:
     """Return both passwords of an unfinished change.  Raises like `read_secret`.
 
     A password that somebody has written into the secret's own file ends the change.
     """
     path = directory / f"{name}{BOTH}"
-    both = private_text(path).split() if path.exists() else []
+    both = read_private_text(path).split() if path.exists() else []
     if len(both) != 2 or read_secret(directory, name) not in both:
         return None
     return both[0], both[1]
 
 
-def accepted(directory: Path, name: str) -> tuple[str, ...]:
+def read_valid_passwords(directory: Path, name: str) -> tuple[str, ...]:
     """Return the valid passwords of a role, the current one first.  Raises like `read_secret`."""
-    both = old_and_new(directory, name) or ()
+    both = read_old_and_new_password(directory, name) or ()
     return tuple(dict.fromkeys((read_secret(directory, name), *both)))

@@ -14,7 +14,7 @@ RENEWAL: Final = "flightmode certs renew"
 
 
 @contextmanager
-def renewable(toml: Path) -> Iterator[None]:
+def add_renewal_hint(toml: Path) -> Iterator[None]:
     """Add this cluster's `--config` to the hint of a CertificateInvalid error.
 
     Only if the CA is beside `toml`.  Elsewhere, as on a node, the right path is unknown.
@@ -22,8 +22,6 @@ def renewable(toml: Path) -> Iterator[None]:
     try:
         yield
     except CertificateInvalid as wrong:
-        if wrong.hint_text in (wrong.hint, RENEWAL) and os.path.exists(
-            toml.parent / "ca" / "ca.key"
-        ):
+        if wrong.hint_text in (wrong.hint, RENEWAL) and os.path.exists(toml.parent / "ca" / "ca.key"):
             wrong.hint_text = f"{RENEWAL} --config {shlex.quote(str(toml))}"
         raise

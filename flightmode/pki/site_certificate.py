@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from flightmode.errors import SiteCertificateInvalid
-from flightmode.model.entry import is_covered
-from flightmode.model.text_file import decoded
+from flightmode.model.entry import is_covered_by_certificate
+from flightmode.model.text_file import decode_text_file
 
 _Key = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
 
@@ -27,7 +27,7 @@ _FROM_PKCS12: Final = "openssl pkcs12 -in FILE.pfx -nodes -out site.pem"
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class SiteCertificateFacts:
     """What identifies a certificate, and when it is valid."""
 
     fingerprint: str
@@ -36,93 +36,88 @@ class Facts:
     ends_wall_s: float
 
 
-def checked(text: bytes, domains: Iterable[str], wall_s: float) -> bytes:
+def validate_and_order_pem(text: bytes, domains: Iterable[str], wall_s: float) -> bytes:
     """Return the certificate, its chain and its key in PEM, in that order.
 
     The blocks of `text` may be in any order, with other text between them.  Roots, duplicates and
     expired links of the chain are left out.  Raises SiteCertificateInvalid, which never quotes
     `text`.
     """
-    blocks = _blocks(text)
-    certificates = list(dict.fromkeys(_certificate(*b) for b in blocks if b[0] == "CERTIFICATE"))
-    keys = [_key(*each) for each in blocks if each[0].endswith("PRIVATE KEY")]
+    blocks = _split_pem_blocks(text)
+    certificates = list(dict.fromkeys(_parse_certificate(*b) for b in blocks if b[0] == "CERTIFICATE"))
+    keys = [_parse_private_key(*each) for each in blocks if each[0].endswith("PRIVATE KEY")]
     if not certificates or not keys:
         lacks = "private key" if certificates else "certificate"
-        raise SiteCertificateInvalid(
-            f"it has no {lacks}. Put the certificate, its chain and its key into one file"
-        )
+        raise SiteCertificateInvalid(f"it has no {lacks}. Put the certificate, its chain and its key into one file")
     pairs = [(c, key) for c in certificates for key in keys if c.public_key() == key.public_key()]
     if not pairs:
         raise SiteCertificateInvalid(
-            "the private key belongs to none of the certificates. Use the key with which you "
-            "requested this certificate"
+            "the private key belongs to none of the certificates. Use the key with which you requested this certificate"
         )
     leaf, key = max(pairs, key=lambda pair: pair[0].not_valid_after_utc)
-    _check_names(leaf, domains)
+    _check_covers_domains(leaf, domains)
     _check_dates(leaf, wall_s)
-    chain = b"".join(each.public_bytes(Encoding.PEM) for each in _chain(leaf, certificates, wall_s))
+    chain = b"".join(each.public_bytes(Encoding.PEM) for each in _build_chain(leaf, certificates, wall_s))
     plain = serialization.NoEncryption()
     return chain + key.private_bytes(Encoding.PEM, serialization.PrivateFormat.PKCS8, plain)
 
 
-def facts_of(pem: bytes) -> Facts:
-    """Describe a result of `checked`."""
+def describe_certificate(pem: bytes) -> SiteCertificateFacts:
+    """Describe a result of `validate_and_order_pem`."""
     leaf = x509.load_pem_x509_certificate(pem)
     begins, ends = leaf.not_valid_before_utc, leaf.not_valid_after_utc
-    return Facts(leaf.fingerprint(hashes.SHA256()).hex(), begins.timestamp(), ends.timestamp())
+    return SiteCertificateFacts(leaf.fingerprint(hashes.SHA256()).hex(), begins.timestamp(), ends.timestamp())
 
 
-def _blocks(text: bytes) -> list[tuple[str, str]]:
+def _split_pem_blocks(text: bytes) -> list[tuple[str, str]]:
     """Return the label and the body of each PEM block."""
     try:
-        parts = _BEGIN.split(decoded(text))[1:]
+        parts = _BEGIN.split(decode_text_file(text))[1:]
     except ValueError:
         # Only the text between the blocks can be in another encoding.
         parts = _BEGIN.split(text.decode("latin-1"))[1:]
     if not parts:
         raise SiteCertificateInvalid(
-            "it is not in PEM: no line begins with -----BEGIN. Convert a .pfx or .p12 file first",
-            hint=_FROM_PKCS12,
+            "it is not in PEM: no line begins with -----BEGIN. Convert a .pfx or .p12 file first", hint=_FROM_PKCS12
         )
     blocks = []
     for label, rest in zip(parts[::2], parts[1::2], strict=True):
         body, end, _ = rest.partition(f"-----END {label}-----")
         if not end:
-            raise _damaged(label)
+            raise _build_damaged_error(label)
         blocks.append((label, body))
     return blocks
 
 
-def _damaged(label: str) -> SiteCertificateInvalid:
+def _build_damaged_error(label: str) -> SiteCertificateInvalid:
     return SiteCertificateInvalid(f"a block {label} is cut off or damaged. Copy it again")
 
 
-def _der(body: str) -> bytes:
+def _decode_pem_body(body: str) -> bytes:
     return base64.b64decode(_LINE_ENDS.sub("", body), validate=True)
 
 
-def _certificate(label: str, body: str) -> x509.Certificate:
+def _parse_certificate(label: str, body: str) -> x509.Certificate:
     try:
-        certificate = x509.load_der_x509_certificate(_der(body))
+        certificate = x509.load_der_x509_certificate(_decode_pem_body(body))
         # These two are parsed only when they are read.
         _ = certificate.extensions, certificate.public_key()
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension):
-        raise _damaged(label) from None
+        raise _build_damaged_error(label) from None
     return certificate
 
 
-def _key(label: str, body: str) -> _Key:
+def _parse_private_key(label: str, body: str) -> _Key:
     if "ENCRYPTED" in label or ",ENCRYPTED" in body:
         raise SiteCertificateInvalid(
-            "the private key has a password, and nobody can type it when a machine starts. "
-            "Remove the password"
+            "the private key has a password, and nobody can type it when a machine starts. Remove the password"
         )
     if label.startswith("OPENSSH"):
         raise SiteCertificateInvalid("the private key is one for SSH. Use the certificate's key")
     try:
-        key = serialization.load_der_private_key(_der(body), None)
+        key = serialization.load_der_private_key(_decode_pem_body(body), None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
-        raise _damaged(label) from None
+        raise _build_damaged_error(label) from None
     if isinstance(key, ec.EllipticCurvePrivateKey):
         return key
     if isinstance(key, rsa.RSAPrivateKey) and key.key_size >= _LEAST_RSA_BITS:
@@ -133,7 +128,7 @@ def _key(label: str, body: str) -> _Key:
     )
 
 
-def _names(certificate: x509.Certificate) -> list[str]:
+def _dns_names(certificate: x509.Certificate) -> list[str]:
     """Return its DNS names.  Browsers ignore the common name."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
@@ -142,23 +137,20 @@ def _names(certificate: x509.Certificate) -> list[str]:
     return [each.lower() for each in names.value.get_values_for_type(x509.DNSName)]
 
 
-def _check_names(leaf: x509.Certificate, domains: Iterable[str]) -> None:
-    names = _names(leaf)
-    missing = [each for each in domains if not is_covered(each, names)]
+def _check_covers_domains(leaf: x509.Certificate, domains: Iterable[str]) -> None:
+    names = _dns_names(leaf)
+    missing = [each for each in domains if not is_covered_by_certificate(each, names)]
     if missing:
         has = ", ".join(names) or "no DNS name"
         raise SiteCertificateInvalid(
-            f"the certificate is not valid for {', '.join(missing)}. It is for {has}. Get one "
-            "for all of entry.domains"
+            f"the certificate is not valid for {', '.join(missing)}. It is for {has}. Get one for all of entry.domains"
         )
 
 
 def _check_dates(leaf: x509.Certificate, wall_s: float) -> None:
     begins, ends = leaf.not_valid_before_utc, leaf.not_valid_after_utc
     if ends.timestamp() <= wall_s:
-        raise SiteCertificateInvalid(
-            f"the certificate expired on {ends:%Y-%m-%d at %H:%M} UTC. Get a new one"
-        )
+        raise SiteCertificateInvalid(f"the certificate expired on {ends:%Y-%m-%d at %H:%M} UTC. Get a new one")
     if begins.timestamp() > wall_s + _CLOCKS_DIFFER_S:
         raise SiteCertificateInvalid(
             f"the certificate is not valid before {begins:%Y-%m-%d at %H:%M} UTC. Wait until "
@@ -166,11 +158,11 @@ def _check_dates(leaf: x509.Certificate, wall_s: float) -> None:
         )
 
 
-def _chain(
+def _build_chain(
     leaf: x509.Certificate, certificates: Sequence[x509.Certificate], wall_s: float
 ) -> list[x509.Certificate]:
     """Return the leaf, and after each certificate the one that has signed it."""
-    others = [each for each in certificates if each != leaf and not _names(each)]
+    others = [each for each in certificates if each != leaf and not _dns_names(each)]
     valid = [each for each in others if each.not_valid_after_utc.timestamp() > wall_s]
     if others and not any(_has_signed(each, leaf) for each in (leaf, *valid)):
         raise SiteCertificateInvalid(

@@ -24,7 +24,7 @@ _ROUNDS: Final = 3
 """A handshake needs fewer exchanges than this."""
 
 
-def find_pin(pem: bytes, host: str, roots: str) -> bytes:
+def certificate_to_pin(pem: bytes, host: str, roots: str) -> bytes:
     """Return the certificate itself in PEM, or nothing if `roots` vouch for it.
 
     `pem` is a result of `site_certificate.checked`.  Raises SiteCertificateInvalid if the probes
@@ -32,7 +32,7 @@ def find_pin(pem: bytes, host: str, roots: str) -> bytes:
     """
     if not _try_handshake(pem, host, roots, has_public_roots=False):
         return b""
-    leaf, why = x509.load_pem_x509_certificate(pem), find_distrust(pem, host, roots)
+    leaf, why = x509.load_pem_x509_certificate(pem), find_distrust_reason(pem, host, roots)
     # Only public authorities enter their certificates into the logs of Certificate Transparency.
     oids = [each.oid for each in leaf.extensions]
     if why and ExtensionOID.PRECERT_SIGNED_CERTIFICATE_TIMESTAMPS in oids:
@@ -49,7 +49,7 @@ def find_pin(pem: bytes, host: str, roots: str) -> bytes:
     return pin
 
 
-def find_distrust(pem: bytes, host: str, roots: str) -> str:
+def find_distrust_reason(pem: bytes, host: str, roots: str) -> str:
     """Return why a browser that also has `roots` would refuse the certificate, or ""."""
     return _try_handshake(pem, host, roots, has_public_roots=True)
 
@@ -75,7 +75,7 @@ def _try_handshake(pem: bytes, host: str, roots: str, *, has_public_roots: bool)
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
     try:
         client = trust.wrap_bio(down, up, server_hostname=host)
-        server = _build_server(pem).wrap_bio(up, down, server_side=True)
+        server = _build_server_context(pem).wrap_bio(up, down, server_side=True)
         for _ in range(_ROUNDS):
             with suppress(ssl.SSLWantReadError):
                 client.do_handshake()
@@ -89,13 +89,11 @@ def _try_handshake(pem: bytes, host: str, roots: str, *, has_public_roots: bool)
     return "the handshake does not end"
 
 
-def _build_server(pem: bytes) -> ssl.SSLContext:
+def _build_server_context(pem: bytes) -> ssl.SSLContext:
     """`ssl` reads a key only from a file.  There it gets a password that nobody keeps."""
     password, server = secrets.token_hex(32).encode(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     key = serialization.load_pem_private_key(pem, None).private_bytes(
-        Encoding.PEM,
-        serialization.PrivateFormat.PKCS8,
-        serialization.BestAvailableEncryption(password),
+        Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.BestAvailableEncryption(password)
     )
     chain = (each.public_bytes(Encoding.PEM) for each in x509.load_pem_x509_certificates(pem))
     with tempfile.TemporaryDirectory() as room:

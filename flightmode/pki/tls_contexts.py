@@ -4,7 +4,7 @@ import ssl
 from pathlib import Path
 
 from flightmode.errors import CertificateInvalid, FlightmodeError
-from flightmode.pki.files import APPS, check_present, check_private
+from flightmode.pki.private_files import APPS, check_private, check_readable
 
 
 def server_context(directory: Path, stem: str = "node", *, client_required: bool) -> ssl.SSLContext:
@@ -13,7 +13,7 @@ def server_context(directory: Path, stem: str = "node", *, client_required: bool
     Without `client_required`, a client certificate is optional.
     Raises FileMissing, FileUnsafe, CertificateInvalid.
     """
-    context = _context(ssl.PROTOCOL_TLS_SERVER, directory, stem)
+    context = _build_checked_context(ssl.PROTOCOL_TLS_SERVER, directory, stem)
     if (directory / APPS).exists():
         context.load_verify_locations(cafile=directory / APPS)
     context.verify_mode = ssl.CERT_REQUIRED if client_required else ssl.CERT_OPTIONAL
@@ -25,10 +25,10 @@ def client_context(directory: Path, stem: str = "node") -> ssl.SSLContext:
 
     Raises FileMissing, FileUnsafe, CertificateInvalid.
     """
-    return _context(ssl.PROTOCOL_TLS_CLIENT, directory, stem)
+    return _build_checked_context(ssl.PROTOCOL_TLS_CLIENT, directory, stem)
 
 
-class ClientFiles:
+class ReloadingClientTls:
     """A client's TLS context for a long-running process, whose certificates may be renewed."""
 
     def __init__(self, directory: Path, stem: str) -> None:
@@ -36,7 +36,7 @@ class ClientFiles:
         self._context: ssl.SSLContext | None = None
         self._files: list[tuple[int, int]] = []
 
-    def context(self) -> ssl.SSLContext:
+    def current_context(self) -> ssl.SSLContext:
         """Return the context with the certificates that are in the files now.
 
         While the files are being replaced, the previous one serves.
@@ -53,30 +53,30 @@ class ClientFiles:
         return self._context
 
 
-def hasty_context(directory: Path, stem: str = "node") -> ssl.SSLContext:
+def fast_client_context(directory: Path, stem: str = "node") -> ssl.SSLContext:
     """Like `client_context`, but faster, because it doesn't validate our own certificate.
 
     A caller that gets no answer should run `check_certificate`.
     Raises FileMissing, FileUnsafe, CertificateInvalid.
     """
-    check_present(directory / f"{stem}.crt")
-    check_present(directory / "ca.crt")
+    check_readable(directory / f"{stem}.crt")
+    check_readable(directory / "ca.crt")
     check_private(directory / f"{stem}.key")
     try:
-        return _loaded(ssl.PROTOCOL_TLS_CLIENT, directory, stem)
+        return _load_context(ssl.PROTOCOL_TLS_CLIENT, directory, stem)
     except (ssl.SSLError, CertificateInvalid):
         return client_context(directory, stem)
 
 
-def _context(protocol: int, directory: Path, stem: str) -> ssl.SSLContext:
-    # Imported here: it takes a while to load, and `hasty_context` does without.
-    from flightmode.pki.validity import check_certificate
+def _build_checked_context(protocol: int, directory: Path, stem: str) -> ssl.SSLContext:
+    # Imported here: it takes a while to load, and `fast_client_context` does without.
+    from flightmode.pki.certificate_checks import check_certificate
 
     check_certificate(directory, stem)
-    return _loaded(protocol, directory, stem)
+    return _load_context(protocol, directory, stem)
 
 
-def _loaded(protocol: int, directory: Path, stem: str) -> ssl.SSLContext:
+def _load_context(protocol: int, directory: Path, stem: str) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.load_verify_locations(cafile=directory / "ca.crt")

@@ -1,7 +1,7 @@
 """The default settings that follow the machine's memory.  Pure."""
 
 
-def for_memory(memory_mb: int | None) -> dict[str, str]:
+def settings_for_memory(memory_mb: int | None) -> dict[str, str]:
     """Return settings that a reload applies, so a machine of another size needs no restart.
 
     Three autovacuum workers may each take `maintenance_work_mem`.

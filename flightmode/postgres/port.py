@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import FenceView, Role, Server
-from flightmode.model.survey import Readiness
+from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresView
+from flightmode.model.readiness_survey import NodeReadiness
 
 PROBE_S: Final = 1.5
 """How long a probe may take."""
@@ -38,7 +38,7 @@ class StartCommand:
 class SelfTest(Protocol):
     """Checks of the server that run now and then, not at each observation."""
 
-    async def readiness(self, proxies: tuple[str, ...]) -> Readiness:
+    async def readiness(self, proxies: tuple[str, ...]) -> NodeReadiness:
         """Check what the server needs to become the primary.
 
         `proxies` are the client addresses to look for.  Takes a few milliseconds per database, for
@@ -49,23 +49,23 @@ class SelfTest(Protocol):
 class Postgres(Protocol):
     """The local PostgreSQL server and its data directory."""
 
-    async def observe(self, fence: FenceView) -> Server:
+    async def observe(self, fence: FenceView) -> PostgresView:
         """Return the server's current state.
 
-        Never raises for a sick server: `Server.run` shows that.
+        Never raises for a sick server: `PostgresView.run` shows that.
 
         Takes at most 0.5 s.  A running server that doesn't answer is STARTING, or SILENT if it has
         answered since its start.  Cheap enough for 20 calls a second: it runs one query on an open
         connection.  Control data is cached, and read only while the server is stopped.
         """
 
-    async def greet(self) -> None:
+    async def check_connection(self) -> None:
         """Connect and query as `observe` does, and discard the answer.
 
         Raises ServerSilent, ServerUnwilling.
         """
 
-    async def probe(self) -> None:
+    async def probe_write(self) -> None:
         """Open a new connection to the running primary, and flush a small write.
 
         Takes at most `PROBE_S`.  Raises ServerDeaf if it gets no connection in that time,
@@ -73,13 +73,13 @@ class Postgres(Protocol):
         ServerUnwilling if the server refuses.
         """
 
-    async def configure(self, role: Role, *, following: str | None, admit: bool) -> StartCommand:
+    async def write_start_config(self, role: PostgresRole, *, following: str | None, admit: bool) -> StartCommand:
         """Write postgresql.conf, pg_hba.conf and standby.signal for a start in this role.
 
         `following` is the member that a standby streams from, or None.  A primary keeps the
         synchronous_standby_names that `set_sync_names` set last.  With `admit` False, only our own
         roles may connect (S8).  If PostgreSQL rejects a setting, the previous settings stay and
-        `Server.refused_settings` reports it.  Raises PostgresError, or SettingsRefused if there are
+        `PostgresView.refused_settings` reports it.  Raises PostgresError, or SettingsRefused if there are
         no previous settings.
         """
 
@@ -105,7 +105,7 @@ class Postgres(Protocol):
         """Set synchronous_standby_names (`ANY 1 ("a")`, or empty),
         and prove that it is in force (S2).
 
-        Returns a position after which every commit is certain to wait.  `Server.sync_since` shows
+        Returns a position after which every commit is certain to wait.  `PostgresView.sync_since` shows
         it too.  The proof has two steps.  A connection opened after the reload sees the new value.
         Then a CHECKPOINT shows that the checkpointer has gone round its main loop: it owns the
         shared flag that committing backends read (syncrep.c, SyncRepUpdateSyncStandbysDefined).
@@ -114,17 +114,17 @@ class Postgres(Protocol):
         for a lost standby may hold all other connections.  Raises PostgresError if the proof fails.
         """
 
-    async def admit(self) -> None:
+    async def admit_clients(self) -> None:
         """Let clients in: render pg_hba.conf open and reload."""
 
-    async def prepare(self, slots: tuple[str, ...]) -> None:
+    async def prepare_primary(self, slots: tuple[str, ...]) -> None:
         """On a primary, create our roles (replication, rewind, monitor) and exactly these slots.
 
         May be repeated.  Inactive slots of members that are not in the list are dropped.
         """
 
     async def apply_settings(self) -> None:
-        """Write the configured settings and reload.  `Server.pending_restart` shows what must wait.
+        """Write the configured settings and reload.  `PostgresView.pending_restart` shows what must wait.
 
         Raises SettingsRefused if PostgreSQL rejects a setting.  Then the access rules take effect,
         but the previous settings stay, also when `detach`, `follow` or `set_sync_names` write the
@@ -134,7 +134,7 @@ class Postgres(Protocol):
     async def checkpoint(self) -> None:
         """CHECKPOINT, as fast as possible."""
 
-    async def settle(self, within_s: float, held: Callable[[], bool] = lambda: False) -> None:
+    async def wait_for_transactions(self, within_s: float, held: Callable[[], bool] = lambda: False) -> None:
         """Wait until no client has been in a transaction for `QUIET_S`; at most `within_s`.
 
         `held` says whether the proxies hold all their clients.  Then one quiet look is enough.
@@ -147,7 +147,7 @@ class Postgres(Protocol):
         Returns whether one of those is there.
         """
 
-    async def has_ended_its_wal(self) -> bool:
+    async def has_shutdown_checkpoint(self) -> bool:
         """Whether a stopping server has written its shutdown checkpoint.
 
         After that it only sends and archives WAL.
@@ -169,10 +169,10 @@ class Postgres(Protocol):
         """Close connections and end child processes.  The server keeps running."""
 
 
-class Refilling(Protocol):
+class WalRefiller(Protocol):
     """Gets the WAL that a standby lacks from the backups."""
 
-    async def refill(self, member: str) -> None:
+    async def fetch_missing_wal(self, member: str) -> None:
         """Fetch the missing WAL while PostgreSQL is down,
         so that it can stream from `member` again.
 

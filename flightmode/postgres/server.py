@@ -14,47 +14,47 @@ from flightmode.errors import (
     AgentOutdated,
     DataUnreadable,
     PostgresError,
+    ServerRefusedConnection,
     ServerSilent,
-    ServerUnwilling,
     SyncNamesUnproven,
 )
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import FenceView, Role, Run, Server
+from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView
 from flightmode.postgres import new_primary, roles, settings
 from flightmode.postgres.conf import standby_minimums
-from flightmode.postgres.conf.file import ConfFile, Reread
-from flightmode.postgres.conf.hba import Access
-from flightmode.postgres.conf.login_repair import Mending
+from flightmode.postgres.conf.conf_file import ConfFile, ConfigRereader
+from flightmode.postgres.conf.hba import HbaFile
+from flightmode.postgres.conf.login_repair import LoginRepair
 from flightmode.postgres.datadir import create as copying
 from flightmode.postgres.datadir import rewind_wal, timeline_history
-from flightmode.postgres.datadir.free_space import RoomKept, is_outdated
-from flightmode.postgres.datadir.offline_state import DataReader
-from flightmode.postgres.health import status
-from flightmode.postgres.health.audit import EVERY_S, Audit, against_files, audit
-from flightmode.postgres.health.probe import DeepProbe
-from flightmode.postgres.health.without_fence import unguarded
+from flightmode.postgres.datadir.free_space import FreeSpaceCache, is_wal_limit_outdated
+from flightmode.postgres.datadir.offline_state import DataDirReader
+from flightmode.postgres.health import parse_status
+from flightmode.postgres.health.settings_audit import EVERY_S, SettingsAudit, audit_settings, query_conf_file_errors
+from flightmode.postgres.health.without_fence import observe_unfenced_server
+from flightmode.postgres.health.write_probe import DeepProbe
 from flightmode.postgres.port import AT_ONCE_S, StartCommand
-from flightmode.postgres.settings import Changing, PostgresConfig
+from flightmode.postgres.settings import PostgresConfig, ReplicationSettings
 from flightmode.postgres.sql import drain, queries
 from flightmode.postgres.sql.connection import (
     Connection,
     abort,
-    fetch,
-    is_at_home,
-    local,
-    reason_of,
+    fetch_rows,
+    is_on_postgres_database,
+    local_connection,
+    login_refusal_reason,
 )
-from flightmode.postgres.sql.end_blocking_queries import Readers
-from flightmode.postgres.sql.login_sqlstate import is_full
-from flightmode.postgres.sql.observer_session import Opening
+from flightmode.postgres.sql.end_blocking_queries import PromotionUnblocker
+from flightmode.postgres.sql.login_sqlstate import is_out_of_connections
+from flightmode.postgres.sql.observer_session import PendingConnection
 from flightmode.postgres.system import commands, files, password_files, postmaster
-from flightmode.postgres.system.environment import environment_of
-from flightmode.postgres.system.nonblocking_reads import WITHIN_S, Disk
-from flightmode.postgres.system.nonblocking_writes import Writing
+from flightmode.postgres.system.environment import server_environment
+from flightmode.postgres.system.nonblocking_reads import WITHIN_S, NonblockingReader
+from flightmode.postgres.system.nonblocking_writes import NonblockingWriter
 from flightmode.postgres.system.port_check import check_port_free
-from flightmode.postgres.system.threads import in_thread
-from flightmode.postgres.wal.copy_logical_slots import bring
-from flightmode.postgres.wal.logical_slots import drop_beyond_wal
+from flightmode.postgres.system.threads import run_in_thread
+from flightmode.postgres.wal.copy_logical_slots import copy_missing_slots
+from flightmode.postgres.wal.logical_slots import drop_slots_ahead_of_wal
 
 _LOOK_S = 0.4
 _ACT_S = 5.0
@@ -64,7 +64,7 @@ _LET_IN_S = 2.0
 
 
 @dataclass(frozen=True, slots=True)
-class _Proof:
+class _SyncProof:
     """Proof that every commit after `since` waits for `names`, until the postmaster restarts."""
 
     names: tuple[str, ...]
@@ -75,133 +75,134 @@ class _Proof:
 class PostgresServer:
     """Implements `port.Postgres`."""
 
-    def __init__(self, config: PostgresConfig, reread: Reread | None = None) -> None:
+    def __init__(self, config: PostgresConfig, reread: ConfigRereader | None = None) -> None:
         """`reread` reads flightmode.toml again.  With None, the configuration never changes."""
         self._config, self._reread = config, reread
-        self._data = DataReader(config)
-        self._disk_of_data = Disk()
-        self._room = RoomKept(config.data_dir, self._disk_of_data)
+        self._data = DataDirReader(config)
+        self._disk_of_data = NonblockingReader()
+        self._room = FreeSpaceCache(config.data_dir, self._disk_of_data)
         self._admitted = True
         """Whether the last pg_hba.conf that we wrote admits clients.  Used while the disk hangs."""
         self._looking: Connection | None = None
-        self._opening = Opening(config)
+        self._opening = PendingConnection(config)
         self._deep = DeepProbe(config)
-        self._readers = Readers(config)
-        self._access = Access(config)
+        self._readers = PromotionUnblocker(config)
+        self._access = HbaFile(config)
         self._conf = ConfFile(config)
-        self._writing = Writing()
-        self._mending = Mending(self._mend)
+        self._writing = NonblockingWriter()
+        self._mending = LoginRepair(self._repair_settings)
         self._answered = ""
         """The start time of the postmaster that last answered."""
-        self._proof: _Proof | None = None
+        self._proof: _SyncProof | None = None
         self._prepared = ""
-        self._histories = timeline_history.Cache(config.data_dir)
+        self._histories = timeline_history.TimelineHistoryCache(config.data_dir)
         self._audited_s = -1e9
-        self._audit = Audit()
+        self._audit = SettingsAudit()
 
     # ---------------------------------------------------------------- looking
 
-    async def observe(self, fence: FenceView) -> Server:
-        room = await self._room.look()
+    async def observe(self, fence: FenceView) -> PostgresView:
+        room = await self._room.read()
         down = fence.reachable and not fence.running
-        seen = await (self._stopped(fence) if down else self._running(fence))
+        seen = await (self._observe_stopped(fence) if down else self._observe_running(fence))
         return replace(seen, disk_free=room.free, replaced=room.replaced)
 
-    async def greet(self) -> None:
-        await self._look()
+    async def check_connection(self) -> None:
+        await self._run_observe_query()
 
-    async def probe(self) -> None:
-        await self._deep.once()
+    async def probe_write(self) -> None:
+        await self._deep.run()
 
-    async def _stopped(self, fence: FenceView) -> Server:
-        await self._opening.drop()
-        await self._drop()
+    async def _observe_stopped(self, fence: FenceView) -> PostgresView:
+        await self._opening.cancel()
+        await self._drop_connection()
         self._answered = ""
         if not fence.tree_empty:
-            return Server(Run.DYING)
+            return PostgresView(PostgresRunState.DYING)
         with suppress(DataUnreadable, OSError):
-            await self._disk_of_data.ask("its log", self._conf.ended)
+            await self._disk_of_data.read("its log", self._conf.note_server_stopped)
         try:
             data = await self._data.read()
             if data is None:
-                return Server(Run.ABSENT)
-            read = partial(timeline_history.read, self._config.data_dir, data.timeline)
-            known = await self._disk_of_data.ask("the history", read)
+                return PostgresView(PostgresRunState.ABSENT)
+            read = partial(timeline_history.read_history, self._config.data_dir, data.timeline)
+            known = await self._disk_of_data.read("the history", read)
         except (DataUnreadable, OSError):
             # A dead disk returns errors.  Report STOPPED, so that the other nodes learn of it.
-            return Server(Run.STOPPED)
+            return PostgresView(PostgresRunState.STOPPED)
         said = self._conf.last_words
-        return Server(Run.STOPPED, data, known, data.position, last_words=said)
+        return PostgresView(PostgresRunState.STOPPED, data, known, data.position, last_words=said)
 
-    async def _running(self, fence: FenceView) -> Server:
+    async def _observe_running(self, fence: FenceView) -> PostgresView:
         proof = self._proof
         try:
-            answer = await self._look()
+            answer = await self._run_observe_query()
         except ServerSilent:
-            await self._drop()
-            return Server(Run.SILENT if self._answered else Run.STARTING)
-        except ServerUnwilling as refusal:
-            await self._drop()
+            await self._drop_connection()
+            return PostgresView(PostgresRunState.SILENT if self._answered else PostgresRunState.STARTING)
+        except ServerRefusedConnection as refusal:
+            await self._drop_connection()
             if not fence.running:
-                return await unguarded(self._config, self._disk_of_data, self._data)
-            self._mending.begin()
+                return await observe_unfenced_server(self._config, self._disk_of_data, self._data)
+            self._mending.start()
             # A server that is only out of connections still serves, and is not recovering.
-            serves = bool(self._answered) and is_full(refusal.sqlstate)
-            return Server(Run.SILENT if serves else Run.STARTING, last_words=reason_of(refusal))
-        is_new, self._answered = not self._answered, status.started(answer)
-        await self._audit_now_and_then()
-        received, newest = await self._timelines(status.alone(answer))
-        seen = status.server(answer, self._config, self._histories.read, received)
+            serves = bool(self._answered) and is_out_of_connections(refusal.sqlstate)
+            return PostgresView(
+                PostgresRunState.SILENT if serves else PostgresRunState.STARTING,
+                last_words=login_refusal_reason(refusal),
+            )
+        is_new, self._answered = not self._answered, parse_status.postmaster_start_time(answer)
+        await self._audit_settings_if_due()
+        received, newest = await self._read_standby_timelines(parse_status.parse_detached_standby(answer))
+        seen = parse_status.parse_server_state(answer, self._config, self._histories.read, received)
         if is_new:
-            came_up = partial(self._conf.came_up, waits=bool(seen.pending_restart))
+            came_up = partial(self._conf.note_server_started, waits=bool(seen.pending_restart))
             with suppress(DataUnreadable, OSError):
-                await self._disk_of_data.ask("its log", came_up)
-        if proof is self._proof and self._proven(seen.sync_names) is None:
+                await self._disk_of_data.read("its log", came_up)
+        if proof is self._proof and self._sync_proven_since(seen.sync_names) is None:
             # The names changed, so some commits did not wait for the proven standbys (S2).
             self._proof = None
         return replace(
             seen,
-            sync_since=self._proven(seen.sync_names),
-            admits_clients=await self._admits_now(status.loaded_wall_s(answer)),
+            sync_since=self._sync_proven_since(seen.sync_names),
+            admits_clients=await self._is_admitting_clients(parse_status.conf_loaded_wall_s(answer)),
             lowered_commit=self._audit.lowered_commit,
             unfit_locales=self._audit.unfit_locales,
             oldest_wal=self._audit.oldest_wal,
             stray_settings=self._audit.stray_settings,
-            refused_settings=tuple(
-                dict.fromkeys((*self._conf.refused, *self._access.refused, *self._audit.in_files))
-            ),
-            taken_out=self._conf.last_word.taken_out,
+            refused_settings=tuple(dict.fromkeys((*self._conf.refused, *self._access.refused, *self._audit.in_files))),
+            taken_out=self._conf.last_word.removed_settings,
             outgrown=self._audit.outgrown and self._audit.started == self._answered,
             prepared=self._is_prepared(seen.run),
             newest_timeline=newest,
         )
 
-    def _is_prepared(self, run: Run) -> bool:
-        at_home = self._looking is not None and is_at_home(self._looking)
+    def _is_prepared(self, run: PostgresRunState) -> bool:
+        at_home = self._looking is not None and is_on_postgres_database(self._looking)
         return at_home and self._prepared == f"{self._answered} {run}"
 
-    async def _look(self) -> str:
+    async def _run_observe_query(self) -> str:
         """Run the observation query on the open connection, or on a new one if that was closed.
 
         Raises ServerSilent, ServerUnwilling.
         """
-        if self._looking is not None and not is_at_home(self._looking):
-            await self._drop()
+        if self._looking is not None and not is_on_postgres_database(self._looking):
+            await self._drop_connection()
         if self._looking is not None:
             try:
-                return str((await fetch(self._looking, queries.OBSERVE, within_s=_LOOK_S))[0][0])
-            except ServerUnwilling:
-                await self._drop()
-        self._looking = await self._opening.get(_LOOK_S)
-        return str((await fetch(self._looking, queries.OBSERVE, within_s=_LOOK_S))[0][0])
+                return str((await fetch_rows(self._looking, queries.OBSERVE, within_s=_LOOK_S))[0][0])
+            except ServerRefusedConnection:
+                await self._drop_connection()
+        self._looking = await self._opening.await_connection(_LOOK_S)
+        return str((await fetch_rows(self._looking, queries.OBSERVE, within_s=_LOOK_S))[0][0])
 
-    async def _drop(self) -> None:
+    async def _drop_connection(self) -> None:
         if self._looking is not None:
             abort(self._looking)
             await self._looking.close()
             self._looking = None
 
-    async def _timelines(self, alone: status.Alone | None) -> tuple[int, int]:
+    async def _read_standby_timelines(self, alone: parse_status.DetachedStandby | None) -> tuple[int, int]:
         """Return the WAL's and the newest timeline of a standby without a receiver; 0: unknown.
 
         The control file only shows a new timeline after the next restartpoint.
@@ -209,188 +210,184 @@ class PostgresServer:
         if alone is None:
             return 0, 0
         data_dir = self._config.data_dir
-        ask = partial(timeline_history.on_standby, data_dir, alone.position, alone.segment_bytes)
+        ask = partial(timeline_history.read_standby_timelines, data_dir, alone.position, alone.segment_bytes)
         try:
-            return await self._disk_of_data.ask("the names of the WAL", ask)
+            return await self._disk_of_data.read("the names of the WAL", ask)
         except DataUnreadable:
             return 0, 0
 
-    def _proven(self, names: tuple[str, ...]) -> Lsn | None:
+    def _sync_proven_since(self, names: tuple[str, ...]) -> Lsn | None:
         proof = self._proof
         fits = proof is not None and (proof.names, proof.started) == (names, self._answered)
         return proof.since if proof is not None and fits else None
 
-    async def _admits_now(self, loaded_wall_s: float) -> bool:
+    async def _is_admitting_clients(self, loaded_wall_s: float) -> bool:
         try:
-            return await self._disk_of_data.ask(
-                "pg_hba", partial(self._access.admits, loaded_wall_s)
-            )
+            return await self._disk_of_data.read("pg_hba", partial(self._access.admits_clients, loaded_wall_s))
         except DataUnreadable:
             return self._admitted
 
-    async def _audit_now_and_then(self) -> None:
+    async def _audit_settings_if_due(self) -> None:
         now_s = time.monotonic()
         if self._looking is None or now_s - self._audited_s < EVERY_S:
             return
         # Count a failed audit too, or a stalled disk would delay every observation.
         self._audited_s = now_s
         try:
-            self._audit = await audit(self._looking, self._config, self._answered, _LOOK_S)
-            await self._writing.at_once("the passwords", self._renew_passwords, WITHIN_S)
-            as_made = partial(roles.are_as_made, self._config, dict(self._audit.roles))
-            if not await self._disk_of_data.ask("its roles", as_made):
+            self._audit = await audit_settings(self._looking, self._config, self._answered, _LOOK_S)
+            await self._writing.write_with_timeout("the passwords", self._rewrite_password_file, WITHIN_S)
+            as_made = partial(roles.are_roles_intact, self._config, dict(self._audit.roles))
+            if not await self._disk_of_data.read("its roles", as_made):
                 self._prepared = ""
-            if await self._disk_of_data.ask("its rules of access", self._access.waits):
-                await self._writing.at_once("the access rules", self._take_up_rules, WITHIN_S)
+            if await self._disk_of_data.read("its rules of access", self._access.waits):
+                await self._writing.write_with_timeout("the access rules", self._apply_hba_rules, WITHIN_S)
                 await self._reload()
-            ask = partial(is_outdated, self._config.data_dir)
-            if await self._disk_of_data.ask("how much WAL slots may hold", ask):
-                await self._change(lambda as_before: as_before, WITHIN_S)
+            ask = partial(is_wal_limit_outdated, self._config.data_dir)
+            if await self._disk_of_data.read("how much WAL slots may hold", ask):
+                await self._rewrite_conf_and_reload(lambda as_before: as_before, WITHIN_S)
         except (DataUnreadable, OSError):
             return
         except PostgresError:
-            await self._drop()
+            await self._drop_connection()
 
     # ---------------------------------------------------------------- settings
 
-    async def configure(self, role: Role, *, following: str | None, admit: bool) -> StartCommand:
-        await self._writing.over()
+    async def write_start_config(self, role: PostgresRole, *, following: str | None, admit: bool) -> StartCommand:
+        await self._writing.wait_for_pending_write()
         self._conf.floors = {}
         check = partial(check_port_free, on_all=self._config.listens_anywhere)
-        await in_thread(check, self._config.host, self._config.port)
-        await in_thread(postmaster.make_place, self._config)
-        await self._conf.judge()
+        await run_in_thread(check, self._config.host, self._config.port)
+        await run_in_thread(postmaster.create_runtime_dirs, self._config)
+        await self._conf.validate_settings()
         if self._conf.refused and not self._conf.path.exists():
-            raise self._conf.not_taken(self._conf.refused)
+            raise self._conf.build_refusal_error(self._conf.refused)
         async with self._conf.writing:
-            await in_thread(self._configure, role, following, admit)
+            await run_in_thread(self._write_config_files, role, following, admit)
         self._admitted = admit
-        if role is Role.STANDBY:
-            await in_thread(rewind_wal.forget, self._config.data_dir)
+        if role is PostgresRole.STANDBY:
+            await run_in_thread(rewind_wal.remove_saved_segments, self._config.data_dir)
             if following is not None:
-                await bring(self._config, following)
-            self._conf.floors = await standby_minimums.of(self._config)
-            await in_thread(self._conf.write, Changing(following, ()))
+                await copy_missing_slots(self._config, following)
+            self._conf.floors = await standby_minimums.read_unmet_minimums(self._config)
+            await run_in_thread(self._conf.write, ReplicationSettings(following, ()))
         self._proof = None
-        await in_thread(self._conf.begins)
+        await run_in_thread(self._conf.note_server_starting)
         config = self._config
         return StartCommand(
-            argv=commands.postgres(config),
-            environment=await in_thread(environment_of, config),
+            argv=commands.postgres_argv(config),
+            environment=await run_in_thread(server_environment, config),
             uid=config.uid,
             gid=config.gid,
             directory=config.data_dir,
             log=config.log,
         )
 
-    def _configure(self, role: Role, following: str | None, admit: bool) -> None:
+    def _write_config_files(self, role: PostgresRole, following: str | None, admit: bool) -> None:
         config, data_dir = self._config, self._config.data_dir
         self._answered, self._audited_s = "", -1e9
-        password_files.write(self._config)
+        password_files.write_pgpass(self._config)
         self._access.write(admit=admit)
         timeline_history.remove_trailing_placeholders(data_dir)
-        names = self._conf.changing().sync_names if role is Role.PRIMARY else ()
-        self._conf.write(Changing(following if role is Role.STANDBY else None, names))
-        if role is Role.STANDBY:
-            files.write(config, data_dir / settings.SIGNAL, "")
+        names = self._conf.read_replication_settings().sync_names if role is PostgresRole.PRIMARY else ()
+        self._conf.write(ReplicationSettings(following if role is PostgresRole.STANDBY else None, names))
+        if role is PostgresRole.STANDBY:
+            files.write_durably(config, data_dir / settings.SIGNAL, "")
         else:
             files.remove(data_dir / settings.SIGNAL)
 
-    async def _change(
-        self, change: Callable[[Changing], Changing], within_s: float = AT_ONCE_S
+    async def _rewrite_conf_and_reload(
+        self, change: Callable[[ReplicationSettings], ReplicationSettings], within_s: float = AT_ONCE_S
     ) -> None:
         """Rewrite the settings and reload, within the loop's time limit.  Raises PostgresError."""
         rewrite = partial(self._conf.rewrite, change)
-        await self._writing.at_once("the settings", rewrite, within_s)
+        await self._writing.write_with_timeout("the settings", rewrite, within_s)
         await self._reload()
 
     async def _reload(self) -> None:
-        await self._at_once(queries.RELOAD)
+        await self._query_on_open_connection(queries.RELOAD)
 
-    async def _until_effective(self, name: str, wanted: str) -> None:
+    async def _wait_for_setting(self, name: str, wanted: str) -> None:
         """Wait until a new connection sees the value.
 
         The postmaster signals its children before it forks again, so by then every process has the
         signal.  Raises SyncNamesUnproven.
         """
         show = queries.SHOW.format(sql.Identifier(name))
-        await self._until(show, (), wanted, f"{name} did not become {wanted!r}")
+        await self._wait_for_query_result(show, (), wanted, f"{name} did not become {wanted!r}")
 
-    async def _until(
+    async def _wait_for_query_result(
         self, query: LiteralString | sql.Composed, values: tuple[Any, ...], wanted: object, no: str
     ) -> None:
         until_s = time.monotonic() + _EFFECTIVE_S
         while time.monotonic() < until_s:
-            async with local(self._config) as connection:
-                rows = await fetch(connection, query, values, within_s=_ACT_S)
+            async with local_connection(self._config) as connection:
+                rows = await fetch_rows(connection, query, values, within_s=_ACT_S)
             if rows and rows[0][0] == wanted:
                 return
             await asyncio.sleep(_POLL_S)
         raise SyncNamesUnproven(f"{no} within {_EFFECTIVE_S:g} s")
 
     async def detach(self) -> None:
-        await self._change(lambda _: Changing(None, ()))
-        await self._until_effective("primary_conninfo", "")
+        await self._rewrite_conf_and_reload(lambda _: ReplicationSettings(None, ()))
+        await self._wait_for_setting("primary_conninfo", "")
 
     async def follow(self, member: str) -> None:
-        await self._writing.at_once("the passwords", self._renew_passwords)
-        await self._change(lambda _: Changing(member, ()))
+        await self._writing.write_with_timeout("the passwords", self._rewrite_password_file)
+        await self._rewrite_conf_and_reload(lambda _: ReplicationSettings(member, ()))
 
-    async def _renew_passwords(self) -> None:
+    async def _rewrite_password_file(self) -> None:
         """Rewrite the password file.  If it changed, a primary must be prepared again."""
-        if await in_thread(password_files.write, self._config):
+        if await run_in_thread(password_files.write_pgpass, self._config):
             self._prepared = ""
 
     async def apply_settings(self) -> None:
-        await self._writing.over()
-        leads = self._is_prepared(Run.PRIMARY)
-        await self._renew_passwords()
-        await self._take_up(asked=True)
+        await self._writing.wait_for_pending_write()
+        leads = self._is_prepared(PostgresRunState.PRIMARY)
+        await self._rewrite_password_file()
+        await self._write_settings_if_valid(asked=True)
         # Reload with a signal, because an old setting may block all logins.
-        await in_thread(postmaster.reload, self._config)
-        async with local(self._config, patience_s=_LET_IN_S) as connection:
-            await self._access.take_up(connection, admit=False)
+        await run_in_thread(postmaster.reload, self._config)
+        async with local_connection(self._config, patience_s=_LET_IN_S) as connection:
+            await self._access.apply_rules_if_valid(connection, admit=False)
             if leads:
-                await roles.make_roles(connection, self._config)
-            await fetch(connection, queries.RELOAD, within_s=_ACT_S)
+                await roles.ensure_roles(connection, self._config)
+            await fetch_rows(connection, queries.RELOAD, within_s=_ACT_S)
             # This query reads the files itself, so it need not wait for the reload.
-            in_files = await against_files(connection, _ACT_S)
+            in_files = await query_conf_file_errors(connection, _ACT_S)
         self._audit = replace(self._audit, in_files=in_files)
         wrong = (*self._conf.refused, *self._access.refused) or in_files
         if wrong:
-            raise self._conf.not_taken(wrong)
+            raise self._conf.build_refusal_error(wrong)
         if self._reread is not None and self._reread.waits:
             changed = ", ".join(self._reread.waits)
-            raise AgentOutdated(
-                f"{self._config.name}: {changed}: takes effect only after the agent restarts"
-            )
+            raise AgentOutdated(f"{self._config.name}: {changed}: takes effect only after the agent restarts")
 
-    async def _take_up(self, *, asked: bool) -> None:
+    async def _write_settings_if_valid(self, *, asked: bool) -> None:
         """Write the settings of flightmode.toml if they pass the check.  Raises PostgresError."""
         if self._reread is not None:
-            self._config = await in_thread(self._reread)
+            self._config = await run_in_thread(self._reread)
             self._conf.config = self._access.config = self._config
-        await self._conf.judge(asked=asked)
+        await self._conf.validate_settings(asked=asked)
         await self._conf.rewrite(lambda as_before: as_before)
 
-    async def _mend(self) -> None:
+    async def _repair_settings(self) -> None:
         if self._reread is not None:
-            self._conf.config = await in_thread(self._reread)
-        if await in_thread(self._conf.is_behind):
-            await self._take_up(asked=False)
-            await in_thread(postmaster.reload, self._config)
+            self._conf.config = await run_in_thread(self._reread)
+        if await run_in_thread(self._conf.is_outdated):
+            await self._write_settings_if_valid(asked=False)
+            await run_in_thread(postmaster.reload, self._config)
 
-    async def _take_up_rules(self, *, admit: bool = False) -> None:
-        async with local(self._config) as connection:
-            await self._access.take_up(connection, admit=admit)
+    async def _apply_hba_rules(self, *, admit: bool = False) -> None:
+        async with local_connection(self._config) as connection:
+            await self._access.apply_rules_if_valid(connection, admit=admit)
 
-    async def _let_in(self) -> None:
-        if not await in_thread(self._access.is_settled):
-            await self._take_up_rules(admit=True)
-        await in_thread(self._access.write, admit=True)
+    async def _open_hba_to_clients(self) -> None:
+        if not await run_in_thread(self._access.are_rules_checked):
+            await self._apply_hba_rules(admit=True)
+        await run_in_thread(self._access.write, admit=True)
 
-    async def admit(self) -> None:
-        await self._writing.at_once("the access rules", self._let_in)
+    async def admit_clients(self) -> None:
+        await self._writing.write_with_timeout("the access rules", self._open_hba_to_clients)
         await self._reload()
         self._admitted = True
 
@@ -399,23 +396,23 @@ class PostgresServer:
         self._proof = None
         if not names:
             # Sessions that wait for a lost standby may hold every connection there is.
-            await self._change(lambda before: replace(before, sync_names=()))
+            await self._rewrite_conf_and_reload(lambda before: replace(before, sync_names=()))
             return Lsn(0)
-        await self._writing.over()
+        await self._writing.wait_for_pending_write()
         await self._conf.rewrite(lambda before: replace(before, sync_names=tuple(sorted(names))))
-        async with local(self._config) as connection:
-            await fetch(connection, queries.RELOAD, within_s=_ACT_S)
-        wanted = settings.sync_names_text(tuple(sorted(names)))
-        await self._until_effective("synchronous_standby_names", wanted)
-        ours = ([settings.name_of(name) for name in names],)
-        await self._until(
+        async with local_connection(self._config) as connection:
+            await fetch_rows(connection, queries.RELOAD, within_s=_ACT_S)
+        wanted = settings.render_sync_names(tuple(sorted(names)))
+        await self._wait_for_setting("synchronous_standby_names", wanted)
+        ours = ([settings.member_slot_name(name) for name in names],)
+        await self._wait_for_query_result(
             queries.OTHERS_COUNT, ours, 0, "commits did not stop relying on another standby"
         )
-        async with local(self._config) as connection:
-            started = str((await fetch(connection, queries.STARTED, within_s=_ACT_S))[0][0])
-            await fetch(connection, queries.CHECKPOINT, within_s=None)
-            since = Lsn.parse((await fetch(connection, queries.FLUSHED, within_s=_ACT_S))[0][0])
-        self._proof = _Proof(tuple(sorted(names)), since, started)
+        async with local_connection(self._config) as connection:
+            started = str((await fetch_rows(connection, queries.STARTED, within_s=_ACT_S))[0][0])
+            await fetch_rows(connection, queries.CHECKPOINT, within_s=None)
+            since = Lsn.parse((await fetch_rows(connection, queries.FLUSHED, within_s=_ACT_S))[0][0])
+        self._proof = _SyncProof(tuple(sorted(names)), since, started)
         return since
 
     # ---------------------------------------------------------------- acts
@@ -423,63 +420,63 @@ class PostgresServer:
     async def promote(self, skipped: tuple[int, ...] = ()) -> None:
         if skipped:
             # Each forced promotion skips a number, and only a forced one can lack WAL.
-            await drop_beyond_wal(self._at_once)
-            add = partial(in_thread, timeline_history.add_placeholders, self._config, skipped)
-            await self._writing.at_once("the skipped timelines", add)
+            await drop_slots_ahead_of_wal(self._query_on_open_connection)
+            add = partial(run_in_thread, timeline_history.add_placeholders, self._config, skipped)
+            await self._writing.write_with_timeout("the skipped timelines", add)
         try:
-            await self._at_once(queries.PROMOTE)
+            await self._query_on_open_connection(queries.PROMOTE)
         finally:
             # Do this after a timeout too: the promotion may have begun, and may wait for readers.
-            self._readers.make_way()
+            self._readers.start()
         if self._looking is not None:
             await new_primary.await_promotion(self._looking, _LOOK_S)
 
-    async def _at_once(self, query: LiteralString) -> list[tuple[Any, ...]]:
+    async def _query_on_open_connection(self, query: LiteralString) -> list[tuple[Any, ...]]:
         """Run a query on the open connection, if any: in a failover every millisecond counts.
 
         Only the loop may call this.  A background job would collide with its observations.
         """
         if self._looking is not None:
-            return await fetch(self._looking, query, within_s=AT_ONCE_S)
-        async with local(self._config, within_s=AT_ONCE_S) as connection:
-            return await fetch(connection, query, within_s=AT_ONCE_S)
+            return await fetch_rows(self._looking, query, within_s=AT_ONCE_S)
+        async with local_connection(self._config, within_s=AT_ONCE_S) as connection:
+            return await fetch_rows(connection, query, within_s=AT_ONCE_S)
 
     async def checkpoint(self) -> None:
-        async with local(self._config) as connection:
-            await fetch(connection, queries.CHECKPOINT, within_s=None)
+        async with local_connection(self._config) as connection:
+            await fetch_rows(connection, queries.CHECKPOINT, within_s=None)
 
-    async def prepare(self, slots: tuple[str, ...]) -> None:
-        started = await new_primary.prepare(self._config, slots)
-        self._prepared = f"{started} {Run.PRIMARY}"
+    async def prepare_primary(self, slots: tuple[str, ...]) -> None:
+        started = await new_primary.create_roles_and_slots(self._config, slots)
+        self._prepared = f"{started} {PostgresRunState.PRIMARY}"
 
-    async def settle(self, within_s: float, held: Callable[[], bool] = lambda: False) -> None:
-        async with local(self._config) as connection:
-            await drain.settle(connection, within_s, held)
+    async def wait_for_transactions(self, within_s: float, held: Callable[[], bool] = lambda: False) -> None:
+        async with local_connection(self._config) as connection:
+            await drain.wait_for_transactions(connection, within_s, held)
 
     async def end_walsenders(self, keep: tuple[int, ...]) -> bool:
-        return await in_thread(postmaster.end_walsenders, self._config, keep)
+        return await run_in_thread(postmaster.end_walsenders, self._config, keep)
 
-    async def has_ended_its_wal(self) -> bool:
+    async def has_shutdown_checkpoint(self) -> bool:
         return await self._data.is_shut_down()
 
     async def initdb(self) -> None:
-        await self._writing.over()
+        await self._writing.wait_for_pending_write()
         await copying.initdb(self._config)
 
     async def clone(self, member: str) -> None:
-        await self._writing.over()
-        await in_thread(password_files.write, self._config)
+        await self._writing.wait_for_pending_write()
+        await run_in_thread(password_files.write_pgpass, self._config)
         await copying.clone(self._config, member)
 
     async def rewind(self, member: str) -> None:
-        await self._writing.over()
-        await in_thread(password_files.write, self._config)
+        await self._writing.wait_for_pending_write()
+        await run_in_thread(password_files.write_pgpass, self._config)
         await copying.rewind(self._config, member)
 
     async def close(self) -> None:
-        await self._writing.over()
+        await self._writing.wait_for_pending_write()
         await self._mending.close()
         await self._deep.close()
         await self._readers.close()
-        await self._opening.drop()
-        await self._drop()
+        await self._opening.cancel()
+        await self._drop_connection()

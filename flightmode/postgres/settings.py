@@ -1,6 +1,6 @@
 """Renders and parses PostgreSQL's configuration files.  Pure.
 
-Our settings are in `flightmode.conf`, which postgresql.conf includes last.  Our pg_hba and pg_ident
+Our settings are in `flightmode.render_conf`, which postgresql.conf includes last.  Our pg_hba and pg_ident
 files have their own names, so an adopted server keeps its files.  Sources: PostgreSQL manual,
 chapters 20 (server configuration) and 21 (authentication).
 """
@@ -14,10 +14,10 @@ from typing import Final
 
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-from flightmode.config.reserved import RESERVED_PARAMETERS
-from flightmode.model.server import NOT_OURS
-from flightmode.postgres import origin_room
-from flightmode.postgres.memory_settings import for_memory
+from flightmode.config.reserved_parameters import RESERVED_PARAMETERS
+from flightmode.model.postgres_state import NOT_OURS
+from flightmode.postgres import origin_limit
+from flightmode.postgres.memory_settings import settings_for_memory
 
 CONF: Final = "flightmode.conf"
 HBA: Final = "flightmode_hba.conf"
@@ -50,18 +50,14 @@ _TAKEN: Final = "# PostgreSQL took these last:"
 _LAST_OF_OURS: Final = f"host all {REPLICATION},{REWIND}"
 
 
-_COMMANDS_OF_RECOVERY: Final = (
-    "restore_command",
-    "archive_cleanup_command",
-    "recovery_end_command",
-)
+_COMMANDS_OF_RECOVERY: Final = ("restore_command", "archive_cleanup_command", "recovery_end_command")
 _LAST_WITH_FILES: Final = 14
 _NO_FILE: Final = "/nonexistent/flightmode"
 _TARGETS: Final = tuple(f"recovery_target{kind}" for kind in ("", "_lsn", "_name", "_time", "_xid"))
 
 
 @dataclass(frozen=True, slots=True)
-class Peer:
+class PostgresPeer:
     """Another database node."""
 
     name: str
@@ -84,7 +80,7 @@ class PostgresConfig:
     """The server's log file."""
     tls_dir: Path | None
     """The directory with ca.crt, node.crt and node.key.  None: TLS is off."""
-    peers: tuple[Peer, ...]
+    peers: tuple[PostgresPeer, ...]
     parameters: tuple[tuple[str, str], ...]
     """The user's settings, as text."""
     hba: tuple[str, ...]
@@ -116,19 +112,19 @@ class PostgresConfig:
         """Whether PostgreSQL listens on all of the machine's addresses."""
         return self.behind_nat or "*" in self.also_at
 
-    def peer(self, name: str) -> Peer:
+    def find_peer(self, name: str) -> PostgresPeer:
         return next(peer for peer in self.peers if peer.name == name)
 
 
 @dataclass(frozen=True, slots=True)
-class Changing:
+class ReplicationSettings:
     """The settings that change with the cluster's state: the upstream and the sync names."""
 
     following: str | None
     sync_names: tuple[str, ...]
 
 
-def least_of(standbys: int) -> dict[str, int]:
+def minimum_settings(standbys: int) -> dict[str, int]:
     """Return the minimum settings for that many standbys.  A clone takes two connections."""
     return {"max_wal_senders": 2 * standbys} if standbys else {}
 
@@ -138,14 +134,14 @@ _OF_STANDBYS: Final = "-cwal_sender_timeout=4s"
 other replication clients may be slower."""
 
 
-def quoted(value: str) -> str:
+def quote_conf_value(value: str) -> str:
     """Quote a value for postgresql.conf (manual, 20.1.2)."""
     return "'" + value.replace("\\", "\\\\").replace("'", "''") + "'"
 
 
-def conf(
+def render_conf(
     config: PostgresConfig,
-    changing: Changing,
+    changing: ReplicationSettings,
     slot_keep_mb: int,
     floors: Mapping[str, int] = MappingProxyType({}),
 ) -> str:
@@ -153,22 +149,20 @@ def conf(
 
     `floors` are the settings that must be raised to a standby's minimum.
     """
-    settings = {"log_line_prefix": LOG_LINE_PREFIX, **for_memory(config.memory_mb)}
+    settings = {"log_line_prefix": LOG_LINE_PREFIX, **settings_for_memory(config.memory_mb)}
     settings.update(config.parameters)
-    settings.update(_fixed(config, slot_keep_mb))
+    settings.update(_managed_settings(config, slot_keep_mb))
     settings.update({name: str(value) for name, value in floors.items()})
-    settings["synchronous_standby_names"] = sync_names_text(changing.sync_names)
+    settings["synchronous_standby_names"] = render_sync_names(changing.sync_names)
     following = changing.following
-    settings["primary_conninfo"] = (
-        "" if following is None else conninfo(config, following, options=_OF_STANDBYS)
-    )
-    settings["primary_slot_name"] = "" if following is None else name_of(config.name)
-    lines = [f"{name} = {quoted(value)}" for name, value in settings.items()]
+    settings["primary_conninfo"] = "" if following is None else peer_conninfo(config, following, options=_OF_STANDBYS)
+    settings["primary_slot_name"] = "" if following is None else member_slot_name(config.name)
+    lines = [f"{name} = {quote_conf_value(value)}" for name, value in settings.items()]
     head = "# Written by Flightmode at each change; edit flightmode.toml instead."
-    return "\n".join([head, origin_room.remark(config.pg_major), *lines, ""])
+    return "\n".join([head, origin_limit.marker_comment(config.pg_major), *lines, ""])
 
 
-def _fixed(config: PostgresConfig, slot_keep_mb: int) -> dict[str, str]:
+def _managed_settings(config: PostgresConfig, slot_keep_mb: int) -> dict[str, str]:
     tls = config.tls_dir
     encryption = (
         {"ssl": "off"}
@@ -182,7 +176,7 @@ def _fixed(config: PostgresConfig, slot_keep_mb: int) -> dict[str, str]:
     )
     user = dict(config.parameters)
     return {
-        **_reached_at(config),
+        **_listen_settings(config),
         "port": str(config.port),
         "hba_file": str(config.data_dir / HBA),
         "ident_file": str(config.data_dir / IDENT),
@@ -197,7 +191,7 @@ def _fixed(config: PostgresConfig, slot_keep_mb: int) -> dict[str, str]:
         "synchronous_commit": "on",
         "max_wal_senders": user.get("max_wal_senders", "10"),
         "max_replication_slots": user.get("max_replication_slots", "10"),
-        **origin_room.added(user, config.pg_major),
+        **origin_limit.raise_origin_limit(user, config.pg_major),
         # After a failover, a proxy finds its commits by their timestamps and origins.
         "track_commit_timestamp": user.get("track_commit_timestamp", "on"),
         "wal_keep_size": user.get("wal_keep_size", "256MB"),
@@ -219,15 +213,15 @@ def _fixed(config: PostgresConfig, slot_keep_mb: int) -> dict[str, str]:
         "recovery_min_apply_delay": "0",
         # Override what an adopted server has in its own postgresql.conf.
         **dict.fromkeys(_COMMANDS_OF_RECOVERY, ""),
-        **_statistics(config),
+        **_stats_temp_dir_setting(config),
         "logging_collector": "off",
         "log_destination": "stderr",
-        **({} if config.archive_every_s is None else _archive(config.archive_every_s)),
+        **({} if config.archive_every_s is None else _archive_timeout_setting(config.archive_every_s)),
         **encryption,
     }
 
 
-def _reached_at(config: PostgresConfig) -> dict[str, str]:
+def _listen_settings(config: PostgresConfig) -> dict[str, str]:
     """Return the listen settings.
 
     Our socket directory is private, so others need additional ones.
@@ -241,7 +235,7 @@ def _reached_at(config: PostgresConfig) -> dict[str, str]:
     }
 
 
-def _statistics(config: PostgresConfig) -> dict[str, str]:
+def _stats_temp_dir_setting(config: PostgresConfig) -> dict[str, str]:
     """Set stats_temp_directory on PostgreSQL 14.
 
     Debian's value names a directory that only Debian's start script creates.
@@ -252,7 +246,7 @@ def _statistics(config: PostgresConfig) -> dict[str, str]:
     return {own: "pg_stat_tmp"}
 
 
-def _archive(every_s: int) -> dict[str, str]:
+def _archive_timeout_setting(every_s: int) -> dict[str, str]:
     """Set archive_timeout as a backstop, an hour at most.
 
     The steward ends a segment that has a change within `every_s`.  PostgreSQL would also end those
@@ -262,17 +256,17 @@ def _archive(every_s: int) -> dict[str, str]:
     return {"archive_timeout": f"{min(60 * every_s, 3600)}s"}
 
 
-def fixed_names(config: PostgresConfig) -> frozenset[str]:
+def managed_setting_names(config: PostgresConfig) -> frozenset[str]:
     """Return the settings that Flightmode manages.
 
     A user's value for one of them is overridden.
     """
-    return frozenset(_fixed(config, SLOT_KEEP_LEAST_MB))
+    return frozenset(_managed_settings(config, SLOT_KEEP_LEAST_MB))
 
 
-def conninfo(config: PostgresConfig, member: str, user: str = REPLICATION, **more: str) -> str:
+def peer_conninfo(config: PostgresConfig, member: str, user: str = REPLICATION, **more: str) -> str:
     """Return the connection string for a peer.  The password comes from the password file."""
-    peer = config.peer(member)
+    peer = config.find_peer(member)
     tls = config.tls_dir
     encryption = (
         {"sslmode": "disable"}
@@ -290,7 +284,7 @@ def conninfo(config: PostgresConfig, member: str, user: str = REPLICATION, **mor
         port=peer.port,
         user=user,
         passfile=str(config.passfile),
-        application_name=name_of(config.name),
+        application_name=member_slot_name(config.name),
         connect_timeout="2",
         keepalives_idle="2",
         keepalives_interval="1",
@@ -301,9 +295,9 @@ def conninfo(config: PostgresConfig, member: str, user: str = REPLICATION, **mor
     )
 
 
-def sync_names_text(names: tuple[str, ...]) -> str:
+def render_sync_names(names: tuple[str, ...]) -> str:
     """Render synchronous_standby_names with exact names, never `*` (S2)."""
-    listed = ", ".join(f'"{name_of(name)}"' for name in sorted(names))
+    listed = ", ".join(f'"{member_slot_name(name)}"' for name in sorted(names))
     return f"ANY 1 ({listed})" if names else ""
 
 
@@ -312,13 +306,12 @@ def parse_sync_names(text: str) -> tuple[str, ...]:
     if not text.strip():
         return ()
     names = tuple(
-        part.strip().strip('"').removeprefix(_OURS)
-        for part in text.partition("(")[2].rstrip(") ").split(",")
+        part.strip().strip('"').removeprefix(_OURS) for part in text.partition("(")[2].rstrip(") ").split(",")
     )
-    return tuple(sorted(names)) if sync_names_text(names) == text else NOT_OURS
+    return tuple(sorted(names)) if render_sync_names(names) == text else NOT_OURS
 
 
-def changing_of(conf_text: str, config: PostgresConfig) -> Changing:
+def parse_replication_settings(conf_text: str, config: PostgresConfig) -> ReplicationSettings:
     """Parse the upstream and the sync names from the text of flightmode.conf."""
     values = {
         name.strip(): value.strip().strip("'").replace("''", "'")
@@ -329,34 +322,34 @@ def changing_of(conf_text: str, config: PostgresConfig) -> Changing:
     address = (where.get("host"), str(where.get("port")))
     named = (peer.name for peer in config.peers if (peer.host, str(peer.port)) == address)
     following = next(named, None)
-    return Changing(following, parse_sync_names(values.get("synchronous_standby_names", "")))
+    return ReplicationSettings(following, parse_sync_names(values.get("synchronous_standby_names", "")))
 
 
-def parameters_of(conf_text: str) -> tuple[tuple[str, str], ...]:
+def parse_conf_settings(conf_text: str) -> tuple[tuple[str, str], ...]:
     """Parse all settings from the text of flightmode.conf.
 
-    `conf` overwrites ours among them anyway.
+    `render_conf` overwrites ours among them anyway.
     """
     lines = (line.partition(" = ") for line in conf_text.splitlines())
-    return tuple((name, _unquoted(value)) for name, equals, value in lines if equals)
+    return tuple((name, _unquote_conf_value(value)) for name, equals, value in lines if equals)
 
 
-def asked_in(conf_text: str, pg_major: int) -> tuple[tuple[str, str], ...]:
-    """Return parameters from which `conf` renders the settings of this flightmode.conf again."""
-    found = dict(parameters_of(conf_text))
-    if origin_room.remark(pg_major) in conf_text.splitlines():
-        found |= origin_room.subtracted(found, pg_major)
+def parse_user_parameters(conf_text: str, pg_major: int) -> tuple[tuple[str, str], ...]:
+    """Return parameters from which `render_conf` renders the settings of this flightmode.conf again."""
+    found = dict(parse_conf_settings(conf_text))
+    if origin_limit.marker_comment(pg_major) in conf_text.splitlines():
+        found |= origin_limit.restore_origin_limit(found, pg_major)
     return tuple(found.items())
 
 
-def _unquoted(value: str) -> str:
+def _unquote_conf_value(value: str) -> str:
     return value[1:-1].replace("''", "'").replace("\\\\", "\\")
 
 
 _OURS = "flightmode_"
 
 
-def name_of(member: str) -> str:
+def member_slot_name(member: str) -> str:
     """Return the name of a member's slot and of its replication connection.
 
     The prefix keeps commits from waiting for a subscription that happens to be named like a node.
@@ -365,19 +358,19 @@ def name_of(member: str) -> str:
     return f"{_OURS}{member}"
 
 
-def member_of(name: str) -> str | None:
-    """Return the member that `name_of` gave this name, or None if the name is not ours."""
+def member_of_slot(name: str) -> str | None:
+    """Return the member that `member_slot_name` gave this name, or None if the name is not ours."""
     return name.removeprefix(_OURS) if name.startswith(_OURS) else None
 
 
-def hba(config: PostgresConfig, *, admit: bool, taken: tuple[str, ...] | None = None) -> str:
+def render_hba(config: PostgresConfig, *, admit: bool, taken: tuple[str, ...] | None = None) -> str:
     """Render pg_hba.conf: our rules, then the user's if clients are admitted (S8).
 
     `taken` are the user's rules that PostgreSQL accepted last.  They are kept as comments while the
     file has other rules, or none.
     """
     how = "host" if config.tls_dir is None else "hostssl"
-    hosts = [_address(peer.host) for peer in config.peers]
+    hosts = [_format_hba_address(peer.host) for peer in config.peers]
     lines = [
         OPEN if admit else _CLOSED,
         f"local all {SUPERUSER} peer map=flightmode",
@@ -395,21 +388,21 @@ def hba(config: PostgresConfig, *, admit: bool, taken: tuple[str, ...] | None = 
     return "\n".join([*lines, ""])
 
 
-def taken_in(hba_text: str) -> tuple[str, ...]:
+def parse_accepted_hba_rules(hba_text: str) -> tuple[str, ...]:
     """Return the user's rules that PostgreSQL accepted last, from the text of pg_hba.conf."""
     lines = hba_text.splitlines()
     if _TAKEN in lines:
         return tuple(line.removeprefix("# ") for line in lines[lines.index(_TAKEN) + 1 :])
     ours = [at for at, line in enumerate(lines) if line.startswith(_LAST_OF_OURS)]
-    return tuple(lines[ours[0] + 1 :]) if ours and admits(hba_text) else ()
+    return tuple(lines[ours[0] + 1 :]) if ours and hba_admits_clients(hba_text) else ()
 
 
-def admits(hba_text: str) -> bool:
+def hba_admits_clients(hba_text: str) -> bool:
     """Whether a text that `hba` wrote lets clients in."""
     return not hba_text.startswith(_CLOSED)
 
 
-def ident(config: PostgresConfig) -> str:
+def render_ident(config: PostgresConfig) -> str:
     """Render pg_ident.conf, which lets root and PostgreSQL's system user log in as our local
     roles."""
     users = dict.fromkeys((config.user, "root"))
@@ -417,7 +410,7 @@ def ident(config: PostgresConfig) -> str:
     return "".join(f"flightmode {user} {role}\n" for user in users for role in roles)
 
 
-def _address(host: str) -> str:
+def _format_hba_address(host: str) -> str:
     """Format an address for pg_hba.conf.  A host name stays as it is."""
     try:
         address = ip_address(host)
@@ -429,30 +422,30 @@ def _address(host: str) -> str:
     return f"{address}/{address.max_prefixlen}"
 
 
-def with_include(postgresql_conf: str) -> str:
+def append_include_line(postgresql_conf: str) -> str:
     """Return the text of postgresql.conf with our include as its last line, and only there."""
     lines = [line for line in postgresql_conf.splitlines() if line.strip() != INCLUDE]
     return "\n".join([*lines, INCLUDE, ""])
 
 
-def ours_in(auto_conf: str) -> tuple[str, ...]:
+def find_managed_settings(auto_conf: str) -> tuple[str, ...]:
     """Return the settings in postgresql.auto.conf that Flightmode manages."""
-    names = dict.fromkeys(map(_setting, auto_conf.splitlines()))
+    names = dict.fromkeys(map(_parse_setting_name, auto_conf.splitlines()))
     return tuple(name for name in names if name in RESERVED_PARAMETERS)
 
 
-def without_ours(auto_conf: str, refused: Container[str] = ()) -> str:
+def strip_managed_settings(auto_conf: str, refused: Container[str] = ()) -> str:
     """Return postgresql.auto.conf without the `refused` settings and those that would override
     ours."""
     kept = [
         line
         for line in auto_conf.splitlines()
-        if _setting(line) not in RESERVED_PARAMETERS and _setting(line) not in refused
+        if _parse_setting_name(line) not in RESERVED_PARAMETERS and _parse_setting_name(line) not in refused
     ]
     return "\n".join([*kept, ""])
 
 
-def _setting(line: str) -> str:
+def _parse_setting_name(line: str) -> str:
     return line.partition("=")[0].strip().lower()
 
 

@@ -16,7 +16,7 @@ _PIECE_BYTES: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class User:
+class ProgramUser:
     """The user that a program runs as.  Only root can choose: other callers stay themselves.
 
     Such a program works on PostgreSQL's files, so it can't open the node's secrets.
@@ -31,7 +31,7 @@ class User:
 
 
 @dataclass(frozen=True, slots=True)
-class Ended:
+class ProgramResult:
     """What is left of a program."""
 
     status: int
@@ -40,14 +40,14 @@ class Ended:
     """What it wrote to its standard error."""
 
 
-async def run(
+async def run_program(
     argv: Sequence[str],
     environment: Mapping[str, str],
     *,
-    user: User | None = None,
+    user: ProgramUser | None = None,
     within_s: float | None = None,
     given: bytes | None = None,
-) -> Ended:
+) -> ProgramResult:
     """Run a program to its end, as `user` (None: ourselves), with `given` as its standard input.
 
     A cancellation or the deadline kills it and its children.  The deadline raises TimeoutError.
@@ -55,52 +55,52 @@ async def run(
 
     Raises OSError if it can't be started.
     """
-    process = await _start(argv, environment, user, reads=given is not None)
+    process = await _start_as_user(argv, environment, user, reads=given is not None)
     try:
         async with asyncio.timeout(within_s):
             output, complaint = await process.communicate(given)
     finally:
-        await _end(process)
+        await _kill_process_group(process)
     assert process.returncode is not None
     told = (each.decode(errors="replace") for each in (output, complaint))
-    return Ended(process.returncode, *told)
+    return ProgramResult(process.returncode, *told)
 
 
-async def stream(
+async def stream_program(
     argv: Sequence[str],
     environment: Mapping[str, str],
     take: Callable[[bytes], None],
     *,
-    user: User | None = None,
-) -> Ended:
-    """Like `run`, but hand the output to `take` piece by piece, and keep none of it."""
-    process = await _start(argv, environment, user, reads=False)
+    user: ProgramUser | None = None,
+) -> ProgramResult:
+    """Like `run_program`, but hand the output to `take` piece by piece, and keep none of it."""
+    process = await _start_as_user(argv, environment, user, reads=False)
     assert process.stdout is not None
     assert process.stderr is not None
     complaint = asyncio.create_task(process.stderr.read())
     try:
         while piece := await process.stdout.read(_PIECE_BYTES):
             take(piece)
-        return Ended(await process.wait(), "", (await complaint).decode(errors="replace"))
+        return ProgramResult(await process.wait(), "", (await complaint).decode(errors="replace"))
     finally:
         # asyncio reports the end of a program only after its output has been read.
-        await asyncio.gather(_end(process), process.stdout.read(), complaint)
+        await asyncio.gather(_kill_process_group(process), process.stdout.read(), complaint)
 
 
-async def _start(
-    argv: Sequence[str], environment: Mapping[str, str], user: User | None, *, reads: bool
+async def _start_as_user(
+    argv: Sequence[str], environment: Mapping[str, str], user: ProgramUser | None, *, reads: bool
 ) -> Process:
     drops = user if os.geteuid() == 0 else None
     gid = None if drops is None else drops.gid
     hiding = nullcontext() if user is None else hide_secrets(gid, user.reads)
     with hiding as confine:
-        return await _started(asyncio.create_task(_spawn(argv, environment, drops, reads, confine)))
+        return await _await_start_shielded(asyncio.create_task(_spawn(argv, environment, drops, reads, confine)))
 
 
 async def _spawn(
     argv: Sequence[str],
     environment: Mapping[str, str],
-    drops: User | None,
+    drops: ProgramUser | None,
     reads: bool,
     confine: Callable[[], None] | None,
 ) -> Process:
@@ -119,18 +119,18 @@ async def _spawn(
     )
 
 
-async def _started(starting: asyncio.Task[Process]) -> Process:
+async def _await_start_shielded(starting: asyncio.Task[Process]) -> Process:
     """A start is never cancelled: asyncio would kill the program, and leave its children."""
     try:
         return await asyncio.shield(starting)
     except asyncio.CancelledError:
         # A program that could not be started has left nothing.
         with suppress(OSError):
-            await _end(await starting)
+            await _kill_process_group(await starting)
         raise
 
 
-async def _end(process: Process) -> None:
+async def _kill_process_group(process: Process) -> None:
     if process.returncode is None:
         with suppress(ProcessLookupError):
             # It may have ended in the very moment.

@@ -18,35 +18,35 @@ _EFFECTIVE, _PERMITTED = 0, 1
 
 
 @contextmanager
-def limit_thread(uid: int, gid: int, *, reads_all: bool = False) -> Iterator[None]:
+def limit_thread_to_user(uid: int, gid: int, *, reads_all: bool = False) -> Iterator[None]:
     """Give this thread only that user's rights to files.  It does nothing unless we are root.
 
-    A thread that starts meanwhile inherits the limit.  So use `limit_command` around an await.
+    A thread that starts meanwhile inherits the limit.  So use `limit_writes_to_user` around an await.
     """
     if os.geteuid() != 0:
         yield
         return
     before = (ctypes.c_uint32 * 6)()
-    _call_with_capabilities("capget", before)
+    _call_capability_syscall("capget", before)
     group, user = _LIBC.setfsgid(gid), _LIBC.setfsuid(uid)
     try:
         if _LIBC.setfsuid(-1) != uid:
             raise PermissionError(f"root can't take the rights of the user {uid}")
         if uid != 0:
             now = (ctypes.c_uint32 * 6)()
-            _call_with_capabilities("capget", now)
+            _call_capability_syscall("capget", now)
             now[_EFFECTIVE] &= ~_READS_ALL
             now[_EFFECTIVE] |= now[_PERMITTED] & _READS_ALL if reads_all else 0
-            _call_with_capabilities("capset", now)
+            _call_capability_syscall("capset", now)
         yield
     finally:
         _LIBC.setfsuid(user)
         _LIBC.setfsgid(group)
-        _call_with_capabilities("capset", before)
+        _call_capability_syscall("capset", before)
 
 
 @contextmanager
-def limit_command(uid: int, gid: int) -> Iterator[None]:
+def limit_writes_to_user(uid: int, gid: int) -> Iterator[None]:
     """Let root change only the files that this user can change.  Enter it before the event loop.
 
     Root still reads its settings, its keys and its own code.  `GuardedPath` limits the reading.
@@ -55,27 +55,27 @@ def limit_command(uid: int, gid: int) -> Iterator[None]:
     if groups:
         os.setgroups([])
     try:
-        with limit_thread(uid, gid, reads_all=True):
+        with limit_thread_to_user(uid, gid, reads_all=True):
             yield
     finally:
         if groups:
             os.setgroups(groups)
 
 
-def limit_reading() -> AbstractContextManager[None]:
-    """Within `limit_command`, let this thread read only what that user can read."""
+def limit_reads_to_user() -> AbstractContextManager[None]:
+    """Within `limit_writes_to_user`, let this thread read only what that user can read."""
     uid = _LIBC.setfsuid(-1)
-    return nullcontext() if uid == os.geteuid() else limit_thread(uid, _LIBC.setfsgid(-1))
+    return nullcontext() if uid == os.geteuid() else limit_thread_to_user(uid, _LIBC.setfsgid(-1))
 
 
-def find_owner(directory: Path) -> tuple[int, int]:
+def find_directory_owner(directory: Path) -> tuple[int, int]:
     """Return the user and group who can put links there: those of a link itself come first."""
     found = os.lstat(directory)
     found = found if found.st_uid else os.stat(directory)
     return found.st_uid, found.st_gid
 
 
-def _call_with_capabilities(name: str, sets: "ctypes.Array[ctypes.c_uint32]") -> None:
+def _call_capability_syscall(name: str, sets: "ctypes.Array[ctypes.c_uint32]") -> None:
     this_thread = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION, 0)
     if getattr(_LIBC, name)(this_thread, sets) != 0:
         number = ctypes.get_errno()

@@ -22,7 +22,7 @@ _NO_NEW_PRIVILEGES: Final = 38
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def _call(number: int, *arguments: int | bytes) -> int:
+def _syscall(number: int, *arguments: int | bytes) -> int:
     words = (each if isinstance(each, bytes) else ctypes.c_long(each) for each in arguments)
     result: int = _libc.syscall(ctypes.c_long(number), *words)
     if result < 0:
@@ -33,36 +33,34 @@ def _call(number: int, *arguments: int | bytes) -> int:
 def has_landlock() -> bool:
     """Whether this kernel offers it.  That of a container may not."""
     try:
-        return _call(CREATE_RULESET, 0, 0, 1) >= LEAST_VERSION
+        return _syscall(CREATE_RULESET, 0, 0, 1) >= LEAST_VERSION
     except OSError:
         return False
 
 
 @contextmanager
-def prepare_confinement(
-    closed: Collection[str], opened: Collection[Path] = ()
-) -> Iterator[Callable[[], None]]:
+def prepare_confinement(closed: Collection[str], opened: Collection[Path] = ()) -> Iterator[Callable[[], None]]:
     """Yield a function after which the calling thread and its children open no file in `closed`.
 
     The files in `opened` are exempt.  Raises OSError.
     """
-    ruleset = _call(CREATE_RULESET, struct.pack("Q", _OPEN_FILES | _MOVE_FILES), 8, 0)
+    ruleset = _syscall(CREATE_RULESET, struct.pack("Q", _OPEN_FILES | _MOVE_FILES), 8, 0)
 
     def confine() -> None:
         _libc.prctl(_NO_NEW_PRIVILEGES, *map(ctypes.c_ulong, (1, 0, 0, 0)))
-        _call(_RESTRICT_SELF, ruleset, 0)
+        _syscall(_RESTRICT_SELF, ruleset, 0)
 
     try:
-        for path in (*_list_others({Path(each).resolve() for each in closed}), *opened):
+        for path in (*_list_allowed_paths({Path(each).resolve() for each in closed}), *opened):
             # What has just vanished, or is closed to us anyway, needs no rule.
             with suppress(FileNotFoundError, PermissionError):
-                _allow(ruleset, path)
+                _allow_path(ruleset, path)
         yield confine
     finally:
         os.close(ruleset)
 
 
-def _list_others(closed: set[Path]) -> Iterator[Path]:
+def _list_allowed_paths(closed: set[Path]) -> Iterator[Path]:
     """Landlock can only allow.  So list everything beside the way to these directories."""
     above = {parent for each in closed for parent in each.parents}
     for directory in above:
@@ -71,10 +69,10 @@ def _list_others(closed: set[Path]) -> Iterator[Path]:
         yield from paths - above - closed
 
 
-def _allow(ruleset: int, path: Path) -> None:
+def _allow_path(ruleset: int, path: Path) -> None:
     handle = os.open(path, os.O_PATH)
     try:
         rights = _OPEN_FILES | (_MOVE_FILES if path.is_dir() else 0)
-        _call(_ADD_RULE, ruleset, 1, struct.pack("=Qi", rights, handle), 0)
+        _syscall(_ADD_RULE, ruleset, 1, struct.pack("=Qi", rights, handle), 0)
     finally:
         os.close(handle)

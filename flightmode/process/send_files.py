@@ -1,7 +1,7 @@
 """Prints the files that flightmode.toml names for a node's proxy, as JSON.
 
 systemd runs it with the agent's rights, and connects its output to the proxy.  Its unit names the
-files, so the proxy can ask for no other.  `proxy/host_files.py` is the other side.
+files, so the proxy can ask for no other.  `proxy/config_file_copies.py` is the other side.
 """
 
 import json
@@ -15,18 +15,18 @@ from flightmode.model.node_users import CLOSED
 from flightmode.signals import reset_signals
 
 
-def read_files(paths: Iterable[str], closed: Collection[str] = CLOSED) -> dict[str, str]:
+def read_files_as_base64(paths: Iterable[str], closed: Collection[str] = CLOSED) -> dict[str, str]:
     """Return each readable file in base64, by its path.  The others are reported in the log."""
     found = {}
     for path in paths:
         try:
-            found[path] = b64encode(_read_file(path, closed)).decode()
+            found[path] = b64encode(_read_unless_forbidden(path, closed)).decode()
         except OSError as wrong:
             print(f"{path} is not sent to the proxy: {wrong.strerror or wrong}", file=sys.stderr)
     return found
 
 
-def _read_file(path: str, closed: Collection[str]) -> bytes:
+def _read_unless_forbidden(path: str, closed: Collection[str]) -> bytes:
     """PostgreSQL's user may have put a link on the way.  So check the file once it is open."""
     with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
         if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
@@ -41,4 +41,4 @@ def _read_file(path: str, closed: Collection[str]) -> bytes:
 
 if __name__ == "__main__":
     reset_signals()
-    json.dump(read_files(sys.argv[1:]), sys.stdout)
+    json.dump(read_files_as_base64(sys.argv[1:]), sys.stdout)

@@ -1,7 +1,7 @@
 """Takes over from a Debian PostgreSQL, and restarts it unless ours serves.  Pure.
 
 Only one of the two servers may start at any moment.  Neither a lost connection to the host nor a
-reboot changes that (`guarding`):
+reboot changes that (`start_guard_step`):
 
 - Ours may start during a trial.  The trial is a systemd unit: however its first part ends, even by
   a kill, its second part runs, and restarts the old server if needed.  A reboot ends the trial.
@@ -15,13 +15,13 @@ import os.path
 from shlex import join, quote
 
 from flightmode.config import Config, locations_of
-from flightmode.postgres.settings import CONF, HBA, OPEN, SUPERUSER, name_of
-from flightmode.provision.desired import AGENT, ETCD, FENCE, STAND_IN, UNITS, Wanted
-from flightmode.provision.facts import ADOPTION, DebianCluster
-from flightmode.provision.safe_paths import render_as_user
+from flightmode.postgres.settings import CONF, HBA, OPEN, SUPERUSER, member_slot_name
+from flightmode.provision.desired_state import AGENT, ETCD, FENCE, STAND_IN, UNITS, DesiredHost
+from flightmode.provision.host_facts import ADOPTION, DebianCluster
 from flightmode.provision.service_check import PYTHON
-from flightmode.provision.step import Step
-from flightmode.provision.units import literal, of_node, quoted
+from flightmode.provision.step import ProvisionStep
+from flightmode.provision.symlink_safe_commands import render_as_user
+from flightmode.provision.systemd_units import escape_specifiers, quote_argument, render_node_sandbox
 
 SERVES_WITHIN_S = 60
 TRIAL = "/run/flightmode-trial"
@@ -38,120 +38,118 @@ OF_OLD = f"{UNITS}/postgresql@*.service.d/adoption.conf"
 """A shell pattern for the drop-ins that we add to Debian's units."""
 
 
-def start_conf(old: DebianCluster) -> str:
+def start_conf_path(old: DebianCluster) -> str:
     """Return the path of the file that tells Debian whether to start the server."""
     return f"/etc/postgresql/{old.major}/{old.name}/start.conf"
 
 
-def _drop_ins(old: DebianCluster) -> list[str]:
-    return [f"{UNITS}/{name}.d/adoption.conf" for name in (FENCE, AGENT, old.unit)]
+def _drop_in_paths(old: DebianCluster) -> list[str]:
+    return [f"{UNITS}/{name}.d/adoption.conf" for name in (FENCE, AGENT, old.unit_name)]
 
 
-def _bound(wanted: Wanted) -> str:
+def _render_standby_may_lead(wanted: DesiredHost) -> str:
     """A shell command: whether a standby may lead, or does."""
     not_empty = "^(synchronous_standby_names|primary_conninfo) = .{3}"
-    return _render_search(wanted, not_empty, f"{wanted.data_dir}/{CONF}")
+    return _render_grep_as_postgres(wanted, not_empty, f"{wanted.data_dir}/{CONF}")
 
 
-def _render_search(wanted: Wanted, pattern: str, path: str) -> str:
+def _render_grep_as_postgres(wanted: DesiredHost, pattern: str, path: str) -> str:
     """Render a search as PostgreSQL's user, who can put a link in the file's place."""
     user = wanted.postgres_user
     who = ("setpriv", "--reuid", user, "--regid", user, "--init-groups", "--")
     return join((*who, "grep", "-qsE", pattern, path))
 
 
-def _debian_s(wanted: Wanted, old: DebianCluster) -> str:
+def _render_debian_may_start(wanted: DesiredHost, old: DebianCluster) -> str:
     """A shell command: whether Debian may start it."""
-    start = start_conf(old)
+    start = start_conf_path(old)
     there = quote(os.path.join(os.path.dirname(start), "postgresql.conf"))
-    return f"[ -e {there} ] && ! {_render_search(wanted, '^[[:space:]]*disabled', start)}"
+    return f"[ -e {there} ] && ! {_render_grep_as_postgres(wanted, '^[[:space:]]*disabled', start)}"
 
 
-def _disabling(old: DebianCluster) -> str:
+def _render_disable_autostart(old: DebianCluster) -> str:
     """A shell command that disables Debian's start.
 
     It avoids root, who would follow any link there.
     """
-    start = quote(start_conf(old))
+    start = quote(start_conf_path(old))
     write = 'echo disabled > "$0.flightmode" && sync "$0.flightmode" && mv -fT "$0.flightmode" "$0"'
     write += ' && sync "$(dirname "$0")"'
     return f'runuser -u "$(stat -c %U "$(dirname {start})")" -- sh -c {quote(write)} {start}'
 
 
-def _as_it_was(wanted: Wanted) -> str:
+def _render_rollback(wanted: DesiredHost) -> str:
     """A shell command that removes our slots and our include before the old server starts.
 
     Nobody would fetch the slots' WAL, and a server with `wal_level = minimal` doesn't start with a
     slot.  PostgreSQL deletes slots whose name ends in .tmp (slot.c, StartupReplicationSlots).
     """
-    slots = f"pg_replslot/{name_of('')}*"
+    slots = f"pg_replslot/{member_slot_name('')}*"
     return f"""cd {quote(wanted.data_dir)} || exit
 for slot in {slots}; do [ ! -e "$slot" ] || mv -T "$slot" "$slot.tmp"; done
 [ ! -e postgresql.conf ] || sed -i --follow-symlinks "/^include .{CONF}.$/d" postgresql.conf"""
 
 
-def guarding(wanted: Wanted, old: DebianCluster) -> Step:
+def start_guard_step(wanted: DesiredHost, old: DebianCluster) -> ProvisionStep:
     """Build the step that controls which server may start.
 
     It must run before our units are enabled.
     """
-    ours = f"[ -e {TRIAL} ] || {_bound(wanted)}"
-    told = (
-        "# Made by `flightmode provision`: the server of before starts until this one has served."
-    )
+    ours = f"[ -e {TRIAL} ] || {_render_standby_may_lead(wanted)}"
+    told = "# Made by `flightmode provision`: the server of before starts until this one has served."
     for_ours = f"""{told}
 [Service]
-ExecCondition=+/bin/sh -c {quoted(f"{ours} || ! {{ {_debian_s(wanted, old)}; }}")}
-ExecStartPre=-+/bin/sh -c {quoted(f"[ -e {TRIAL} ] || {_disabling(old)}")}
+ExecCondition=+/bin/sh -c {quote_argument(f"{ours} || ! {{ {_render_debian_may_start(wanted, old)}; }}")}
+ExecStartPre=-+/bin/sh -c {quote_argument(f"[ -e {TRIAL} ] || {_render_disable_autostart(old)}")}
 """
-    before = join(["runuser", "-u", wanted.postgres_user, "--", "sh", "-c", _as_it_was(wanted)])
+    before = join(["runuser", "-u", wanted.postgres_user, "--", "sh", "-c", _render_rollback(wanted)])
     for_old = f"""{told}
 [Service]
-ExecCondition=/bin/sh -c {quoted(f"! {{ {ours}; }}")}
-ExecStartPre=-/bin/sh -c {quoted(before)}
+ExecCondition=/bin/sh -c {quote_argument(f"! {{ {ours}; }}")}
+ExecStartPre=-/bin/sh -c {quote_argument(before)}
 """
-    fence, agent, its = _drop_ins(old)
+    fence, agent, its = _drop_in_paths(old)
     # This file is from an earlier cluster: while the old server runs, nobody follows ours.
     stale = render_as_user(wanted.postgres_user, join(["rm", "-f", f"{wanted.data_dir}/{CONF}"]))
     command = f"""set -e
 mkdir -p {" ".join(quote(os.path.dirname(path)) for path in (fence, agent, its))}
-[ -e {TRIAL} ] || ! systemctl is-active --quiet {quote(old.unit)} || {stale}
+[ -e {TRIAL} ] || ! systemctl is-active --quiet {quote(old.unit_name)} || {stale}
 tee {fence} {agent} >/dev/null
 printf %s {quote(for_old)} > {quote(its)}
 systemctl daemon-reload
 """
-    return Step(f"start {old.unit} at boot until Flightmode serves", command, for_ours.encode())
+    return ProvisionStep(f"start {old.unit_name} at boot until Flightmode serves", command, for_ours.encode())
 
 
-def rehearsing(config: Config, wanted: Wanted, old: DebianCluster) -> Step:
+def trial_start_step(config: Config, wanted: DesiredHost, old: DebianCluster) -> ProvisionStep:
     """Build the step that starts a trial PostgreSQL with the agent's rights,
     while the old one serves."""
     unit = f"""[Unit]
 Description=Flightmode tries whether PostgreSQL starts
 [Service]
 Type=oneshot
-User={literal(config.postgres.user)}
-ExecStart={PYTHON} -m flightmode.daemon.trial_start {quoted(wanted.name)}
+User={escape_specifiers(config.postgres.user)}
+ExecStart={PYTHON} -m flightmode.daemon.trial_start {quote_argument(wanted.name)}
 StandardError=truncate:{_ROOM}/tried
 TimeoutStartSec=300
-{of_node(config, wanted.name)}"""
+{render_node_sandbox(config, wanted.name)}"""
     command = f"""set -e
 mkdir -p {_ROOM} /run/systemd/system
 printf %s {quote(unit)} > /run/systemd/system/{_TRIES}
 systemctl daemon-reload
 systemctl start {_TRIES} 2>/dev/null || {{ tail -c 1000 {_ROOM}/tried >&2; exit 1; }}
 """
-    return Step(f"try PostgreSQL with these settings, beside {old.unit}", command)
+    return ProvisionStep(f"try PostgreSQL with these settings, beside {old.unit_name}", command)
 
 
-def changing_over(config: Config, wanted: Wanted, old: DebianCluster) -> list[Step]:
+def cutover_steps(config: Config, wanted: DesiredHost, old: DebianCluster) -> list[ProvisionStep]:
     """Build the steps of the cutover, which is short because everything else is ready.
 
     The host continues by itself if the connection is lost, and ends with one of the two servers.
     """
     forth_s = 2 * _WRITES_WITHIN_S + _STOPS_WITHIN_S + SERVES_WITHIN_S
     unit = f"""[Unit]
-Description=Flightmode takes over {old.unit}
+Description=Flightmode takes over {old.unit_name}
 [Service]
 Type=oneshot
 ExecStart=/bin/sh {_ROOM}/script forth
@@ -173,19 +171,19 @@ done
 [ -z "$failed" ] || {{ cat {_ROOM}/said >&2; exit 1; }}
 """
     return [
-        rehearsing(config, wanted, old),
+        trial_start_step(config, wanted, old),
         # A first primary also waits for the others to say that they have no data.
-        Step("wait for etcd and the other hosts", f"systemctl start {ETCD}", last=True),
-        Step(
-            f"take over from {old.unit}, and restart it if Flightmode does not serve",
+        ProvisionStep("wait for etcd and the other hosts", f"systemctl start {ETCD}", last=True),
+        ProvisionStep(
+            f"take over from {old.unit_name}, and restart it if Flightmode does not serve",
             command,
-            script(config, wanted, old).encode(),
+            render_cutover_script(config, wanted, old).encode(),
             meets=True,
         ),
     ]
 
 
-def script(config: Config, wanted: Wanted, old: DebianCluster) -> str:
+def render_cutover_script(config: Config, wanted: DesiredHost, old: DebianCluster) -> str:
     """Render the cutover script for root.
 
     `forth` fails unless ours serves, and `back` always follows.
@@ -196,20 +194,20 @@ def script(config: Config, wanted: Wanted, old: DebianCluster) -> str:
     asks = join(["runuser", "-u", settings.user, "--", "psql"])
     port = str(config.nodes[wanted.name].postgres_port)
     ours = join(["-U", SUPERUSER, "-h", wanted.socket_dir, "-p", port])
-    return f"""old={quote(old.unit)}
+    return f"""old={quote(old.unit_name)}
 cluster={quote(f"{old.major}/{old.name}")}
-start={quote(start_conf(old))}
+start={quote(start_conf_path(old))}
 data={quote(wanted.data_dir)}
 log={quote(str(places.postgres_log))}
 theirs() {{ timeout "$1" {asks} --cluster "$cluster" {_ASKED} "$2" </dev/null; }}
 ours() {{ timeout 5 {asks} {ours} {_ASKED} "$1" </dev/null 2>/dev/null; }}
 as_postgres() {{ (cd / && runuser -u {quote(settings.user)} -- "$@"); }}
-is_ours() {{ ! {{ {_debian_s(wanted, old)}; }}; }}
-is_bound() {{ {_bound(wanted)}; }}
+is_ours() {{ ! {{ {_render_debian_may_start(wanted, old)}; }}; }}
+is_bound() {{ {_render_standby_may_lead(wanted)}; }}
 becomes_ours() {{
-    {_disabling(old)}
+    {_render_disable_autostart(old)}
 }}
-forget() {{ rm -f {" ".join(map(quote, _drop_ins(old)))}; }}
+forget() {{ rm -f {" ".join(map(quote, _drop_in_paths(old)))}; }}
 {_SCRIPT}"""
 
 

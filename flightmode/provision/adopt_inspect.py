@@ -6,20 +6,20 @@ import shlex
 from typing import Any
 
 from flightmode.errors import DataUnreadable, NotAdoptable, StepFailed
-from flightmode.postgres.system.environment import environment_in
-from flightmode.provision.apply import Say, carry_out
+from flightmode.postgres.system.environment import parse_environment_file
+from flightmode.provision.apply import Say, run_plans
 from flightmode.provision.apt_install import install_command
-from flightmode.provision.desired import TOML, Role
-from flightmode.provision.plan import Plan, Step
-from flightmode.provision.release.wheels import build
-from flightmode.remote.port import Remote
-from flightmode.remote.ssh import Login, SshHost
+from flightmode.provision.desired_state import TOML, HostRole
+from flightmode.provision.plan import HostPlan, ProvisionStep
+from flightmode.provision.release.wheels import build_release
+from flightmode.remote.port import RemoteHost
+from flightmode.remote.ssh import SshHost, SshLogin
 
 PROGRAM = "/opt/flightmode/current/bin/flightmode"
 _TAIL = 1200
 
 
-async def is_nobody_s(host: str, link: Remote) -> None:
+async def refuse_existing_node(host: str, link: RemoteHost) -> None:
     """Raise NotAdoptable if the host is a node,
     whose agent would next start with another release."""
     if (await link.run(f"[ ! -e {TOML} ] || echo node")).out.strip() == "node":
@@ -27,21 +27,21 @@ async def is_nobody_s(host: str, link: Remote) -> None:
         raise NotAdoptable(text, hint="flightmode provision --help")
 
 
-async def look_from_afar(host: str, data_dir: str, login: Login, say: Say) -> dict[str, Any]:
+async def inspect_remote_postgres(host: str, data_dir: str, login: SshLogin, say: Say) -> dict[str, Any]:
     """Run `flightmode adoptable --json` on that host, without disturbing anything that runs there.
 
     It installs Flightmode into /opt/flightmode, and starts nothing.  Raises HostUnreachable,
     HostRefused, StepFailed, DataUnreadable, or NotAdoptable with the reasons.
     """
     login.known_hosts.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    release = await asyncio.to_thread(build)
+    release = await asyncio.to_thread(build_release)
     link = await SshHost.connect(host, host, login)
     try:
-        await is_nobody_s(host, link)
-        packages = Step("install python3-venv", install_command(["python3", "python3-venv"]))
-        bring = Step(f"install {release.name}", release=True)
-        plan = Plan(host, (), (packages, bring), role=Role.DATABASE)
-        await carry_out([plan], {host: link}, release, say)
+        await refuse_existing_node(host, link)
+        packages = ProvisionStep("install python3-venv", install_command(["python3", "python3-venv"]))
+        bring = ProvisionStep(f"install {release.name}", release=True)
+        plan = HostPlan(host, (), (packages, bring), role=HostRole.DATABASE)
+        await run_plans([plan], {host: link}, release, say)
         done = await link.run(f"{PROGRAM} adoptable {shlex.quote(data_dir)} --json")
         told = json.loads(done.out) if done.status == 0 else {}
         variables = told.get("environment_file")
@@ -50,7 +50,7 @@ async def look_from_afar(host: str, data_dir: str, login: Login, say: Say) -> di
     finally:
         await link.close()
     if done.status == 0:
-        return {**told, "environment": environment_in(text)}
+        return {**told, "environment": parse_environment_file(text)}
     try:
         error = json.loads(done.err)["error"]
     except (ValueError, KeyError):

@@ -9,12 +9,12 @@ from shlex import quote
 
 from flightmode.config import Config
 from flightmode.model.member import NodeKind
-from flightmode.provision.adopt_cutover import start_conf
-from flightmode.provision.desired import FENCE, Wanted
-from flightmode.provision.facts import DebianCluster, Facts
+from flightmode.provision.adopt_cutover import start_conf_path
+from flightmode.provision.desired_state import FENCE, DesiredHost
+from flightmode.provision.host_facts import DebianCluster, HostFacts
 
 
-def taken_over(wanted: Wanted, facts: Facts) -> DebianCluster | None:
+def find_cluster_to_adopt(wanted: DesiredHost, facts: HostFacts) -> DebianCluster | None:
     """Return the Debian cluster whose data directory becomes ours, while Debian may still start it.
 
     Only on the node that creates the cluster.  On any other, its data would be an obstacle.
@@ -25,34 +25,34 @@ def taken_over(wanted: Wanted, facts: Facts) -> DebianCluster | None:
     return next((each for each in may_start if each.data_dir == wanted.data_dir), None)
 
 
-def obstacles(config: Config, looked: Sequence[tuple[Wanted, Facts]]) -> list[tuple[str, str]]:
+def list_adoption_obstacles(config: Config, looked: Sequence[tuple[DesiredHost, HostFacts]]) -> list[tuple[str, str]]:
     """Return the host and the reason of each obstacle to an adoption in this run."""
     for host, facts in looked:
-        old = taken_over(host, facts)
+        old = find_cluster_to_adopt(host, facts)
         # If the fence runs, it already has the data, and nothing is left to stop.
-        if old is not None and not facts.runs(FENCE):
+        if old is not None and not facts.is_unit_active(FENCE):
             return [
-                *_unseen(config, host, old, looked),
-                *_with_data(host, old, looked),
-                *_without_return(host, old),
+                *_check_all_nodes_included(config, host, old, looked),
+                *_check_other_nodes_empty(host, old, looked),
+                *_check_old_can_restart(host, old),
             ]
     return []
 
 
-def _without_return(host: Wanted, old: DebianCluster) -> list[tuple[str, str]]:
+def _check_old_can_restart(host: DesiredHost, old: DebianCluster) -> list[tuple[str, str]]:
     """Report an old server that could not restart by itself if the adoption fails."""
     if old.start != "disabled":
         return []
-    start = start_conf(old)
+    start = start_conf_path(old)
     told = (
-        f"runs {old.unit}, which could not restart if the adoption fails: {start} disables it. "
+        f"runs {old.unit_name}, which could not restart if the adoption fails: {start} disables it. "
         f"Enable it: `echo auto > {quote(start)}`"
     )
     return [(host.name, told)]
 
 
-def _unseen(
-    config: Config, host: Wanted, old: DebianCluster, looked: Sequence[tuple[Wanted, Facts]]
+def _check_all_nodes_included(
+    config: Config, host: DesiredHost, old: DebianCluster, looked: Sequence[tuple[DesiredHost, HostFacts]]
 ) -> list[tuple[str, str]]:
     seen = {each.name for each, _ in looked}
     databases = [n for n, each in config.nodes.items() if each.kind is NodeKind.DATABASE]
@@ -60,42 +60,35 @@ def _unseen(
     if not left_out:
         return []
     told = (
-        f"has {old.unit} ({old.data_dir}). Adopting it needs a check of every database node, "
+        f"has {old.unit_name} ({old.data_dir}). Adopting it needs a check of every database node, "
         f"but this run leaves out {left_out}: run `flightmode provision` without --only. "
-        f"If the cluster already exists, move the data away: `{away(old, old.data_dir)}`"
+        f"If the cluster already exists, move the data away: `{move_data_aside_command(old, old.data_dir)}`"
     )
     return [(host.name, told)]
 
 
-def _with_data(
-    host: Wanted, old: DebianCluster, looked: Sequence[tuple[Wanted, Facts]]
+def _check_other_nodes_empty(
+    host: DesiredHost, old: DebianCluster, looked: Sequence[tuple[DesiredHost, HostFacts]]
 ) -> list[tuple[str, str]]:
     return [
-        (each.name, _in_its_way(host.name, old, each, facts))
+        (each.name, _describe_blocking_data(host.name, old, each, facts))
         for each, facts in looked
         if each.name != host.name and each.data_dir and facts.has_data
     ]
 
 
-def _in_its_way(first: str, old: DebianCluster, other: Wanted, facts: Facts) -> str:
-    told = (
-        f"has files in {other.data_dir}, and the PostgreSQL on {first} can't be adopted "
-        "while another node has data"
-    )
-    if facts.runs(FENCE):
+def _describe_blocking_data(first: str, old: DebianCluster, other: DesiredHost, facts: HostFacts) -> str:
+    told = f"has files in {other.data_dir}, and the PostgreSQL on {first} can't be adopted while another node has data"
+    if facts.is_unit_active(FENCE):
         return (
             f"{told}. If this node is already its standby, disable Debian's service on {first}: "
             f"`echo disabled > /etc/postgresql/{old.major}/{old.name}/start.conf`"
         )
     its = next((each for each in facts.clusters if each.data_dir == other.data_dir), None)
-    return f"{told}. If nobody needs the files, move them away: `{away(its, other.data_dir)}`"
+    return f"{told}. If nobody needs the files, move them away: `{move_data_aside_command(its, other.data_dir)}`"
 
 
-def away(cluster: DebianCluster | None, data_dir: str) -> str:
+def move_data_aside_command(cluster: DebianCluster | None, data_dir: str) -> str:
     """Return a command that moves the data away without deleting anything."""
-    stop = (
-        f"systemctl stop {quote(cluster.unit)} && "
-        if cluster is not None and cluster.active
-        else ""
-    )
+    stop = f"systemctl stop {quote(cluster.unit_name)} && " if cluster is not None and cluster.active else ""
     return f"{stop}mv -T {quote(data_dir)} {quote(f'{data_dir}.before')}"

@@ -10,23 +10,33 @@ from typing import TypeVar
 
 from flightmode.config import Config
 from flightmode.errors import FlightmodeError, HostRefused, HostUnfit, StepFailed
-from flightmode.model.progress import Progress
-from flightmode.provision.adopt_obstacles import obstacles
-from flightmode.provision.clock_check import SYNCHRONISED, Ahead, Clock, ours_is_wrong, right_ones
-from flightmode.provision.desired import File, Wanted
-from flightmode.provision.facts import Facts, read, script
-from flightmode.provision.forbidden_edits import ANOTHER_S, WHOSE, is_another_s
+from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.provision.adopt_obstacles import list_adoption_obstacles
+from flightmode.provision.clock_check import (
+    SYNCHRONISED,
+    ClockOffset,
+    HostClock,
+    clocks_disproving_ours,
+    describe_wrong_local_clock,
+)
+from flightmode.provision.desired_state import DesiredFile, DesiredHost
+from flightmode.provision.forbidden_config_edits import ANOTHER_S, WHOSE, trusts_only_foreign_cas
 from flightmode.provision.host_checks import refuse_shared_proxy
-from flightmode.provision.outdated_copy import refuse_outdated_files
-from flightmode.provision.parameter_check import refusals
-from flightmode.provision.plan import Plan, Step, plan
-from flightmode.provision.postgres_check import overridden, still_used, with_trial
-from flightmode.provision.release.host_build import look_at
+from flightmode.provision.host_facts import HostFacts, parse_facts, render_facts_script
+from flightmode.provision.outdated_directory import refuse_outdated_files
+from flightmode.provision.plan import HostPlan, ProvisionStep, plan_host_steps
+from flightmode.provision.postgres_package_check import (
+    add_apt_simulation,
+    find_dropped_but_used,
+    find_overridden_preloads,
+)
+from flightmode.provision.postgres_settings_check import find_rejected_settings
+from flightmode.provision.release.host_build import inspect_build_host
 from flightmode.provision.release.install import COMES_WITHIN_S, unpack_command
-from flightmode.provision.release.prepare import prepare
-from flightmode.provision.release.wheels import Release
+from flightmode.provision.release.prepare import prepare_release_wheels
+from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.provision.restart_commands import NOT_YET
-from flightmode.remote.port import Remote
+from flightmode.remote.port import RemoteHost
 
 LOOK_WITHIN_S = 120.0
 STEP_WITHIN_S = 900.0
@@ -38,75 +48,75 @@ _TOLD_TAIL = 12000
 """For a step whose output is meant for the operator, such as a list to choose from."""
 
 
-Say = Callable[[Progress], None]
+Say = Callable[[ProvisionProgress], None]
 T = TypeVar("T")
 
 
-async def look(remote: Remote, wanted: Wanted) -> tuple[Facts, Clock]:
+async def gather_facts(remote: RemoteHost, wanted: DesiredHost) -> tuple[HostFacts, HostClock]:
     """The host's facts, and its clock's offset from ours. Raises HostRefused, HostUnreachable."""
     asked_s = time.time()
-    answer = await remote.run(script(wanted), within_s=LOOK_WITHIN_S)
+    answer = await remote.run(render_facts_script(wanted), within_s=LOOK_WITHIN_S)
     answered_s = time.time()
-    facts = read(answer.out)
+    facts = parse_facts(answer.out)
     if facts is None:
         raise HostRefused(f"could not inspect {wanted.name}: {answer.err.strip()[-_TAIL:]}")
-    ahead = Ahead(facts.clock_s - answered_s, facts.clock_s - asked_s)
+    ahead = ClockOffset(facts.clock_s - answered_s, facts.clock_s - asked_s)
     # Ask only if the clocks differ: the query starts a service on the host.
-    said = (await remote.run(SYNCHRONISED, within_s=LOOK_WITHIN_S)).out if ahead.differs else ""
-    return facts, Clock(wanted.name, ahead, synchronised=said.strip() == "yes")
+    said = (await remote.run(SYNCHRONISED, within_s=LOOK_WITHIN_S)).out if ahead.is_significant else ""
+    return facts, HostClock(wanted.name, ahead, synchronised=said.strip() == "yes")
 
 
-async def _look_closely(config: Config, remote: Remote, wanted: Wanted) -> tuple[Facts, Clock]:
-    facts, clock = await look(remote, wanted)
-    return await with_trial(config, wanted, facts, remote), clock
+async def _gather_facts_with_apt(
+    config: Config, remote: RemoteHost, wanted: DesiredHost
+) -> tuple[HostFacts, HostClock]:
+    facts, clock = await gather_facts(remote, wanted)
+    return await add_apt_simulation(config, wanted, facts, remote), clock
 
 
-async def _postgres_problems(
-    config: Config, wanted: Wanted, facts: Facts, remote: Remote
+async def _find_postgres_problems(
+    config: Config, wanted: DesiredHost, facts: HostFacts, remote: RemoteHost
 ) -> list[str]:
     """Ask the host's PostgreSQL about the new settings and extensions."""
-    refused = [f"can't run with {each}" for each in await refusals(config, wanted, facts, remote)]
-    used = await still_used(config, wanted, facts, remote)
-    undone = await overridden(config, wanted, facts, remote)
+    refused = [f"can't run with {each}" for each in await find_rejected_settings(config, wanted, facts, remote)]
+    used = await find_dropped_but_used(config, wanted, facts, remote)
+    undone = await find_overridden_preloads(config, wanted, facts, remote)
     return [f"{wanted.name} {words}" for words in (*refused, *used, *undone)]
 
 
-async def plan_all(
+async def plan_all_hosts(
     config: Config,
-    hosts: Sequence[Wanted],
-    remotes: Mapping[str, Remote],
-    release: Release | None,
+    hosts: Sequence[DesiredHost],
+    remotes: Mapping[str, RemoteHost],
+    release: FlightmodeRelease | None,
     *,
     fence_too: bool = False,
-) -> list[Plan]:
+) -> list[HostPlan]:
     """Plan every host. Without a release, each host must have Flightmode and keeps its version.
 
     Raises HostUnfit with the problems of all hosts at once, including problems that one host causes
     for another.  Raises DirectoryOutdated if a host has newer passwords.
     """
-    found = await asyncio.gather(
-        *(_look_closely(config, remotes[each.name], each) for each in hosts)
-    )
-    right = right_ones([clock for _, clock in found])
+    found = await asyncio.gather(*(_gather_facts_with_apt(config, remotes[each.name], each) for each in hosts))
+    right = clocks_disproving_ours([clock for _, clock in found])
     # If the local clock is wrong, compare each host with a host whose clock is right.
-    true = right[0].ahead if right else Ahead(0.0, 0.0)
+    true = right[0].ahead if right else ClockOffset(0.0, 0.0)
     plans = [
-        plan(
+        plan_host_steps(
             config,
             replace(each, unwanted=()) if release is None else each,
             facts,
             facts.release if release is None else release.name,
-            facts.clock_s - clock.ahead.beyond(true).surely_s,
+            facts.clock_s - clock.ahead.relative_to(true).minimum_offset_s,
             fence_too=fence_too,
         )
         for each, (facts, clock) in zip(hosts, found, strict=True)
     ]
     looked = [(each, facts) for each, (facts, _) in zip(hosts, found, strict=True)]
-    problems = [ours_is_wrong(right)] if right else []
+    problems = [describe_wrong_local_clock(right)] if right else []
     problems += [f"{each.name} {problem}" for each in plans for problem in each.unfit]
-    problems += [f"{name} {problem}" for name, problem in obstacles(config, looked)]
+    problems += [f"{name} {problem}" for name, problem in list_adoption_obstacles(config, looked)]
     problems += refuse_shared_proxy(config, {each.name: facts for each, facts in looked})
-    asked = (_postgres_problems(config, each, facts, remotes[each.name]) for each, facts in looked)
+    asked = (_find_postgres_problems(config, each, facts, remotes[each.name]) for each, facts in looked)
     problems += [words for of_host in await asyncio.gather(*asked) for words in of_host]
     if release is None:
         problems += [
@@ -118,51 +128,50 @@ async def plan_all(
         text = "\n  ".join(("nothing was changed:", *problems, WHOSE))
         raise HostUnfit(text, hint="flightmode regain --help")
     for each, facts in looked:
-        if not is_another_s(each, facts.authority):
+        if not trusts_only_foreign_cas(each, facts.authority):
             refuse_outdated_files(each, facts.password_change)
     if problems:
         raise HostUnfit("\n  ".join(("nothing was changed:", *problems)))
     return plans
 
 
-class _Together:
+class _HostBarrier:
     """State shared by the hosts that are provisioned in parallel."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self.failed = asyncio.Event()
         self._ready = {name: asyncio.Event() for name in names}
 
-    def ready(self, name: str) -> None:
-        """Note that this host has only `Step.last` steps left, if any."""
+    def mark_ready(self, name: str) -> None:
+        """Note that this host has only `ProvisionStep.last` steps left, if any."""
         self._ready[name].set()
 
-    async def all_ready(self) -> None:
+    async def wait_for_all(self) -> None:
         for event in self._ready.values():
             await event.wait()
 
 
-async def prepare_for_plans(
-    plans: Sequence[Plan], remotes: Mapping[str, Remote], release: Release, say: Say
+async def prepare_release_for_plans(
+    plans: Sequence[HostPlan], remotes: Mapping[str, RemoteHost], release: FlightmodeRelease, say: Say
 ) -> None:
-    """Get the release ready for the hosts whose plans install it.  Raises like `prepare`."""
+    """Get the release ready for the hosts whose plans install it.  Raises like `prepare_release_wheels`."""
     receivers = [each.name for each in plans if any(step.release for step in each.steps)]
     roles = {each.name: each.role for each in plans if each.role is not None}
-    await prepare(release, remotes, roles, receivers, say)
+    await prepare_release_wheels(release, remotes, roles, receivers, say)
 
 
-async def carry_out(
-    plans: Sequence[Plan], remotes: Mapping[str, Remote], release: Release, say: Say
+async def run_plans(
+    plans: Sequence[HostPlan], remotes: Mapping[str, RemoteHost], release: FlightmodeRelease, say: Say
 ) -> None:
     """Run the plans on all hosts in parallel, and raise all failures as one error.
 
     If a host fails, the others finish their current step, unless that step waits for other hosts.
     No step begins before the release is ready for every host that is to get it.
     """
-    await prepare_for_plans(plans, remotes, release, say)
-    together = _Together([each.name for each in plans])
+    await prepare_release_for_plans(plans, remotes, release, say)
+    together = _HostBarrier([each.name for each in plans])
     done = await asyncio.gather(
-        *(_one_host(each, remotes[each.name], release, say, together) for each in plans),
-        return_exceptions=True,
+        *(_run_host_plan(each, remotes[each.name], release, say, together) for each in plans), return_exceptions=True
     )
     failures = [each for each in done if isinstance(each, FlightmodeError)]
     for each in done:
@@ -174,23 +183,23 @@ async def carry_out(
         raise StepFailed("\n  ".join(str(each) for each in failures))
 
 
-async def _one_host(
-    plan: Plan, remote: Remote, release: Release, say: Say, together: _Together
+async def _run_host_plan(
+    plan: HostPlan, remote: RemoteHost, release: FlightmodeRelease, say: Say, together: _HostBarrier
 ) -> None:
     failed = together.failed
     of = plan.of or len(plan.steps)
     for number, step in enumerate(plan.steps, start=plan.done + 1):
         if step.last:
-            together.ready(plan.name)
-            await _unless(failed, together.all_ready())
+            together.mark_ready(plan.name)
+            await _cancel_on_failure(failed, together.wait_for_all())
         if failed.is_set():
             return
         began_s = time.monotonic()
-        begun = Progress(plan.name, number, of, step.title, ended=False, debian=step.debian)
+        begun = ProvisionProgress(plan.name, number, of, step.title, ended=False, debian=step.debian)
         telling = asyncio.get_running_loop().call_later(TOLD_AFTER_S, say, begun)
         try:
-            doing = _one_step(plan, step, remote, release, partial(_tell, say, begun))
-            said = await (_unless(failed, doing) if step.meets else doing)
+            doing = _run_step(plan, step, remote, release, partial(_report_step_progress, say, begun))
+            said = await (_cancel_on_failure(failed, doing) if step.meets else doing)
         except BaseException:
             failed.set()
             raise
@@ -201,14 +210,14 @@ async def _one_host(
         ended_s, told = time.monotonic(), said if step.tells else ""
         took_s = ended_s - began_s
         say(replace(begun, ended=True, took_s=took_s, said=told, ended_s=ended_s))
-    together.ready(plan.name)
+    together.mark_ready(plan.name)
 
 
-def _tell(say: Say, begun: Progress, words: str) -> None:
+def _report_step_progress(say: Say, begun: ProvisionProgress, words: str) -> None:
     say(replace(begun, said=words))
 
 
-async def _unless(failed: asyncio.Event, doing: Coroutine[None, None, T]) -> T | None:
+async def _cancel_on_failure(failed: asyncio.Event, doing: Coroutine[None, None, T]) -> T | None:
     """The result of `doing`; None: another host failed first, and `doing` was cancelled."""
     mine, other = asyncio.ensure_future(doing), asyncio.ensure_future(failed.wait())
     try:
@@ -220,8 +229,8 @@ async def _unless(failed: asyncio.Event, doing: Coroutine[None, None, T]) -> T |
         await asyncio.gather(mine, other, return_exceptions=True)
 
 
-async def _one_step(
-    plan: Plan, step: Step, remote: Remote, release: Release, tell: Callable[[str], None]
+async def _run_step(
+    plan: HostPlan, step: ProvisionStep, remote: RemoteHost, release: FlightmodeRelease, tell: Callable[[str], None]
 ) -> str:
     """Run the step and return its output. `tell` gets each report of what the step waits for.
 
@@ -229,13 +238,13 @@ async def _one_step(
     """
     if len(step.files) == 1:
         (file,) = step.files
-        await _put(file, file.path, remote)
+        await _upload_file(file, file.path, remote)
         return ""
     command, stdin, within_s = step.command, step.stdin, STEP_WITHIN_S
     if step.files:
-        command = await drafted(step.files, remote)
+        command = await upload_drafts(step.files, remote)
     if step.release:
-        command, stdin = await _unpacking(plan, remote, release)
+        command, stdin = await _release_install_payload(plan, remote, release)
         within_s += COMES_WITHIN_S
     within_s = LASTS_WITHIN_S if step.lasts else within_s
     until_s = time.monotonic() + within_s
@@ -245,31 +254,28 @@ async def _one_step(
         done = await remote.run(command, stdin=stdin, within_s=within_s)
     if done.status != 0:
         said = (done.err.strip() or done.out.strip())[-(_TOLD_TAIL if step.tells else _TAIL) :]
-        raise StepFailed(
-            f"{plan.name}: {step.title}: status {done.status}: {said}; "
-            "run the command again to continue"
-        )
+        raise StepFailed(f"{plan.name}: {step.title}: status {done.status}: {said}; run the command again to continue")
     return done.out
 
 
-async def drafted(files: Sequence[File], remote: Remote) -> str:
+async def upload_drafts(files: Sequence[DesiredFile], remote: RemoteHost) -> str:
     """Upload all files as drafts before any is replaced. Returns the command that renames them."""
     for each in files:
-        await _put(each, _draft(each), remote)
-    return " && ".join(shlex.join(["mv", "-fT", _draft(each), each.path]) for each in files)
+        await _upload_file(each, _draft_path(each), remote)
+    return " && ".join(shlex.join(["mv", "-fT", _draft_path(each), each.path]) for each in files)
 
 
-async def _put(file: File, path: str, remote: Remote) -> None:
+async def _upload_file(file: DesiredFile, path: str, remote: RemoteHost) -> None:
     await remote.put(path, file.content, mode=file.owned.mode, owner=file.owned.owner)
 
 
-def _draft(file: File) -> str:
+def _draft_path(file: DesiredFile) -> str:
     return f"{file.path}.flightmode-draft"
 
 
-async def _unpacking(plan: Plan, remote: Remote, release: Release) -> tuple[str, bytes]:
+async def _release_install_payload(plan: HostPlan, remote: RemoteHost, release: FlightmodeRelease) -> tuple[str, bytes]:
     """The wheels that fit this host's Python and processor.  Raises HostUnfit, StepFailed."""
     assert plan.role is not None
-    kind = (await look_at(plan.name, remote)).kind
+    kind = (await inspect_build_host(plan.name, remote)).kind
     archive = await asyncio.to_thread(release.archive_for, kind, plan.role)
     return unpack_command(release.name), archive

@@ -9,11 +9,11 @@ def install_command(packages: Sequence[str]) -> str:
 
     It copes with an interrupted run, which may have left dpkg half done or still working.
     """
-    return locked_apt(UPDATE, f"install -q -y --no-install-recommends {' '.join(packages)}")
+    return locked_apt_command(UPDATE, f"install -q -y --no-install-recommends {' '.join(packages)}")
 
 
 UPDATE = "update -q"
-"""The verb that updates the package lists, for `locked_apt`."""
+"""The verb that updates the package lists, for `locked_apt_command`."""
 OPTIONS = "-o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold"
 """Makes apt-get wait for dpkg's lock, and keep existing configuration files."""
 
@@ -25,18 +25,18 @@ _FIRST_BOOT = (
 """At a machine's first boot, cloud-init may still be writing apt's sources, or upgrading."""
 
 
-def locked_apt(*verbs: str) -> str:
+def locked_apt_command(*verbs: str) -> str:
     """Return a shell command that runs apt-get with each verb in turn, under a lock."""
     commands = (f"apt-get {OPTIONS} {each}" for each in verbs)
-    return locked("; ".join(patiently(each) if UPDATE in each else each for each in commands))
+    return render_with_dpkg_lock("; ".join(render_update_retry(each) if UPDATE in each else each for each in commands))
 
 
-def patiently(update: str) -> str:
+def render_update_retry(update: str) -> str:
     """Repeat an update for a minute, because the lock on the lists has no time-out of its own."""
     return f"n=0; until {update}; do n=$((n+1)); [ $n -lt 12 ] || exit 1; sleep 5; done"
 
 
-def locked(script: str) -> str:
+def render_with_dpkg_lock(script: str) -> str:
     """Return a shell command that runs a script with apt-get in it, once dpkg is free and whole."""
     first = "set -e; export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1"
     # dpkg does not wait for its lock, which Debian's own upgrades may hold for minutes; apt does.

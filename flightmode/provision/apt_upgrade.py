@@ -12,29 +12,27 @@ from dataclasses import dataclass
 
 from flightmode.config import Config
 from flightmode.errors import StepFailed
-from flightmode.machine.updates import NEWER_KERNEL, REPLACED_FILE, UPGRADE, security_updates
-from flightmode.provision.apt_install import UPDATE, locked_apt
-from flightmode.provision.desired import AGENT, FENCE, PROXY, Role, Wanted
+from flightmode.machine.updates import NEWER_KERNEL, REPLACED_FILE, UPGRADE, count_security_updates
+from flightmode.provision.apt_install import UPDATE, locked_apt_command
+from flightmode.provision.desired_state import AGENT, FENCE, PROXY, DesiredHost, HostRole
 from flightmode.provision.plan import (
-    Plan,
-    Step,
-    agent_restart,
-    fence_restart,
-    proxy_takeover,
+    HostPlan,
+    ProvisionStep,
+    agent_restart_step,
+    fence_restart_step,
+    proxy_takeover_step,
 )
-from flightmode.provision.processes import PIDS_OF
-from flightmode.remote.port import Remote
+from flightmode.provision.process_releases import PIDS_OF
+from flightmode.remote.port import RemoteHost
 
 LOOK_WITHIN_S = 600.0
 _TAIL = 1200
 _UPGRADE = " ".join(UPGRADE)
-_HELD_BACK = re.compile(
-    r"^The following .*(?:kept back|due to phasing):\n((?: .*\n)+)", re.MULTILINE
-)
+_HELD_BACK = re.compile(r"^The following .*(?:kept back|due to phasing):\n((?: .*\n)+)", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
-class Age:
+class OutdatedSoftware:
     """What is outdated on a host."""
 
     packages: tuple[str, ...]
@@ -51,7 +49,7 @@ class Age:
     """The sources whose lists apt could not fetch or verify.  It exits with 0 all the same."""
 
 
-def stale_units(units: Sequence[str]) -> str:
+def render_stale_units_script(units: Sequence[str]) -> str:
     """A shell script that names each unit which runs replaced files.  It exits if it can't tell."""
     return f"""{PIDS_OF}
 old={shlex.quote(REPLACED_FILE)}
@@ -69,78 +67,78 @@ for unit in {shlex.join(units)}; do
 done"""
 
 
-def script(wanted: Wanted) -> str:
+def render_outdated_script(wanted: DesiredHost) -> str:
     """Return a shell command that updates the package lists, and prints what is outdated.
 
     apt's `Err:` lines don't tell a failure: it also prints them for a try that the next one mends.
     """
     return f"""
 export LC_ALL=C
-said=$({locked_apt(UPDATE)} 2>&1 >/dev/null) || {{ echo "$said" >&2; exit 1; }}
+said=$({locked_apt_command(UPDATE)} 2>&1 >/dev/null) || {{ echo "$said" >&2; exit 1; }}
 echo "$said" | sed -n 's,/dists/.*,,; s/^W: Failed to fetch /unread /p'
 apt-get -s {_UPGRADE} || exit 1
-{stale_units(wanted.units)}
+{render_stale_units_script(wanted.units)}
 [ ! -e /run/reboot-required ] || echo reboot
 {NEWER_KERNEL}
 echo end
 """
 
 
-def read(answer: str) -> Age | None:
+def parse_outdated(answer: str) -> OutdatedSoftware | None:
     """Parse the script's output.  Returns None if it was truncated."""
     lines = [line.split() for line in answer.splitlines() if line.strip()]
     if not lines or lines[-1] != ["end"]:
         return None
-    return Age(
+    return OutdatedSoftware(
         packages=tuple(sorted(rest[0] for kind, *rest in lines if kind == "Inst")),
         stale=frozenset(rest[0] for kind, *rest in lines if kind == "stale"),
         reboot=["reboot"] in lines,
-        security=security_updates(answer),
+        security=count_security_updates(answer),
         held_back=tuple(sorted(" ".join(_HELD_BACK.findall(answer)).split())),
         unread=tuple(dict.fromkeys(rest[0] for kind, *rest in lines if kind == "unread")),
     )
 
 
-def plan(config: Config, wanted: Wanted, age: Age) -> Plan:
+def plan_os_upgrade(config: Config, wanted: DesiredHost, age: OutdatedSoftware) -> HostPlan:
     """Plan the next steps.  Packages come first, since only then is it known what is stale.  Pure.
 
     An application's machine is never rebooted, because other people's programs run there.
     """
     if age.packages:
         title = f"upgrade {', '.join(age.packages)}"
-        steps = [Step(title, locked_apt(_UPGRADE))]
-    elif age.reboot and wanted.role is not Role.APP:
+        steps = [ProvisionStep(title, locked_apt_command(_UPGRADE))]
+    elif age.reboot and wanted.role is not HostRole.APP:
         # Reboot after the command has answered, so that the connection closes cleanly.
         # By default, systemd may delay a timer by up to a minute.
         later = "systemd-run --quiet --on-active=1 --timer-property=AccuracySec=1s systemctl reboot"
-        steps = [Step("reboot", later, reboots=True)]
+        steps = [ProvisionStep("reboot", later, reboots=True)]
     else:
-        steps = [_restart(config, wanted, name) for name in wanted.units if name in age.stale]
-    return Plan(wanted.name, (), tuple(steps))
+        steps = [_unit_restart_step(config, wanted, name) for name in wanted.units if name in age.stale]
+    return HostPlan(wanted.name, (), tuple(steps))
 
 
-def _restart(config: Config, wanted: Wanted, name: str) -> Step:
+def _unit_restart_step(config: Config, wanted: DesiredHost, name: str) -> ProvisionStep:
     if name == FENCE:
-        return fence_restart(config, wanted)
+        return fence_restart_step(config, wanted)
     if name == PROXY:
-        return proxy_takeover()
+        return proxy_takeover_step()
     if name == AGENT:
-        return agent_restart()
-    return Step(f"restart {name}", f"systemctl restart {name}")
+        return agent_restart_step()
+    return ProvisionStep(f"restart {name}", f"systemctl restart {name}")
 
 
-async def plan_all(
-    config: Config, hosts: Sequence[Wanted], remotes: Mapping[str, Remote]
-) -> list[Plan]:
+async def plan_os_upgrades(
+    config: Config, hosts: Sequence[DesiredHost], remotes: Mapping[str, RemoteHost]
+) -> list[HostPlan]:
     """Plan the next steps for each host.  Raises StepFailed, HostUnreachable."""
-    ages = await asyncio.gather(*(look(remotes[each.name], each) for each in hosts))
-    return [plan(config, each, age) for each, age in zip(hosts, ages, strict=True)]
+    ages = await asyncio.gather(*(inspect_outdated(remotes[each.name], each) for each in hosts))
+    return [plan_os_upgrade(config, each, age) for each, age in zip(hosts, ages, strict=True)]
 
 
-async def look(remote: Remote, wanted: Wanted) -> Age:
+async def inspect_outdated(remote: RemoteHost, wanted: DesiredHost) -> OutdatedSoftware:
     """Find out what is outdated on the host.  Raises StepFailed, HostUnreachable."""
-    answer = await remote.run(script(wanted), within_s=LOOK_WITHIN_S)
-    age = read(answer.out)
+    answer = await remote.run(render_outdated_script(wanted), within_s=LOOK_WITHIN_S)
+    age = parse_outdated(answer.out)
     if age is None:
         said = answer.err.strip()[-_TAIL:]
         raise StepFailed(f"{wanted.name}: could not find out what is outdated: {said}")

@@ -13,13 +13,13 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.machine.updates import REFRESHING, REPLACED_FILE, STALE
-from flightmode.provision.desired import ETC, PUBLIC, Bundle, File, Owned, Role, Wanted
+from flightmode.provision.desired_state import ETC, PUBLIC, DesiredFile, DesiredHost, HostBundle, HostRole, Ownership
 
 # Both programs read their files in order, and the last one wins.
 NEEDRESTART: Final = "/etc/needrestart/conf.d/zz-flightmode.conf"
 APT: Final = "/etc/apt/apt.conf.d/zz-flightmode"
 AFTER_APT: Final = f"{ETC}/after-apt"
-_ROOT_S: Final = Owned(0o755, "root:root")
+_ROOT_S: Final = Ownership(0o755, "root:root")
 
 # With `override_rc`, needrestart would still offer these restarts, and print their commands.
 _NEEDRESTART = r"""# Made by `flightmode provision`.
@@ -51,19 +51,19 @@ REBOOT_SCRIPT: Final = f"""[ ! -f {MAIN_APT} ] ||
 """Prints `REBOOTS` if the one file that apt reads after ours turns the reboots on again."""
 
 
-def with_automatic_updates(_config: Config, host: Wanted, _bundle: Bundle) -> Wanted:
+def add_auto_update_guards(_config: Config, host: DesiredHost, _bundle: HostBundle) -> DesiredHost:
     """Add the files.  This part comes last, because it names the units of all others."""
-    apt = _APT + (_POSTGRES_WAITS if host.role is Role.DATABASE else "")
+    apt = _APT + (_POSTGRES_WAITS if host.role is HostRole.DATABASE else "")
     files = (
-        File(NEEDRESTART, _NEEDRESTART.encode(), PUBLIC),
-        File(AFTER_APT, after_apt(host.units).encode(), _ROOT_S),
-        File(APT, apt.encode(), PUBLIC),
+        DesiredFile(NEEDRESTART, _NEEDRESTART.encode(), PUBLIC),
+        DesiredFile(AFTER_APT, render_post_apt_hook(host.units).encode(), _ROOT_S),
+        DesiredFile(APT, apt.encode(), PUBLIC),
     )
     directories = {**host.directories, os.path.dirname(NEEDRESTART): _ROOT_S}
     return replace(host, directories=directories, files=(*host.files, *files))
 
 
-def after_apt(units: tuple[str, ...]) -> str:
+def render_post_apt_hook(units: tuple[str, ...]) -> str:
     """Render the script that notes which processes of these units still use replaced files.
 
     Only root can see that.  The steward reads the note, and reports the processes that still run.

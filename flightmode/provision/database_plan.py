@@ -5,16 +5,16 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from flightmode.config import Config
-from flightmode.config.databases import APP, secret_of
-from flightmode.model.extensions import KNOWN, OWN_PACKAGE, known
+from flightmode.config.databases import APP, password_file_name
+from flightmode.model.extensions import KNOWN, OWN_PACKAGE, look_up_extension
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.sql.connection import HOME
 from flightmode.provision import database_sql
-from flightmode.provision.database_sql import Extension
+from flightmode.provision.database_sql import AvailableExtension
 
 
 @dataclass(frozen=True, slots=True)
-class Role:
+class ExistingRole:
     """A role that exists."""
 
     is_ours: bool
@@ -24,7 +24,7 @@ class Role:
 
 
 @dataclass(frozen=True, slots=True)
-class Existing:
+class ExistingDatabase:
     """A database that exists."""
 
     owner: str
@@ -33,17 +33,17 @@ class Existing:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class DatabaseInventory:
     """The declared roles and databases that the primary has, and each node's extensions."""
 
     primary: str
-    roles: Mapping[str, Role]
-    databases: Mapping[str, Existing]
-    offered: Mapping[str, Mapping[str, Extension]]
+    roles: Mapping[str, ExistingRole]
+    databases: Mapping[str, ExistingDatabase]
+    offered: Mapping[str, Mapping[str, AvailableExtension]]
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class DatabaseChange:
     """A script for the primary, and the database in which it runs."""
 
     title: str
@@ -51,39 +51,45 @@ class Change:
     database: str = HOME
 
 
-def changes(config: Config, found: Found, passwords: Mapping[str, str]) -> list[Change]:
+def plan_database_changes(
+    config: Config, found: DatabaseInventory, passwords: Mapping[str, str]
+) -> list[DatabaseChange]:
     """Return what to run, in order.  `passwords` has the password of each owner."""
-    todo = [*_of_roles(config, found, passwords)]
+    todo = [*_plan_role_changes(config, found, passwords)]
     offered = found.offered[found.primary]
     for name, wanted in config.databases.items():
         there = found.databases.get(name)
         if there is None:
             script = database_sql.create_database(name, wanted.owner)
-            todo.append(Change(f"create the database {name}, owned by {wanted.owner}", script))
-            there = Existing(wanted.owner, extensions=("plpgsql",))
-        for each in _with_requirements(wanted.extensions, offered) if there.is_open else ():
+            todo.append(DatabaseChange(f"create the database {name}, owned by {wanted.owner}", script))
+            there = ExistingDatabase(wanted.owner, extensions=("plpgsql",))
+        for each in _add_required_extensions(wanted.extensions, offered) if there.is_open else ():
             if each not in there.extensions:
-                script = database_sql.create_extension(each, offered.get(each, Extension()))
-                todo.append(Change(f"create the extension {each} in {name}", script, name))
+                script = database_sql.create_extension(each, offered.get(each, AvailableExtension()))
+                todo.append(DatabaseChange(f"create the extension {each} in {name}", script, name))
     return todo
 
 
-def _of_roles(config: Config, found: Found, passwords: Mapping[str, str]) -> Iterator[Change]:
+def _plan_role_changes(
+    config: Config, found: DatabaseInventory, passwords: Mapping[str, str]
+) -> Iterator[DatabaseChange]:
     """The agents create `app` and set its password.  Other people's roles keep their passwords."""
-    for name in _owners(config):
+    for name in _database_owners(config):
         role, password = found.roles.get(name), passwords[name]
         if role is None and name != APP:
-            yield Change(f"create the role {name}", database_sql.create_role(name, password))
-        elif role and role.is_ours and name != APP and not _has(role, [password]):
-            yield Change(f"set the password of {name}", database_sql.set_password(name, password))
+            yield DatabaseChange(f"create the role {name}", database_sql.create_role(name, password))
+        elif role and role.is_ours and name != APP and not _role_has_password(role, [password]):
+            yield DatabaseChange(f"set the password of {name}", database_sql.set_password(name, password))
         said = (each.createdb for each in config.databases.values() if each.owner == name)
         may = next((each for each in said if each is not None), None)
         if may is not None and may != (role is not None and role.createdb):
             title = f"{'allow' if may else 'forbid'} {name} to create databases"
-            yield Change(title, database_sql.set_createdb(name, may=may))
+            yield DatabaseChange(title, database_sql.set_createdb(name, may=may))
 
 
-def differences(config: Config, found: Found, accepted: Mapping[str, Collection[str]]) -> list[str]:
+def describe_differences(
+    config: Config, found: DatabaseInventory, accepted: Mapping[str, Collection[str]]
+) -> list[str]:
     """Describe what differs from flightmode.toml and stays.  `accepted`: each owner's passwords."""
     told = []
     for name, there in found.databases.items():
@@ -96,50 +102,48 @@ def differences(config: Config, found: Found, accepted: Mapping[str, Collection[
             )
         if not there.is_open:
             told.append(f"the database {name} accepts no connections, so it gets no extensions")
-    for name in _owners(config):
+    for name in _database_owners(config):
         role = found.roles.get(name)
         if role is not None and not role.logs_in:
             told.append(f"the role {name} may not log in. It stays so")
-        elif role is not None and not _has(role, accepted[name]):
+        elif role is not None and not _role_has_password(role, accepted[name]):
             told.append(
-                f"the role {name} does not have the password in secrets/{secret_of(name)}, so "
+                f"the role {name} does not have the password in secrets/{password_file_name(name)}, so "
                 "`flightmode url` and `flightmode psql` don't work for it. Give it that password "
                 f"with `\\password {name}` in `flightmode psql --superuser`"
             )
     return told
 
 
-def unavailable(config: Config, found: Found, *, after_rollout: bool = False) -> list[str]:
+def list_missing_extensions(config: Config, found: DatabaseInventory, *, after_rollout: bool = False) -> list[str]:
     """Describe each extension whose files a node lacks.  That node could not take over.
 
     `after_rollout`: count the packages of `postgres.extensions` as installed.
     """
     anywhere = {name: each for node in found.offered.values() for name, each in node.items()}
     wanted = [name for each in config.databases.values() for name in each.extensions]
-    coming = {known(name).package for name in config.postgres.extensions} - {""}
+    coming = {look_up_extension(name).package for name in config.postgres.extensions} - {""}
     told = []
-    for name in _with_requirements(wanted, anywhere):
+    for name in _add_required_extensions(wanted, anywhere):
         nodes = [node for node, offered in found.offered.items() if name not in offered]
         # The name of a package does not tell which extensions are in it.
         may_come = name not in KNOWN and any(map(OWN_PACKAGE.fullmatch, config.postgres.extensions))
-        if nodes and not (after_rollout and (may_come or known(name).package in coming)):
-            advice = _advice(name, config.cluster.postgres_major, anywhere)
+        if nodes and not (after_rollout and (may_come or look_up_extension(name).package in coming)):
+            advice = _missing_extension_hint(name, config.cluster.postgres_major, anywhere)
             told.append(f"the extension {name} is missing on {' and '.join(nodes)}: {advice}")
     return told
 
 
-def _advice(name: str, major: int, anywhere: Collection[str]) -> str:
+def _missing_extension_hint(name: str, major: int, anywhere: Collection[str]) -> str:
     if name in KNOWN and KNOWN[name].package:
         return f'have "{name}" in postgres.extensions, and run `flightmode config apply`'
     similar = difflib.get_close_matches(name, {*anywhere, *KNOWN}, n=1, cutoff=0.8)
     if similar and name not in anywhere:
         return f"did you mean {similar[0]}?"
-    return (
-        f"add its package to postgres.extensions. `apt-cache search postgresql-{major}-` lists them"
-    )
+    return f"add its package to postgres.extensions. `apt-cache search postgresql-{major}-` lists them"
 
 
-def _with_requirements(names: Collection[str], offered: Mapping[str, Extension]) -> list[str]:
+def _add_required_extensions(names: Collection[str], offered: Mapping[str, AvailableExtension]) -> list[str]:
     """Return the extensions and those that they require, each after its requirements."""
     ordered: list[str] = []
     seen: set[str] = set()
@@ -147,7 +151,7 @@ def _with_requirements(names: Collection[str], offered: Mapping[str, Extension])
     def add(name: str) -> None:
         if name not in seen:
             seen.add(name)
-            for each in offered.get(name, Extension()).requires:
+            for each in offered.get(name, AvailableExtension()).requires:
                 add(each)
             ordered.append(name)
 
@@ -156,9 +160,9 @@ def _with_requirements(names: Collection[str], offered: Mapping[str, Extension])
     return ordered
 
 
-def _owners(config: Config) -> list[str]:
+def _database_owners(config: Config) -> list[str]:
     return list(dict.fromkeys(each.owner for each in config.databases.values()))
 
 
-def _has(role: Role, passwords: Collection[str]) -> bool:
-    return any(scram_verifier.is_of(role.verifier, each) for each in passwords)
+def _role_has_password(role: ExistingRole, passwords: Collection[str]) -> bool:
+    return any(scram_verifier.matches_password(role.verifier, each) for each in passwords)

@@ -8,7 +8,7 @@ from psycopg import sql
 
 from flightmode.postgres.roles import REMARK
 from flightmode.postgres.sql import scram_verifier
-from flightmode.postgres.sql.role_password import force_change
+from flightmode.postgres.sql.role_password import build_forced_alter_role
 
 INSTALLED: Final = "SELECT coalesce(json_agg(extname), '[]') FROM pg_extension"
 OFFERED: Final = """
@@ -73,7 +73,7 @@ END $$;
 
 
 @dataclass(frozen=True, slots=True)
-class Extension:
+class AvailableExtension:
     """An extension whose files a node has, as `pg_available_extension_versions` describes it."""
 
     requires: Sequence[str] = ()
@@ -82,7 +82,7 @@ class Extension:
     trusted: bool = False
 
 
-def roles_and_databases(roles: Iterable[str], databases: Iterable[str]) -> str:
+def inventory_query(roles: Iterable[str], databases: Iterable[str]) -> str:
     """Return a query for those of these roles and databases that exist, as one JSON object."""
     query = sql.SQL(_ROLES_AND_DATABASES)
     return query.format(remark=REMARK, roles=[*roles], databases=[*databases]).as_string()
@@ -91,28 +91,28 @@ def roles_and_databases(roles: Iterable[str], databases: Iterable[str]) -> str:
 def create_role(role: str, password: str) -> str:
     """Create a role that can log in.  The comment lets a later run know that the role is ours."""
     comment = sql.SQL("COMMENT ON ROLE {} IS {};").format(sql.Identifier(role), REMARK)
-    create = _about("CREATE ROLE {} LOGIN;", role)
+    create = _format_with_identifiers("CREATE ROLE {} LOGIN;", role)
     return f"BEGIN; {create} {comment.as_string()} {set_password(role, password)} COMMIT;"
 
 
 def set_password(role: str, password: str) -> str:
     """Only the SCRAM verifier is sent, so that no error message can show the password."""
     statement = sql.SQL("ALTER ROLE {} PASSWORD {}")
-    change = statement.format(sql.Identifier(role), scram_verifier.of(password))
-    return f"{force_change(role, change).as_string()};"
+    change = statement.format(sql.Identifier(role), scram_verifier.make_verifier(password))
+    return f"{build_forced_alter_role(role, change).as_string()};"
 
 
 def set_createdb(role: str, *, may: bool) -> str:
     """Grant or revoke the right to create databases."""
-    return _about("ALTER ROLE {} CREATEDB;" if may else "ALTER ROLE {} NOCREATEDB;", role)
+    return _format_with_identifiers("ALTER ROLE {} CREATEDB;" if may else "ALTER ROLE {} NOCREATEDB;", role)
 
 
 def create_database(name: str, owner: str) -> str:
     """Copy template0, because a session in template1 would make the copy fail."""
-    return _about("CREATE DATABASE {} OWNER {} TEMPLATE template0;", name, owner)
+    return _format_with_identifiers("CREATE DATABASE {} OWNER {} TEMPLATE template0;", name, owner)
 
 
-def create_extension(name: str, extension: Extension) -> str:
+def create_extension(name: str, extension: AvailableExtension) -> str:
     """Create an extension in the schema `public`, without running the application's code.
 
     Its script runs as the superuser, with its own and its requirements' schemas on the
@@ -122,18 +122,18 @@ def create_extension(name: str, extension: Extension) -> str:
     while those schemas have none of the application's code.
     """
     schema = extension.schema or "public"
-    create = _about("CREATE EXTENSION {} SCHEMA {};", name, schema)
+    create = _format_with_identifiers("CREATE EXTENSION {} SCHEMA {};", name, schema)
     if extension.schema is not None:
         # PostgreSQL creates the schema that an extension names.
-        create = _about("CREATE EXTENSION {};", name)
+        create = _format_with_identifiers("CREATE EXTENSION {};", name)
     if extension.trusted:
         return create
     if extension.relocatable and not extension.requires:
         steps = (
-            _about("CREATE SCHEMA {};", _ASIDE),
-            _about("CREATE EXTENSION {} SCHEMA {};", name, _ASIDE),
-            _about("ALTER EXTENSION {} SET SCHEMA public;", name),
-            _about("DROP SCHEMA {};", _ASIDE),
+            _format_with_identifiers("CREATE SCHEMA {};", _ASIDE),
+            _format_with_identifiers("CREATE EXTENSION {} SCHEMA {};", name, _ASIDE),
+            _format_with_identifiers("ALTER EXTENSION {} SET SCHEMA public;", name),
+            _format_with_identifiers("DROP SCHEMA {};", _ASIDE),
         )
         return f"BEGIN; {' '.join(steps)} COMMIT;"
     named = sql.SQL(
@@ -143,5 +143,5 @@ def create_extension(name: str, extension: Extension) -> str:
     return f"BEGIN; {named.as_string()} {_NO_NEW_CODE} {_NO_FOREIGN_CODE} {create} COMMIT;"
 
 
-def _about(statement: LiteralString, *names: str) -> str:
+def _format_with_identifiers(statement: LiteralString, *names: str) -> str:
     return sql.SQL(statement).format(*map(sql.Identifier, names)).as_string()

@@ -6,21 +6,21 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from flightmode.config import Config, locations_of
-from flightmode.config.derive import bootstrap_of
-from flightmode.config.site import site_of
+from flightmode.config.derived_values import bootstrap_node_name
+from flightmode.config.entry_site import site_of
 from flightmode.errors import RequestWrong
-from flightmode.model.progress import Progress
+from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.postgres.settings import STARTED
-from flightmode.provision.desired import FENCE
-from flightmode.provision.plan import Plan, Step
-from flightmode.provision.units import PROGRAM
+from flightmode.provision.desired_state import FENCE
+from flightmode.provision.plan import HostPlan, ProvisionStep
+from flightmode.provision.systemd_units import PROGRAM
 from flightmode.repository import ancestry_file
 
 _TITLE: Final = "restore the database from the backup"
 
 
 @dataclass(frozen=True, slots=True)
-class FromBackup:
+class BackupStartPoint:
     """The point in the backups from which a new cluster starts."""
 
     at: str | None
@@ -31,7 +31,7 @@ class FromBackup:
     """The operator's time zone, in which the node then prints times."""
 
 
-def leaves_traffic_alone(config: Config) -> None:
+def refuse_traffic_steering(config: Config) -> None:
     """Raise RequestWrong if the new cluster would steer the site's customers.
 
     Only the user knows whether it replaces production, or is an exercise.
@@ -49,7 +49,7 @@ def leaves_traffic_alone(config: Config) -> None:
     )
 
 
-def runs_no_jobs(config: Config) -> None:
+def refuse_scheduled_jobs(config: Config) -> None:
     """Raise RequestWrong if the new cluster would run jobs, perhaps beside production."""
     if names := (*config.jobs, *config.app.run_once):
         raise RequestWrong(
@@ -62,17 +62,17 @@ def runs_no_jobs(config: Config) -> None:
         )
 
 
-def from_backup(config: Config, plans: list[Plan], backup: FromBackup) -> list[Plan]:
+def add_restore_to_plans(config: Config, plans: list[HostPlan], backup: BackupStartPoint) -> list[HostPlan]:
     """Add a restore to the first database node's plan, before its PostgreSQL starts.
 
     Raises RequestWrong if a cluster already runs.
     """
-    name = bootstrap_of(config)
+    name = bootstrap_node_name(config)
     restore = restore_step(config, name, backup)
-    return [before_postgres(each, restore) if each.name == name else each for each in plans]
+    return [insert_before_first_start(each, restore) if each.name == name else each for each in plans]
 
 
-def before_postgres(plan: Plan, *steps: Step) -> Plan:
+def insert_before_first_start(plan: HostPlan, *steps: ProvisionStep) -> HostPlan:
     """Add steps just before PostgreSQL's first start.  Raises RequestWrong if it already runs."""
     starts = [step.title for step in plan.steps]
     if f"start {FENCE}" not in starts:
@@ -85,7 +85,7 @@ def before_postgres(plan: Plan, *steps: Step) -> Plan:
     return replace(plan, steps=(*plan.steps[:place], *steps, *plan.steps[place:]))
 
 
-def restore_step(config: Config, name: str, backup: FromBackup) -> Step:
+def restore_step(config: Config, name: str, backup: BackupStartPoint) -> ProvisionStep:
     """Build the restore step.  It keeps an existing database, so an interrupted run can continue.
 
     Restored data that was never started is left to the restore, which compares the options.
@@ -105,9 +105,9 @@ def restore_step(config: Config, name: str, backup: FromBackup) -> Step:
     if backup.zone is not None:
         zone = shlex.quote(backup.zone)
         command = f"[ ! -f /usr/share/zoneinfo/{zone} ] || export TZ={zone}; {command}"
-    return Step(_TITLE, command, tells=True, lasts=True)
+    return ProvisionStep(_TITLE, command, tells=True, lasts=True)
 
 
-def outcome_in(steps: Iterable[Progress]) -> list[str]:
+def extract_restore_output(steps: Iterable[ProvisionProgress]) -> list[str]:
     """Return the lines that the restore has printed.  Later steps have scrolled them away."""
     return [line for each in steps if each.title == _TITLE for line in each.said.splitlines()]

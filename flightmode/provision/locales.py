@@ -23,7 +23,6 @@ def build_locale_command(name: str, definition: str, charmap: str) -> str:
 
 
 USUAL_LOCALE: Final = (
-    "[ ! -e /usr/share/i18n/locales/en_US ] || "
-    f"{{ {build_locale_command('en_US.UTF-8', 'en_US', 'UTF-8')}; }}"
+    f"[ ! -e /usr/share/i18n/locales/en_US ] || {{ {build_locale_command('en_US.UTF-8', 'en_US', 'UTF-8')}; }}"
 )
 """Generates the locale of most providers.  With the package `locales-all`, it is there already."""

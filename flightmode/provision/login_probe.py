@@ -49,7 +49,7 @@ with ThreadPoolExecutor(4) as threads:
 COMMAND: Final = shlex.join([PYTHON, "-I", "-c", PROGRAM])
 
 
-class Protocol(StrEnum):
+class PortProtocol(StrEnum):
     """What a port speaks."""
 
     HTTP = "http"
@@ -58,10 +58,10 @@ class Protocol(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Probe:
+class LoginProbe:
     """One attempt to get in."""
 
-    protocol: Protocol
+    protocol: PortProtocol
     host: str
     port: int
     request: str
@@ -72,22 +72,22 @@ class Probe:
     within_s: float = 15.0
 
 
-def encode_probes(probes: Sequence[Probe]) -> bytes:
+def encode_probes(probes: Sequence[LoginProbe]) -> bytes:
     """Return the program's input."""
     return json.dumps([asdict(each) for each in probes]).encode()
 
 
-def is_admitted(protocol: Protocol, answer: str) -> bool | None:
+def was_login_accepted(protocol: PortProtocol, answer: str) -> bool | None:
     """Whether the answer shows that the probe got in.  None: it shows nothing."""
     match protocol, answer.split()[:2]:
-        case Protocol.HEARTBEAT, ["silent"]:
+        case PortProtocol.HEARTBEAT, ["silent"]:
             # An agent never answers.  It hangs up on a wrong signature.
             return True
-        case Protocol.HEARTBEAT | Protocol.HTTP, ["closed"]:
+        case PortProtocol.HEARTBEAT | PortProtocol.HTTP, ["closed"]:
             return False
-        case Protocol.HTTP, [version, status] if version.startswith("HTTP/"):
+        case PortProtocol.HTTP, [version, status] if version.startswith("HTTP/"):
             return {"200": True, "401": False, "403": False}.get(status)
-        case Protocol.CACHE, [word, *_]:
+        case PortProtocol.CACHE, [word, *_]:
             return {"+OK": True, "-WRONGPASS": False}.get(word)
         case _:
             return None

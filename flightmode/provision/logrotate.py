@@ -3,13 +3,13 @@
 from flightmode.config import Config, locations_of
 
 
-def rotation(config: Config, name: str) -> str:
+def render_logrotate_config(config: Config, name: str) -> str:
     """The logrotate configuration for PostgreSQL's log. Everything else logs to journald.
 
     It uses copytruncate, because PostgreSQL keeps the file open (O_APPEND) as long as it runs.
     """
     user = config.postgres.user
-    log = _for_logrotate(str(locations_of(config, name).postgres_log))
+    log = _escape_glob(str(locations_of(config, name).postgres_log))
     return (
         "# Made by `flightmode provision`.\n"
         f"{log} {{\n"
@@ -26,7 +26,7 @@ def rotation(config: Config, name: str) -> str:
     )
 
 
-def _for_logrotate(path: str) -> str:
+def _escape_glob(path: str) -> str:
     """Escape a path to match one file: logrotate expands wildcards (logrotate(8), glob(7))."""
     plain = "".join(f"[{each}]" if each in "*?[" else each for each in path)
     if not any(mark in path for mark in " '\"\\{}#"):

@@ -9,18 +9,18 @@ from ipaddress import ip_address
 from shlex import quote
 from typing import Final
 
-from flightmode.machine.nat import MARK, anywhere
+from flightmode.machine.nat import MARK, wildcard_address
 from flightmode.model import cache
-from flightmode.model.contact import bracketed
-from flightmode.provision.desired import (
+from flightmode.model.node_contact import bracket_ipv6
+from flightmode.provision.desired_state import (
     AGENT,
     ETCD,
     FENCE,
     PUBLIC,
     UNITS,
-    File,
-    Role,
-    Wanted,
+    DesiredFile,
+    DesiredHost,
+    HostRole,
     unit_files,
 )
 
@@ -35,16 +35,16 @@ rm {UNITS}/{UNIT}
 """A shell command that takes the public address from `lo` again.  It may be repeated."""
 
 
-def script(wanted: Wanted) -> str:
+def render_nat_probe(wanted: DesiredHost) -> str:
     """A shell script that prints `nat` on a node behind NAT.  A look that fails prints nothing."""
-    if wanted.role is Role.APP:
+    if wanted.role is HostRole.APP:
         return ""
     host = quote(wanted.host)
     return f"""if grep -qsxF {host} {MARK} || ip -o route get {host} 2>/dev/null | grep -qv '^local'
 then echo nat; fi"""
 
 
-def reasons_against(wanted: Wanted, proxy_port: int) -> tuple[str, ...]:
+def list_nat_port_conflicts(wanted: DesiredHost, proxy_port: int) -> tuple[str, ...]:
     """Refuse a node behind NAT whose proxy has a service's port.  It continues after its name."""
     if not wanted.has_proxy or proxy_port not in wanted.ports:
         return ()
@@ -52,24 +52,24 @@ def reasons_against(wanted: Wanted, proxy_port: int) -> tuple[str, ...]:
     return (f"{why}: choose another proxy.port",)
 
 
-def behind_nat(wanted: Wanted) -> Wanted:
+def adapt_to_nat(wanted: DesiredHost) -> DesiredHost:
     """Return the desired state of this node for a machine behind NAT."""
-    mark = File(str(MARK), f"{wanted.host}\n".encode(), PUBLIC)
-    files = (_listening_anywhere(each, wanted.host) for each in wanted.files)
+    mark = DesiredFile(str(MARK), f"{wanted.host}\n".encode(), PUBLIC)
+    files = (_listen_on_all_addresses(each, wanted.host) for each in wanted.files)
     return replace(
         wanted,
-        files=(mark, *unit_files({UNIT: _unit(wanted.host)}), *files),
+        files=(mark, *unit_files({UNIT: _render_nat_address_unit(wanted.host)}), *files),
         units=(UNIT, *wanted.units),
     )
 
 
-def _listening_anywhere(file: File, host: str) -> File:
+def _listen_on_all_addresses(file: DesiredFile, host: str) -> DesiredFile:
     """Change the listeners of etcd and the cache.  Our own programs read `MARK` instead."""
     if file.path == f"{UNITS}/{ETCD}":
         options = [f"--listen-{kind}-urls=https://" for kind in ("client", "peer")]
-        old, new = f"{bracketed(host)}:", f"{bracketed(anywhere(host))}:"
+        old, new = f"{bracket_ipv6(host)}:", f"{bracket_ipv6(wildcard_address(host))}:"
     elif file.path in (f"{cache.DIRECTORY}/{n}" for n in (cache.SERVER_CONF, cache.SENTINEL_CONF)):
-        options, old, new = ["\nbind "], f"{ip_address(host)}\n", f"{anywhere(host)}\n"
+        options, old, new = ["\nbind "], f"{ip_address(host)}\n", f"{wildcard_address(host)}\n"
     else:
         return file
     text = file.content.decode()
@@ -78,7 +78,7 @@ def _listening_anywhere(file: File, host: str) -> File:
     return replace(file, content=text.encode())
 
 
-def _unit(host: str) -> str:
+def _render_nat_address_unit(host: str) -> str:
     """Render the unit.  The kernel must not choose this address for packets that leave."""
     only_here = "preferred_lft 0" if ":" in host else "scope host"
     return f"""[Unit]

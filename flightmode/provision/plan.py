@@ -6,24 +6,24 @@ from collections.abc import Sequence
 from shlex import join, quote
 
 from flightmode.config import Config
-from flightmode.config.derive import parameters_of
+from flightmode.config.derived_values import postgres_parameters
 from flightmode.model import cache, nginx
-from flightmode.model.app import STAGING
-from flightmode.model.app import USER as APP_USER
+from flightmode.model.app_paths import STAGING
+from flightmode.model.app_paths import USER as APP_USER
 from flightmode.model.entry_settings import USER as ENTRY_USER
 from flightmode.model.node_users import PROXY_USER
 from flightmode.parts.app.provision import staging_site_plan
-from flightmode.parts.app.provision.plan import app_steps, app_work, with_idle_files
-from flightmode.parts.cache.provision import plan as cache_plan
-from flightmode.parts.entry.provision import nginx_part
+from flightmode.parts.app.provision.plan import find_remaining_work, merge_idle_app_files, plan_app_steps
+from flightmode.parts.cache.provision import plan
+from flightmode.parts.entry.provision import nginx_unit
 from flightmode.parts.entry.provision.units import CONTROLLER, DEBIAN_HAPROXY
-from flightmode.parts.jobs.provision import units as job_units
+from flightmode.parts.jobs.provision import units
 from flightmode.pki.passwords import HEARTBEAT_KEY
-from flightmode.provision import host_firewall, memory, nat, node_users, safe_paths
-from flightmode.provision.adopt_cutover import changing_over, guarding
-from flightmode.provision.adopt_obstacles import taken_over
+from flightmode.provision import memory_requirements, nat, symlink_safe_commands, ufw_and_firewalld, user_separation
+from flightmode.provision.adopt_cutover import cutover_steps, start_guard_step
+from flightmode.provision.adopt_obstacles import find_cluster_to_adopt
 from flightmode.provision.apt_install import install_command
-from flightmode.provision.desired import (
+from flightmode.provision.desired_state import (
     AGENT,
     ETC,
     ETCD,
@@ -36,29 +36,28 @@ from flightmode.provision.desired import (
     PROXY_SOCKET,
     STEWARD,
     TOML,
-    File,
-    Owned,
-    Role,
-    Wanted,
+    DesiredFile,
+    DesiredHost,
+    HostRole,
+    Ownership,
 )
-from flightmode.provision.facts import CLOCKS, CURRENT, Above, Facts
-from flightmode.provision.host_checks import POSTGRESQL, has_own_home, reasons_against, unmasked
+from flightmode.provision.enforce_signed_orders import keep_refusing_unsigned
+from flightmode.provision.host_checks import POSTGRESQL, has_custom_data_dir, list_host_problems, list_units_to_mask
+from flightmode.provision.host_facts import CLOCKS, CURRENT, HostFacts, ParentDirState
 from flightmode.provision.locales import USUAL_LOCALE
-from flightmode.provision.named_files_plan import Present, add_copies, list_missing
-from flightmode.provision.older_release import postpone_separation
-from flightmode.provision.order_key_plan import keep_refusing_unsigned
-from flightmode.provision.parameter_check import changes, judged, judging
-from flightmode.provision.postgres_check import uncertain_needs
+from flightmode.provision.postgres_package_check import find_uncertain_packages
 from flightmode.provision.postgres_packages import NO_DEFAULT_CLUSTER, install_step
-from flightmode.provision.removed_files import list_former_readers, list_removed_files
+from flightmode.provision.postgres_settings_check import dry_run_command, encode_dry_run_input, is_db_config_changing
+from flightmode.provision.postpone_user_separation import postpone_separation
+from flightmode.provision.referenced_files_plan import Present, add_file_copies, list_missing_files
+from flightmode.provision.removed_files import list_removed_files, list_units_using_removed
 from flightmode.provision.restart_commands import (
+    proxy_takeover_command,
     render_postgres_reload,
-    restart_agent,
-    take_over_or_restart_proxy,
-    take_over_proxy,
+    restart_agent_command,
+    takeover_or_restart_command,
 )
-from flightmode.provision.step import Plan as Plan
-from flightmode.provision.step import Step as Step
+from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.provision.unknown_settings import list_unknown_settings
 from flightmode.repository.settings import PROGRAM
 
@@ -69,15 +68,9 @@ CLOSE_S = 0.1
 """The start of a process is known to a hundredth of a second."""
 
 
-def plan(
-    config: Config,
-    wanted: Wanted,
-    facts: Facts,
-    release: str,
-    now_s: float,
-    *,
-    fence_too: bool = False,
-) -> Plan:
+def plan_host_steps(
+    config: Config, wanted: DesiredHost, facts: HostFacts, release: str, now_s: float, *, fence_too: bool = False
+) -> HostPlan:
     """Plan one host. `release`: the name of Flightmode's wheels; `now_s`: our wall clock.
 
     `fence_too`: also replace a fence of another release, which restarts PostgreSQL.
@@ -88,167 +81,161 @@ def plan(
     present = frozenset(path for path, held in facts.held.items() if held.digest)
     unfit = _list_obstacles(config, wanted, facts, release, now_s, present) + unfit
     if unfit:
-        return Plan(wanted.name, unfit, ())
-    wanted = cache_plan.keep_server_eviction(config, wanted, facts, release)
+        return HostPlan(wanted.name, unfit, ())
+    wanted = plan.keep_server_eviction(config, wanted, facts, release)
     wanted = keep_refusing_unsigned(wanted, facts)
-    wanted = memory.fitted(add_copies(wanted, present), facts.memory_mb)
-    wanted = with_idle_files(nat.behind_nat(wanted) if facts.behind_nat else wanted, facts)
-    writes = _files(wanted, facts)
-    late = [each for each in writes if _needs_release(each, facts, release)]
+    wanted = memory_requirements.adapt_to_memory(add_file_copies(wanted, present), facts.memory_mb)
+    wanted = merge_idle_app_files(nat.adapt_to_nat(wanted) if facts.behind_nat else wanted, facts)
+    writes = _plan_file_writes(wanted, facts)
+    late = [each for each in writes if _needs_new_release(each, facts, release)]
     steps = [
-        *_masks(config, wanted, facts),
-        *_packages(config, wanted, facts),
-        *_users(wanted, facts),
-        *_directories(wanted, facts),
-        *_home(wanted, facts),
-        *_parameters(config, wanted, facts),
+        *_plan_unit_masks(config, wanted, facts),
+        *_plan_packages(config, wanted, facts),
+        *_plan_users(wanted, facts),
+        *_plan_directories(wanted, facts),
+        *_plan_data_dir_parent(wanted, facts),
+        *_plan_settings_check(config, wanted, facts),
         *(each for each in writes if each not in late),
-        *_certificates(wanted, facts),
-        *_kernel(wanted, facts),
-        *_release(facts, release),
+        *_plan_certificate_reload(wanted, facts),
+        *_plan_kernel_settings(wanted, facts),
+        *_plan_release_install(facts, release),
         *late,
-        *_unwanted(wanted, facts, release),
-        *_jobs_leave(wanted, facts),
+        *_plan_file_removals(wanted, facts, release),
+        *_plan_jobs_removal(wanted, facts),
         *staging_site_plan.plan_removal(wanted, facts),
-        *cache_plan.removal(wanted, facts),
-        *host_firewall.steps(wanted, facts.front),
-        *_units(config, wanted, facts, release),
-        *app_steps(wanted, facts),
-        *(_fence(config, wanted, facts, release) if fence_too else ()),
-        *node_users.plan_closing(config, wanted, facts),
+        *plan.plan_removal(wanted, facts),
+        *ufw_and_firewalld.plan_ufw_rules(wanted, facts.front),
+        *_plan_systemd_units(config, wanted, facts, release),
+        *plan_app_steps(wanted, facts),
+        *(_plan_fence_restart(config, wanted, facts, release) if fence_too else ()),
+        *user_separation.plan_secrets_lockdown(config, wanted, facts),
     ]
-    return Plan(
+    return HostPlan(
         wanted.name,
         (),
         tuple(steps),
         role=wanted.role,
         has_database=facts.serves is not None,
-        firewall=host_firewall.blame(facts.front),
+        firewall=ufw_and_firewalld.describe_suspect_firewalls(facts.front),
         loses_entry=facts.entry.is_installed and not wanted.has_entry,
-        app=app_work(wanted, facts, differs=any(_differs(e, facts) for e in wanted.app_files)),
+        app=find_remaining_work(wanted, facts, differs=any(_file_differs(e, facts) for e in wanted.app_files)),
     )
 
 
 def _list_obstacles(
-    config: Config, wanted: Wanted, facts: Facts, release: str, now_s: float, present: Present
+    config: Config, wanted: DesiredHost, facts: HostFacts, release: str, now_s: float, present: Present
 ) -> tuple[str, ...]:
-    unfit = reasons_against(config, wanted, facts, now_s)
+    unfit = list_host_problems(config, wanted, facts, now_s)
     unfit += list_unknown_settings(config, facts, release)
-    unfit += tuple(cache_plan.reasons_against(config, wanted, facts, release))
-    unfit += tuple(list_missing(wanted, present))
-    unfit += nat.reasons_against(wanted, config.proxy.port) if facts.behind_nat else ()
+    unfit += tuple(plan.list_host_obstacles(config, wanted, facts, release))
+    unfit += tuple(list_missing_files(wanted, present))
+    unfit += nat.list_nat_port_conflicts(wanted, config.proxy.port) if facts.behind_nat else ()
     if not facts.release:  # A machine that serves must not block a run that helps the others.
-        unfit += tuple(memory.too_little(wanted, facts.memory_mb))
+        unfit += tuple(memory_requirements.report_too_little_memory(wanted, facts.memory_mb))
     return unfit
 
 
-def _home(wanted: Wanted, facts: Facts) -> list[Step]:
+def _plan_data_dir_parent(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
     """A new volume belongs to root, and its future owner exists only at this point in the plan."""
     above, user = os.path.dirname(wanted.data_dir), wanted.postgres_user
-    if has_own_home(wanted) and facts.above_data is Above.ROOT_S and facts.serves is None:
+    if has_custom_data_dir(wanted) and facts.above_data is ParentDirState.ROOT_S and facts.serves is None:
         # Clones are made beside the data directory. The sticky bit protects other users' files.
-        enter = safe_paths.render_enter_directory(above, user)
+        enter = symlink_safe_commands.render_enter_directory(above, user)
         add = f"({enter}\nchgrp {quote(user)} . && chmod 1775 .)"
-        return [Step(f"let {user} create files in {above}", add)]
-    if not has_own_home(wanted) or facts.above_data is not Above.BARE:
+        return [ProvisionStep(f"let {user} create files in {above}", add)]
+    if not has_custom_data_dir(wanted) or facts.above_data is not ParentDirState.BARE:
         return []
-    make = safe_paths.render_give_directory(above, Owned(0o755, f"{user}:{user}"))
-    return [Step(f"set up the directory {above}", make)]
+    make = symlink_safe_commands.render_safe_chown_dir(above, Ownership(0o755, f"{user}:{user}"))
+    return [ProvisionStep(f"set up the directory {above}", make)]
 
 
-def _masks(config: Config, wanted: Wanted, facts: Facts) -> list[Step]:
+def _plan_unit_masks(config: Config, wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
     """Mask units before installing packages: a package starts its service at once (R44)."""
-    missing = unmasked(wanted, facts)
-    if taken_over(wanted, facts) is not None:
+    missing = list_units_to_mask(wanted, facts)
+    if find_cluster_to_adopt(wanted, facts) is not None:
         # The old server runs until the new one serves, even across a reboot.
         missing = [name for name in missing if name != POSTGRESQL]
     if wanted.has_entry and "haproxy" not in facts.packages and not facts.entry.debian_unit:
         # Only if we bring the package.  An HAProxy that is there already is the user's.
         missing.append(DEBIAN_HAPROXY)
-    if wanted.has_entry and nginx_part.PACKAGE not in facts.packages:
+    if wanted.has_entry and nginx_unit.PACKAGE not in facts.packages:
         missing.append(nginx.DEBIAN_UNIT)
-    missing += cache_plan.masks(config, wanted, facts)
-    missing += staging_site_plan.list_masks(config, wanted, facts)
+    missing += plan.list_units_to_mask(config, wanted, facts)
+    missing += staging_site_plan.list_units_to_mask(config, wanted, facts)
     steps = []
     if missing:
         names = " ".join(dict.fromkeys(missing))
-        steps.append(Step(f"mask {names}", f"systemctl mask --now {names} 2>&1"))
-    if wanted.role is Role.DATABASE and f"postgresql-{_major(wanted)}" not in facts.packages:
-        steps.append(Step("skip Debian's default cluster", NO_DEFAULT_CLUSTER))
+        steps.append(ProvisionStep(f"mask {names}", f"systemctl mask --now {names} 2>&1"))
+    if wanted.role is HostRole.DATABASE and f"postgresql-{_postgres_major(wanted)}" not in facts.packages:
+        steps.append(ProvisionStep("skip Debian's default cluster", NO_DEFAULT_CLUSTER))
     return steps
 
 
-def _major(wanted: Wanted) -> str:
+def _postgres_major(wanted: DesiredHost) -> str:
     return next(n.rpartition("-")[2] for n in wanted.packages if n.startswith("postgresql-"))
 
 
-def _packages(config: Config, wanted: Wanted, facts: Facts) -> list[Step]:
-    needs = uncertain_needs(config, wanted, facts)
+def _plan_packages(config: Config, wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
+    needs = find_uncertain_packages(config, wanted, facts)
     spared = facts.packages.union(needs.packages if needs else ())
     missing = [name for name in wanted.packages if name not in spared]
     if not facts.packages.intersection(CLOCKS):
         missing.append(CLOCKS[0])
-    usual = Step(f"install {' '.join(missing)}", install_command(missing), debian=True)
+    usual = ProvisionStep(f"install {' '.join(missing)}", install_command(missing), debian=True)
     adds_source = facts.trial.adds_source
     # PGDG's pgBackRest may replace an installed one.
     has = facts.packages - {PROGRAM} if adds_source else facts.packages
     postgres = [install_step(needs, adds_source=adds_source, has=has)] if needs else []
     # A new machine may have to open a database that was imported from a provider.
     # Our user comes after this step, so a run that was cut off after the packages repeats it.
-    is_new = wanted.role is Role.DATABASE and OWN_USER not in facts.users and not facts.has_data
-    locale = [Step("generate the locale en_US.UTF-8", USUAL_LOCALE)] if is_new else []
+    is_new = wanted.role is HostRole.DATABASE and OWN_USER not in facts.users and not facts.has_data
+    locale = [ProvisionStep("generate the locale en_US.UTF-8", USUAL_LOCALE)] if is_new else []
     return [*([usual] if missing else []), *postgres, *locale]
 
 
-def _users(wanted: Wanted, facts: Facts) -> list[Step]:
+def _plan_users(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
     make = "useradd --system --user-group --no-create-home --shell /usr/sbin/nologin"
     of_cache = cache.USER if wanted.cache_ports else ""
-    of_parts: tuple[str, ...] = (
-        ENTRY_USER if wanted.has_entry else "",
-        APP_USER if wanted.app_files else "",
-    )
+    of_parts: tuple[str, ...] = (ENTRY_USER if wanted.has_entry else "", APP_USER if wanted.app_files else "")
     of_staging = STAGING.user if wanted.has_staging_site else ""
-    of_parts += node_users.list_users(wanted)
+    of_parts += user_separation.list_users_to_add(wanted)
     return [
-        Step(
-            f"add the user {name}",
-            f"getent passwd {quote(name)} >/dev/null || {make} {quote(name)}",
-        )
+        ProvisionStep(f"add the user {name}", f"getent passwd {quote(name)} >/dev/null || {make} {quote(name)}")
         for name in (OWN_USER, wanted.staging_user, *of_parts, of_cache, of_staging)
         if name and name not in facts.users
     ]
 
 
-def _directories(wanted: Wanted, facts: Facts) -> list[Step]:
-    steps, deferred = [], node_users.list_deferred(wanted, facts)
+def _plan_directories(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
+    steps, deferred = [], user_separation.list_deferred_directories(wanted, facts)
     for path, owned in wanted.directories.items():
         held = facts.held.get(path)
         if path in deferred:
             continue
         if held is None or (held.mode, held.owner) != (owned.mode, owned.owner):
-            make = safe_paths.render_make_directory(path, owned)
-            steps.append(Step(f"set up the directory {path}", make))
+            make = symlink_safe_commands.render_make_directory(path, owned)
+            steps.append(ProvisionStep(f"set up the directory {path}", make))
     return steps
 
 
-def _parameters(config: Config, wanted: Wanted, facts: Facts) -> list[Step]:
+def _plan_settings_check(config: Config, wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
     """Check the settings before writing flightmode.toml. With an unknown setting, PostgreSQL
     applies nothing on a reload and does not start."""
-    if not changes(wanted, facts) or not parameters_of(config):
+    if not is_db_config_changing(wanted, facts) or not postgres_parameters(config):
         return []
     title = "check that PostgreSQL accepts the settings in flightmode.toml"
-    return [Step(title, judging(config), judged(config, wanted.data_dir))]
+    return [ProvisionStep(title, dry_run_command(config), encode_dry_run_input(config, wanted.data_dir))]
 
 
-def _files(wanted: Wanted, facts: Facts) -> list[Step]:
-    changed = [file for file in wanted.files if _differs(file, facts)]
-    groups: dict[str, list[File]] = {}
+def _plan_file_writes(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
+    changed = [file for file in wanted.files if _file_differs(file, facts)]
+    groups: dict[str, list[DesiredFile]] = {}
     for file in changed:
         groups.setdefault(file.together or file.path, []).append(file)
-    return [*_judged(changed), *(_written(tuple(each)) for each in groups.values())]
+    return [*_plan_file_validation(changed), *(_write_files_step(tuple(each)) for each in groups.values())]
 
 
-def _needs_release(step: Step, facts: Facts, release: str) -> bool:
+def _needs_new_release(step: ProvisionStep, facts: HostFacts, release: str) -> bool:
     """Whether the step writes a file that the host's older release must never start with.
 
     That release may refuse a key of flightmode.toml, and may not evict for the cache's server.
@@ -260,61 +247,53 @@ def _needs_release(step: Step, facts: Facts, release: str) -> bool:
     return facts.release not in ("", release) and any(each.path in paths for each in step.files)
 
 
-def _unwanted(wanted: Wanted, facts: Facts, release: str) -> list[Step]:
+def _plan_file_removals(wanted: DesiredHost, facts: HostFacts, release: str) -> list[ProvisionStep]:
     """Remove files only after the release is installed: an older `check` asks for them."""
     there = list_removed_files(wanted, facts, release)
-    return [Step(f"remove {_listed(there)}", join(["rm", "-f", *there]))] if there else []
+    return [ProvisionStep(f"remove {_format_paths(there)}", join(["rm", "-f", *there]))] if there else []
 
 
-def _jobs_leave(wanted: Wanted, facts: Facts) -> list[Step]:
+def _plan_jobs_removal(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
     """A run that is going on may end by itself, unless the application leaves too."""
-    if job_units.SETTINGS not in facts.held or job_units.RUNNER in wanted.units:
+    if units.SETTINGS not in facts.held or units.RUNNER in wanted.units:
         return []
-    command = job_units.removal_command(ends_runs=not wanted.app_files)
-    return [Step("remove the runner of the jobs", command)]
+    command = units.removal_command(ends_runs=not wanted.app_files)
+    return [ProvisionStep("remove the runner of the jobs", command)]
 
 
-def _listed(paths: Sequence[str]) -> str:
+def _format_paths(paths: Sequence[str]) -> str:
     """The first path in full, and the names of the others."""
     return ", ".join((paths[0], *map(os.path.basename, paths[1:])))
 
 
-def _certificates(wanted: Wanted, facts: Facts) -> list[Step]:
+def _plan_certificate_reload(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
     """Reload at once: a standby can't connect to a primary with an expired certificate, and the
     wait for a healthy cluster would never succeed."""
-    rooms = (f"{ETC}/tls/", f"{node_users.OF_POSTGRES}/")
+    rooms = (f"{ETC}/tls/", f"{user_separation.OF_POSTGRES}/")
     tls = [file for file in wanted.files if file.path.startswith(rooms)]
-    changed = any(_differs(file, facts) for file in tls)
-    if not (wanted.data_dir and changed and facts.runs(FENCE)):
+    changed = any(_file_differs(file, facts) for file in tls)
+    if not (wanted.data_dir and changed and facts.is_unit_active(FENCE)):
         return []
-    return [Step("reload PostgreSQL's certificates", render_postgres_reload(wanted))]
+    return [ProvisionStep("reload PostgreSQL's certificates", render_postgres_reload(wanted))]
 
 
-def _written(files: tuple[File, ...]) -> Step:
+def _write_files_step(files: tuple[DesiredFile, ...]) -> ProvisionStep:
     """One step for a group of files. Files that are already correct are not rewritten."""
-    return Step(f"write {_listed([file.path for file in files])}", files=files)
+    return ProvisionStep(f"write {_format_paths([file.path for file in files])}", files=files)
 
 
-def _judged(files: Sequence[File]) -> list[Step]:
+def _plan_file_validation(files: Sequence[DesiredFile]) -> list[ProvisionStep]:
     """Validate files before writing any: otherwise a bad file would only show at the next boot."""
-    return [
-        Step(f"check that {file.path} is valid", file.judge, file.content)
-        for file in files
-        if file.judge
-    ]
+    return [ProvisionStep(f"check that {file.path} is valid", file.judge, file.content) for file in files if file.judge]
 
 
-def _differs(file: File, facts: Facts) -> bool:
+def _file_differs(file: DesiredFile, facts: HostFacts) -> bool:
     held = facts.held.get(file.path)
     same = hashlib.sha256(file.content).hexdigest()
-    return held is None or (held.digest, held.mode, held.owner) != (
-        same,
-        file.owned.mode,
-        file.owned.owner,
-    )
+    return held is None or (held.digest, held.mode, held.owner) != (same, file.owned.mode, file.owned.owner)
 
 
-def _kernel(wanted: Wanted, facts: Facts) -> list[Step]:
+def _plan_kernel_settings(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
     """The step fails if more memory is committed than the new limit allows: nothing could start."""
     if not wanted.kernel and KERNEL in facts.held:
         # Remove the file, or its settings would apply again after the next boot.
@@ -322,106 +301,100 @@ def _kernel(wanted: Wanted, facts: Facts) -> list[Step]:
         defaults += " net.ipv4.tcp_retries2=15 net.ipv4.tcp_congestion_control=cubic"
         # In a container they were never set.
         back = f"rm {KERNEL}; sysctl -q {defaults} && sysctl -q --system || true"
-        return [Step("reset the kernel settings", back)]
+        return [ProvisionStep("reset the kernel settings", back)]
     if all(facts.kernel.get(name, value) == value for name, value in wanted.kernel.items()):
         return []
     # A container may not allow some of them to be set.
-    ours = " ".join(
-        f"{name}={wanted.kernel[name]}" for name in wanted.kernel if name in facts.kernel
-    )
-    check = f"{MEMORY_FITS} && " if wanted.kernel.get(memory.OVERCOMMIT) == "2" else ""
-    return [Step("apply the kernel settings", f"{check}sysctl -q {ours}")]
+    ours = " ".join(f"{name}={wanted.kernel[name]}" for name in wanted.kernel if name in facts.kernel)
+    check = f"{MEMORY_FITS} && " if wanted.kernel.get(memory_requirements.OVERCOMMIT) == "2" else ""
+    return [ProvisionStep("apply the kernel settings", f"{check}sysctl -q {ours}")]
 
 
-def _release(facts: Facts, release: str) -> list[Step]:
-    return [] if facts.release == release else [Step(f"install {release}", release=True)]
+def _plan_release_install(facts: HostFacts, release: str) -> list[ProvisionStep]:
+    return [] if facts.release == release else [ProvisionStep(f"install {release}", release=True)]
 
 
-def _units(config: Config, wanted: Wanted, facts: Facts, release: str) -> list[Step]:
-    changed = {file.path for file in wanted.files if _differs(file, facts)}
-    steps = cache_plan.firewall(wanted, facts, changed)
+def _plan_systemd_units(config: Config, wanted: DesiredHost, facts: HostFacts, release: str) -> list[ProvisionStep]:
+    changed = {file.path for file in wanted.files if _file_differs(file, facts)}
+    steps = plan.plan_firewall(wanted, facts, changed)
     if facts.unread or any(path.startswith("/etc/systemd/") for path in changed):
-        steps.append(Step("reload systemd's units", "systemctl daemon-reload"))
+        steps.append(ProvisionStep("reload systemd's units", "systemctl daemon-reload"))
     stopped = [
         name
         for name in wanted.units
-        if not facts.runs(name) and not (name == PROXY_SOCKET and facts.runs(PROXY))
+        if not facts.is_unit_active(name) and not (name == PROXY_SOCKET and facts.is_unit_active(PROXY))
     ]
-    disabled = [
-        n for n in wanted.units if n not in facts.units or facts.units[n].enabled != "enabled"
-    ]
-    old = taken_over(wanted, facts) if FENCE in stopped else None
-    steps += [] if old is None else [guarding(wanted, old)]
+    disabled = [n for n in wanted.units if n not in facts.units or facts.units[n].enabled != "enabled"]
+    old = find_cluster_to_adopt(wanted, facts) if FENCE in stopped else None
+    steps += [] if old is None else [start_guard_step(wanted, old)]
     if disabled:
-        steps.append(Step("enable at boot", f"systemctl enable --quiet {' '.join(disabled)}"))
-    restarted = [n for n in _restarted(wanted, facts, changed, release) if n not in stopped]
+        steps.append(ProvisionStep("enable at boot", f"systemctl enable --quiet {' '.join(disabled)}"))
+    restarted = [n for n in _list_units_to_restart(wanted, facts, changed, release) if n not in stopped]
     for name in stopped:
         if old is None or name not in (FENCE, AGENT):
-            steps.append(Step(f"start {name}", _start(name), meets=True))
-    steps += [] if old is None else changing_over(config, wanted, old)
-    steps += [_restart(config, wanted, facts, n) for n in restarted if n not in cache.UNITS]
-    steps += cache_plan.restarts(config, wanted, facts, restarted)
+            steps.append(ProvisionStep(f"start {name}", _start_unit_command(name), meets=True))
+    steps += [] if old is None else cutover_steps(config, wanted, old)
+    steps += [_unit_restart_step(config, wanted, facts, n) for n in restarted if n not in cache.UNITS]
+    steps += plan.plan_restarts(config, wanted, facts, restarted)
     return steps
 
 
-def _restart(config: Config, wanted: Wanted, facts: Facts, name: str) -> Step:
+def _unit_restart_step(config: Config, wanted: DesiredHost, facts: HostFacts, name: str) -> ProvisionStep:
     """A proxy is not restarted: a new process takes over its clients, unless the port changed."""
-    if name == PROXY and _proxy_listens(config, facts):
-        if node_users.moves_proxy(wanted, facts):
-            return Step(TAKEOVER, node_users.render_proxy_move(config, wanted), in_turn=True)
-        return proxy_takeover(wanted.proxy_writes)
+    if name == PROXY and _is_proxy_listening(config, facts):
+        if user_separation.needs_proxy_user_change(wanted, facts):
+            return ProvisionStep(TAKEOVER, user_separation.render_proxy_user_change(config, wanted), in_turn=True)
+        return proxy_takeover_step(wanted.proxy_writes)
     if name == PROXY and PROXY_SOCKET in wanted.units:
         both = f"{PROXY_SOCKET} {PROXY}"
-        command = (
-            f"systemctl stop {both}; systemctl start {PROXY_SOCKET} && systemctl start {PROXY}"
-        )
-        return Step(f"restart {PROXY} on its new port", command)
+        command = f"systemctl stop {both}; systemctl start {PROXY_SOCKET} && systemctl start {PROXY}"
+        return ProvisionStep(f"restart {PROXY} on its new port", command)
     if name == FIREWALL:
         # A restart would leave the ports open for a moment, and permanently if it failed.
-        return Step(f"reload {name}", f"systemctl reload {name}")
+        return ProvisionStep(f"reload {name}", f"systemctl reload {name}")
     if name == AGENT:
-        return agent_restart()
-    return Step(f"restart {name}", f"systemctl restart {name}", in_turn=name == ETCD, meets=True)
+        return agent_restart_step()
+    return ProvisionStep(f"restart {name}", f"systemctl restart {name}", in_turn=name == ETCD, meets=True)
 
 
-def _proxy_listens(config: Config, facts: Facts) -> bool:
+def _is_proxy_listening(config: Config, facts: HostFacts) -> bool:
     port = config.proxy.port
     return port in facts.listeners or any(each.port == port for each in facts.entry.holders)
 
 
-def agent_restart() -> Step:
+def agent_restart_step() -> ProvisionStep:
     """Restart the agent. Its primary keeps serving meanwhile, even on a slow machine."""
-    return Step(f"restart {AGENT}", restart_agent(), in_turn=True, meets=True, waits=True)
+    return ProvisionStep(f"restart {AGENT}", restart_agent_command(), in_turn=True, meets=True, waits=True)
 
 
-def proxy_takeover(writes: str = "") -> Step:
+def proxy_takeover_step(writes: str = "") -> ProvisionStep:
     """Replace the proxy without disconnecting any client.
 
     This runs after the nodes' steps. The new proxy must ask the nodes which one is the primary, and
     can't while their agents still use an old certificate or an old port.
     """
-    command = take_over_or_restart_proxy(writes) if writes else take_over_proxy()
-    return Step(TAKEOVER, command, in_turn=True)
+    command = takeover_or_restart_command(writes) if writes else proxy_takeover_command()
+    return ProvisionStep(TAKEOVER, command, in_turn=True)
 
 
-def _fence(config: Config, wanted: Wanted, facts: Facts, release: str) -> list[Step]:
+def _plan_fence_restart(config: Config, wanted: DesiredHost, facts: HostFacts, release: str) -> list[ProvisionStep]:
     """A fence reads the heartbeat key only when it starts."""
-    is_current = facts.fence == release and not _is_older(FENCE, _FENCE_S_KEY, facts)
-    if wanted.role is not Role.DATABASE or not facts.fence or is_current:
+    is_current = facts.fence == release and not _is_unit_older_than_file(FENCE, _FENCE_S_KEY, facts)
+    if wanted.role is not HostRole.DATABASE or not facts.fence or is_current:
         return []
-    return [fence_restart(config, wanted)]
+    return [fence_restart_step(config, wanted)]
 
 
-def fence_restart(config: Config, wanted: Wanted) -> Step:
+def fence_restart_step(config: Config, wanted: DesiredHost) -> ProvisionStep:
     """Restart the fence. The step ends when PostgreSQL answers again."""
     port, user = config.nodes[wanted.name].postgres_port, config.postgres.user
     asked = ["runuser", "-u", user, "--", "psql", "-h", wanted.socket_dir, "-p", str(port)]
     wait = f"until {join([*asked, '-qAtc', 'SELECT 1'])} >/dev/null 2>&1; do sleep 0.2; done"
     command = f"systemctl restart {FENCE} && timeout 120 sh -c {quote(wait)}"
-    return Step(FENCE_RESTART, command)
+    return ProvisionStep(FENCE_RESTART, command)
 
 
-def _start(name: str) -> str:
+def _start_unit_command(name: str) -> str:
     """The etcd members wait for each other, so the first start of etcd must not block."""
     block = "--no-block " if name == ETCD else ""
     if name == PROXY_SOCKET:
@@ -430,56 +403,56 @@ def _start(name: str) -> str:
     return f"systemctl reset-failed {name} 2>/dev/null; systemctl restart {block}{name}"
 
 
-def _restarted(wanted: Wanted, facts: Facts, changed: set[str], release: str) -> list[str]:
+def _list_units_to_restart(wanted: DesiredHost, facts: HostFacts, changed: set[str], release: str) -> list[str]:
     """The units to restart. Never the fence: a new one comes with PostgreSQL's next start."""
     names = {
         name
         for file in wanted.files
         for name in file.restarts
-        if file.path in changed or _is_older(name, file.path, facts)
+        if file.path in changed or _is_unit_older_than_file(name, file.path, facts)
     }
-    if node_users.moves_proxy(wanted, facts):
+    if user_separation.needs_proxy_user_change(wanted, facts):
         names.add(PROXY)
     if not facts.firewall:
         # The rules were flushed from outside, but the unit still shows as active.
         names.add(FIREWALL)
     if facts.entry.lacks_rules:
         names.add(CONTROLLER)
-    names |= list_former_readers(wanted, facts, release)
+    names |= list_units_using_removed(wanted, facts, release)
     names |= {
         name
         for name in (AGENT, STEWARD, PROXY, CONTROLLER)
-        if facts.release != release or _is_older(name, CURRENT, facts)
+        if facts.release != release or _is_unit_older_than_file(name, CURRENT, facts)
     }
     # A restart can leave an old release running, however recently the process started.
-    names |= {process.unit for process in facts.running.behind(release)}
+    names |= {process.unit for process in facts.running.list_outdated(release)}
     return [name for name in wanted.units if name in names and "fence" not in name]
 
 
-def _is_older(name: str, path: str, facts: Facts) -> bool:
+def _is_unit_older_than_file(name: str, path: str, facts: HostFacts) -> bool:
     """Whether the unit started before the file was written, as after an interrupted run."""
     began_s, written_s = facts.began_s.get(name), facts.written_s.get(path)
     return began_s is not None and written_s is not None and written_s > began_s + CLOSE_S
 
 
-def _told(step: Step) -> str:
+def _format_step_title(step: ProvisionStep) -> str:
     return f"{step.title}, one host after the other" if step.in_turn else step.title
 
 
-def summary(plans: Sequence[Plan]) -> list[str]:
+def summarize_plans(plans: Sequence[HostPlan]) -> list[str]:
     """One line for each step, with the hosts that it applies to, in the order of `provision`."""
     order: list[str] = []
     hosts: dict[str, list[str]] = {}
     for in_turn in (False, True):
         for each in plans:
-            titles = [_told(step) for step in each.steps if step.in_turn is in_turn]
+            titles = [_format_step_title(step) for step in each.steps if step.in_turn is in_turn]
             for at, title in enumerate(titles):
                 if title not in hosts:
                     # It goes before the first of this host's later steps that is listed already.
                     later = (order.index(other) for other in titles[at:] if other in hosts)
                     order.insert(min(later, default=len(order)), title)
                 hosts.setdefault(title, []).append(each.name)
-    for title in dict.fromkeys(title for each in plans for title in each.in_the_end):
+    for title in dict.fromkeys(title for each in plans for title in each.final_step_titles):
         order.append(title)
-        hosts[title] = [each.name for each in plans if title in each.in_the_end]
+        hosts[title] = [each.name for each in plans if title in each.final_step_titles]
     return [f"{title}: {', '.join(hosts[title])}" for title in order]

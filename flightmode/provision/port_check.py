@@ -8,22 +8,22 @@ from ipaddress import ip_address
 from flightmode.config import Config
 from flightmode.model.cache import PROXY as CACHE_PROXY
 from flightmode.model.cache import SENTINEL, SERVER
-from flightmode.provision.desired import Role, Wanted
-from flightmode.provision.port_probe import Port, Seen
+from flightmode.provision.desired_state import DesiredHost, HostRole
+from flightmode.provision.port_probe import PortProbeReport, ProbedPort
 
 
 @dataclass(frozen=True, slots=True)
-class Need:
+class RequiredPort:
     """A port of `target` that `source` must reach."""
 
-    source: Wanted
-    target: Wanted
-    port: Port
+    source: DesiredHost
+    target: DesiredHost
+    port: ProbedPort
     purpose: str
 
 
 @dataclass(frozen=True, slots=True)
-class RoundTrip:
+class PortRoundTrip:
     """The times of some TCP handshakes from one machine to another, by their names."""
 
     source: str
@@ -31,7 +31,7 @@ class RoundTrip:
     samples_ms: tuple[float, ...]
 
 
-class Outcome(Enum):
+class ProbeOutcome(Enum):
     """What a probe shows.  Each value gives the reason, and for a closed port the remedy."""
 
     OPEN = "open"
@@ -59,14 +59,14 @@ class Outcome(Enum):
     EITHER = "open that in your provider's firewall, and in any firewall on {target}"
 
 
-UNKNOWN = (Outcome.UNTRIED, Outcome.UNUSED, Outcome.NOT_ADMITTED)
+UNKNOWN = (ProbeOutcome.UNTRIED, ProbeOutcome.UNUSED, ProbeOutcome.NOT_ADMITTED)
 _NO_ROUTE = ("ENETUNREACH", "EAFNOSUPPORT")
 _FORBIDDEN = ("EPERM", "EACCES")
 _FAILED = ("silent", "ECONNREFUSED", "EHOSTUNREACH", "ETIMEDOUT", *_FORBIDDEN)
 
 
 @dataclass(frozen=True, slots=True)
-class Findings:
+class PortCheckResult:
     """The result of a port check."""
 
     refusals: tuple[str, ...]
@@ -74,102 +74,100 @@ class Findings:
     cautions: tuple[str, ...]
     """What is closed between machines that are set up.  The run goes on: it may be the repair."""
     summary: str
-    trips: tuple[RoundTrip, ...]
+    trips: tuple[PortRoundTrip, ...]
 
 
-def needs_of(config: Config, hosts: Sequence[Wanted]) -> list[Need]:
+def list_required_ports(config: Config, hosts: Sequence[DesiredHost]) -> list[RequiredPort]:
     """List the ports between these machines.  A pair's first port is the one to time."""
     return [
-        Need(source, target, port, purpose)
+        RequiredPort(source, target, port, purpose)
         for source in hosts
         for target in hosts
         if source.host != target.host
-        for port, purpose in _between(config, source, target)
+        for port, purpose in _list_ports_between(config, source, target)
     ]
 
 
-def _between(config: Config, source: Wanted, target: Wanted) -> Iterator[tuple[Port, str]]:
-    node, from_node = config.nodes.get(target.name), source.role is not Role.APP
+def _list_ports_between(config: Config, source: DesiredHost, target: DesiredHost) -> Iterator[tuple[ProbedPort, str]]:
+    node, from_node = config.nodes.get(target.name), source.role is not HostRole.APP
     if node is not None:
         if from_node:
-            yield Port(node.heartbeat_port), "heartbeats"
-            yield Port(node.heartbeat_port, "udp"), "heartbeats"
-            yield Port(node.etcd_client_port), "etcd"
-            yield Port(node.etcd_peer_port), "etcd"
-        yield Port(node.api_port), "the API"
-        if target.role is Role.DATABASE and (source.role is Role.DATABASE or source.has_proxy):
-            yield Port(node.postgres_port), "PostgreSQL"
+            yield ProbedPort(node.heartbeat_port), "heartbeats"
+            yield ProbedPort(node.heartbeat_port, "udp"), "heartbeats"
+            yield ProbedPort(node.etcd_client_port), "etcd"
+            yield ProbedPort(node.etcd_peer_port), "etcd"
+        yield ProbedPort(node.api_port), "the API"
+        if target.role is HostRole.DATABASE and (source.role is HostRole.DATABASE or source.has_proxy):
+            yield ProbedPort(node.postgres_port), "PostgreSQL"
     if {SENTINEL, CACHE_PROXY} & {*source.units}:
         ports = target.cache_ports.items()
-        yield from ((Port(port), "the cache") for port, unit in ports if unit in (SENTINEL, SERVER))
+        yield from ((ProbedPort(port), "the cache") for port, unit in ports if unit in (SENTINEL, SERVER))
     if source.has_entry and target.has_entry:
-        yield Port(config.entry.peer_port), "the web entry"
+        yield ProbedPort(config.entry.peer_port), "the web entry"
 
 
-def outcome_of(need: Need, sender: int, source: Seen, target: Seen) -> Outcome:
+def judge_probe(need: RequiredPort, sender: int, source: PortProbeReport, target: PortProbeReport) -> ProbeOutcome:
     """Judge one probe.  `sender` is the source's number in the block of ports."""
     tried, probe = source.tried.get((need.target.host, need.port)), (need.port, sender)
     arrived, listens = probe in target.arrived, need.port in target.listens
     if tried == "connected" or probe in target.received:
-        return Outcome.OPEN
+        return ProbeOutcome.OPEN
     if tried in _NO_ROUTE:
-        return Outcome.NO_ROUTE
+        return ProbeOutcome.NO_ROUTE
     if tried != "sent" and tried not in _FAILED:
-        return Outcome.UNTRIED
+        return ProbeOutcome.UNTRIED
     if tried in _FORBIDDEN and need.port.over == "udp":
-        return Outcome.SOURCE
+        return ProbeOutcome.SOURCE
     if not listens and tried == "sent":
         # A service has the port, and answers no stranger.  A gateway that changes the source port
         # hides all probes from the watcher, so a missing one counts only if another has arrived.
         sees_sender = any(each == sender for _, each in target.arrived)
         if arrived or not sees_sender:
-            return Outcome.OPEN if arrived else Outcome.UNTRIED
+            return ProbeOutcome.OPEN if arrived else ProbeOutcome.UNTRIED
     if not listens and tried == "ECONNREFUSED":
-        return Outcome.UNUSED
+        return ProbeOutcome.UNUSED
     if target.sees and not arrived:
-        return Outcome.PROVIDER
+        return ProbeOutcome.PROVIDER
     if target.has_ufw or (source.is_new and not target.is_new):
-        return Outcome.NOT_ADMITTED
+        return ProbeOutcome.NOT_ADMITTED
     if arrived:
-        return Outcome.FIREWALLD if target.has_firewalld else Outcome.HOST
-    return Outcome.EITHER if listens else Outcome.UNTRIED
+        return ProbeOutcome.FIREWALLD if target.has_firewalld else ProbeOutcome.HOST
+    return ProbeOutcome.EITHER if listens else ProbeOutcome.UNTRIED
 
 
-def findings_of(needs: Sequence[Need], seen: Mapping[str, Seen]) -> Findings:
+def judge_all_probes(needs: Sequence[RequiredPort], seen: Mapping[str, PortProbeReport]) -> PortCheckResult:
     """Judge all probes.  `seen` has each machine, in the order of their numbers."""
     numbers = {name: at for at, name in enumerate(seen)}
-    pairs: dict[tuple[str, str], dict[Outcome, list[Need]]] = {}
-    outcomes, refusals, cautions, trips = list[Outcome](), list[str](), list[str](), []
+    pairs: dict[tuple[str, str], dict[ProbeOutcome, list[RequiredPort]]] = {}
+    outcomes, refusals, cautions, trips = list[ProbeOutcome](), list[str](), list[str](), []
     for need in needs:
         source, target = need.source.name, need.target.name
-        outcomes.append(outcome_of(need, numbers[source], seen[source], seen[target]))
+        outcomes.append(judge_probe(need, numbers[source], seen[source], seen[target]))
         pairs.setdefault((source, target), {}).setdefault(outcomes[-1], []).append(need)
     for (source, target), found in pairs.items():
         need = next(iter(found.values()))[0]
         told = refusals if seen[source].is_new or seen[target].is_new else cautions
         told += [
-            _closed(group, outcome)
+            _describe_closed_ports(group, outcome)
             for outcome, group in found.items()
-            if outcome is not Outcome.OPEN and outcome not in UNKNOWN
+            if outcome is not ProbeOutcome.OPEN and outcome not in UNKNOWN
         ]
         # The user's own rules may admit an application's machine by another address.
-        told = cautions if need.source.role is Role.APP else told
-        told += _from_another_address(need, numbers[source], seen[target])
+        told = cautions if need.source.role is HostRole.APP else told
+        told += _check_source_address(need, numbers[source], seen[target])
         if samples_ms := seen[source].trips_ms.get(need.target.host):
-            trips.append(RoundTrip(source, target, tuple(samples_ms)))
-    return Findings(tuple(refusals), tuple(cautions), _summary(outcomes), tuple(trips))
+            trips.append(PortRoundTrip(source, target, tuple(samples_ms)))
+    return PortCheckResult(tuple(refusals), tuple(cautions), _summarize_outcomes(outcomes), tuple(trips))
 
 
-def _closed(needs: Sequence[Need], outcome: Outcome) -> str:
+def _describe_closed_ports(needs: Sequence[RequiredPort], outcome: ProbeOutcome) -> str:
     source, target = needs[0].source, needs[0].target
     ports = ", ".join(f"{each.port} ({each.purpose})" for each in needs)
     why = outcome.value.format(source=source.name, target=target.name)
-    return (
-        f"{source.name} ({source.host}) can't reach {target.name} ({target.host}) on {ports}: {why}"
-    )
+    return f"{source.name} ({source.host}) can't reach {target.name} ({target.host}) on {ports}: {why}"
 
 
-def _from_another_address(need: Need, sender: int, target: Seen) -> list[str]:
+def _check_source_address(need: RequiredPort, sender: int, target: PortProbeReport) -> list[str]:
     """Report a machine that sends from an address which the others' rules won't admit."""
     source = need.source
     try:
@@ -186,7 +184,7 @@ def _from_another_address(need: Need, sender: int, target: Seen) -> list[str]:
     ]
 
 
-def _summary(outcomes: Sequence[Outcome]) -> str:
+def _summarize_outcomes(outcomes: Sequence[ProbeOutcome]) -> str:
     unknown = [f"{outcomes.count(each)} ({each.value})" for each in UNKNOWN if each in outcomes]
-    line = f"ports between the machines: {outcomes.count(Outcome.OPEN)} of {len(outcomes)} open"
+    line = f"ports between the machines: {outcomes.count(ProbeOutcome.OPEN)} of {len(outcomes)} open"
     return f"{line}; unknown: {', '.join(unknown)}" if unknown else line

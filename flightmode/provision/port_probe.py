@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.model.contact import canonical
-from flightmode.provision.desired import TOML
+from flightmode.model.node_contact import canonical_host
+from flightmode.provision.desired_state import TOML
 
 BLOCK: Final = 64
 """Each machine sends from a port of its own, in a block of this size.  That port identifies it."""
@@ -146,7 +146,7 @@ for (1 .. $samples) {
 
 
 @dataclass(frozen=True, slots=True)
-class Port:
+class ProbedPort:
     """A port with its protocol."""
 
     number: int
@@ -157,7 +157,7 @@ class Port:
 
 
 @dataclass(slots=True)
-class Seen:
+class PortProbeReport:
     """What one machine has reported.  Other machines appear as their numbers in the block."""
 
     is_new: bool = False
@@ -166,25 +166,25 @@ class Seen:
     has_firewalld: bool = False
     sees: bool = False
     """Whether `arrived` is complete."""
-    listens: set[Port] = field(default_factory=set)
+    listens: set[ProbedPort] = field(default_factory=set)
     """The ports on which the check itself listened."""
     is_collected: bool = False
-    arrived: dict[tuple[Port, int], str] = field(default_factory=dict)
+    arrived: dict[tuple[ProbedPort, int], str] = field(default_factory=dict)
     """The probes that reached the machine, each with the address that it came from."""
-    received: set[tuple[Port, int]] = field(default_factory=set)
+    received: set[tuple[ProbedPort, int]] = field(default_factory=set)
     """The datagrams that also passed its firewall."""
     received_from: dict[int, str] = field(default_factory=dict)
     """Where they came from.  Unlike `arrived`, it has senders whose port a gateway has changed."""
-    tried: dict[tuple[str, Port], str] = field(default_factory=dict)
+    tried: dict[tuple[str, ProbedPort], str] = field(default_factory=dict)
     """Each of its own probes: `connected`, `sent`, `silent`, `unsent`, or the name of an errno."""
     trips_ms: dict[str, list[float]] = field(default_factory=dict)
 
 
-def _perl(program: str, *words: object) -> str:
+def _perl_command(program: str, *words: object) -> str:
     return shlex.join(["perl", "-e", program, "--", *map(str, words)])
 
 
-def watch_command(name: str, first: int, ports: Iterable[Port]) -> str:
+def start_watcher_command(name: str, first: int, ports: Iterable[ProbedPort]) -> str:
     """Return a shell command that leaves a watcher behind, for a minute at most.
 
     It listens only on a new machine.  On another, it could take the port of a restarting service.
@@ -193,38 +193,38 @@ def watch_command(name: str, first: int, ports: Iterable[Port]) -> str:
     return f"""[ -e {TOML} ] || {{ echo new; set -- {listed}; }}
 ! LC_ALL=C ufw status 2>/dev/null | grep -qx 'Status: active' || echo ufw
 ! systemctl is-active --quiet firewalld.service 2>/dev/null || echo firewalld
-{_perl(_WATCH, name, first, BLOCK)} "$@"
+{_perl_command(_WATCH, name, first, BLOCK)} "$@"
 """
 
 
-def send_command(name: str, first: int, me: int, targets: Iterable[tuple[str, Port]]) -> str:
+def send_probes_command(name: str, first: int, me: int, targets: Iterable[tuple[str, ProbedPort]]) -> str:
     """Return a shell command that tries these ports.  It times each host's first open one."""
     listed = (f"{host}/{port.over}/{port.number}" for host, port in targets)
-    return _perl(_SEND, name, first, me, WAIT_S, SAMPLES, *listed)
+    return _perl_command(_SEND, name, first, me, WAIT_S, SAMPLES, *listed)
 
 
-def collect_command(name: str) -> str:
+def collect_results_command(name: str) -> str:
     """Return a shell command that prints what the watcher saw, and ends it."""
-    return _perl(_COLLECT, name)
+    return _perl_command(_COLLECT, name)
 
 
-def read(output: str) -> Seen:
+def parse_probe_output(output: str) -> PortProbeReport:
     """Parse the output of the three commands on one machine.  Other lines are ignored."""
-    seen, words = Seen(), set[str]()
+    seen, words = PortProbeReport(), set[str]()
     for line in output.splitlines():
         match line.replace("/", " ").split():
             case [word]:
                 words.add(word)
             case ["listens", over, port]:
-                seen.listens.add(Port(int(port), over))
+                seen.listens.add(ProbedPort(int(port), over))
             case ["arrived", over, port, sender, address]:
-                seen.arrived[Port(int(port), over), int(sender)] = address
+                seen.arrived[ProbedPort(int(port), over), int(sender)] = address
             case ["received", over, port, sender]:
-                seen.received.add((Port(int(port), over), int(sender)))
+                seen.received.add((ProbedPort(int(port), over), int(sender)))
             case ["from", sender, address]:
-                seen.received_from[int(sender)] = canonical(address)
+                seen.received_from[int(sender)] = canonical_host(address)
             case ["tried", host, over, port, outcome]:
-                seen.tried[host, Port(int(port), over)] = outcome
+                seen.tried[host, ProbedPort(int(port), over)] = outcome
             case ["trip", host, microseconds]:
                 seen.trips_ms.setdefault(host, []).append(int(microseconds) / 1000)
     seen.is_new, seen.has_ufw = "new" in words, "ufw" in words

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model.extensions import packages_of
-from flightmode.provision.apt_install import OPTIONS, UPDATE, locked, patiently
-from flightmode.provision.step import Step
-from flightmode.remote.port import Remote
+from flightmode.model.extensions import extension_packages
+from flightmode.provision.apt_install import OPTIONS, UPDATE, render_update_retry, render_with_dpkg_lock
+from flightmode.provision.step import ProvisionStep
+from flightmode.remote.port import RemoteHost
 from flightmode.repository.settings import PROGRAM
 
 ADDRESS: Final = "https://apt.postgresql.org/pub/repos/apt"
@@ -37,9 +37,7 @@ _RENAMED: Final = "libgeos-c1v5"
 _BACKREST: Final = {16: "2.50", 17: "2.54", 18: "2.55.1"}
 """The oldest pgBackRest that we use for each major version.  Debian 12's refuses all three."""
 _CLUSTERS: Final = "/etc/postgresql-common/createcluster.d"
-NO_DEFAULT_CLUSTER: Final = (
-    f"mkdir -p {_CLUSTERS} && echo 'create_main_cluster = false' > {_CLUSTERS}/flightmode.conf"
-)
+NO_DEFAULT_CLUSTER: Final = f"mkdir -p {_CLUSTERS} && echo 'create_main_cluster = false' > {_CLUSTERS}/flightmode.conf"
 """A drop-in, because a host with another package source already has createcluster.conf."""
 _ADDED: Final = "PGDG is added"
 _TRIAL_WITHIN_S: Final = 600.0
@@ -47,7 +45,7 @@ _TAIL: Final = 1200
 
 
 @dataclass(frozen=True, slots=True)
-class Needs:
+class RequiredPackages:
     """What a database node must have installed."""
 
     packages: tuple[str, ...]
@@ -56,7 +54,7 @@ class Needs:
 
 
 @dataclass(frozen=True, slots=True)
-class Trial:
+class AptSimulation:
     """What an installation would do."""
 
     adds_source: bool = False
@@ -64,24 +62,24 @@ class Trial:
     """Why it would fail, as a sentence that continues after the host's name."""
 
 
-def needs_of(config: Config, majors: Sequence[int] = ()) -> Needs:
+def required_packages(config: Config, majors: Sequence[int] = ()) -> RequiredPackages:
     """Return the packages of these major versions, by default of the one in flightmode.toml."""
     majors = majors or (config.cluster.postgres_major,)
     packages = [
         package
         for major in majors
-        for package in (f"postgresql-{major}", *packages_of(config.postgres.extensions, major))
+        for package in (f"postgresql-{major}", *extension_packages(config.postgres.extensions, major))
     ]
     packages += [] if config.backup.kind is None else [PROGRAM]
-    return Needs(tuple(packages), backrest_for(max(majors)))
+    return RequiredPackages(tuple(packages), min_pgbackrest_version(max(majors)))
 
 
-def backrest_for(major: int) -> str:
+def min_pgbackrest_version(major: int) -> str:
     """Return the oldest version of pgBackRest that will do for this PostgreSQL."""
     return _BACKREST.get(major, "0")
 
 
-def install_step(needs: Needs, *, adds_source: bool = False, has: Collection[str] = ()) -> Step:
+def install_step(needs: RequiredPackages, *, adds_source: bool = False, has: Collection[str] = ()) -> ProvisionStep:
     """Install what is missing.  `adds_source` and the packages that it `has` only change the title.
 
     It removes no package but `_RENAMED`, and upgrades an installed one only if another needs that.
@@ -89,26 +87,28 @@ def install_step(needs: Needs, *, adds_source: bool = False, has: Collection[str
     prepare = f"""etc=/etc/apt
 get() {{ apt-get {OPTIONS} "$@"; }}
 policy() {{ apt-cache policy "$@"; }}
-update() {{ {patiently(f"get {UPDATE}")}; }}
+update() {{ {render_update_retry(f"get {UPDATE}")}; }}
 fetch_key() {{ get install -q -y --no-install-recommends postgresql-common; }}
 keys={KEYS} dry=
 {NO_DEFAULT_CLUSTER}"""
     source = ", from the PostgreSQL project's apt repository" if adds_source else ""
     new = [name for name in needs.packages if name not in has] or needs.packages
     title = f"install {' '.join(new)}{source}"
-    return Step(title, locked(f"{prepare}\n{_script(needs)}"), debian=True, standbys_first=True)
+    return ProvisionStep(
+        title, render_with_dpkg_lock(f"{prepare}\n{_render_shared_apt_script(needs)}"), debian=True, standbys_first=True
+    )
 
 
-async def trial(remote: Remote, needs: Needs) -> Trial:
+async def simulate_install(remote: RemoteHost, needs: RequiredPackages) -> AptSimulation:
     """Find out whether the host could install these.  Changes nothing.  Raises HostUnreachable."""
-    done = await remote.run(trial_command(needs), within_s=_TRIAL_WITHIN_S)
+    done = await remote.run(simulate_install_command(needs), within_s=_TRIAL_WITHIN_S)
     if done.status == 0:
-        return Trial(adds_source=_ADDED in done.out.splitlines())
+        return AptSimulation(adds_source=_ADDED in done.out.splitlines())
     said = " ".join(done.err.split())[-_TAIL:] or f"status {done.status}"
-    return Trial(problem=f"can't get its packages: {said}")
+    return AptSimulation(problem=f"can't get its packages: {said}")
 
 
-def trial_command(needs: Needs) -> str:
+def simulate_install_command(needs: RequiredPackages) -> str:
     """Return a command that simulates the installation, on a copy of apt's sources and lists."""
     return f"""set -e
 etc=$(mktemp -d /var/tmp/flightmode-apt.XXXXXX)
@@ -134,10 +134,10 @@ fetch_key() {{
     keys=$etc/unpacked{KEYS}
 }}
 keys={KEYS} dry=--simulate
-{_script(needs)}"""
+{_render_shared_apt_script(needs)}"""
 
 
-def _script(needs: Needs) -> str:
+def _render_shared_apt_script(needs: RequiredPackages) -> str:
     """The part that the trial and the installation share.
 
     A PGDG source that is there already is used as it is: apt refuses a second one with another key.

@@ -8,27 +8,32 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model.named_file import FileReader
+from flightmode.model.configured_file import FileReader
 from flightmode.model.node_users import PROXY_FILES_SOCKET, PROXY_FILES_UNIT, PROXY_USER
 from flightmode.model.processes import CURRENT
-from flightmode.provision.desired import ETC, PUBLIC, UNITS, Bundle, File, Role, Wanted, unit_files
-from flightmode.provision.named_files_plan import locate_on_host
-from flightmode.provision.units import (
+from flightmode.provision.desired_state import (
+    ETC,
+    PUBLIC,
+    UNITS,
+    DesiredFile,
+    DesiredHost,
+    HostBundle,
+    HostRole,
+    unit_files,
+)
+from flightmode.provision.referenced_files_plan import locate_on_host
+from flightmode.provision.systemd_units import (
     NO_PRIVILEGES,
     OPENS_SECRETS,
     PROXY_HOME,
-    hardened,
-    literal,
-    quoted,
+    escape_specifiers,
+    quote_argument,
+    render_sandbox_options,
 )
 
 SOCKET_UNIT: Final = f"{PROXY_FILES_UNIT}.socket"
 FILES_SERVICE: Final = f"{UNITS}/{PROXY_FILES_UNIT}@.service"
-PATHS: Final = (
-    f"{UNITS}/sockets.target.wants/{SOCKET_UNIT}",
-    f"{UNITS}/{SOCKET_UNIT}",
-    FILES_SERVICE,
-)
+PATHS: Final = (f"{UNITS}/sockets.target.wants/{SOCKET_UNIT}", f"{UNITS}/{SOCKET_UNIT}", FILES_SERVICE)
 
 _SOCKET: Final = f"""[Unit]
 Description=Flightmode: sends the proxy the files that flightmode.toml names
@@ -46,9 +51,9 @@ WantedBy=sockets.target
 """
 
 
-def add_proxy_files(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
+def add_proxy_file_units(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredHost:
     """Add the units if the proxy has its own user, and flightmode.toml names a file for it."""
-    if host.role is not Role.DATABASE:
+    if host.role is not HostRole.DATABASE:
         return host
     named = {locate_on_host(each) for each in bundle.named if each.reader is FileReader.PROXY}
     # For `tls/node.key` the proxy has a key of its own.  It must never get the node's.
@@ -56,20 +61,20 @@ def add_proxy_files(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
     paths = sorted(named - own - {f"{ETC}/tls/node.key"})
     if host.proxy_user != PROXY_USER or not paths:
         return replace(host, unwanted=(*host.unwanted, *PATHS))
-    service = File(FILES_SERVICE, _render_service(config, paths).encode(), PUBLIC)
+    service = DesiredFile(FILES_SERVICE, _render_service_unit(config, paths).encode(), PUBLIC)
     files = (*host.files, *unit_files({SOCKET_UNIT: _SOCKET}), service)
     return replace(host, files=files, units=(SOCKET_UNIT, *host.units))
 
 
-def _render_service(config: Config, paths: list[str]) -> str:
+def _render_service_unit(config: Config, paths: list[str]) -> str:
     return f"""[Unit]
 Description=Flightmode: sends the proxy the files that flightmode.toml names
 CollectMode=inactive-or-failed
 
 [Service]
-User={literal(config.postgres.user)}
-ExecStart={CURRENT}/bin/python3 -I -m flightmode.process.send_files {" ".join(map(quoted, paths))}
+User={escape_specifiers(config.postgres.user)}
+ExecStart={CURRENT}/bin/python3 -I -m flightmode.process.send_files {" ".join(map(quote_argument, paths))}
 StandardOutput=socket
 StandardError=journal
 RuntimeMaxSec=60
-{hardened(map(Path, paths))}{NO_PRIVILEGES}{OPENS_SECRETS}"""
+{render_sandbox_options(map(Path, paths))}{NO_PRIVILEGES}{OPENS_SECRETS}"""

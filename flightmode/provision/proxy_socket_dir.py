@@ -17,53 +17,50 @@ from pathlib import Path
 from shlex import quote
 
 from flightmode.config import Config, locations_of
-from flightmode.config.proxy import SOCKET_DIR, SOCKET_PATH_BYTES, socket_in
+from flightmode.config.proxy import SOCKET_DIR, SOCKET_PATH_BYTES, unix_socket_path
 from flightmode.provision import directory_acl
-from flightmode.provision.desired import (
+from flightmode.provision.desired_state import (
     ETC,
     PROXY,
     PROXY_SOCKET,
     PUBLIC,
     UNITS,
-    Bundle,
-    File,
-    Role,
-    Wanted,
+    DesiredFile,
+    DesiredHost,
+    HostBundle,
+    HostRole,
 )
-from flightmode.provision.safe_paths import render_enter_directory
-from flightmode.provision.units import literal, opening
+from flightmode.provision.symlink_safe_commands import render_enter_directory
+from flightmode.provision.systemd_units import escape_specifiers, render_writable_dir
 
 SCRIPT = f"{ETC}/proxy-socket-dir.sh"
 AT_BOOT = "/etc/tmpfiles.d/zz-flightmode-proxy.conf"
 """It sorts last, so that a package's own line for the same directory wins (tmpfiles.d(5))."""
 
 
-def with_socket_dir(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
+def add_socket_dir(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredHost:
     """Add the directory.  A host that needs none loses the two files, and keeps the directory."""
-    directory, private = _on_the_host(config, bundle), _of_the_node(config, host)
+    directory, private = _resolve_socket_dir(config, bundle), _private_node_dirs(config, host)
     if directory is None or not host.has_proxy or directory in private:
         return replace(host, unwanted=(*host.unwanted, SCRIPT, AT_BOOT))
     user = host.proxy_user
     above = [each for each in private if directory.is_relative_to(each)]
-    socket = socket_in(directory, config.proxy.port)
+    socket = unix_socket_path(directory, config.proxy.port)
     former = host.postgres_user if host.postgres_user != user else ""
     additions = {
-        f"{UNITS}/{PROXY}": _for_the_service(directory),
-        f"{UNITS}/{PROXY_SOCKET}": _for_the_socket_unit(socket),
+        f"{UNITS}/{PROXY}": _render_service_drop_in(directory),
+        f"{UNITS}/{PROXY_SOCKET}": _render_socket_drop_in(socket),
     }
     files = (
-        *(
-            replace(file, content=file.content + additions.get(file.path, "").encode())
-            for file in host.files
-        ),
+        *(replace(file, content=file.content + additions.get(file.path, "").encode()) for file in host.files),
         # The judge runs the script, so an unusable directory stops `provision` before any write.
-        File(SCRIPT, script(socket, user, above, former).encode(), PUBLIC, judge="sh"),
-        File(AT_BOOT, at_boot(directory, user, above).encode(), PUBLIC),
+        DesiredFile(SCRIPT, render_socket_dir_script(socket, user, above, former).encode(), PUBLIC, judge="sh"),
+        DesiredFile(AT_BOOT, render_tmpfiles_config(directory, user, above).encode(), PUBLIC),
     )
-    return replace(host, files=files, proxy_writes=str(directory) if opening(directory) else "")
+    return replace(host, files=files, proxy_writes=str(directory) if render_writable_dir(directory) else "")
 
 
-def _on_the_host(config: Config, bundle: Bundle) -> Path | None:
+def _resolve_socket_dir(config: Config, bundle: HostBundle) -> Path | None:
     """Return the directory as the host reads it: a relative path starts at its own toml."""
     if config.proxy.socket_dir is None:
         return None
@@ -71,24 +68,24 @@ def _on_the_host(config: Config, bundle: Bundle) -> Path | None:
     return Path(ETC, written.get("proxy", {}).get("socket_dir", config.proxy.socket_dir))
 
 
-def _of_the_node(config: Config, host: Wanted) -> tuple[Path, ...]:
+def _private_node_dirs(config: Config, host: DesiredHost) -> tuple[Path, ...]:
     """Return the directories that the fence and the agent create.  They must stay private."""
-    if host.role is Role.APP:
+    if host.role is HostRole.APP:
         return ()
     places = locations_of(config, host.name)
     return places.run_dir, places.socket_dir
 
 
-def _for_the_service(directory: Path) -> str:
+def _render_service_drop_in(directory: Path) -> str:
     """Render the lines for the proxy's unit.  If the script fails, the proxy says why (FM703)."""
     return f"""
 [Service]
 ExecStartPre=-+/bin/sh {SCRIPT}
 RuntimeDirectoryPreserve=yes
-{opening(directory)}"""
+{render_writable_dir(directory)}"""
 
 
-def _for_the_socket_unit(socket: Path) -> str:
+def _render_socket_drop_in(socket: Path) -> str:
     """Let systemd hold the socket, so that clients wait while the proxy restarts.
 
     The proxy recognizes an inherited socket by its path.  So it opens the socket itself if systemd
@@ -96,10 +93,10 @@ def _for_the_socket_unit(socket: Path) -> str:
     """
     if socket.is_relative_to("/var/run") or ".." in socket.parts:
         return ""
-    return f"\n[Socket]\nListenStream={literal(str(socket))}\nSocketMode=0666\n"
+    return f"\n[Socket]\nListenStream={escape_specifiers(str(socket))}\nSocketMode=0666\n"
 
 
-def script(socket: Path, user: str, private: Sequence[Path] = (), former: str = "") -> str:
+def render_socket_dir_script(socket: Path, user: str, private: Sequence[Path] = (), former: str = "") -> str:
     """Render a script that makes the socket's directory writable for the user, or says why not.
 
     It takes over an empty directory, such as the one that Docker creates for a missing volume.  One
@@ -107,13 +104,12 @@ def script(socket: Path, user: str, private: Sequence[Path] = (), former: str = 
     `former` is the user of an older release's proxy.  The unit gives the proxy that user's group.
     """
     parents = "".join(
-        f'[ -e {path} ] || install -d -m 0700 -o "$user" {path}\n'
-        for path in (quote(str(each)) for each in private)
+        f'[ -e {path} ] || install -d -m 0700 -o "$user" {path}\n' for path in (quote(str(each)) for each in private)
     )
     is_long = len(os.fsencode(socket)) > SOCKET_PATH_BYTES
     too_long = 'refuse "that path is too long for a socket"\n' if is_long else ""
     group = f' -g "$user" -G {quote(former)}' if former else ""
-    inherit = _render_inheritance(socket, former) if former else ""
+    inherit = _render_access_grant(socket, former) if former else ""
     return f"""# Made by `flightmode provision`: creates proxy.socket_dir.
 former={quote(former)}
 dir={quote(str(socket.parent))}
@@ -136,7 +132,7 @@ is_writable || refuse "the user $user can't write there"
 """
 
 
-def _render_inheritance(socket: Path, former: str) -> str:
+def _render_access_grant(socket: Path, former: str) -> str:
     """Render the lines that let the user into a directory in which `former` can write.
 
     A directory that an older release has made changes its owner.  That waits until systemd has
@@ -166,12 +162,12 @@ fi
 """
 
 
-def at_boot(directory: Path, user: str, private: Sequence[Path] = ()) -> str:
+def render_tmpfiles_config(directory: Path, user: str, private: Sequence[Path] = ()) -> str:
     """Render the lines for systemd-tmpfiles.  With `:`, an existing directory stays as it is."""
     modes = {**dict.fromkeys(private, "0700"), directory: "0755"}
-    lines = (f"d {_field(path)} :{mode} :{user} :{user} -\n" for path, mode in modes.items())
+    lines = (f"d {_quote_tmpfiles_path(path)} :{mode} :{user} :{user} -\n" for path, mode in modes.items())
     return f"# Made by `flightmode provision`: creates proxy.socket_dir at boot.\n{''.join(lines)}"
 
 
-def _field(path: Path) -> str:
-    return '"' + literal(str(path)).replace("\\", "\\\\").replace('"', '\\"') + '"'
+def _quote_tmpfiles_path(path: Path) -> str:
+    return '"' + escape_specifiers(str(path)).replace("\\", "\\\\").replace('"', '\\"') + '"'

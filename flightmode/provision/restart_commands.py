@@ -2,9 +2,9 @@
 
 from shlex import quote
 
-from flightmode.provision.desired import AGENT, PROXY, STAND_IN, Wanted
-from flightmode.provision.safe_paths import render_as_user
-from flightmode.provision.units import PROGRAM
+from flightmode.provision.desired_state import AGENT, PROXY, STAND_IN, DesiredHost
+from flightmode.provision.symlink_safe_commands import render_as_user
+from flightmode.provision.systemd_units import PROGRAM
 
 TAKEN_OVER_S = 60
 """The time limit of a takeover.  The new proxy first finds the primary, which may take 15 s."""
@@ -25,7 +25,7 @@ told() {{
 """
 
 
-def restart_agent() -> str:
+def restart_agent_command() -> str:
     """Return a shell command that restarts the agent,
     with a stand-in meanwhile (daemon/agent_lock.py).
 
@@ -62,7 +62,7 @@ timeout {_COMES_WITHIN_S} sh -c {quote(comes)} || {{ echo {quote(late)} >&2; exi
 """
 
 
-def render_postgres_reload(wanted: Wanted) -> str:
+def render_postgres_reload(wanted: DesiredHost) -> str:
     """Render a command that signals a running postmaster, with no more than its user's rights."""
     home, user = quote(wanted.data_dir), wanted.postgres_user
     read = render_as_user(user, f"head -n 1 {home}/postmaster.pid")
@@ -78,7 +78,7 @@ _REEXEC = (
 )
 
 
-def reexec_in(script: str) -> str:
+def render_python_reexec(script: str) -> str:
     """A shell command that makes a release's script switch to that release's own Python.
 
     The proxy of the first release starts its successor as `OLD/bin/python3 current/bin/flightmode`,
@@ -91,7 +91,7 @@ def reexec_in(script: str) -> str:
     return f"{{ grep -qxF {line} {path} || sed -i {quote(f'1a {_REEXEC}')} {path}; }}"
 
 
-def take_over_proxy() -> str:
+def proxy_takeover_command() -> str:
     """A shell command that ends when a proxy of the installed release is the service."""
     main = f"$(systemctl show --property=MainPID --value {PROXY})"
     begin = (
@@ -102,18 +102,18 @@ def take_over_proxy() -> str:
     wait = f'until [ "{main}" != "$0" ]; do sleep 0.1; done'
     told = f"no new proxy took over; the old one keeps running: journalctl -u {PROXY}"
     return (
-        f"{reexec_in(PROGRAM)} && "
+        f"{render_python_reexec(PROGRAM)} && "
         f'old="{main}" && {begin} && timeout {TAKEN_OVER_S} sh -c {quote(wait)} "$old" || '
         f"{{ echo '{told}' >&2; false; }}"
     )
 
 
-def take_over_or_restart_proxy(directory: str) -> str:
-    """Like `take_over_proxy`, but restart a proxy whose sandbox closes this directory.
+def takeover_or_restart_command(directory: str) -> str:
+    """Like `proxy_takeover_command`, but restart a proxy whose sandbox closes this directory.
 
     A successor inherits the sandbox.  Only a restart applies the one of the new unit.
     """
     path = quote(directory)
     inside = f'"/proc/$(systemctl show --property=MainPID --value {PROXY})/root"{path}'
     is_open = f"[ {inside} -ef {path} ] && [ -w {inside} ]"
-    return f"if {is_open}; then {take_over_proxy()}; else systemctl restart {PROXY}; fi"
+    return f"if {is_open}; then {proxy_takeover_command()}; else systemctl restart {PROXY}; fi"

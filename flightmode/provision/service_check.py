@@ -10,9 +10,9 @@ from flightmode.model import cache
 from flightmode.model.entry_settings import USER
 from flightmode.parts.cache.provision import units as cache_units
 from flightmode.parts.entry.provision.units import CONTROL, TABLE
-from flightmode.provision.desired import ETC, Wanted
-from flightmode.provision.facts import RELEASES
-from flightmode.provision.logins import proxy_host
+from flightmode.provision.app_logins import proxy_host
+from flightmode.provision.desired_state import ETC, DesiredHost
+from flightmode.provision.host_facts import RELEASES
 
 PYTHON = f"{RELEASES}/current/bin/python3"
 _QUERY = """
@@ -54,7 +54,7 @@ nft list table {TABLE} >/dev/null 2>&1 || echo "the rules for the entry's peer p
 """.rstrip()
 
 
-def script(config: Config, wanted: Wanted) -> str:
+def render_service_check(config: Config, wanted: DesiredHost) -> str:
     """A shell command that prints a line for each thing that does not serve, and then `end`."""
     # Skip socket units: one may wait for the previous proxy to exit.  The proxy is probed directly.
     units = [name for name in wanted.units if not name.endswith(".socket")]
@@ -66,12 +66,12 @@ def script(config: Config, wanted: Wanted) -> str:
     ]
     if wanted.has_proxy:
         lines.append(
-            f"said=$(timeout 10 {PYTHON} -c {shlex.quote(probe(config))} 2>&1) || "
+            f"said=$(timeout 10 {PYTHON} -c {shlex.quote(render_proxy_probe(config))} 2>&1) || "
             'echo "its proxy does not serve: $(echo "$said" | tail -n 1)"'
         )
     if cache.SENTINEL in wanted.units:
         lines.append(
-            f"said=$({cache_units.control('check')} 2>&1) || "
+            f"said=$({cache_units.daemon_command('check')} 2>&1) || "
             'echo "its cache does not serve: $(echo "$said" | tail -n 1)"'
         )
     if cache.PROXY in wanted.units:
@@ -83,12 +83,12 @@ def script(config: Config, wanted: Wanted) -> str:
     return "\n".join((*lines, *([_OF_THE_ENTRY] if wanted.has_entry else []), "echo end\n"))
 
 
-def entry_script() -> str:
-    """Like `script`, for the web entry alone."""
+def render_entry_check() -> str:
+    """Like `render_service_check`, for the web entry alone."""
     return f"{_OF_THE_ENTRY}\necho end\n"
 
 
-def probe(config: Config) -> str:
+def render_proxy_probe(config: Config) -> str:
     """Return a Python program that queries a server through the proxy on its own machine.
 
     With custom users or rules we have no login, and behind a load balancer no driver can connect
@@ -103,7 +103,7 @@ def probe(config: Config) -> str:
     return _QUERY.format(secret=f"{ETC}/secrets/app", host=host, port=proxy.port, dbname=dbname)
 
 
-def login_test(config: Config, role: str) -> str:
+def login_test_command(config: Config, role: str) -> str:
     """Return a command that logs in to its machine's proxy with the password on its input.
 
     It prints `ACCEPTED` or `REFUSED`, and fails if it can't tell.
@@ -118,7 +118,7 @@ def login_test(config: Config, role: str) -> str:
     return shlex.join([PYTHON, "-c", program])
 
 
-def read(answer: str) -> tuple[str, ...]:
+def parse_service_problems(answer: str) -> tuple[str, ...]:
     """Parse the script's output into a list of problems."""
     *lines, last = answer.splitlines() or [""]
     return tuple(lines) if last == "end" else (*lines, "the check of its services did not finish")

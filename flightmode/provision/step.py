@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from flightmode.provision.desired import File, Role
+from flightmode.provision.desired_state import DesiredFile, HostRole
 
 LOSES_ENTRY = "remove the web entry, and the proxy of a node, in the end"
 
@@ -18,7 +18,7 @@ class AppWork(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class ProvisionStep:
     """One thing to do on a host; doing it twice does no harm."""
 
     title: str
@@ -26,7 +26,7 @@ class Step:
     """A shell command; empty for a step that writes `files` or brings the release."""
     stdin: bytes = b""
     """The command's input, for secrets: everybody on the host can see its arguments."""
-    files: tuple[File, ...] = ()
+    files: tuple[DesiredFile, ...] = ()
     """Files that are put in place together, or not at all."""
     release: bool = False
     in_turn: bool = False
@@ -52,13 +52,13 @@ class Step:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class HostPlan:
     """Everything to do on one host."""
 
     name: str
     unfit: tuple[str, ...]
     """Why nothing may be done here; then there are no steps."""
-    steps: tuple[Step, ...]
+    steps: tuple[ProvisionStep, ...]
     done: int = 0
     """How many of its steps were done before these."""
     of: int = 0
@@ -69,19 +69,19 @@ class Plan:
     """Whether it has a web entry that flightmode.toml no longer names.  That is removed after all
     other steps of all hosts, because the nodes must first take its address out of DNS."""
     app: AppWork = AppWork.NOTHING
-    """`parts/app/operations/rollout_steps.py` does this.  An upgrade leaves it undone."""
+    """`parts/app/operations/settings_update.py` does this.  An upgrade leaves it undone."""
     firewall: str = ""
     """Words about a firewall there that is not ours, for an error.  Empty if it has none."""
-    role: Role | None = field(default=None, compare=False)
+    role: HostRole | None = field(default=None, compare=False)
     """Decides whose binaries the host may get.  A plan that installs a release must have it."""
 
     @property
-    def titles(self) -> list[str]:
+    def step_titles(self) -> list[str]:
         """What would be done, for a preview."""
-        return [*(step.title for step in self.steps), *self.in_the_end]
+        return [*(step.title for step in self.steps), *self.final_step_titles]
 
     @property
-    def in_the_end(self) -> list[str]:
+    def final_step_titles(self) -> list[str]:
         """What would be done after the steps of all hosts."""
         # Until the first deploy, a machine that has everything must have nothing to do.
         app = "" if self.app is AppWork.RELEASE and not self.steps else self.app.value

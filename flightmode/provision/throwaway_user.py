@@ -21,9 +21,7 @@ _PROPERTIES: Final = (
     "EnvironmentFile=-/etc/environment",
     "StandardError=inherit",
 )
-_NAME_SERVERS: Final = (
-    """$(awk '$1 == "nameserver" { sub(/%.*/, "", $2); printf "%s ", $2 }' /etc/resolv.conf)"""
-)
+_NAME_SERVERS: Final = """$(awk '$1 == "nameserver" { sub(/%.*/, "", $2); printf "%s ", $2 }' /etc/resolv.conf)"""
 """Some providers' name servers are link-local too."""
 
 

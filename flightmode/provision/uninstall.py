@@ -8,25 +8,24 @@ nobody would expire it any more.
 from shlex import quote
 
 from flightmode.machine.updates import STALE
-from flightmode.model import app, cache, entry_settings, nginx
-from flightmode.model.fault import ENTRY_RUNNER, NODE_RUNNER
+from flightmode.model import app_paths, cache, entry_settings, nginx
+from flightmode.model.drill_fault import ENTRY_RUNNER, NODE_RUNNER
 from flightmode.model.node_users import PROXY_USER
-from flightmode.model.staging import STAGING_USER
-from flightmode.parts.app.provision import firewall as app_firewall
-from flightmode.parts.app.provision import worker_part
+from flightmode.model.staging_copy import STAGING_USER
+from flightmode.parts.app.provision import firewall, worker_monitoring
 from flightmode.parts.app.provision.commands import STOP_ALL
 from flightmode.parts.app.provision.staging_site_plan import REMOVE_SITE
 from flightmode.parts.app.provision.units import SLICE
 from flightmode.parts.cache.provision.plan import RULES_GONE
 from flightmode.parts.drills.provision import fault_units
-from flightmode.parts.entry.provision import nginx_part
+from flightmode.parts.entry.provision import nginx_unit
 from flightmode.parts.entry.provision import units as entry_units
 from flightmode.parts.jobs.provision import units as job_units
 from flightmode.parts.staging.provision.units import STAGING, TABLE
-from flightmode.provision import host_firewall, nat
+from flightmode.provision import nat, ufw_and_firewalld
 from flightmode.provision.adopt_cutover import OF_OLD
 from flightmode.provision.automatic_updates import APT, NEEDRESTART
-from flightmode.provision.desired import (
+from flightmode.provision.desired_state import (
     AGENT,
     AGENT_S,
     ETC,
@@ -40,15 +39,15 @@ from flightmode.provision.desired import (
     STAND_IN,
     STATE,
     UNITS,
-    Role,
-    Wanted,
+    DesiredHost,
+    HostRole,
 )
-from flightmode.provision.facts import RELEASES
-from flightmode.provision.plan import Plan, Step
+from flightmode.provision.host_facts import RELEASES
+from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.proxy_files_units import FILES_SERVICE
 from flightmode.provision.proxy_socket_dir import AT_BOOT
-from flightmode.provision.safe_paths import render_beside_data, render_probe_functions
-from flightmode.provision.units import FIREWALL_OFF, PROXY_HOME, PROXY_RUN_DIR
+from flightmode.provision.symlink_safe_commands import render_in_data_parent, render_probe_functions
+from flightmode.provision.systemd_units import FIREWALL_OFF, PROXY_HOME, PROXY_RUN_DIR
 
 KEPT = "what is kept"
 """The title of the step that prints the path of everything that stays."""
@@ -58,22 +57,20 @@ floating=$(sed -n 's/.*ip address replace \\(.*\\) dev lo$/\\1/p' "$unit" 2>/dev
 [ -z "$floating" ] || [ -z "$(ip address show dev lo to "$floating")" ] ||
     ip address del "$floating" dev lo
 ! nft list table {entry_units.TABLE} >/dev/null 2>&1 || nft delete table {entry_units.TABLE}
-{host_firewall.removal_command(host_firewall.OF_ENTRY)}
+{ufw_and_firewalld.remove_ufw_rules_command(ufw_and_firewalld.OF_ENTRY)}
 rm -rf {entry_units.RULES} {entry_units.STATE_DIR} {entry_units.RUN_DIR}
-rm -rf {nginx_part.CONFIG} {nginx.BODIES_DIR}
+rm -rf {nginx_unit.CONFIG} {nginx.BODIES_DIR}
 ! getent passwd {entry_settings.USER} >/dev/null || userdel {entry_settings.USER}
 """
 
 
 _CACHE_KEPT = f"[ ! -d {cache.STATE_DIR} ] || echo {cache.STATE_DIR}\n"
-_STOP_APP = Step(
-    "stop the application", STOP_ALL + worker_part.REMOVAL + app_firewall.REMOVAL, lasts=True
-)
-_APP_KEPT = f"[ ! -d {app.HOME} ] || rmdir {app.HOME} 2>/dev/null || echo {app.HOME}\n"
+_STOP_APP = ProvisionStep("stop the application", STOP_ALL + worker_monitoring.REMOVAL + firewall.REMOVAL, lasts=True)
+_APP_KEPT = f"[ ! -d {app_paths.HOME} ] || rmdir {app_paths.HOME} 2>/dev/null || echo {app_paths.HOME}\n"
 """What the application wrote may be data.  Its user stays too, because it owns these files."""
 
 
-def removal(wanted: Wanted, *, had_app: bool = False) -> Plan:
+def plan_uninstall(wanted: DesiredHost, *, had_app: bool = False) -> HostPlan:
     """Plan to stop Flightmode, delete its files, and keep PostgreSQL's data under another name.
 
     The packages stay installed and masked.  To use Debian's own service, unmask it.
@@ -81,8 +78,8 @@ def removal(wanted: Wanted, *, had_app: bool = False) -> Plan:
     """
     has_app = had_app or bool(wanted.app_files)
     data_dir, user = wanted.data_dir, wanted.postgres_user
-    units = _last_first(wanted.units)
-    if wanted.role is not Role.APP:
+    units = _order_units_for_stop(wanted.units)
+    if wanted.role is not HostRole.APP:
         # Stop it before the agent, or it would continue in the agent's place.
         units = (STAND_IN, *units)
     files = [f"{UNITS}/{name}" for name in sorted(units)]
@@ -95,31 +92,31 @@ def removal(wanted: Wanted, *, had_app: bool = False) -> Plan:
     ours += [f"{UNITS}/{name}.d" for name in (FENCE, AGENT)]
     ours += [f"{cache.STATE_DIR}/{cache.SENTINEL_CONF}"] if cache.SENTINEL in units else []
     for runner in (NODE_RUNNER, ENTRY_RUNNER):
-        ours += fault_units.leftovers(runner) if f"{runner}.socket" in units else ()
-    ours += [app.ROOT] if has_app else []
+        ours += fault_units.runner_paths_to_delete(runner) if f"{runner}.socket" in units else ()
+    ours += [app_paths.ROOT] if has_app else []
     ours += [file.path for file in wanted.files if file.path in (AT_BOOT, FILES_SERVICE)]
-    kept = kept_command(data_dir) + (_APP_KEPT if has_app else "")
-    jobs = Step("stop the jobs", job_units.removal_command(ends_runs=True))
+    kept = clean_up_leftovers_command(data_dir) + (_APP_KEPT if has_app else "")
+    jobs = ProvisionStep("stop the jobs", job_units.removal_command(ends_runs=True))
     steps = [
         *([jobs] if job_units.RUNNER in units else []),
         *([REMOVE_SITE] if has_app else []),
-        *(app_removal(wanted).steps if has_app else ()),
-        Step("stop everything", stop_command(units)),
-        *_opening(wanted),
-        *([Step("remove the cache's firewall rules", RULES_GONE)] if wanted.cache_ports else []),
-        *([Step("remove the web entry", _ENTRY_GONE)] if wanted.has_entry else []),
-        *([Step("remove the staging copy", staging_command(data_dir, user))] if data_dir else []),
-        *([Step("move the data aside", aside_command(data_dir, user))] if data_dir else []),
-        Step(
+        *(plan_app_removal(wanted).steps if has_app else ()),
+        ProvisionStep("stop everything", stop_units_command(units)),
+        *_plan_firewall_removal(wanted),
+        *([ProvisionStep("remove the cache's firewall rules", RULES_GONE)] if wanted.cache_ports else []),
+        *([ProvisionStep("remove the web entry", _ENTRY_GONE)] if wanted.has_entry else []),
+        *([ProvisionStep("remove the staging copy", remove_staging_command(data_dir, user))] if data_dir else []),
+        *([ProvisionStep("move the data aside", move_data_aside_command(data_dir, user))] if data_dir else []),
+        ProvisionStep(
             "remove Flightmode's programs and settings",
             f"rm -rf {' '.join(map(quote, ours))} {OF_OLD} && systemctl daemon-reload",
         ),
-        Step(KEPT, kept + (_CACHE_KEPT if cache.SERVER in units else ""), tells=True),
+        ProvisionStep(KEPT, kept + (_CACHE_KEPT if cache.SERVER in units else ""), tells=True),
     ]
-    return Plan(wanted.name, (), tuple(steps))
+    return HostPlan(wanted.name, (), tuple(steps))
 
 
-def entry_removal(wanted: Wanted) -> Plan:
+def plan_entry_removal(wanted: DesiredHost) -> HostPlan:
     """Plan to remove only the web entry, with its keys, and the proxy that came to a node with it.
 
     HAProxy finishes the requests under way.  The package stays installed.
@@ -128,33 +125,33 @@ def entry_removal(wanted: Wanted) -> Plan:
     of_a_node = () if wanted.has_proxy else (PROXY_SOCKET, PROXY)
     files = " ".join(f"{UNITS}/{name}" for name in (*units, *of_a_node))
     # The directory goes last: it tells a repeated run that something is left.
-    rest = f"rm -f {files}\nrm -rf {' '.join(fault_units.leftovers(ENTRY_RUNNER))}\n"
+    rest = f"rm -f {files}\nrm -rf {' '.join(fault_units.runner_paths_to_delete(ENTRY_RUNNER))}\n"
     rest += f"rm -rf {PROXY_HOME}\n" if of_a_node else ""
     rest += f"systemctl daemon-reload\nrm -rf {entry_settings.DIRECTORY}\n"
     stop = "stop the web entry" + (" and the proxy" if of_a_node else "")
     steps = (
-        Step(stop, stop_command((*units, *of_a_node))),
-        Step("remove the web entry", _ENTRY_GONE + rest),
+        ProvisionStep(stop, stop_units_command((*units, *of_a_node))),
+        ProvisionStep("remove the web entry", _ENTRY_GONE + rest),
     )
-    return Plan(wanted.name, (), steps)
+    return HostPlan(wanted.name, (), steps)
 
 
-def app_removal(wanted: Wanted) -> Plan:
+def plan_app_removal(wanted: DesiredHost) -> HostPlan:
     """Plan to remove the application's units and secrets, and the proxy that came with it.
 
     The releases and the application's own files stay.  The link to the current release and the
     record go, or a machine that returns months later would start with outdated code.
     """
     proxy = () if wanted.has_proxy else (PROXY_SOCKET, PROXY)
-    files = " ".join((app.CURRENT, app.RECORD, *(f"{UNITS}/{name}" for name in (SLICE, *proxy))))
+    files = " ".join((app_paths.CURRENT, app_paths.RECORD, *(f"{UNITS}/{name}" for name in (SLICE, *proxy))))
     own = f"{PROXY_HOME} " if proxy else ""
     # The directory goes last: it tells a repeated run that something is left.
-    rest = f"rm -f {files} && systemctl daemon-reload && rm -rf {own}{app.DIRECTORY}"
-    stop = [Step("stop the proxy", stop_command(proxy))] if proxy else []
-    return Plan(wanted.name, (), (_STOP_APP, *stop, Step("remove the application", rest)))
+    rest = f"rm -f {files} && systemctl daemon-reload && rm -rf {own}{app_paths.DIRECTORY}"
+    stop = [ProvisionStep("stop the proxy", stop_units_command(proxy))] if proxy else []
+    return HostPlan(wanted.name, (), (_STOP_APP, *stop, ProvisionStep("remove the application", rest)))
 
 
-def _last_first(units: tuple[str, ...]) -> tuple[str, ...]:
+def _order_units_for_stop(units: tuple[str, ...]) -> tuple[str, ...]:
     """Order the units for stopping.
 
     Sockets come first, because a connection restarts their service.
@@ -163,22 +160,22 @@ def _last_first(units: tuple[str, ...]) -> tuple[str, ...]:
     return (*sockets, *(name for name in reversed(units) if name not in sockets))
 
 
-def _opening(wanted: Wanted) -> list[Step]:
+def _plan_firewall_removal(wanted: DesiredHost) -> list[ProvisionStep]:
     """Remove the firewall rules, once everything has stopped.
 
     Stopping their unit leaves them loaded.
     """
-    if wanted.role is Role.APP:
+    if wanted.role is HostRole.APP:
         return []
-    in_ufw = host_firewall.removal_command(host_firewall.OURS)
+    in_ufw = ufw_and_firewalld.remove_ufw_rules_command(ufw_and_firewalld.OURS)
     there = "nft list table inet flightmode_firewall >/dev/null 2>&1"
     return [
-        Step("remove the firewall rules", f"{in_ufw}\n! {there} || {FIREWALL_OFF}"),
-        Step("remove the address of a node behind NAT", nat.REMOVAL),
+        ProvisionStep("remove the firewall rules", f"{in_ufw}\n! {there} || {FIREWALL_OFF}"),
+        ProvisionStep("remove the address of a node behind NAT", nat.REMOVAL),
     ]
 
 
-def staging_command(data_dir: str, user: str) -> str:
+def remove_staging_command(data_dir: str, user: str) -> str:
     """Return a shell command that removes a staging copy, with its unit, rules and system user.
 
     A user that flightmode.toml has named is the operator's, and stays.
@@ -186,14 +183,14 @@ def staging_command(data_dir: str, user: str) -> str:
     remove = 'rm -rf "$data.staging" "$data.staging.json" "$data.staging.lock"'
     return f"""set -e
 systemctl stop {quote(STAGING.replace("@", "@*"))}
-{render_beside_data(data_dir, user, remove)}
+{render_in_data_parent(data_dir, user, remove)}
 rm -f {UNITS}/{STAGING}
 ! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}
 ! getent passwd {STAGING_USER} >/dev/null || userdel {STAGING_USER}
 """
 
 
-def stop_command(units: tuple[str, ...]) -> str:
+def stop_units_command(units: tuple[str, ...]) -> str:
     """Return a shell command that stops the units,
     and fails with the name of one that doesn't stop.
 
@@ -216,7 +213,7 @@ done
 """
 
 
-def aside_command(data_dir: str, user: str) -> str:
+def move_data_aside_command(data_dir: str, user: str) -> str:
     """Return a shell command that renames the data directory.  It fails if a process still uses it.
 
     It skips the directory of a Debian server that came back after a failed adoption.
@@ -243,11 +240,11 @@ for process in /proc/[0-9]*; do
         exit 1
     fi
 done
-{render_beside_data(data_dir, user, rename)}
+{render_in_data_parent(data_dir, user, rename)}
 """
 
 
-def kept_command(data_dir: str) -> str:
+def clean_up_leftovers_command(data_dir: str) -> str:
     """A shell command that deletes journal, log and record, and prints the rest.  Repeatable."""
     state, data = quote(STATE), quote(data_dir)
     return f"""set -e

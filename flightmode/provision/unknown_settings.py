@@ -3,17 +3,17 @@
 from flightmode.config import Config
 from flightmode.config.api import list_access_settings
 from flightmode.parts.app.provision.plan import list_newer_settings
-from flightmode.provision.facts import Facts
+from flightmode.provision.host_facts import HostFacts
 
 
-def list_unknown_settings(config: Config, facts: Facts, release: str) -> tuple[str, ...]:
+def list_unknown_settings(config: Config, facts: HostFacts, release: str) -> tuple[str, ...]:
     """List the settings that the host's release would refuse, if it keeps that release."""
     unfit: tuple[str, ...] = ()
     if config.entry.domains and facts.entry.release_predates and facts.release == release != "":
         unfit += ("runs a release that knows no [entry]: run `flightmode provision` instead",)
     if config.app.command and facts.app.flightmode_predates and facts.release == release != "":
         unfit += ("runs a release that knows no [app]: run `flightmode provision` instead",)
-    if config.proxy.names_replay() and facts.predates_replay and facts.release == release:
+    if config.proxy.has_replay_key() and facts.predates_replay and facts.release == release:
         unfit += ("runs a release that knows no proxy.replay: run `flightmode upgrade` instead",)
     names_extensions = "extensions" in config.postgres.model_fields_set
     if names_extensions and facts.predates_extensions and facts.release == release:

@@ -14,11 +14,11 @@ import structlog
 from flightmode.errors import StoreError
 from flightmode.model.policy import Policy
 from flightmode.model.view import StoreView
-from flightmode.proxy.new_cluster import AFTER_S, Newcomer
-from flightmode.proxy.topology import News, Outlook, catch_up, news_of
+from flightmode.proxy.detect_new_cluster import AFTER_S, NewClusterProbe
+from flightmode.proxy.topology import ProxyOutlook, TopologyUpdate, build_topology_update, update_caught_up_times
 from flightmode.store import keys
 from flightmode.store.port import Store
-from flightmode.store.tracker import Tracker
+from flightmode.store.view_tracker import StoreViewTracker
 
 _log = structlog.get_logger("proxy.watching")
 
@@ -36,7 +36,7 @@ _RELISTEN_S = 0.2
 
 
 @dataclass
-class Watcher:
+class ClusterWatcher:
     """Reads the store after each change, and passes the topology to the data path.
 
     `connect` makes a new client of the store, without any state.
@@ -47,8 +47,8 @@ class Watcher:
     cluster: str
     policy: Policy
     now_s: Callable[[], float]
-    tell: Callable[[News], None]
-    news: News | None = None
+    tell: Callable[[TopologyUpdate], None]
+    news: TopologyUpdate | None = None
     """The topology that was passed on last."""
     store: Store = field(init=False)
     _caught_up_s: dict[str, float] = field(default_factory=dict)
@@ -58,38 +58,38 @@ class Watcher:
     _answered_s: float = field(init=False)
     """When the store last answered a read."""
     _renewed: tuple[Callable[[], Store], Policy] | None = None
-    _newcomer: Newcomer | None = None
+    _newcomer: NewClusterProbe | None = None
     _life: int = 0
-    """See `News`."""
+    """See `TopologyUpdate`."""
 
     def __post_init__(self) -> None:
         self._heard_s = self._answered_s = self.now_s()
         self.store = self.connect()
-        self._tracker = self._tracker_of(self.store)
+        self._tracker = self._build_tracker(self.store)
 
-    def _tracker_of(self, store: Store) -> Tracker:
-        return Tracker(store, self.cluster, self.now_s, self.policy.renew_every_s)
+    def _build_tracker(self, store: Store) -> StoreViewTracker:
+        return StoreViewTracker(store, self.cluster, self.now_s, self.policy.renew_every_s)
 
     async def run(self) -> None:
         """Watch the store until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._listen())
+            tasks.create_task(self._watch_store_changes())
             while True:
                 self._woken.clear()
-                await self._renew()
-                await self.look()
+                await self._reconnect_if_requested()
+                await self.refresh_topology()
                 try:
-                    async with asyncio.timeout(self._until_look_s()):
+                    async with asyncio.timeout(self._next_poll_delay_s()):
                         await self._woken.wait()
                 except TimeoutError:
                     continue
 
     async def close(self) -> None:
         """Close the clients of the store.  May be repeated."""
-        await self._forget_newcomer()
+        await self._close_new_cluster_probe()
         await self.store.close()
 
-    def _until_look_s(self) -> float:
+    def _next_poll_delay_s(self) -> float:
         late_s = self.now_s() - self._heard_s - self.policy.renew_every_s - _LATE_S
         if late_s < 0:
             return min(LOOK_EVERY_S, -late_s)
@@ -99,7 +99,7 @@ class Watcher:
         """Read the store again at once."""
         self._woken.set()
 
-    def renew(self, connect: Callable[[], Store], policy: Policy) -> None:
+    def request_reconnect(self, connect: Callable[[], Store], policy: Policy) -> None:
         """Switch to a new client of the same cluster and to a new policy, and read at once.
 
         The old client is closed, but what was read through it is kept.
@@ -107,54 +107,54 @@ class Watcher:
         self._renewed = (connect, policy)
         self.wake()
 
-    async def _renew(self) -> None:
+    async def _reconnect_if_requested(self) -> None:
         if self._renewed is None:
             return
         before = self.store
         (self.connect, self.policy), self._renewed = self._renewed, None
         self.store = self.connect()
-        self._tracker.move_to(self.store)
-        await self._forget_newcomer()
+        self._tracker.switch_store(self.store)
+        await self._close_new_cluster_probe()
         await before.close()
 
-    async def look(self) -> None:
+    async def refresh_topology(self) -> None:
         """Read the store once, and pass the topology on.  A store error is never raised."""
         reached = self._tracker.view.reachable
-        view = await self._read()
+        view = await self._read_store()
         if view.reachable != reached:
             _log.info("the store answers" if view.reachable else "the store does not answer")
-        outlook = Outlook(self.now_s(), self.policy, view)
+        outlook = ProxyOutlook(self.now_s(), self.policy, view)
         if view.reachable:
-            self._caught_up_s = catch_up(self._caught_up_s, outlook)
-        news = news_of(outlook, self._tracker.revision, self._caught_up_s)
+            self._caught_up_s = update_caught_up_times(self._caught_up_s, outlook)
+        news = build_topology_update(outlook, self._tracker.revision, self._caught_up_s)
         if news is not None:
-            self._say(replace(news, life=self._life))
+            self._publish_topology(replace(news, life=self._life))
 
-    async def _read(self) -> StoreView:
-        view, is_outlived = await asyncio.gather(self._tracker.read(), self._finds_another())
+    async def _read_store(self) -> StoreView:
+        view, is_outlived = await asyncio.gather(self._tracker.read(), self._detect_new_cluster())
         if view.reachable or view.refuses_since_s is not None:
             self._answered_s = self.now_s()
-            await self._forget_newcomer()
+            await self._close_new_cluster_probe()
         elif is_outlived:
-            await self._begin_anew()
+            await self._switch_to_new_cluster()
         return self._tracker.view
 
-    async def _finds_another(self) -> bool:
+    async def _detect_new_cluster(self) -> bool:
         """After a long silence of the store,
         check whether a new client finds a live cluster there."""
         if self.now_s() - self._answered_s < AFTER_S:
             return False
         if self._newcomer is None:
             store = self.connect()
-            self._newcomer = Newcomer(store, self._tracker_of(store))
-        return await self._newcomer.finds_cluster(self.policy, self.now_s)
+            self._newcomer = NewClusterProbe(store, self._build_tracker(store))
+        return await self._newcomer.has_live_cluster(self.policy, self.now_s)
 
-    async def _forget_newcomer(self) -> None:
+    async def _close_new_cluster_probe(self) -> None:
         if self._newcomer is not None:
             await self._newcomer.store.close()
             self._newcomer = None
 
-    async def _begin_anew(self) -> None:
+    async def _switch_to_new_cluster(self) -> None:
         """Discard the old cluster's state, and continue with the new client."""
         newcomer, self._newcomer = self._newcomer, None
         assert newcomer is not None
@@ -164,19 +164,19 @@ class Watcher:
         self._life += 1
         await before.close()
 
-    def _say(self, news: News) -> None:
+    def _publish_topology(self, news: TopologyUpdate) -> None:
         before, self.news = self.news, news
         self.tell(news)
-        if before is None or (before.term, before.serving) != (news.term, news.serving):
+        if before is None or (before.term, before.writable_node) != (news.term, news.writable_node):
             _log.info(
-                "clients are held" if news.serving is None else "clients go to the primary",
-                primary=news.serving,
+                "clients are held" if news.writable_node is None else "clients go to the primary",
+                primary=news.writable_node,
                 term=news.term,
                 why=news.reason,
             )
 
-    async def _listen(self) -> None:
-        prefix = keys.prefix(self.cluster)
+    async def _watch_store_changes(self) -> None:
+        prefix = keys.cluster_prefix(self.cluster)
         while True:
             try:
                 if self._tracker.revision:

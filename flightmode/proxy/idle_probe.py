@@ -18,7 +18,7 @@ import structlog
 
 from flightmode.config import Config
 from flightmode.config.proxy import Proxy
-from flightmode.model.traffic import EVERY_S, NO_ROOM, Probed, Sample
+from flightmode.model.proxy_traffic import EVERY_S, NO_ROOM, IdleProbeResult, ProxySample
 
 _log = structlog.get_logger("proxy.probe")
 
@@ -41,18 +41,18 @@ ANYWHERE: Final = {"0.0.0.0": "127.0.0.1", "::": "::1", "*": "127.0.0.1"}
 Login = tuple[str, str]
 """A database and a user."""
 Try = Callable[[Login | None], Awaitable[Mapping[str, Any]]]
-"""Probes the primary with this login.  Returns `Probed` of rust/proxy/src/probe.rs."""
+"""Probes the primary with this login.  Returns `IdleProbeResult` of rust/proxy/src/probe.rs."""
 
 
 @dataclass(frozen=True, slots=True)
-class Configured:
+class DefaultLogin:
     """The login that flightmode.toml suggests before any client has come."""
 
     login: Login
     must_work: bool
 
 
-def configured(config: Config, user: str) -> Configured | None:
+def find_default_login(config: Config, user: str) -> DefaultLogin | None:
     """Return the login of the default user.  None if the proxy has its own list of users."""
     proxy = config.proxy
     if proxy.users_file is not None or proxy.auth_query is not None:
@@ -60,10 +60,10 @@ def configured(config: Config, user: str) -> Configured | None:
     database = next((name for name in proxy.databases if name != "*"), "postgres")
     # The user's own rules may admit the application only to its own database.
     is_open = all(rule.database == "all" for rule in config.postgres.hba)
-    return Configured((database, user), must_work=is_open)
+    return DefaultLogin((database, user), must_work=is_open)
 
 
-def through(probe: Callable[[str, float], str], stats: Callable[[], str]) -> Try:
+def wrap_native_probe(probe: Callable[[str, float], str], stats: Callable[[], str]) -> Try:
     """Adapt the methods of `_native.Proxy`."""
 
     def attempt(login: Login | None) -> Mapping[str, Any]:
@@ -79,7 +79,7 @@ def through(probe: Callable[[str, float], str], stats: Callable[[], str]) -> Try
     return lambda login: asyncio.to_thread(attempt, login)
 
 
-async def knock(proxy: Proxy) -> str | None:
+async def probe_own_port(proxy: Proxy) -> str | None:
     """Return why the proxy's own port does not answer, or None if it does.
 
     Behind a load balancer it is not tried, because a firewall should then admit nobody else.
@@ -100,14 +100,14 @@ async def knock(proxy: Proxy) -> str | None:
     return None
 
 
-class Prober:
+class IdleProber:
     """Decides when to probe and with which logins, and remembers the result."""
 
     def __init__(
         self,
         attempt: Try,
         knock: Callable[[], Awaitable[str | None]],
-        configured: Callable[[], Configured | None],
+        configured: Callable[[], DefaultLogin | None],
         now_s: Callable[[], float],
     ) -> None:
         self._attempt, self._knock = attempt, knock
@@ -118,10 +118,10 @@ class Prober:
         self._resting: dict[Login, float] = {}
         self._due_s = now_s()
         self._failing_since_s: float | None = None
-        self._probed = Probed()
+        self._probed = IdleProbeResult()
         self._resets = 0
 
-    def observe(self, sample: Sample) -> Probed:
+    def observe_traffic(self, sample: ProxySample) -> IdleProbeResult:
         """Note the clients' successes, and return the result for the report."""
         now = {(each.database, each.user): each.succeeded for each in sample.pools}
         for login, succeeded in now.items():
@@ -136,7 +136,7 @@ class Prober:
 
     def reset(self) -> None:
         """Forget the failures so far, because clients are served or the primary has changed."""
-        self._failing_since_s, self._probed = None, Probed()
+        self._failing_since_s, self._probed = None, IdleProbeResult()
         self._due_s = self._now_s() + IDLE_S
         self._resets += 1
 
@@ -151,16 +151,16 @@ class Prober:
         while True:
             await asyncio.sleep(max(self._due_s - self._now_s(), EVERY_S))
             try:
-                await self.step()
+                await self.probe_if_due()
             except Exception:
                 _log.exception("internal error while probing the primary")
 
-    async def step(self) -> None:
+    async def probe_if_due(self) -> None:
         """Probe once, if that is due."""
         began_s, resets = self._now_s(), self._resets
         if began_s < self._due_s:
             return
-        why = await self._why_not()
+        why = await self._find_failure_reason()
         if resets != self._resets:
             return
         if why is None:
@@ -169,12 +169,12 @@ class Prober:
         if self._failing_since_s is None:
             self._failing_since_s = began_s
             _log.warning("the probe of the primary failed", why=why)
-        self._probed = Probed(round(self._now_s() - self._failing_since_s, 1), why[:_LONGEST])
+        self._probed = IdleProbeResult(round(self._now_s() - self._failing_since_s, 1), why[:_LONGEST])
 
-    async def _why_not(self) -> str | None:
+    async def _find_failure_reason(self) -> str | None:
         """Return why a new client would not be served.  None if it would, or if nobody knows."""
         refusals: list[str] = []
-        for login in (*self._logins(), None):
+        for login in (*self._candidate_logins(), None):
             if refusals and login not in self._served:
                 break
             found = await self._attempt(login)
@@ -186,13 +186,13 @@ class Prober:
                 case "passed":
                     self._proven = set() if login is None else {login}
                     return await self._knock()
-                case _ if login is None or self._counts(login, found):
+                case _ if login is None or self._is_real_failure(login, found):
                     refusals.append(found["why"])
                 case _:
                     self._resting[login] = self._now_s() + _REST_S
         return refusals[0]
 
-    def _logins(self) -> list[Login]:
+    def _candidate_logins(self) -> list[Login]:
         now_s, given = self._now_s(), self._configured()
         self._resting = {login: end_s for login, end_s in self._resting.items() if end_s > now_s}
         used = [login for login in reversed(self._served) if login not in self._resting]
@@ -200,7 +200,7 @@ class Prober:
         fallback = [given.login] if given is not None and is_awake else []
         return list(dict.fromkeys((*used[:_MOST_LOGINS], *fallback)))
 
-    def _counts(self, login: Login, refusal: Mapping[str, Any]) -> bool:
+    def _is_real_failure(self, login: Login, refusal: Mapping[str, Any]) -> bool:
         """Whether a client would be refused too, and should not be."""
         sqlstate = str(refusal["sqlstate"])
         if sqlstate in _BARRED:
@@ -210,6 +210,6 @@ class Prober:
         if sqlstate == "28P01":
             return bool(refusal["listed"])
         if sqlstate.startswith("28"):
-            must_work = self._configured() == Configured(login, must_work=True)
+            must_work = self._configured() == DefaultLogin(login, must_work=True)
             return must_work or login in self._served or login in self._proven
         return True

@@ -5,12 +5,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from prometheus_client import CollectorRegistry
-from prometheus_client.core import (
-    CounterMetricFamily,
-    GaugeMetricFamily,
-    HistogramMetricFamily,
-    Metric,
-)
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 _POOL = ("database", "user")
@@ -34,11 +29,7 @@ _MEASURED = {
 }
 _TIMED = {
     "waits": ("flightmode_proxy_wait_seconds", "How long clients waited for a server.", "wait_s"),
-    "lasted": (
-        "flightmode_proxy_transaction_seconds",
-        "How long transactions took.",
-        "transaction_s",
-    ),
+    "lasted": ("flightmode_proxy_transaction_seconds", "How long transactions took.", "transaction_s"),
 }
 
 
@@ -50,7 +41,7 @@ class ProxyCollector(Collector):
 
     def collect(self) -> Iterator[Metric]:
         seen: dict[str, Any] = json.loads(self._stats())
-        yield from _of_all(seen)
+        yield from _build_global_metrics(seen)
         certificates = GaugeMetricFamily(
             "flightmode_proxy_certificate_ends_timestamp_seconds",
             "When each certificate of the proxy expires, as Unix time.",
@@ -60,39 +51,38 @@ class ProxyCollector(Collector):
             certificates.add_metric((name,), wall_s)
         yield certificates
         pools = seen["pools"]
-        yield _states("flightmode_proxy_clients", "Clients by state.", pools, _CLIENTS)
-        yield _states("flightmode_proxy_servers", "Server connections by state.", pools, _SERVERS)
+        yield _build_pool_state_gauge("flightmode_proxy_clients", "Clients by state.", pools, _CLIENTS)
+        yield _build_pool_state_gauge("flightmode_proxy_servers", "Server connections by state.", pools, _SERVERS)
         for key, meaning in _COUNTED.items():
             counter = CounterMetricFamily(f"flightmode_proxy_{key}", meaning, labels=_POOL)
             for pool in pools:
-                counter.add_metric(_pool(pool), pool[key])
+                counter.add_metric(_pool_labels(pool), pool[key])
             yield counter
         for key, meaning in _MEASURED.items():
             gauge = GaugeMetricFamily(f"flightmode_proxy_{key}", meaning, labels=_POOL)
             for pool in pools:
-                gauge.add_metric(_pool(pool), pool[key])
+                gauge.add_metric(_pool_labels(pool), pool[key])
             yield gauge
         for key in _TIMED:
-            yield _histogram(seen, key)
-        yield _errors(pools)
-        yield _replay(pools)
+            yield _build_histogram(seen, key)
+        yield _build_error_counter(pools)
+        yield _build_replay_counter(pools)
 
 
-def _errors(pools: list[dict[str, Any]]) -> CounterMetricFamily:
+def _build_error_counter(pools: list[dict[str, Any]]) -> CounterMetricFamily:
     counter = CounterMetricFamily(
         "flightmode_proxy_errors",
-        "Errors that clients got. FM000: a client gave up waiting. `by_hand`: it was a tool such "
-        "as psql.",
+        "Errors that clients got. FM000: a client gave up waiting. `by_hand`: it was a tool such as psql.",
         labels=(*_POOL, "sqlstate", "by_hand"),
     )
     for pool in pools:
         for each in pool["errors"]:
-            labels = (*_pool(pool), each["sqlstate"], json.dumps(each["by_hand"]))
+            labels = (*_pool_labels(pool), each["sqlstate"], json.dumps(each["by_hand"]))
             counter.add_metric(labels, each["count"])
     return counter
 
 
-def _replay(pools: list[dict[str, Any]]) -> CounterMetricFamily:
+def _build_replay_counter(pools: list[dict[str, Any]]) -> CounterMetricFamily:
     counter = CounterMetricFamily(
         "flightmode_proxy_replay",
         "The counts of SHOW REPLAY: transactions that replay covers, and those that lost a server.",
@@ -100,11 +90,11 @@ def _replay(pools: list[dict[str, Any]]) -> CounterMetricFamily:
     )
     for pool in pools:
         for each in pool["replay"]:
-            counter.add_metric((*_pool(pool), each["result"], each["reason"]), each["count"])
+            counter.add_metric((*_pool_labels(pool), each["result"], each["reason"]), each["count"])
     return counter
 
 
-def _of_all(seen: dict[str, Any]) -> Iterator[Metric]:
+def _build_global_metrics(seen: dict[str, Any]) -> Iterator[Metric]:
     topology, holds = seen["topology"], seen["holds"]
     has_primary = topology["primary"] is not None and not topology["fenced"]
     for name, meaning, value in (
@@ -122,25 +112,23 @@ def _of_all(seen: dict[str, Any]) -> Iterator[Metric]:
         ("logins", "Logins that were accepted.", seen["logins"]["accepted"]),
     ):
         yield CounterMetricFamily(f"flightmode_proxy_{name}", meaning, float(value))
-    refused = CounterMetricFamily(
-        "flightmode_proxy_logins_refused", "Logins that were refused.", labels=("sqlstate",)
-    )
+    refused = CounterMetricFamily("flightmode_proxy_logins_refused", "Logins that were refused.", labels=("sqlstate",))
     for sqlstate, count in seen["logins"]["refused"].items():
         refused.add_metric((sqlstate,), count)
     yield refused
 
 
-def _states(
+def _build_pool_state_gauge(
     name: str, meaning: str, pools: list[dict[str, Any]], states: dict[str, str]
 ) -> GaugeMetricFamily:
     gauge = GaugeMetricFamily(name, meaning, labels=(*_POOL, "state"))
     for pool in pools:
         for state, key in states.items():
-            gauge.add_metric((*_pool(pool), state), pool[key])
+            gauge.add_metric((*_pool_labels(pool), state), pool[key])
     return gauge
 
 
-def _histogram(seen: dict[str, Any], key: str) -> HistogramMetricFamily:
+def _build_histogram(seen: dict[str, Any], key: str) -> HistogramMetricFamily:
     name, meaning, total = _TIMED[key]
     family = HistogramMetricFamily(name, meaning, labels=_POOL)
     limits = [*(f"{bound:g}" for bound in seen["bounds_s"]), "+Inf"]
@@ -150,17 +138,15 @@ def _histogram(seen: dict[str, Any], key: str) -> HistogramMetricFamily:
         for limit, count in zip(limits, pool[key]["counts"], strict=True):
             so_far += count
             buckets.append((limit, so_far))
-        family.add_metric(_pool(pool), buckets, pool[total])
+        family.add_metric(_pool_labels(pool), buckets, pool[total])
     return family
 
 
-def _pool(pool: dict[str, Any]) -> tuple[str, str]:
+def _pool_labels(pool: dict[str, Any]) -> tuple[str, str]:
     return pool["database"], pool["user"]
 
 
-def registry(
-    stats: Callable[[], str], ends: Callable[[], Mapping[str, float]]
-) -> CollectorRegistry:
+def build_registry(stats: Callable[[], str], ends: Callable[[], Mapping[str, float]]) -> CollectorRegistry:
     """A registry of the proxy's metrics alone."""
     made = CollectorRegistry()
     made.register(ProxyCollector(stats, ends))
@@ -185,7 +171,7 @@ _ONE_POOL: dict[str, Any] = {
 """Sample statistics of a proxy with one pool, in which each metric appears once."""
 
 
-def reference() -> str:
+def render_metrics_docs() -> str:
     """The proxy's part of docs/reference/metrics.md."""
     rows = []
     for family in ProxyCollector(lambda: json.dumps(_ONE_POOL), lambda: {"": 0.0}).collect():

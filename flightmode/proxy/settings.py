@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.proxy import Proxy, ProxyPool, socket_in
+from flightmode.config.proxy import Proxy, ProxyPool, unix_socket_path
 from flightmode.model.member import NodeKind
 
 Settings = dict[str, object]
@@ -18,7 +18,7 @@ _OF_ALL = ("pool_mode", "pool_size", "min_pool_size", "reserve", "max_db_connect
 
 
 @dataclass(frozen=True, slots=True)
-class Places:
+class ProxyPaths:
     """Where a proxy finds its files, on whatever host it runs."""
 
     tls_dir: Path
@@ -28,7 +28,7 @@ class Places:
     run_dir: Path
 
 
-def settings_of(
+def build_data_path_settings(
     config: Config, *, users_file: Path, ca: Path, admin_socket: Path, salt_file: Path | None = None
 ) -> Settings:
     """Build all settings of the data path.
@@ -38,23 +38,21 @@ def settings_of(
     """
     proxy = config.proxy
     return {
-        "listen": _listen(proxy),
+        "listen": _listen_addresses(proxy),
         "shards": proxy.shards,
-        "client_tls": _client_tls(proxy),
-        "server_tls": {"mode": "verify-full", "ca": str(ca)}
-        if config.postgres.tls
-        else {"mode": "disable"},
+        "client_tls": _client_tls_settings(proxy),
+        "server_tls": {"mode": "verify-full", "ca": str(ca)} if config.postgres.tls else {"mode": "disable"},
         "nodes": {
             name: {"host": node.host, "port": node.postgres_port}
             for name, node in config.nodes.items()
             if node.kind is NodeKind.DATABASE
         },
-        "databases": _databases(proxy),
+        "databases": _database_pool_settings(proxy),
         "users": {name: user.model_dump() for name, user in proxy.users.items()},
         "auth": {
-            "rules": _rules(proxy),
+            "rules": _hba_rules(proxy),
             "users_file": str(users_file),
-            "query": _auth_query(proxy),
+            "query": _auth_query_settings(proxy),
             "salt_file": None if salt_file is None else str(salt_file),
         },
         "replay": proxy.replay,
@@ -86,14 +84,14 @@ def settings_of(
     }
 
 
-def _listen(proxy: Proxy) -> list[Settings]:
+def _listen_addresses(proxy: Proxy) -> list[Settings]:
     places: list[Settings] = [{"host": proxy.host, "port": proxy.port}]
     if proxy.socket_dir is not None:
-        places.append({"unix": str(socket_in(proxy.socket_dir, proxy.port)), "mode": "0777"})
+        places.append({"unix": str(unix_socket_path(proxy.socket_dir, proxy.port)), "mode": "0777"})
     return places
 
 
-def _client_tls(proxy: Proxy) -> Settings:
+def _client_tls_settings(proxy: Proxy) -> Settings:
     if proxy.tls_cert is None:
         return {"mode": "disable"}
     # The access rules decide which connections may do without TLS, as in pg_hba.conf.
@@ -105,12 +103,12 @@ def _client_tls(proxy: Proxy) -> Settings:
     }
 
 
-def _databases(proxy: Proxy) -> dict[str, Settings]:
+def _database_pool_settings(proxy: Proxy) -> dict[str, Settings]:
     common: Settings = {key: getattr(proxy, key) for key in _OF_ALL}
     if not proxy.databases:
         return {"*": common}
     return {
-        name: {key: _own_or(common, pool, key) for key in _OF_ALL}
+        name: {key: _pool_value_or_default(common, pool, key) for key in _OF_ALL}
         | {
             "replay": pool.replay,
             "dbname": pool.dbname,
@@ -124,17 +122,17 @@ def _databases(proxy: Proxy) -> dict[str, Settings]:
     }
 
 
-def _own_or(common: Settings, pool: ProxyPool, key: str) -> object:
+def _pool_value_or_default(common: Settings, pool: ProxyPool, key: str) -> object:
     own: object = getattr(pool, key)
     return common[key] if own is None else own
 
 
-def _auth_query(proxy: Proxy) -> Settings | None:
+def _auth_query_settings(proxy: Proxy) -> Settings | None:
     query = proxy.auth_query
     return None if query is None else query.model_dump(mode="json")
 
 
-def _rules(proxy: Proxy) -> list[Settings]:
+def _hba_rules(proxy: Proxy) -> list[Settings]:
     if proxy.hba:
         return [rule.model_dump() for rule in proxy.hba]
     here = ("127.0.0.0/8", "::1/128")

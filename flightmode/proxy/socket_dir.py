@@ -9,26 +9,26 @@ import socket
 from collections.abc import Iterable
 from pathlib import Path
 
-from flightmode.config.proxy import SOCKET_DIR, SOCKET_PATH_BYTES, socket_in
-from flightmode.errors import SocketDirUnusable, typed
+from flightmode.config.proxy import SOCKET_DIR, SOCKET_PATH_BYTES, unix_socket_path
+from flightmode.errors import SocketDirUnusable, shell_quote
 
 
 def check_socket_dir(directory: Path, port: int) -> None:
     """Raise SocketDirUnusable unless this process can create its socket there.  Changes nothing."""
-    size = len(os.fsencode(socket_in(directory, port)))
+    size = len(os.fsencode(unix_socket_path(directory, port)))
     if size > SOCKET_PATH_BYTES:
         why = f"the socket's path has {size} bytes, and Linux allows {SOCKET_PATH_BYTES}"
-        raise _choose_another(directory, why)
+        raise _unusable_dir_error(directory, why)
     there = next(each for each in (directory, *directory.parents) if os.path.lexists(each))
     if not os.path.isdir(there):
-        raise _choose_another(directory, f"{there} is not a directory")
+        raise _unusable_dir_error(directory, f"{there} is not a directory")
     if os.access(there, os.W_OK | os.X_OK):
         return
-    user = _user()
+    user = _current_user_name()
     why = f"the user {user} can't write in {there}"
-    if not _may_be_given_away(directory, there):
-        raise _choose_another(directory, why)
-    hint = f"sudo install -d -m 0755 -o {user} {typed(directory)}"
+    if not _is_safe_to_chown(directory, there):
+        raise _unusable_dir_error(directory, why)
+    hint = f"sudo install -d -m 0755 -o {user} {shell_quote(directory)}"
     raise SocketDirUnusable(f"proxy.socket_dir is {directory}, but {why}", hint=hint)
 
 
@@ -45,10 +45,10 @@ def make_socket_dir(directory: Path, port: int) -> None:
                 # The umask must not shut out a container's user.
                 each.chmod(0o755)
     except OSError as wrong:
-        raise _choose_another(directory, f"it can't be created: {wrong.strerror}") from None
+        raise _unusable_dir_error(directory, f"it can't be created: {wrong.strerror}") from None
 
 
-def without_deleted(sockets: Iterable[int], path: Path) -> list[int]:
+def drop_deleted_socket(sockets: Iterable[int], path: Path) -> list[int]:
     """Close an inherited socket of this path if its file was deleted, and return the others.
 
     No client can reach that socket.  Without it, the proxy creates a new one.
@@ -57,14 +57,14 @@ def without_deleted(sockets: Iterable[int], path: Path) -> list[int]:
     for number in sockets:
         with socket.socket(fileno=os.dup(number)) as inherited:
             is_there = inherited.getsockname() == str(path)
-        if is_there and not _listens(path):
+        if is_there and not _is_listening(path):
             os.close(number)
         else:
             kept.append(number)
     return kept
 
 
-def _listens(path: Path) -> bool:
+def _is_listening(path: Path) -> bool:
     with socket.socket(socket.AF_UNIX) as client:
         client.setblocking(False)
         try:
@@ -74,20 +74,18 @@ def _listens(path: Path) -> bool:
     return True
 
 
-def _may_be_given_away(directory: Path, there: Path) -> bool:
+def _is_safe_to_chown(directory: Path, there: Path) -> bool:
     """Whether a new owner would help, and would take no files from anybody."""
     if os.statvfs(there).f_flag & os.ST_RDONLY or not os.access(there, os.X_OK):
         return False
     return there != directory or (os.access(there, os.R_OK) and not any(there.iterdir()))
 
 
-def _choose_another(directory: Path, why: str) -> SocketDirUnusable:
-    return SocketDirUnusable(
-        f"proxy.socket_dir is {directory}, but {why}. Name a new directory, such as {SOCKET_DIR}"
-    )
+def _unusable_dir_error(directory: Path, why: str) -> SocketDirUnusable:
+    return SocketDirUnusable(f"proxy.socket_dir is {directory}, but {why}. Name a new directory, such as {SOCKET_DIR}")
 
 
-def _user() -> str:
+def _current_user_name() -> str:
     try:
         return pwd.getpwuid(os.getuid()).pw_name
     except KeyError:

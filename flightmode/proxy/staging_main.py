@@ -18,7 +18,7 @@ _PR_SET_PDEATHSIG: Final = 1
 _LOOKS_EVERY_S: Final = 0.5
 
 
-def started(settings: str) -> _native.Proxy:
+def start_staging_proxy(settings: str) -> _native.Proxy:
     """Start a proxy with the copy as its primary."""
     (server,) = json.loads(settings)["nodes"]
     proxy = _native.Proxy(settings)
@@ -26,7 +26,7 @@ def started(settings: str) -> _native.Proxy:
     return proxy
 
 
-def report_refusals(proxy: _native.Proxy, within_s: float) -> None:
+def log_refused_logins(proxy: _native.Proxy, within_s: float) -> None:
     """Wait for the proxy's next events, and log the logins that the copy has refused."""
     for each in json.loads(proxy.events(within_s)):
         if each["event"] == "server_refused":
@@ -37,9 +37,9 @@ def main() -> None:
     """Serve until the settings file is gone."""
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     path = Path(sys.argv[1])
-    proxy = started(path.read_text())
+    proxy = start_staging_proxy(path.read_text())
     while path.exists():
-        report_refusals(proxy, _LOOKS_EVERY_S)
+        log_refused_logins(proxy, _LOOKS_EVERY_S)
     proxy.stop()
 
 

@@ -60,14 +60,14 @@ class DataPath(Protocol):
     def cancel(self, client: int, secret: bytes) -> None: ...
 
 
-def path_of(run_dir: Path) -> Path:
+def takeover_socket_path(run_dir: Path) -> Path:
     """Return the path of the socket on which the running proxy offers a takeover."""
     return run_dir / "proxy-takeover.sock"
 
 
-def listen(run_dir: Path) -> socket.socket:
+def listen_for_successor(run_dir: Path) -> socket.socket:
     """Listen for heirs.  Raises OSError."""
-    path = path_of(run_dir)
+    path = takeover_socket_path(run_dir)
     path.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     before = os.umask(0o177)
@@ -80,23 +80,23 @@ def listen(run_dir: Path) -> socket.socket:
     return listener
 
 
-def peer_of(link: socket.socket) -> tuple[int, int]:
+def peer_pid_and_uid(link: socket.socket) -> tuple[int, int]:
     """Return the pid and the uid of the peer."""
     packed = link.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
     pid, uid, _ = struct.unpack("3i", packed)
     return pid, uid
 
 
-def is_trusted(link: socket.socket) -> bool:
+def is_trusted_peer(link: socket.socket) -> bool:
     """Whether the peer is root or our own user, and so may have the clients' credentials."""
-    return peer_of(link)[1] in (0, os.geteuid())
+    return peer_pid_and_uid(link)[1] in (0, os.geteuid())
 
 
 # ------------------------------------------------------------------------------ the old one
 
 
 @dataclass
-class Giver:
+class TakeoverSender:
     """The old proxy's side of one takeover.  It blocks, so it needs its own thread."""
 
     link: socket.socket
@@ -110,7 +110,7 @@ class Giver:
     unanswered: tuple[int, bytes] | None = None
     """A client that was sent, and that the heir has neither adopted nor refused yet."""
 
-    def offer(self) -> bool:
+    def send_listening_sockets(self) -> bool:
         """Send the listening sockets, and return whether the heir is ready.
 
         If not, nothing changed.
@@ -118,11 +118,11 @@ class Giver:
         sockets = self.data_path.sockets()
         try:
             self.link.settimeout(READY_WITHIN_S)
-            if self._is_paused():
+            if self._refuse_if_paused():
                 return False
             socket.send_fds(self.link, [b"L"], sockets)
             # Check again: somebody may have run PAUSE while the heir was starting.
-            return self.link.recv(1) == b"G" and not self._is_paused()
+            return self.link.recv(1) == b"G" and not self._refuse_if_paused()
         except OSError as wrong:
             _log.warning("lost the new proxy before it took over", why=str(wrong))
             return False
@@ -130,7 +130,7 @@ class Giver:
             for number in sockets:
                 os.close(number)
 
-    def _is_paused(self) -> bool:
+    def _refuse_if_paused(self) -> bool:
         """Whether a database is paused.  If so, tells the heir."""
         if not self.data_path.is_paused():
             return False
@@ -138,7 +138,7 @@ class Giver:
         self.link.send(b"P")
         return True
 
-    def give(self) -> bool:
+    def hand_over_clients(self) -> bool:
         """Hand over every client.  Returns False if the heir is gone: then call `keep`."""
         self.link.settimeout(self.answer_within_s)
         try:
@@ -150,19 +150,19 @@ class Giver:
                 is_over = not self.inherits() and self.data_path.is_given_away()
                 while parcel := self.data_path.parcel(_POLL_S):
                     # A refused client stays here until it disconnects.
-                    is_over = self._give_one(parcel) and is_over
-                    self._heed()
-                self._heed()
+                    is_over = self._hand_over_client(parcel) and is_over
+                    self._handle_forwarded_cancels()
+                self._handle_forwarded_cancels()
             self.link.send(b"D")
         except OSError as wrong:
             _log.error("lost the new proxy while handing clients over", why=str(wrong))
             return False
         return True
 
-    def _give_one(self, parcel: tuple[int, bytes]) -> bool:
+    def _hand_over_client(self, parcel: tuple[int, bytes]) -> bool:
         """Send one client, and return whether the heir adopted it.  If not, serve it again."""
         self.unanswered = parcel
-        is_adopted = self._send(*parcel)
+        is_adopted = self._send_client(*parcel)
         self.unanswered = None
         if is_adopted:
             os.close(parcel[0])
@@ -171,16 +171,16 @@ class Giver:
             self.data_path.adopt(*parcel, stays=True)
         return is_adopted
 
-    def keep(self, settings: str) -> None:
+    def resume_serving(self, settings: str) -> None:
         """Listen again, and serve the remaining clients and those that were in transit."""
-        self._part()
+        self._shut_down_link()
         self.data_path.keep(settings)
         back = self.unanswered or self.data_path.parcel(0)
         while back is not None:
             self.data_path.adopt(*back)
             back = self.data_path.parcel(0)
 
-    def _part(self) -> None:
+    def _shut_down_link(self) -> None:
         """Shut the link down, and settle who has the last client.
 
         A stalled heir may still be alive.
@@ -190,7 +190,7 @@ class Giver:
         """
         with contextlib.suppress(OSError):
             self.link.shutdown(socket.SHUT_RDWR)
-        while self.unanswered is not None and (message := self._last_words()):
+        while self.unanswered is not None and (message := self._read_final_message()):
             if message == b"A":
                 os.close(self.unanswered[0])
                 self.given += 1
@@ -198,15 +198,15 @@ class Giver:
             elif message == b"R":
                 break
             else:
-                self._cancel(message)
+                self._cancel_client_query(message)
 
-    def _last_words(self) -> bytes:
+    def _read_final_message(self) -> bytes:
         try:
             return self.link.recv(PART_BYTES)
         except OSError:
             return b""
 
-    def _send(self, number: int, state: bytes) -> bool:
+    def _send_client(self, number: int, state: bytes) -> bool:
         """Send one client, and return whether the heir adopted it.  After OSError it has not."""
         parts = [state[at : at + PART_BYTES] for at in range(0, len(state), PART_BYTES)]
         for part in parts[:-1]:
@@ -218,9 +218,9 @@ class Giver:
                 raise ConnectionResetError("the new proxy disconnected before it answered")
             if answer[:1] != b"C":
                 return answer == b"A"
-            self._cancel(answer)
+            self._cancel_client_query(answer)
 
-    def _heed(self) -> None:
+    def _handle_forwarded_cancels(self) -> None:
         """Carry out the cancel requests that the heir has forwarded."""
         self.link.setblocking(False)
         try:
@@ -228,13 +228,13 @@ class Giver:
                 message = self.link.recv(PART_BYTES)
                 if not message:
                     raise ConnectionResetError("the new proxy has disconnected")
-                self._cancel(message)
+                self._cancel_client_query(message)
         except BlockingIOError:
             return
         finally:
             self.link.settimeout(self.answer_within_s)
 
-    def _cancel(self, message: bytes) -> None:
+    def _cancel_client_query(self, message: bytes) -> None:
         told = json.loads(message[1:])
         self.data_path.cancel(told["client"], bytes(told["secret"]))
 
@@ -243,7 +243,7 @@ class Giver:
 
 
 @dataclass
-class Heir:
+class TakeoverReceiver:
     """The new proxy's side of a takeover."""
 
     link: socket.socket
@@ -251,12 +251,12 @@ class Heir:
     """The descriptors of the listening sockets."""
 
     @classmethod
-    def find(cls, run_dir: Path) -> "Heir | None":
+    def connect_to_old_proxy(cls, run_dir: Path) -> "TakeoverReceiver | None":
         """Connect to the running proxy.  Returns None if there is none.  Raises TakeOverFailed."""
         link = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         link.settimeout(ANSWER_WITHIN_S)
         try:
-            link.connect(str(path_of(run_dir)))
+            link.connect(str(takeover_socket_path(run_dir)))
         except (FileNotFoundError, ConnectionRefusedError):
             link.close()
             return None
@@ -270,13 +270,13 @@ class Heir:
             raise TakeOverFailed(f"the running proxy does not answer: {wrong}") from None
         if kind == b"P":
             link.close()
-            raise _paused()
-        if kind != b"L" or not is_trusted(link):
+            raise _database_paused_error()
+        if kind != b"L" or not is_trusted_peer(link):
             link.close()
             raise TakeOverFailed("the running proxy does not offer a takeover")
         return cls(link, sockets)
 
-    def begin(self) -> None:
+    def announce_ready(self) -> None:
         """Say that we serve, and wait until the old proxy stops accepting.
 
         Raises TakeOverFailed.
@@ -287,11 +287,11 @@ class Heir:
         except OSError as wrong:
             raise TakeOverFailed(f"lost the connection to the old proxy: {wrong}") from None
         if answer == b"P":
-            raise _paused()
+            raise _database_paused_error()
         if answer != b"Y":
             raise TakeOverFailed("the old proxy did not hand over")
 
-    def adopt_all(self, data_path: DataPath, check: Callable[[bytes], None]) -> int:
+    def adopt_all_clients(self, data_path: DataPath, check: Callable[[bytes], None]) -> int:
         """Adopt clients until the old proxy has none left, and return their number.
 
         It blocks, so it needs its own thread.
@@ -313,16 +313,14 @@ class Heir:
                         self.link.send(b"R")
                         state = b""
                     case b"e":
-                        count += self._adopt(data_path, check, numbers[0], state)
+                        count += self._adopt_client(data_path, check, numbers[0], state)
                         state = b""
                     case b"m":
                         pass
                     case _:
                         return count
 
-    def _adopt(
-        self, data_path: DataPath, check: Callable[[bytes], None], number: int, state: bytes
-    ) -> bool:
+    def _adopt_client(self, data_path: DataPath, check: Callable[[bytes], None], number: int, state: bytes) -> bool:
         try:
             check(state)
         except ValueError as wrong:
@@ -339,7 +337,7 @@ class Heir:
         data_path.adopt(number, state)
         return True
 
-    def cancel(self, client: int, secret: list[int]) -> None:
+    def forward_cancel(self, client: int, secret: list[int]) -> None:
         """Forward a cancel request for an unknown client, which may still be with the old proxy."""
         told = json.dumps({"client": client, "secret": secret})
         # If the old proxy has exited with its last client, there is nothing to cancel.
@@ -347,7 +345,7 @@ class Heir:
             self.link.send(b"C" + told.encode())
 
 
-def _paused() -> TakeOverFailed:
+def _database_paused_error() -> TakeOverFailed:
     return TakeOverFailed(
         "a database is paused at the console of the running proxy, which keeps its clients "
         "until RESUME: run RESUME first",
@@ -355,12 +353,12 @@ def _paused() -> TakeOverFailed:
     )
 
 
-def is_service() -> bool:
+def is_systemd_service() -> bool:
     """Whether systemd started this proxy, and so restarts it once all its processes have ended."""
     return bool(os.environ.get("NOTIFY_SOCKET"))
 
 
-def tell_systemd(news: str) -> None:
+def notify_systemd(news: str) -> None:
     """Send sd_notify(3) lines.  Does nothing without systemd."""
     address = os.environ.get("NOTIFY_SOCKET")
     if not address:

@@ -3,16 +3,16 @@
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 
-from flightmode.decide.route import obstacle_to_writes
+from flightmode.decide.client_routing import obstacle_to_writes
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.member import Member
+from flightmode.model.member import MemberRecord
 from flightmode.model.policy import Policy
-from flightmode.model.server import Run
+from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import StoreView
 
 
 @dataclass(frozen=True, slots=True)
-class Outlook:
+class ProxyOutlook:
     """The store as seen from outside the cluster.  See `decide.route.Outlook`."""
 
     now_s: float
@@ -21,7 +21,7 @@ class Outlook:
 
 
 @dataclass(frozen=True, slots=True)
-class Following:
+class ReadableStandby:
     """A standby that clients may read from."""
 
     node: str
@@ -32,14 +32,14 @@ class Following:
 
 
 @dataclass(frozen=True, slots=True)
-class News:
+class TopologyUpdate:
     """One topology update, in the form that `rust/proxy/src/config.rs` reads."""
 
     term: int
     revision: int
     """The store's revision, which orders the updates within a term."""
     primary: str | None
-    standbys: tuple[Following, ...]
+    standbys: tuple[ReadableStandby, ...]
     reason: str = field(compare=False)
     """For the log: why this node is the primary, or why there is none."""
     parting: bool = False
@@ -49,7 +49,7 @@ class News:
     Terms and revisions restart each time."""
 
     @property
-    def serving(self) -> str | None:
+    def writable_node(self) -> str | None:
         """The node that writing clients go to now, if any."""
         return None if self.parting else self.primary
 
@@ -60,30 +60,29 @@ class News:
         return told
 
 
-def news_of(outlook: Outlook, revision: int, caught_up_s: Mapping[str, float]) -> News | None:
+def build_topology_update(
+    outlook: ProxyOutlook, revision: int, caught_up_s: Mapping[str, float]
+) -> TopologyUpdate | None:
     """Build the topology, or return None if the state is not known yet.
 
-    `revision` is that of the read in `outlook.store`.  `caught_up_s` comes from `catch_up`.
+    `revision` is that of the read in `outlook.store`.  `caught_up_s` comes from `update_caught_up_times`.
     """
     state = outlook.store.state
     if state is None:
         return None
     obstacle = obstacle_to_writes(outlook)
-    leader = outlook.store.member(state.leader)
+    leader = outlook.store.find_member(state.leader)
     end = NOWHERE if leader is None else leader.position
     standbys = tuple(
-        Following(
-            name,
-            max(0, end - member.replayed),
-            max(0.0, outlook.now_s - caught_up_s[name]),
-            str(Lsn(member.replayed)),
+        ReadableStandby(
+            name, max(0, end - member.replayed), max(0.0, outlook.now_s - caught_up_s[name]), str(Lsn(member.replayed))
         )
-        for name, member in _standbys(outlook).items()
+        for name, member in _readable_standbys(outlook).items()
         if name in caught_up_s
     )
-    parting = obstacle is None and _parts(outlook, state.leader)
+    parting = obstacle is None and _is_leader_stopping(outlook, state.leader)
     about_to = f"{state.leader} is about to be stopped" if parting else None
-    return News(
+    return TopologyUpdate(
         state.term,
         revision,
         state.leader if obstacle is None else None,
@@ -93,7 +92,7 @@ def news_of(outlook: Outlook, revision: int, caught_up_s: Mapping[str, float]) -
     )
 
 
-def _parts(outlook: Outlook, leader: str) -> bool:
+def _is_leader_stopping(outlook: ProxyOutlook, leader: str) -> bool:
     """Whether the leader is about to be stopped.
 
     A stale announcement doesn't count:
@@ -106,7 +105,7 @@ def _parts(outlook: Outlook, leader: str) -> bool:
     )
 
 
-def catch_up(before: Mapping[str, float], outlook: Outlook) -> dict[str, float]:
+def update_caught_up_times(before: Mapping[str, float], outlook: ProxyOutlook) -> dict[str, float]:
     """Return when each standby last had all of its primary's WAL, on this process's clock.
 
     A standby that doesn't stream keeps its last time.  Its data counts as ageing from then on,
@@ -115,25 +114,25 @@ def catch_up(before: Mapping[str, float], outlook: Outlook) -> dict[str, float]:
     state = outlook.store.state
     if state is None:
         return dict(before)
-    leader = outlook.store.member(state.leader)
+    leader = outlook.store.find_member(state.leader)
     moments = dict(before)
-    for name, member in _standbys(outlook).items():
+    for name, member in _readable_standbys(outlook).items():
         follows = member.streaming and member.following == state.leader
         if follows and leader is not None and member.replayed >= leader.position:
             moments[name] = outlook.store.read_s
     return moments
 
 
-def _standbys(outlook: Outlook) -> dict[str, Member]:
+def _readable_standbys(outlook: ProxyOutlook) -> dict[str, MemberRecord]:
     state, policy = outlook.store.state, outlook.policy
-    found: dict[str, Member] = {}
+    found: dict[str, MemberRecord] = {}
     for seen in outlook.store.members:
         member = seen.member
         # Judge freshness at the last read: without etcd no node can publish, but all keep serving.
         fresh = outlook.store.read_s - seen.changed_s <= policy.member_fresh_s
         if (
-            member.name in policy.databases
-            and member.run is Run.STANDBY
+            member.name in policy.database_nodes
+            and member.run is PostgresRunState.STANDBY
             and member.admits_clients
             and fresh
             and state is not None

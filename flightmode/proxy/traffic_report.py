@@ -1,4 +1,4 @@
-"""Converts the data path's statistics to a `Sample`, and a report to a request's body.  Pure."""
+"""Converts the data path's statistics to a `ProxySample`, and a report to a request's body.  Pure."""
 
 import json
 import re
@@ -6,19 +6,19 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import Any, Final
 
+from flightmode.health.client_errors import is_app_locked_out, is_hurting_clients, is_server_fault
 from flightmode.model import drill_rows, jobs
-from flightmode.model.traffic import (
+from flightmode.model.proxy_traffic import (
     SLOW_S,
     SLOW_WAIT_S,
     ErrorCount,
-    Failures,
     PoolCounts,
+    PoolQueue,
     PoolTraffic,
-    Queue,
-    Sample,
-    Traffic,
+    ProxySample,
+    ProxyTraffic,
+    RecentErrors,
 )
-from flightmode.preflight.client_errors import hurts, is_server_fault, locks_out
 
 MOST_BYTES: Final = 60_000
 """A node accepts 64 kB."""
@@ -38,7 +38,7 @@ _NUMBER: Final = re.compile(r"(?<![\w(,])\d\w*|\S+@\S+")
 """A number or an e-mail address, but not the size in `numeric(8,2)`."""
 
 
-def masked(sqlstate: str, message: str) -> str:
+def mask_error_message(sqlstate: str, message: str) -> str:
     """Return the message without the customers' values that it may quote.
 
     A value may contain quotes itself.  So all from the first quote to the last is left out.
@@ -56,20 +56,20 @@ def masked(sqlstate: str, message: str) -> str:
     return _NUMBER.sub("…", _VALUE.sub(hidden, message, count=1))
 
 
-def sample_of(stats: Mapping[str, Any], now_s: float) -> Sample:
+def sample_from_stats(stats: Mapping[str, Any], now_s: float) -> ProxySample:
     """Read `Stats` of rust/proxy/src/stats.rs.  Drills and leases are no customers."""
     ours = (drill_rows.DATABASE, jobs.DATABASE)
     of_customers = (each for each in stats["pools"] if each["database"] not in ours)
-    pools = tuple(_pool(each, stats["bounds_s"]) for each in of_customers)
-    return Sample(now_s, pools, _errors(stats["logins"]["failed"]))
+    pools = tuple(_parse_pool_counts(each, stats["bounds_s"]) for each in of_customers)
+    return ProxySample(now_s, pools, _parse_error_counts(stats["logins"]["failed"]))
 
 
-def _pool(pool: Mapping[str, Any], bounds_s: Sequence[float]) -> PoolCounts:
+def _parse_pool_counts(pool: Mapping[str, Any], bounds_s: Sequence[float]) -> PoolCounts:
     def above(histogram: str, limit_s: float) -> int:
         return int(sum(pool[histogram]["counts"][bounds_s.index(limit_s) + 1 :]))
 
     waiting = pool["clients_waiting"]
-    queue = Queue(
+    queue = PoolQueue(
         waiting=waiting,
         oldest_wait_s=round(pool["longest_wait_s"], 1),
         stalled=pool["clients_stalled"],
@@ -84,56 +84,53 @@ def _pool(pool: Mapping[str, Any], bounds_s: Sequence[float]) -> PoolCounts:
         succeeded=pool["succeeded"],
         slow=above("lasted", SLOW_S),
         slow_waits=above("waits", SLOW_WAIT_S),
-        errors=_errors(pool["errors"]),
+        errors=_parse_error_counts(pool["errors"]),
         queue=queue,
     )
 
 
-def _errors(counted: Iterable[Mapping[str, Any]]) -> tuple[ErrorCount, ...]:
+def _parse_error_counts(counted: Iterable[Mapping[str, Any]]) -> tuple[ErrorCount, ...]:
     return tuple(
         ErrorCount(
-            each["sqlstate"],
-            each["count"],
-            masked(each["sqlstate"], each["message"]),
-            each["by_hand"],
+            each["sqlstate"], each["count"], mask_error_message(each["sqlstate"], each["message"]), each["by_hand"]
         )
         for each in counted
     )
 
 
-def body_of(traffic: Traffic) -> bytes:
+def encode_report(traffic: ProxyTraffic) -> bytes:
     """Encode a report in at most `MOST_BYTES`.  If it is too long, it keeps the worst pools."""
     refused = sorted(
         traffic.refused,
-        key=lambda one: (is_server_fault(one) or locks_out(one, traffic), one.count),
+        key=lambda one: (is_server_fault(one) or is_app_locked_out(one, traffic), one.count),
         reverse=True,
     )
     rest = replace(traffic, pools=(), refused=tuple(refused[:_MOST_KINDS]))
-    room, kept = MOST_BYTES - len(_encoded({"traffic": asdict(rest)})), []
-    for pool in sorted(map(_shortened, traffic.pools), key=_trouble, reverse=True):
+    room, kept = MOST_BYTES - len(_encode_json({"traffic": asdict(rest)})), []
+    for pool in sorted(map(_trim_pool_report, traffic.pools), key=_pool_severity_key, reverse=True):
         fields = asdict(pool)
-        room -= len(_encoded(fields)) + 1
+        room -= len(_encode_json(fields)) + 1
         if room < 0:
             break
         kept.append(fields)
-    return _encoded({"traffic": asdict(rest) | {"pools": kept}})
+    return _encode_json({"traffic": asdict(rest) | {"pools": kept}})
 
 
-def _encoded(fields: Mapping[str, object]) -> bytes:
+def _encode_json(fields: Mapping[str, object]) -> bytes:
     return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()
 
 
-def _is_harmful(one: Failures, pool: PoolTraffic) -> bool:
-    return is_server_fault(one) or hurts(one, pool)
+def _is_harmful_error(one: RecentErrors, pool: PoolTraffic) -> bool:
+    return is_server_fault(one) or is_hurting_clients(one, pool)
 
 
-def _shortened(pool: PoolTraffic) -> PoolTraffic:
-    worst = sorted(pool.failures, key=lambda one: (_is_harmful(one, pool), one.count), reverse=True)
+def _trim_pool_report(pool: PoolTraffic) -> PoolTraffic:
+    worst = sorted(pool.failures, key=lambda one: (_is_harmful_error(one, pool), one.count), reverse=True)
     database, user = pool.database[:_LONGEST_NAME], pool.user[:_LONGEST_NAME]
     return replace(pool, database=database, user=user, failures=tuple(worst[:_MOST_KINDS]))
 
 
-def _trouble(pool: PoolTraffic) -> tuple[bool, int, int]:
+def _pool_severity_key(pool: PoolTraffic) -> tuple[bool, int, int]:
     """Rank a pool: first by errors that hurt, then by its waits, then by its traffic."""
     waits = pool.queue.waiting + pool.queue.stalled + sum(pool.slow_waits) + sum(pool.slow)
-    return any(_is_harmful(one, pool) for one in pool.failures), waits, pool.succeeded
+    return any(_is_harmful_error(one, pool) for one in pool.failures), waits, pool.succeeded

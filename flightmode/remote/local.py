@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 
 from flightmode.errors import HostRefused
-from flightmode.remote.port import Dialogue, Ran
+from flightmode.remote.port import CommandStreams, RemoteCommandResult
 from flightmode.remote.terminal import has_terminal, relay_streams
 
 
@@ -17,12 +17,10 @@ class LocalHost:
     def __init__(self, name: str) -> None:
         self.name = name
 
-    async def run(
-        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-    ) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         async with _start_shell(command, PIPE) as process, asyncio.timeout(within_s):
             said = await process.communicate(stdin or b"")
-            return Ran(await process.wait(), *(each.decode(errors="replace") for each in said))
+            return RemoteCommandResult(await process.wait(), *(each.decode(errors="replace") for each in said))
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
         raise HostRefused(f"{self.name}: {path} can be installed only over SSH")
@@ -31,13 +29,13 @@ class LocalHost:
         """There is no connection to close."""
 
     @asynccontextmanager
-    async def converse(self, command: str) -> AsyncIterator[Dialogue]:
+    async def open_command_streams(self, command: str) -> AsyncIterator[CommandStreams]:
         async with _start_shell(command, PIPE, subprocess.STDOUT) as process:
             assert process.stdin is not None
             assert process.stdout is not None
-            yield Dialogue(process.stdin.write, process.stdout.readline)
+            yield CommandStreams(process.stdin.write, process.stdout.readline)
 
-    async def attach(self, command: str, interrupt: Callable[[], None]) -> None:
+    async def run_attached(self, command: str, interrupt: Callable[[], None]) -> None:
         if has_terminal():
             async with _start_shell(command, None, None) as process:
                 await process.wait()
@@ -48,16 +46,10 @@ class LocalHost:
 
 
 @asynccontextmanager
-async def _start_shell(
-    command: str, streams: int | None, errors: int | None = PIPE
-) -> AsyncIterator[Process]:
+async def _start_shell(command: str, streams: int | None, errors: int | None = PIPE) -> AsyncIterator[Process]:
     """Start a command, and end it with the block.  With pipes, Ctrl-C does not reach it."""
     process = await asyncio.create_subprocess_exec(
-        *("sh", "-c", command),
-        stdin=streams,
-        stdout=streams,
-        stderr=errors,
-        start_new_session=streams is not None,
+        *("sh", "-c", command), stdin=streams, stdout=streams, stderr=errors, start_new_session=streams is not None
     )
     try:
         yield process

@@ -7,7 +7,7 @@ from typing import Protocol
 
 
 @dataclass(frozen=True, slots=True)
-class Ran:
+class RemoteCommandResult:
     """How a command ended there."""
 
     status: int
@@ -15,13 +15,11 @@ class Ran:
     err: str
 
 
-class Remote(Protocol):
+class RemoteHost(Protocol):
     """One host, as root.  Raises HostUnreachable when the link breaks: what was asked for may
     have been done, so whatever is asked must bear repetition."""
 
-    async def run(
-        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-    ) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         """Run a shell command.  A status other than 0 is an answer, not an exception."""
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
@@ -35,7 +33,7 @@ class Remote(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Dialogue:
+class CommandStreams:
     """The input and the output of a running command."""
 
     write: Callable[[bytes], None]
@@ -44,13 +42,13 @@ class Dialogue:
     """Returns nothing at the end.  The command's errors are among the lines."""
 
 
-class Shell(Remote, Protocol):
+class InteractiveHost(RemoteHost, Protocol):
     """A host on which commands can also be interactive."""
 
-    def converse(self, command: str) -> AbstractAsyncContextManager[Dialogue]:
+    def open_command_streams(self, command: str) -> AbstractAsyncContextManager[CommandStreams]:
         """Start a shell command.  Its input ends with the block."""
 
-    async def attach(self, command: str, interrupt: Callable[[], None]) -> None:
+    async def run_attached(self, command: str, interrupt: Callable[[], None]) -> None:
         """Run a shell command with our standard input and output.
 
         Without a terminal, the first Ctrl-C calls `interrupt`.  A second one exits with 130, and a

@@ -18,15 +18,8 @@ from typing import Any, Self, TypeAlias
 
 from cryptography.utils import CryptographyDeprecationWarning
 
-from flightmode.errors import (
-    HostKeyChanged,
-    HostRefused,
-    HostUnreachable,
-    KeyUnusable,
-    SudoRefused,
-    typed,
-)
-from flightmode.remote.port import Ran
+from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, KeyUnusable, SudoRefused, shell_quote
+from flightmode.remote.port import RemoteCommandResult
 
 with warnings.catch_warnings():
     # It loads old ciphers in case a host has no other, and each is a warning to our users.
@@ -44,9 +37,7 @@ _KEEPALIVE_S = 5
 REFUSED_AGAIN_S = 6.0
 """An address that sshd has refused is shut out for 5 s more each time, once that makes 15 s.
 Source: sshd_config(5), PerSourcePenalties, since OpenSSH 9.8."""
-_PENALTY = (
-    "its sshd may be blocking this address after failed logins (PerSourcePenalties): wait a minute"
-)
+_PENALTY = "its sshd may be blocking this address after failed logins (PerSourcePenalties): wait a minute"
 _USUAL_PORT = 22
 _UMASK = "umask 022"
 """A hardened login has 027 or 077, which sudo keeps.  Our services couldn't read their files."""
@@ -55,7 +46,7 @@ _NOT_AS_ROOT = re.compile(r'\APlease login as the user "([\w.-]+)" rather than t
 
 
 @dataclass(frozen=True, slots=True)
-class Login:
+class SshLogin:
     """How to reach hosts."""
 
     user: str
@@ -66,7 +57,7 @@ class Login:
 
 
 class SshHost:
-    """One host; a `Remote`."""
+    """One host; a `RemoteHost`."""
 
     def __init__(self, name: str, link: asyncssh.SSHClientConnection, *, sudo: bool) -> None:
         self.name = name
@@ -74,14 +65,14 @@ class SshHost:
         self._sudo = "sudo -n " if sudo else ""
 
     @classmethod
-    async def connect(cls, name: str, host: str, login: Login) -> Self:
+    async def connect(cls, name: str, host: str, login: SshLogin) -> Self:
         """Connect to the host and log in.  The first contact pins the host's key.
 
         Raises HostUnreachable, HostRefused, SudoRefused or HostKeyChanged.  Raises KeyUnusable,
         before it connects, if the private key or ~/.ssh/config can't be used.
         """
-        keys = [] if login.key is None else [_private_key(login.key)]
-        door = _Door(host, login)
+        keys = [] if login.key is None else [_load_private_key(login.key)]
+        door = _HostKeyPinner(host, login)
         try:
             # One connection, also at the first contact: sshd counts those that come to nothing.
             link = await asyncio.wait_for(
@@ -91,48 +82,46 @@ class SshHost:
                     client_factory=lambda: door,
                     username=login.user,
                     client_keys=keys or (),
-                    known_hosts=door.known,
+                    known_hosts=door.known_host_keys,
                     keepalive_interval=_KEEPALIVE_S,
                 ),
                 CONNECT_S,
             )
             door.pin()
         except asyncssh.HostKeyNotVerifiable as wrong:
-            where = _listed_as(host, login.port)
+            where = _known_hosts_name(host, login.port)
             raise HostKeyChanged(
                 f"the host key of {name} ({host}) has changed: {wrong}",
-                hint=f"ssh-keygen -R '{where}' -f {typed(login.known_hosts)}",
+                hint=f"ssh-keygen -R '{where}' -f {shell_quote(login.known_hosts)}",
             ) from None
         except asyncssh.PermissionDenied as wrong:
             door.pin()
             text = f"{name} ({host}) refused the login of {login.user}: {wrong}"
-            raise HostRefused(text, hint=_typed("ssh-copy-id", host, login)) from None
+            raise HostRefused(text, hint=_format_manual_command("ssh-copy-id", host, login)) from None
         except asyncssh.ConfigParseError as wrong:
             text = f"~/.ssh/config can't be used: {wrong}"
             raise KeyUnusable(text, hint="sensible-editor ~/.ssh/config") from None
         except (OSError, asyncssh.Error, TimeoutError) as wrong:
-            raise _unreachable(name, host, login, wrong) from None
+            raise _build_unreachable_error(name, host, login, wrong) from None
         there = cls(name, link, sudo=login.user != "root")
         if login.user != "root":
-            await there._try_sudo(host, login)
+            await there._check_sudo(host, login)
         return there
 
-    async def _try_sudo(self, host: str, login: Login) -> None:
+    async def _check_sudo(self, host: str, login: SshLogin) -> None:
         """Close the link unless sudo works.  Its refusal would pass for any command's answer."""
         try:
             tried = await self.run("true", within_s=_SUDO_S)
             if tried.status != 0:
-                raise _no_sudo(self.name, host, login, tried)
+                raise _build_sudo_error(self.name, host, login, tried)
         except BaseException:
             self._link.close()
             raise
 
-    async def run(
-        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-    ) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         line = f"{_UMASK}; {self._sudo}sh -c {shlex.quote(command)}"
         try:
-            done = await asyncio.wait_for(self._done(line, stdin or b""), within_s)
+            done = await asyncio.wait_for(self._run_to_completion(line, stdin or b""), within_s)
         except (asyncssh.Error, OSError, TimeoutError) as wrong:
             why = str(wrong) or type(wrong).__name__
             text = f"{self.name}: lost the SSH connection during `{command[:80]}`: {why}"
@@ -141,15 +130,15 @@ class SshHost:
             # Neither a status nor a signal: the other side has told of no end.
             text = f"{self.name}: lost the SSH connection during `{command[:80]}`"
             raise HostUnreachable(text)
-        if done.exit_status != 0 and (other := _NOT_AS_ROOT.match(_text(done.stdout))):
+        if done.exit_status != 0 and (other := _NOT_AS_ROOT.match(_decode_output(done.stdout))):
             raise HostRefused(
                 f'{self.name} allows no login of root: set provision.ssh_user = "{other[1]}" in '
                 f"flightmode.toml, or give `flightmode init` the option --ssh-user {other[1]}"
             )
         killed = f"\nkilled by SIG{done.exit_signal[0]}" if done.exit_signal else ""
-        return Ran(done.exit_status, _text(done.stdout), _text(done.stderr) + killed)
+        return RemoteCommandResult(done.exit_status, _decode_output(done.stdout), _decode_output(done.stderr) + killed)
 
-    async def _done(self, line: str, stdin: bytes) -> asyncssh.SSHCompletedProcess:
+    async def _run_to_completion(self, line: str, stdin: bytes) -> asyncssh.SSHCompletedProcess:
         process = await self._link.create_process(line, encoding=None)
         # A command that exits without reading its input may be gone before that is sent.
         with suppress(BrokenPipeError):
@@ -157,13 +146,11 @@ class SshHost:
             process.stdin.write_eof()
         return await process.wait()
 
-    async def start(self, command: str, terminal: str | None, size: tuple[int, int]) -> Process:
+    async def start_command(self, command: str, terminal: str | None, size: tuple[int, int]) -> Process:
         """Start a shell command, on a terminal of this type if any.  Raises HostUnreachable."""
         line = f"exec {self._sudo}sh -c {shlex.quote(command)}"
         try:
-            return await self._link.create_process(
-                line, encoding=None, term_type=terminal, term_size=size
-            )
+            return await self._link.create_process(line, encoding=None, term_type=terminal, term_size=size)
         except SSH_ERRORS as wrong:
             raise HostUnreachable(f"{self.name}: could not start a session: {wrong}") from None
 
@@ -180,7 +167,7 @@ class SshHost:
             raise HostRefused(f"{self.name}: {path} can't be written: {done.err.strip()}")
 
     @asynccontextmanager
-    async def forwarded(self, host: str, port: int) -> AsyncIterator[int]:
+    async def forward_port(self, host: str, port: int) -> AsyncIterator[int]:
         """A port of this machine that leads, through the link, to what that host can reach.
 
         Raises HostRefused.
@@ -200,41 +187,39 @@ class SshHost:
         await self._link.wait_closed()
 
 
-def forget_key(known_hosts: Path, host: str, port: int) -> bool:
+def forget_host_key(known_hosts: Path, host: str, port: int) -> bool:
     """Let the next contact pin a new key: the machine is another one.  Whether one was known."""
     if not known_hosts.exists():
         return False
-    where = _listed_as(host, port)
+    where = _known_hosts_name(host, port)
     lines = known_hosts.read_text().splitlines(keepends=True)
     left = [line for line in lines if line.split(" ", 1)[0] != where]
     known_hosts.write_text("".join(left))
     return len(left) != len(lines)
 
 
-class _Door(asyncssh.SSHClient):
+class _HostKeyPinner(asyncssh.SSHClient):
     """Whose key a host may show: any at the first contact, and that one from then on.
 
     By the host as flightmode.toml has it, whatever ~/.ssh/config makes of that.
     """
 
-    def __init__(self, host: str, login: Login) -> None:
+    def __init__(self, host: str, login: SshLogin) -> None:
         self._host, self._login = host, login
-        self._where = _listed_as(host, login.port)
+        self._where = _known_hosts_name(host, login.port)
         path = login.known_hosts
         lines = path.read_text().splitlines() if path.exists() else []
         self._is_known = any(line.split(" ", 1)[0] == self._where for line in lines)
         self._shown: asyncssh.SSHKey | None = None
 
-    def known(self, *_: object) -> Any:
+    def known_host_keys(self, *_: object) -> Any:
         """As `known_hosts` of asyncssh has it."""
         if not self._is_known:
             return [], [], []
         path = str(self._login.known_hosts)
         return asyncssh.match_known_hosts(path, self._host, "", self._login.port)
 
-    def validate_host_public_key(
-        self, host: str, addr: str, port: int, key: asyncssh.SSHKey
-    ) -> bool:
+    def validate_host_public_key(self, host: str, addr: str, port: int, key: asyncssh.SSHKey) -> bool:
         self._shown = key
         return not self._is_known
 
@@ -245,12 +230,12 @@ class _Door(asyncssh.SSHClient):
                 file.write(f"{self._where} {self._shown.export_public_key().decode().strip()}\n")
 
 
-def _listed_as(host: str, port: int) -> str:
+def _known_hosts_name(host: str, port: int) -> str:
     """A host's name in a file of known hosts (sshd(8), SSH_KNOWN_HOSTS FILE FORMAT)."""
     return host if port == _USUAL_PORT else f"[{host}]:{port}"
 
 
-def _private_key(path: Path) -> asyncssh.SSHKey:
+def _load_private_key(path: Path) -> asyncssh.SSHKey:
     """Raises KeyUnusable, before any host is asked."""
     try:
         return asyncssh.read_private_key(str(path))
@@ -263,31 +248,31 @@ def _private_key(path: Path) -> asyncssh.SSHKey:
         raise KeyUnusable(text, hint=f"ssh-keygen -y -f {shlex.quote(str(path))}") from None
 
 
-def _unreachable(name: str, host: str, login: Login, wrong: BaseException) -> HostUnreachable:
+def _build_unreachable_error(name: str, host: str, login: SshLogin, wrong: BaseException) -> HostUnreachable:
     why = str(wrong) or "no answer in time"
     if isinstance(wrong, asyncssh.ConnectionLost | ConnectionResetError):
         why += f"; {_PENALTY}"
     return HostUnreachable(
-        f"{name} ({host}:{login.port}) can't be reached: {why}", hint=_typed("ssh", host, login)
+        f"{name} ({host}:{login.port}) can't be reached: {why}", hint=_format_manual_command("ssh", host, login)
     )
 
 
-def _no_sudo(name: str, host: str, login: Login, tried: Ran) -> SudoRefused:
+def _build_sudo_error(name: str, host: str, login: SshLogin, tried: RemoteCommandResult) -> SudoRefused:
     said = " ".join((tried.err or tried.out).split())
     rule = f"{login.user} ALL=(ALL) NOPASSWD: ALL"
     return SudoRefused(
         f"{name} ({host}): {login.user} can't use sudo without a password ({said}). Flightmode "
         f"never types one. There, run `sudo visudo -f /etc/sudoers.d/zz-flightmode` and add the "
         f"line `{rule}`. Or log in as root (provision.ssh_user)",
-        hint=_typed("ssh", host, login),
+        hint=_format_manual_command("ssh", host, login),
     )
 
 
-def _typed(program: str, host: str, login: Login) -> str:
+def _format_manual_command(program: str, host: str, login: SshLogin) -> str:
     """What a person types to try the same."""
     port = [] if login.port == _USUAL_PORT else ["-p", str(login.port)]
     return shlex.join([program, *port, f"{login.user}@{host}"])
 
 
-def _text(data: object) -> str:
+def _decode_output(data: object) -> str:
     return data.decode(errors="replace") if isinstance(data, bytes) else str(data or "")

@@ -7,6 +7,6 @@ from typing import Final
 SYSTEM_PYTHON: Final = "/usr/bin/python3"
 
 
-def embed_module(module: ModuleType) -> list[str]:
+def module_source_argv(module: ModuleType) -> list[str]:
     """Return the words that run the module's source.  It may import only the standard library."""
     return [SYSTEM_PYTHON, "-I", "-c", inspect.getsource(module)]

@@ -17,7 +17,7 @@ from itertools import count
 from typing import Final, TypeAlias
 
 from flightmode.errors import HostUnreachable
-from flightmode.remote.port import Dialogue
+from flightmode.remote.port import CommandStreams
 from flightmode.remote.ssh import SSH_ERRORS, Process, SshHost, SshInput, SshOutput
 
 Input: TypeAlias = "SshInput | asyncio.StreamWriter"
@@ -32,7 +32,7 @@ def has_terminal() -> bool:
     return os.isatty(0) and os.isatty(1)
 
 
-async def attach(host: SshHost, command: str) -> int:
+async def run_on_terminal(host: SshHost, command: str) -> int:
     """Run a command, and return its exit status as a shell would.  Raises HostUnreachable.
 
     It gets a terminal only if our input and output are one, so piped bytes pass unchanged.
@@ -68,8 +68,8 @@ class SshShell:
         self.run, self.put, self.close = host.run, host.put, host.close
 
     @asynccontextmanager
-    async def converse(self, command: str) -> AsyncIterator[Dialogue]:
-        process = await self._host.start(f"exec 2>&1\n{command}", None, (0, 0))
+    async def open_command_streams(self, command: str) -> AsyncIterator[CommandStreams]:
+        process = await self._host.start_command(f"exec 2>&1\n{command}", None, (0, 0))
 
         def write(data: bytes) -> None:
             with suppress(*SSH_ERRORS):
@@ -79,16 +79,16 @@ class SshShell:
             try:
                 return await process.stdout.readline()
             except SSH_ERRORS as wrong:
-                raise _describe_loss(self._host, wrong) from None
+                raise _build_link_lost_error(self._host, wrong) from None
 
         try:
-            yield Dialogue(write, read_line)
+            yield CommandStreams(write, read_line)
         finally:
             process.close()
 
-    async def attach(self, command: str, interrupt: Callable[[], None]) -> None:
+    async def run_attached(self, command: str, interrupt: Callable[[], None]) -> None:
         process = await _start_session(self._host, command)
-        with _exit_when_abandoned(interrupt) as handler:
+        with _exit_on_second_interrupt(interrupt) as handler:
             await _relay_session(self._host, process, handler)
         if process.returncode is None:
             raise HostUnreachable(f"{self._host.name}: lost the SSH connection")
@@ -99,13 +99,13 @@ async def relay_streams(process: LocalProcess, interrupt: Callable[[], None]) ->
     assert process.stdin is not None
     assert process.stdout is not None
     assert process.stderr is not None
-    with _exit_when_abandoned(interrupt) as handler:
-        await _relay(process.stdin, process.stdout, process.stderr, handler)
+    with _exit_on_second_interrupt(interrupt) as handler:
+        await _relay_stdio(process.stdin, process.stdout, process.stderr, handler)
         await process.wait()
 
 
 @contextmanager
-def _exit_when_abandoned(interrupt: Callable[[], None]) -> Iterator[Callable[[], None]]:
+def _exit_on_second_interrupt(interrupt: Callable[[], None]) -> Iterator[Callable[[], None]]:
     """Yield a handler for Ctrl-C.  Exit after the second one, or if our reader has gone."""
     task, presses = asyncio.current_task(), count(1)
 
@@ -127,8 +127,8 @@ def _exit_when_abandoned(interrupt: Callable[[], None]) -> Iterator[Callable[[],
 
 async def _start_session(host: SshHost, command: str) -> Process:
     if has_terminal():
-        return await host.start(command, os.environ.get("TERM", "dumb"), _size())
-    return await host.start(command, None, (0, 0))
+        return await host.start_command(command, os.environ.get("TERM", "dumb"), _terminal_size())
+    return await host.start_command(command, None, (0, 0))
 
 
 async def _relay_session(host: SshHost, process: Process, interrupt: Callable[[], None]) -> None:
@@ -136,40 +136,40 @@ async def _relay_session(host: SshHost, process: Process, interrupt: Callable[[]
     loop = asyncio.get_running_loop()
     with ExitStack() as stack:
         if has_terminal():
-            stack.enter_context(_raw())
-            loop.add_signal_handler(signal.SIGWINCH, lambda: process.change_terminal_size(*_size()))
+            stack.enter_context(_use_raw_mode())
+            loop.add_signal_handler(signal.SIGWINCH, lambda: process.change_terminal_size(*_terminal_size()))
             stack.callback(loop.remove_signal_handler, signal.SIGWINCH)
         try:
-            await _relay(process.stdin, process.stdout, process.stderr, interrupt)
+            await _relay_stdio(process.stdin, process.stdout, process.stderr, interrupt)
             await process.wait_closed()
         except BrokenPipeError:
             raise
         except SSH_ERRORS as wrong:
-            raise _describe_loss(host, wrong) from None
+            raise _build_link_lost_error(host, wrong) from None
 
 
-async def _relay(stdin: Input, out: Output, err: Output, interrupt: Callable[[], None]) -> None:
+async def _relay_stdio(stdin: Input, out: Output, err: Output, interrupt: Callable[[], None]) -> None:
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGINT, interrupt)
     # A thread can read files, pipes and terminals alike, and leaves them in blocking mode.
-    threading.Thread(target=_send_input, args=(stdin, loop), daemon=True).start()
+    threading.Thread(target=_forward_stdin, args=(stdin, loop), daemon=True).start()
     try:
-        await asyncio.gather(_copy(out, 1), _copy(err, 2))
+        await asyncio.gather(_copy_output(out, 1), _copy_output(err, 2))
     finally:
         loop.remove_signal_handler(signal.SIGINT)
 
 
-def _describe_loss(host: SshHost, wrong: Exception) -> HostUnreachable:
+def _build_link_lost_error(host: SshHost, wrong: Exception) -> HostUnreachable:
     return HostUnreachable(f"{host.name}: lost the SSH connection: {wrong}")
 
 
-def _size() -> tuple[int, int]:
+def _terminal_size() -> tuple[int, int]:
     size = os.get_terminal_size(1)
     return size.columns, size.lines
 
 
 @contextmanager
-def _raw() -> Iterator[None]:
+def _use_raw_mode() -> Iterator[None]:
     """Pass every key on, including Ctrl-C.  The host's terminal interprets them."""
     before = termios.tcgetattr(0)
     tty.setraw(0, termios.TCSADRAIN)
@@ -179,7 +179,7 @@ def _raw() -> Iterator[None]:
         termios.tcsetattr(0, termios.TCSADRAIN, before)
 
 
-def _send_input(stdin: Input, loop: asyncio.AbstractEventLoop) -> None:
+def _forward_stdin(stdin: Input, loop: asyncio.AbstractEventLoop) -> None:
     async def send(data: bytes) -> None:
         if data:
             stdin.write(data)
@@ -191,11 +191,11 @@ def _send_input(stdin: Input, loop: asyncio.AbstractEventLoop) -> None:
     with suppress(RuntimeError, CancelledError, *SSH_ERRORS):
         data = None
         while data != b"":
-            data = _read_input()
+            data = _read_stdin()
             asyncio.run_coroutine_threadsafe(send(data), loop).result()
 
 
-def _read_input() -> bytes:
+def _read_stdin() -> bytes:
     """Wait for input.  One that can't be read has ended: `nohup` opens it for writing only."""
     while sys.__stdin__ is not None:
         try:
@@ -209,7 +209,7 @@ def _read_input() -> bytes:
     return b""
 
 
-async def _copy(output: Output, descriptor: int) -> None:
+async def _copy_output(output: Output, descriptor: int) -> None:
     while data := await output.read(_CHUNK):
         while data:
             data = data[await asyncio.to_thread(os.write, descriptor, data) :]

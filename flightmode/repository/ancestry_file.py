@@ -11,10 +11,10 @@ from typing import Final
 
 from cattrs import BaseValidationError, Converter
 
-from flightmode.backup.stanzas import with_upgrades
-from flightmode.errors import ArchiveError, typed
-from flightmode.model.stanza import UPGRADES, Ancestry, Birth, Upgraded
-from flightmode.repository.passphrases import cut_at_passphrase
+from flightmode.backup.stanzas import add_upgrades_to_ancestry
+from flightmode.errors import ArchiveError, shell_quote
+from flightmode.model.stanza import UPGRADES, Ancestry, ClusterOrigin, StanzaUpgrade
+from flightmode.repository.passphrases import ancestry_up_to_passphrase
 from flightmode.repository.settings import RENEWALS, ArchiveConfig
 
 NAME: Final = "flightmode.ancestry"
@@ -33,25 +33,25 @@ def load(text: str) -> Ancestry | None:
         return None
 
 
-def read(data_dir: Path, cluster: str) -> Ancestry:
+def read_ancestry(data_dir: Path, cluster: str) -> Ancestry:
     """Return the ancestry of the data in `data_dir`.  Raises ArchiveError.
 
     A copy that was adopted under another name still has the file, but not that stanza.
     """
-    return with_upgrades(_born(data_dir, cluster), upgrades(data_dir))
+    return add_upgrades_to_ancestry(_read_ancestry_file(data_dir, cluster), read_major_upgrades(data_dir))
 
 
-def read_own(config: ArchiveConfig) -> Ancestry:
-    """Like `read`, with the stanzas that new passphrases have begun.  Raises ArchiveError.
+def read_full_ancestry(config: ArchiveConfig) -> Ancestry:
+    """Like `read_ancestry`, with the stanzas that new passphrases have begun.  Raises ArchiveError.
 
     Those are not in the data directory, because a restore in place would bring an older one back.
     """
-    born, renewed = _born(config.data_dir, config.stanza), config.renewed
+    born, renewed = _read_ancestry_file(config.data_dir, config.stanza), config.renewed
     continues = [x.stanza for x in born] == [x.stanza for x in renewed[: len(born)]]
-    return with_upgrades(renewed if continues else born, upgrades(config.data_dir))
+    return add_upgrades_to_ancestry(renewed if continues else born, read_major_upgrades(config.data_dir))
 
 
-def read_renewed(secrets_dir: Path, passphrase: str) -> Ancestry:
+def read_passphrase_stanzas(secrets_dir: Path, passphrase: str) -> Ancestry:
     """Return `ArchiveConfig.renewed`.  Raises ArchiveError."""
     path = secrets_dir / RENEWALS
     try:
@@ -61,36 +61,36 @@ def read_renewed(secrets_dir: Path, passphrase: str) -> Ancestry:
     except OSError as failure:
         raise ArchiveError(f"can't read {path}: {failure.strerror}") from None
     if found is None:
-        raise _damaged(path)
-    return cut_at_passphrase(found, passphrase)
+        raise _build_damaged_error(path)
+    return ancestry_up_to_passphrase(found, passphrase)
 
 
-def upgrades(data_dir: Path) -> tuple[Upgraded, ...]:
+def read_major_upgrades(data_dir: Path) -> tuple[StanzaUpgrade, ...]:
     """Return the major upgrades of the data in `data_dir`, oldest first.  Raises ArchiveError."""
     path = data_dir / UPGRADES
     try:
-        return _CONVERTER.structure(json.loads(path.read_text()), tuple[Upgraded, ...])
+        return _CONVERTER.structure(json.loads(path.read_text()), tuple[StanzaUpgrade, ...])
     except FileNotFoundError:
         return ()
     except OSError as failure:
         raise ArchiveError(f"can't read {path}: {failure.strerror}") from None
     except (ValueError, TypeError, BaseValidationError):
-        raise _damaged(path) from None
+        raise _build_damaged_error(path) from None
 
 
-def _damaged(path: Path) -> ArchiveError:
+def _build_damaged_error(path: Path) -> ArchiveError:
     text = f"{path} is damaged: copy it from another database node"
-    return ArchiveError(text, hint=f"cat {typed(path)}")
+    return ArchiveError(text, hint=f"cat {shell_quote(path)}")
 
 
-def _born(data_dir: Path, cluster: str) -> Ancestry:
+def _read_ancestry_file(data_dir: Path, cluster: str) -> Ancestry:
     path = data_dir / NAME
     try:
         found = load(path.read_text(errors="replace"))
     except FileNotFoundError:
-        return (Birth(cluster),)
+        return (ClusterOrigin(cluster),)
     except OSError as failure:
         raise ArchiveError(f"can't read {path}: {failure.strerror}") from None
     if found is None:
-        raise _damaged(path)
-    return found if found[0].stanza == cluster else (Birth(cluster),)
+        raise _build_damaged_error(path)
+    return found if found[0].stanza == cluster else (ClusterOrigin(cluster),)

@@ -12,7 +12,7 @@ from pathlib import Path
 import structlog
 
 from flightmode.errors import ArchiveError, ArchiveUnreachable
-from flightmode.model.archive import StoredFile
+from flightmode.model.backup_archive import StoredFile
 from flightmode.repository import ancestry_file
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import ArchiveConfig
@@ -20,18 +20,18 @@ from flightmode.repository.settings import ArchiveConfig
 _log = structlog.get_logger("repository.inherited_wal")
 
 
-async def inherit_wal(config: ArchiveConfig, names: Sequence[str]) -> list[str]:
+async def copy_wal_from_old_stanza(config: ArchiveConfig, names: Sequence[str]) -> list[str]:
     """Copy those of these segments that it has, and return them.  Raises ArchiveUnreachable."""
-    own, copied = ancestry_file.read_own(config), list[str]()
+    own, copied = ancestry_file.read_full_ancestry(config), list[str]()
     if not names or own[-1].sealed_passphrase is None:
         return copied
     new = PgBackRest(config)
-    old = new.reading(own[-2].stanza, config.data_dir)
+    old = new.read_only_client(own[-2].stanza, config.data_dir)
     try:
-        await old.contents()
+        await old.read_contents()
         # `secrets renew` may copy the same segments at this moment, in the folder above.
-        room = await asyncio.to_thread(_make_room, config)
-        for name, file in sorted((await list_stored(old, names)).items()):
+        room = await asyncio.to_thread(_create_work_dir, config)
+        for name, file in sorted((await list_stored_segments(old, names)).items()):
             if name in names:
                 await copy_segment(old, new, room / name, file)
                 copied.append(name)
@@ -46,21 +46,21 @@ async def inherit_wal(config: ArchiveConfig, names: Sequence[str]) -> list[str]:
 async def copy_segment(old: PgBackRest, new: PgBackRest, path: Path, file: StoredFile) -> None:
     """Copy a segment by way of `path`, which has its name.  Raises ArchiveError."""
     try:
-        await old.fetch(path.name, path, file.checksum)
-        await new.push(path)
+        await old.fetch_segment(path.name, path, file.checksum)
+        await new.push_segment(path)
     finally:
         await asyncio.to_thread(path.unlink, missing_ok=True)
 
 
-async def list_stored(archive: PgBackRest, names: Sequence[str]) -> dict[str, StoredFile]:
+async def list_stored_segments(archive: PgBackRest, names: Sequence[str]) -> dict[str, StoredFile]:
     """List only the folders of these segments, because a month of WAL takes long to list."""
     found: dict[str, StoredFile] = {}
     for folder in sorted({each[:16] for each in names}):
-        found |= await archive.segments(folder)
+        found |= await archive.list_segments(folder)
     return found
 
 
-def _make_room(config: ArchiveConfig) -> Path:
+def _create_work_dir(config: ArchiveConfig) -> Path:
     room = config.home / "inherited"
     room.mkdir(mode=0o700, exist_ok=True)
     if os.geteuid() == 0:

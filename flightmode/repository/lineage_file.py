@@ -12,17 +12,17 @@ from typing import Final
 
 from cattrs import Converter
 
-from flightmode.model.archive import Lineage
+from flightmode.model.backup_archive import Lineage
 
 _NAME: Final = re.compile(r"[0-9A-F]{8}\.json")
 _CONVERTER: Final = Converter()
 
 
-def name_of(lineage: Lineage) -> str:
-    return f"{lineage.live.history.timeline:08X}.json"
+def lineage_file_name(lineage: Lineage) -> str:
+    return f"{lineage.live_branch.history.timeline:08X}.json"
 
 
-def is_name(name: str) -> bool:
+def is_lineage_file_name(name: str) -> bool:
     return _NAME.fullmatch(name) is not None
 
 

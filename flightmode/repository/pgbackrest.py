@@ -11,25 +11,25 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from flightmode.config.storage import Kind
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
-from flightmode.model.archive import (
-    Backup,
+from flightmode.model.backup_archive import (
     BackupKind,
-    Contents,
+    BaseBackup,
     Lineage,
-    Segment,
+    RepositoryContents,
+    StorageTrial,
     StoredFile,
-    Trial,
+    WalSegment,
 )
+from flightmode.model.backup_protection import StorageProtection
 from flightmode.model.lsn import Lsn
-from flightmode.model.protection import Protection
 from flightmode.model.stanza import Ancestry
-from flightmode.model.timeline import file_name
-from flightmode.repository import ancestry_file, commands, lineage_file
-from flightmode.repository.bucket_trial import BucketTrial
+from flightmode.model.timeline import history_file_name
+from flightmode.repository import ancestry_file, lineage_file, pgbackrest_commands
+from flightmode.repository.bucket_protection import BucketProtectionTest
 from flightmode.repository.passphrases import find_older_passphrases
-from flightmode.repository.program import error_of, run
+from flightmode.repository.run_pgbackrest import classify_error, run_pgbackrest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig, with_passphrase
 from flightmode.repository.upload import upload
 
@@ -62,7 +62,7 @@ class PgBackRest:
         self._written = False
         self.prepared = False
 
-    def reading(self, stanza: str, copy_dir: Path) -> "PgBackRest":
+    def read_only_client(self, stanza: str, copy_dir: Path) -> "PgBackRest":
         """Return a client that only reads `stanza`, for a restore into `copy_dir`.
 
         pgBackRest hands out WAL only for a data directory with the stanza's system identifier.
@@ -71,22 +71,22 @@ class PgBackRest:
         other._read_only = replace(self._given, stanza=stanza, data_dir=copy_dir)
         return other
 
-    def ended(self, stanza: str) -> "EndedStanza":
+    def old_stanza_client(self, stanza: str) -> "EndedStanza":
         """Return a client for a stanza that this cluster wrote before its present one."""
         other = EndedStanza(self._given, self._answer_s)
         other._read_only = replace(self._given, stanza=stanza)
         return other
 
-    def _ancestry(self) -> Ancestry:
+    def _read_ancestry(self) -> Ancestry:
         """Read it for each command: a steward starts before the data directory exists."""
-        return ancestry_file.read_own(self._given)
+        return ancestry_file.read_full_ancestry(self._given)
 
     @property
     def _config(self) -> ArchiveConfig:
-        return self._read_only or replace(self._given, stanza=self._ancestry()[-1].stanza)
+        return self._read_only or replace(self._given, stanza=self._read_ancestry()[-1].stanza)
 
     @property
-    def _writable(self) -> ArchiveConfig:
+    def _writable_config(self) -> ArchiveConfig:
         """Like `_config`, for a command that changes the stanza.  Raises ArchiveError.
 
         pgBackRest checks no system identifier for records and expiry.  And while a clone replaces
@@ -100,21 +100,25 @@ class PgBackRest:
             raise ArchiveError("the data directory was replaced during this command")
         return config
 
-    async def stanzas(self) -> list[str]:
+    async def list_stanzas(self) -> list[str]:
         """Return the names of all stanzas in the storage."""
-        return sorted(json.loads(await self._ask(commands.stanzas(self._config))).keys() - {"."})
+        return sorted(
+            json.loads(await self._run_with_timeout(pgbackrest_commands.list_stanzas_argv(self._config))).keys() - {"."}
+        )
 
-    async def recorded_ancestry(self) -> Ancestry | None:
+    async def read_stored_ancestry(self) -> Ancestry | None:
         """Return what `prepare` has stored.  None: there is no record, or it is damaged."""
-        if ancestry_file.NAME not in json.loads(await self._ask(commands.lineages(self._config))):
+        if ancestry_file.NAME not in json.loads(
+            await self._run_with_timeout(pgbackrest_commands.list_lineages_argv(self._config))
+        ):
             return None
-        argv = commands.lineage(self._config, "get", ancestry_file.NAME)
-        return ancestry_file.load(await self._ask(argv))
+        argv = pgbackrest_commands.lineage_file_argv(self._config, "get", ancestry_file.NAME)
+        return ancestry_file.load(await self._run_with_timeout(argv))
 
-    async def _ask(self, argv: Sequence[str]) -> str:
+    async def _run_with_timeout(self, argv: Sequence[str]) -> str:
         return await self._run(argv, self._answer_s)
 
-    async def _put(self, argv: Sequence[str], text: str) -> None:
+    async def _upload_text(self, argv: Sequence[str], text: str) -> None:
         """Run a `repo-put`.  Try it each time: pgBackRest may be upgraded while we run."""
         try:
             await self._run(argv, self._answer_s, text.encode())
@@ -123,82 +127,82 @@ class PgBackRest:
                 raise
             await upload(self._given, argv[-1], text.encode(), self._answer_s)
 
-    async def _run(
-        self, argv: Sequence[str], within_s: float | None, given: bytes | None = None
-    ) -> str:
+    async def _run(self, argv: Sequence[str], within_s: float | None, given: bytes | None = None) -> str:
         if not self._written:
-            await asyncio.to_thread(_prepare_home, self._given)
+            await asyncio.to_thread(_prepare_lock_dir, self._given)
             self._written = True
-        return await run(self._config, argv, within_s=within_s, given=given)
+        return await run_pgbackrest(self._config, argv, within_s=within_s, given=given)
 
-    async def try_out(self) -> Trial:
+    async def check_read_write(self) -> StorageTrial:
         name, words = f"flightmode-check-{secrets.token_hex(8)}", secrets.token_hex(32)
-        await self._put(commands.trial(self._config, "put", name), words)
-        if await self._ask(commands.trial(self._config, "get", name)) != words:
+        await self._upload_text(pgbackrest_commands.check_file_argv(self._config, "put", name), words)
+        if await self._run_with_timeout(pgbackrest_commands.check_file_argv(self._config, "get", name)) != words:
             raise ArchiveError("the backup storage returned different data than was written")
         deletes = True
         try:
-            await self._ask(commands.trial(self._config, "rm", name))
+            await self._run_with_timeout(pgbackrest_commands.check_file_argv(self._config, "rm", name))
         except ArchiveRefused:
             deletes = False
-        if self._config.place.kind is not Kind.S3:
-            return Trial(deletes)
-        backups = (await self.contents()).backups
-        return Trial(deletes, await self.try_protection(backups[-1].full if backups else None))
+        if self._config.place.kind is not BackupStorageKind.S3:
+            return StorageTrial(deletes)
+        backups = (await self.read_contents()).usable_backups
+        return StorageTrial(
+            deletes, await self.check_delete_protection(backups[-1].full_backup_label if backups else None)
+        )
 
-    async def try_protection(self, full: str | None) -> Protection:
+    async def check_delete_protection(self, full: str | None) -> StorageProtection:
         """Try what a thief could do with this node's key.  `full` is the newest full backup.
 
         The test file has one name, so that a storage which refuses to delete keeps only one.
         """
         config, name = self._config, f"flightmode-trial-{self._given.stanza}"
-        if config.place.kind is Kind.S3:
-            trial = BucketTrial(config, name, self._answer_s)
+        if config.place.kind is BackupStorageKind.S3:
+            trial = BucketProtectionTest(config, name, self._answer_s)
             return await asyncio.to_thread(trial.find_protection, full)
-        await self._put(commands.trial(config, "put", name), "\n")
+        await self._upload_text(pgbackrest_commands.check_file_argv(config, "put", name), "\n")
         try:
-            await self._ask(commands.trial(config, "rm", name))
+            await self._run_with_timeout(pgbackrest_commands.check_file_argv(config, "rm", name))
         except ArchiveRefused:
-            return Protection(deletes_files=False)
-        return Protection(deletes_files=True)
+            return StorageProtection(deletes_files=False)
+        return StorageProtection(deletes_files=True)
 
-    async def try_write(self, node: str) -> None:
+    async def write_test_file(self, node: str) -> None:
         """Write this node's test file.  It stays, because a key may not be able to delete."""
         name = f"flightmode-proof-{self._given.stanza}-{node}"
-        await self._put(commands.trial(self._config, "put", name), "\n")
+        await self._upload_text(pgbackrest_commands.check_file_argv(self._config, "put", name), "\n")
 
     async def prepare(self) -> None:
         self.prepared, self._checked = False, None
-        config, ancestry = self._writable, self._ancestry()
-        argv = commands.lineage(config, "put", ancestry_file.NAME)
+        config, ancestry = self._writable_config, self._read_ancestry()
+        argv = pgbackrest_commands.lineage_file_argv(config, "put", ancestry_file.NAME)
         if ancestry[-1].is_pending:
             # Without this record, a restore would stop at a stanza that its passphrase can't open.
-            await self._put(argv, ancestry_file.dump(ancestry))
-        await self._run(commands.prepare(config), _PREPARE_S)
+            await self._upload_text(argv, ancestry_file.dump(ancestry))
+        await self._run(pgbackrest_commands.stanza_create_argv(config), _PREPARE_S)
         if len(ancestry) > 1 and not ancestry[-1].is_pending:
-            await self._put(argv, ancestry_file.dump(ancestry))
+            await self._upload_text(argv, ancestry_file.dump(ancestry))
         self.prepared, self._checked = True, config.stanza
 
-    async def contents(self) -> Contents:
+    async def read_contents(self) -> RepositoryContents:
         """A client of another stanza finds its passphrase here, for all later commands."""
         try:
-            return await self._read_contents()
+            return await self._query_info()
         except ArchiveError as failure:
             may_be_older = self._read_only and not isinstance(failure, ArchiveUnreachable)
             if not may_be_older or (found := await self._try_older_passphrases()) is None:
                 raise
         return found
 
-    async def _try_older_passphrases(self) -> Contents | None:
+    async def _try_older_passphrases(self) -> RepositoryContents | None:
         """Try those that are sealed in the storage, and keep the one that works."""
         given, before, births = self._given, self._config, [*self._given.renewed]
-        for stanza in await self.stanzas():
-            births += await self.reading(stanza, before.data_dir).recorded_ancestry() or ()
+        for stanza in await self.list_stanzas():
+            births += await self.read_only_client(stanza, before.data_dir).read_stored_ancestry() or ()
         for older in find_older_passphrases(births, given.secrets[PASSPHRASE]):
             config = with_passphrase(before, older)
-            other = PgBackRest(config, self._answer_s).reading(before.stanza, before.data_dir)
+            other = PgBackRest(config, self._answer_s).read_only_client(before.stanza, before.data_dir)
             try:
-                found = await other._read_contents()
+                found = await other._query_info()
             except ArchiveUnreachable:
                 raise
             except ArchiveError:
@@ -207,126 +211,132 @@ class PgBackRest:
             return found
         return None
 
-    async def _read_contents(self) -> Contents:
+    async def _query_info(self) -> RepositoryContents:
         # Not strict: pgBackRest quotes unreadable files, including their control characters.
-        told = json.loads(await self._ask(commands.info(self._config)), strict=False)
-        ancestry = () if self._read_only else self._ancestry()
-        return replace(contents_of(told), ancestry=ancestry if len(ancestry) > 1 else ())
+        told = json.loads(await self._run_with_timeout(pgbackrest_commands.info_argv(self._config)), strict=False)
+        ancestry = () if self._read_only else self._read_ancestry()
+        return replace(parse_info(told), ancestry=ancestry if len(ancestry) > 1 else ())
 
-    async def damaged_files(self, label: str) -> list[str]:
+    async def list_damaged_files(self, label: str) -> list[str]:
         """Return the paths, relative to the data directory, of a backup's damaged files."""
-        told = json.loads(await self._ask(commands.files(self._config, label)), strict=False)
+        told = json.loads(
+            await self._run_with_timeout(pgbackrest_commands.backup_info_argv(self._config, label)), strict=False
+        )
         backups = [each for stanza in told for each in stanza["backup"] if each["label"] == label]
         if not backups or "error-list" not in backups[0]:
             raise ArchiveError(f"pgBackRest names no damaged file of backup {label}")
         return [str(path) for path in backups[0]["error-list"]]
 
-    async def segments(self, folder: str = "") -> dict[str, StoredFile]:
-        version = await self._version()
+    async def list_segments(self, folder: str = "") -> dict[str, StoredFile]:
+        version = await self._find_current_wal_folder()
         if version is None:
             return {}
-        listed = await (self._folder(version, folder) if folder else self._stored(version))
+        listed = await (self._list_wal_subfolder(version, folder) if folder else self._list_all_wal(version))
         found = ((_STORED.fullmatch(name), each) for name, each in listed.items())
         return {at[1]: StoredFile(float(each["time"]), at[2]) for at, each in found if at}
 
-    async def _version(self) -> str | None:
+    async def _find_current_wal_folder(self) -> str | None:
         """Return the WAL folder of the current major version, which has the highest suffix."""
-        versions = [name for name in await self._list("") if re.fullmatch(r"\d+-\d+", name)]
+        versions = [name for name in await self._list_folder("") if re.fullmatch(r"\d+-\d+", name)]
         return max(versions, key=lambda name: int(name.partition("-")[2]), default=None)
 
-    async def _stored(self, version: str) -> dict[str, Any]:
+    async def _list_all_wal(self, version: str) -> dict[str, Any]:
         """List all stored WAL, folder by folder.
 
         Over SFTP each file costs a request, and a month has tens of thousands.  No single timeout
         would fit them all.
         """
-        listed = await self._list(version)
+        listed = await self._list_folder(version)
         folders = [name for name in listed if _FOLDER.fullmatch(name)]
         for begin in range(0, len(folders), _AT_ONCE):
             some = folders[begin : begin + _AT_ONCE]
-            for each in await asyncio.gather(*(self._folder(version, name) for name in some)):
+            for each in await asyncio.gather(*(self._list_wal_subfolder(version, name) for name in some)):
                 listed |= each
         return listed
 
-    async def _folder(self, version: str, name: str) -> dict[str, Any]:
-        return await self._list(f"{version}/{name}", _FOLDER_S)
+    async def _list_wal_subfolder(self, version: str, name: str) -> dict[str, Any]:
+        return await self._list_folder(f"{version}/{name}", _FOLDER_S)
 
-    async def history(self, timeline: int) -> str:
-        path = f"{await self._version()}/{file_name(timeline)}"
-        return await self._ask(commands.content(self._config, path))
+    async def read_timeline_history(self, timeline: int) -> str:
+        path = f"{await self._find_current_wal_folder()}/{history_file_name(timeline)}"
+        return await self._run_with_timeout(pgbackrest_commands.read_file_argv(self._config, path))
 
-    async def lineage(self) -> Lineage | None:
-        listed = json.loads(await self._ask(commands.lineages(self._config)))
-        for name in sorted(filter(lineage_file.is_name, listed), reverse=True):
-            found = lineage_file.load(await self._ask(commands.lineage(self._config, "get", name)))
+    async def read_lineage(self) -> Lineage | None:
+        listed = json.loads(await self._run_with_timeout(pgbackrest_commands.list_lineages_argv(self._config)))
+        for name in sorted(filter(lineage_file.is_lineage_file_name, listed), reverse=True):
+            found = lineage_file.load(
+                await self._run_with_timeout(pgbackrest_commands.lineage_file_argv(self._config, "get", name))
+            )
             if found is not None:
                 return found
         return None
 
-    async def record(self, lineage: Lineage) -> None:
-        argv = commands.lineage(self._writable, "put", lineage_file.name_of(lineage))
-        await self._put(argv, lineage_file.dump(lineage))
+    async def store_lineage(self, lineage: Lineage) -> None:
+        argv = pgbackrest_commands.lineage_file_argv(
+            self._writable_config, "put", lineage_file.lineage_file_name(lineage)
+        )
+        await self._upload_text(argv, lineage_file.dump(lineage))
 
-    async def _list(self, folder: str, within_s: float | None = None) -> dict[str, Any]:
-        argv = commands.listing(self._config, folder)
+    async def _list_folder(self, folder: str, within_s: float | None = None) -> dict[str, Any]:
+        argv = pgbackrest_commands.list_wal_argv(self._config, folder)
         listed: dict[str, Any] = json.loads(await self._run(argv, within_s or self._answer_s))
         return listed
 
-    async def push(self, path: Path) -> None:
-        await self._ask(commands.push(self._writable, path))
+    async def push_segment(self, path: Path) -> None:
+        await self._run_with_timeout(pgbackrest_commands.archive_push_argv(self._writable_config, path))
 
-    async def fetch(self, name: str, into: Path, checksum: str | None = None) -> None:
-        await self._ask(commands.fetch(self._config, name, into))
-        if checksum is not None and await asyncio.to_thread(_checksum, into) != checksum:
+    async def fetch_segment(self, name: str, into: Path, checksum: str | None = None) -> None:
+        await self._run_with_timeout(pgbackrest_commands.archive_get_argv(self._config, name, into))
+        if checksum is not None and await asyncio.to_thread(_file_sha1, into) != checksum:
             await asyncio.to_thread(into.unlink)
             raise ArchiveError(f"the stored segment {name} does not match its checksum")
 
     async def back_up(self, kind: BackupKind, spread_s: float | None = None) -> None:
-        await self._run(commands.back_up(self._writable, kind, spread_s), None)
+        await self._run(pgbackrest_commands.backup_argv(self._writable_config, kind, spread_s), None)
 
-    async def expire(self, labels: Sequence[str]) -> None:
+    async def expire_backups(self, labels: Sequence[str]) -> None:
         for label in labels:
-            await self._run(commands.expire_backup(self._writable, label), _EXPIRE_S)
-        fulls = sum(each.kind is BackupKind.FULL for each in (await self.contents()).complete)
-        await self._run(commands.expire_wal(self._writable, fulls), _EXPIRE_S)
+            await self._run(pgbackrest_commands.expire_backup_argv(self._writable_config, label), _EXPIRE_S)
+        fulls = sum(each.kind is BackupKind.FULL for each in (await self.read_contents()).complete)
+        await self._run(pgbackrest_commands.expire_wal_argv(self._writable_config, fulls), _EXPIRE_S)
 
-    async def size(self) -> int:
-        version = await self._version()
-        wal = {} if version is None else await self._stored(version)
-        backups = json.loads(await self._run(commands.backups(self._config), _EXPIRE_S))
+    async def total_bytes(self) -> int:
+        version = await self._find_current_wal_folder()
+        wal = {} if version is None else await self._list_all_wal(version)
+        backups = json.loads(await self._run(pgbackrest_commands.list_backup_files_argv(self._config), _EXPIRE_S))
         return sum(int(each.get("size", 0)) for each in (*wal.values(), *backups.values()))
 
     async def restore(self, into: Path, backup: str, *, over: bool = False) -> None:
-        await self._run(commands.restore(self._config, into, backup, over=over), None)
+        await self._run(pgbackrest_commands.restore_argv(self._config, into, backup, over=over), None)
 
 
 class EndedStanza(PgBackRest):
     """Takes the last WAL and the last lineage of an old version, and is deleted some day."""
 
-    async def push(self, path: Path) -> None:
-        await self._ask(commands.push_old(self._config, path))
+    async def push_segment(self, path: Path) -> None:
+        await self._run_with_timeout(pgbackrest_commands.push_old_wal_argv(self._config, path))
 
-    async def record(self, lineage: Lineage) -> None:
-        argv = commands.lineage(self._config, "put", lineage_file.name_of(lineage))
-        await self._put(argv, lineage_file.dump(lineage))
+    async def store_lineage(self, lineage: Lineage) -> None:
+        argv = pgbackrest_commands.lineage_file_argv(self._config, "put", lineage_file.lineage_file_name(lineage))
+        await self._upload_text(argv, lineage_file.dump(lineage))
 
     async def delete(self) -> None:
         """Delete all of its backups and WAL."""
-        await self._run(commands.allow(self._config, allowed=False), None)
+        await self._run(pgbackrest_commands.start_or_stop_argv(self._config, allowed=False), None)
         try:
-            for argv in commands.delete(self._config):
+            for argv in pgbackrest_commands.delete_stanza_argvs(self._config):
                 await self._run(argv, _EXPIRE_S)
         finally:
             # A storage that refuses to delete must still serve restores.
-            await self._run(commands.allow(self._config, allowed=True), None)
+            await self._run(pgbackrest_commands.start_or_stop_argv(self._config, allowed=True), None)
 
 
-def _checksum(path: Path) -> str:
+def _file_sha1(path: Path) -> str:
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha1").hexdigest()
 
 
-def _prepare_home(config: ArchiveConfig) -> None:
+def _prepare_lock_dir(config: ArchiveConfig) -> None:
     """Make the locks' directory, and delete the files in which older releases kept the secrets.
 
     Root follows no link here: PostgreSQL's user could get any directory by one.
@@ -342,36 +352,36 @@ def _prepare_home(config: ArchiveConfig) -> None:
             (room / "pgbackrest.conf").unlink(missing_ok=True)
 
 
-def contents_of(told: list[dict[str, Any]]) -> Contents:
+def parse_info(told: list[dict[str, Any]]) -> RepositoryContents:
     """Parse the output of `pgbackrest info`.  Raises ArchiveError if it reports an error."""
     if not told:
-        return Contents(None)
+        return RepositoryContents(None)
     (stanza,) = told
     status = stanza["status"]
     if status["code"] not in (0, *_NOTHING_STORED):
         words = [each["status"]["message"] for each in stanza["repo"]]
-        raise error_of("; ".join(words) or status["message"])
+        raise classify_error("; ".join(words) or status["message"])
     servers = sorted(stanza["db"], key=lambda each: int(each["id"]))
     if not servers:
-        return Contents(None)
-    backups = tuple(map(_backup, stanza["backup"]))
-    found = Contents(str(servers[-1]["system-id"]), backups, _segment_bytes(stanza["backup"]))
+        return RepositoryContents(None)
+    backups = tuple(map(_parse_backup, stanza["backup"]))
+    found = RepositoryContents(str(servers[-1]["system-id"]), backups, _infer_segment_bytes(stanza["backup"]))
     version = str(servers[-1].get("version", ""))
     return replace(found, pg_major=int(version) if version.isdigit() else None)
 
 
-def _segment_bytes(backups: list[dict[str, Any]]) -> int:
+def _infer_segment_bytes(backups: list[dict[str, Any]]) -> int:
     """Return the segment size with which each backup's first LSN lies in its first segment."""
     firsts = [(each["archive"]["start"], Lsn.parse(each["lsn"]["start"])) for each in backups]
     for size in _SIZES:
-        if all(Segment.parse(name, size).number == lsn // size for name, lsn in firsts):
+        if all(WalSegment.parse(name, size).number == lsn // size for name, lsn in firsts):
             return size
     raise ArchiveError("the backups do not agree on the size of a WAL segment")
 
 
-def _backup(told: dict[str, Any]) -> Backup:
+def _parse_backup(told: dict[str, Any]) -> BaseBackup:
     kind = BackupKind.FULL if told["type"] == "full" else BackupKind.INCREMENTAL
-    return Backup(
+    return BaseBackup(
         label=told["label"],
         kind=kind,
         began_wall_s=float(told["timestamp"]["start"]),

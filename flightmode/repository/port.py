@@ -10,16 +10,16 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
-from flightmode.model.archive import BackupKind, Contents, Lineage, StoredFile, Trial
+from flightmode.model.backup_archive import BackupKind, Lineage, RepositoryContents, StorageTrial, StoredFile
 
 
-class Archive(Protocol):
+class BackupArchive(Protocol):
     """The backups and the WAL of one cluster."""
 
     prepared: bool
     """Whether the last `prepare` of this object has succeeded.  It can't run beside a backup."""
 
-    async def try_out(self) -> Trial:
+    async def check_read_write(self) -> StorageTrial:
         """Write a small file beside the backups, read it back, and delete it."""
 
     async def prepare(self) -> None:
@@ -29,36 +29,36 @@ class Archive(Protocol):
         with the same name has its backups there.
         """
 
-    async def contents(self) -> Contents:
+    async def read_contents(self) -> RepositoryContents:
         """Return the complete backups.  An empty repository is not an error."""
 
-    async def segments(self, folder: str = "") -> dict[str, StoredFile]:
+    async def list_segments(self, folder: str = "") -> dict[str, StoredFile]:
         """Return each stored segment and `.history` file, by name.
 
         `folder` limits it to segments whose names start with these 16 digits,
         such as `0000000100000000`.
         """
 
-    async def history(self, timeline: int) -> str:
+    async def read_timeline_history(self, timeline: int) -> str:
         """Return the text of a stored `.history` file."""
 
-    async def lineage(self) -> Lineage | None:
+    async def read_lineage(self) -> Lineage | None:
         """Return the recorded lineage with the highest live timeline.
 
         A damaged record is passed over.  None: there is no record.
         """
 
-    async def record(self, lineage: Lineage) -> None:
+    async def store_lineage(self, lineage: Lineage) -> None:
         """Store a lineage.  It only replaces a record with the same live timeline."""
 
-    async def push(self, path: Path) -> None:
+    async def push_segment(self, path: Path) -> None:
         """Store a segment or a `.history` file, and return once it is stored.
 
         May be repeated.  Raises StoredDiffers if that segment is stored with other content.
         A `.history` file replaces the stored one.
         """
 
-    async def fetch(self, name: str, into: Path, checksum: str | None = None) -> None:
+    async def fetch_segment(self, name: str, into: Path, checksum: str | None = None) -> None:
         """Write a stored segment to the new file `into`, for the user of PostgreSQL.
 
         Needs the data directory; the server need not run.  Raises ArchiveError if it is not stored,
@@ -76,13 +76,13 @@ class Archive(Protocol):
         Raises BackupCutShort if it is interrupted.  The next backup must then be a full one.
         """
 
-    async def expire(self, labels: Sequence[str]) -> None:
+    async def expire_backups(self, labels: Sequence[str]) -> None:
         """Remove these full backups with their incremental ones.
 
         Then remove the WAL from before the oldest backup that is left.
         """
 
-    async def size(self) -> int:
+    async def total_bytes(self) -> int:
         """Return the size of the stored backups and WAL, in bytes."""
 
     async def restore(self, into: Path, backup: str, *, over: bool = False) -> None:

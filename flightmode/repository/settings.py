@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from flightmode.config.storage import Kind
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.model.stanza import Ancestry
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ class ArchiveConfig:
     """The cluster's name.  It is pgBackRest's stanza, unless the data directory names another."""
     place: "Backup"
     secrets: Mapping[str, str] = field(repr=False)
-    """The content of the files that `needed_secrets` names."""
+    """The content of the files that `required_secret_names` names."""
     secrets_dir: Path
     home: Path
     """The directory for pgBackRest's locks."""
@@ -52,21 +52,21 @@ def with_passphrase(config: ArchiveConfig, passphrase: str) -> ArchiveConfig:
     return replace(config, secrets={**config.secrets, PASSPHRASE: passphrase})
 
 
-def needed_secrets(kind: Kind) -> tuple[str, ...]:
+def required_secret_names(kind: BackupStorageKind) -> tuple[str, ...]:
     """Return the files in `secrets/` whose values this kind of storage needs."""
-    return (PASSPHRASE, KEY_ID, KEY) if kind is Kind.S3 else (PASSPHRASE,)
+    return (PASSPHRASE, KEY_ID, KEY) if kind is BackupStorageKind.S3 else (PASSPHRASE,)
 
 
-def all_secrets(kind: Kind) -> tuple[str, ...]:
-    """Return `needed_secrets`, plus the files that pgBackRest reads itself."""
-    return (*needed_secrets(kind), *((SSH_KEY,) if kind is Kind.SFTP else ()))
+def all_secret_names(kind: BackupStorageKind) -> tuple[str, ...]:
+    """Return `required_secret_names`, plus the files that pgBackRest reads itself."""
+    return (*required_secret_names(kind), *((SSH_KEY,) if kind is BackupStorageKind.SFTP else ()))
 
 
-def build_variables(config: ArchiveConfig) -> dict[str, str]:
+def build_environment(config: ArchiveConfig) -> dict[str, str]:
     """Return the settings as environment variables.  PostgreSQL could read and change a file."""
     place = config.place
     settings = {
-        **_storage(config),
+        **_storage_settings(config),
         "repo1-path": place.path,
         "repo1-cipher-type": "aes-256-cbc",
         "repo1-cipher-pass": config.secrets[PASSPHRASE],
@@ -87,16 +87,13 @@ def build_variables(config: ArchiveConfig) -> dict[str, str]:
         "pg1-port": str(config.port),
         "pg1-user": "postgres",
     }
-    return {
-        f"PGBACKREST_{name.upper().replace('-', '_')}": value
-        for name, value in (settings | server).items()
-    }
+    return {f"PGBACKREST_{name.upper().replace('-', '_')}": value for name, value in (settings | server).items()}
 
 
-def _storage(config: ArchiveConfig) -> dict[str, str]:
+def _storage_settings(config: ArchiveConfig) -> dict[str, str]:
     place, secrets = config.place, config.secrets
     match place.kind:
-        case Kind.S3:
+        case BackupStorageKind.S3:
             host, _, port = place.endpoint.partition(":")
             found = {
                 "repo1-type": "s3",
@@ -112,7 +109,7 @@ def _storage(config: ArchiveConfig) -> dict[str, str]:
             if place.ca_file is not None:
                 found["repo1-storage-ca-file"] = str(place.ca_file)
             return found
-        case Kind.SFTP:
+        case BackupStorageKind.SFTP:
             return {
                 "repo1-type": "sftp",
                 "repo1-sftp-host": place.host,

@@ -27,13 +27,11 @@ class _Client(asyncssh.SSHClient):
     def __init__(self, fingerprint: str) -> None:
         self._fingerprint = fingerprint
 
-    def validate_host_public_key(
-        self, host: str, addr: str, port: int, key: asyncssh.SSHKey
-    ) -> bool:
+    def validate_host_public_key(self, host: str, addr: str, port: int, key: asyncssh.SSHKey) -> bool:
         return hashlib.sha256(key.public_data).hexdigest() == self._fingerprint
 
 
-async def write(config: ArchiveConfig, draft: str, path: str, content: bytes) -> None:
+async def upload_file(config: ArchiveConfig, draft: str, path: str, content: bytes) -> None:
     """Write `draft`, and rename it to `path`.  Raises ArchiveError, or one of its subclasses."""
     place = config.place
     try:
@@ -55,7 +53,7 @@ async def write(config: ArchiveConfig, draft: str, path: str, content: bytes) ->
             ) as link,
             link.start_sftp_client() as files,
         ):
-            await _replace(files, draft, path, content)
+            await _write_and_rename(files, draft, path, content)
     except asyncssh.HostKeyNotVerifiable:
         text = "the key of the SFTP server does not have `host_fingerprint` of [backup]"
         raise ArchiveRefused(text) from None
@@ -67,7 +65,7 @@ async def write(config: ArchiveConfig, draft: str, path: str, content: bytes) ->
         raise ArchiveUnreachable(f"the SFTP server does not answer: {wrong}") from None
 
 
-async def _replace(files: asyncssh.SFTPClient, draft: str, path: str, content: bytes) -> None:
+async def _write_and_rename(files: asyncssh.SFTPClient, draft: str, path: str, content: bytes) -> None:
     """Only OpenSSH's extensions flush a file, and rename over another."""
     if not await files.isdir(home := posixpath.dirname(path)):
         await files.makedirs(home, asyncssh.SFTPAttrs(permissions=0o750), exist_ok=True)

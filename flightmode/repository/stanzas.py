@@ -2,15 +2,15 @@
 
 from pathlib import Path
 
-from flightmode.backup.stanzas import birth_in
-from flightmode.model.stanza import Ancestry, Birth, StoredCluster
+from flightmode.backup.stanzas import parse_stanza_name
+from flightmode.model.stanza import Ancestry, ClusterOrigin, StoredCluster
 from flightmode.repository import ancestry_file
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.port import Archive
+from flightmode.repository.port import BackupArchive
 from flightmode.repository.settings import ArchiveConfig
 
 
-class Stanzas:
+class StanzaFinder:
     """All stanzas of one name.  Its methods raise ArchiveError and ProgramMissing."""
 
     def __init__(self, config: ArchiveConfig, copy_dir: Path) -> None:
@@ -20,44 +20,44 @@ class Stanzas:
         self.data_dir = config.data_dir
         self.backup_every_s = config.place.every_hours * 3600
 
-    def has_data(self) -> bool:
+    def has_local_data(self) -> bool:
         """Whether this node has data.  Without, nothing on it says which cluster is its own."""
         return (self.data_dir / "global" / "pg_control").exists()
 
-    def own(self) -> Ancestry:
+    def read_local_ancestry(self) -> Ancestry:
         """Return the ancestry of this node's data."""
-        return ancestry_file.read_own(self._config)
+        return ancestry_file.read_full_ancestry(self._config)
 
-    def reader(self, stanza: str) -> Archive:
+    def open_for_restore(self, stanza: str) -> BackupArchive:
         """Open a stanza for a restore.  Nothing can be written through it."""
-        return self._reader(stanza)
+        return self._open_read_only(stanza)
 
-    def _reader(self, stanza: str) -> PgBackRest:
-        return PgBackRest(self._config).reading(stanza, self._copy_dir)
+    def _open_read_only(self, stanza: str) -> PgBackRest:
+        return PgBackRest(self._config).read_only_client(stanza, self._copy_dir)
 
-    async def births(self) -> list[Birth]:
+    async def list_stanzas(self) -> list[ClusterOrigin]:
         """List the stanzas, with what their names tell."""
-        found = (birth_in(self.name, each) for each in await self._reader(self.name).stanzas())
+        found = (parse_stanza_name(self.name, each) for each in await self._open_read_only(self.name).list_stanzas())
         return [each for each in found if each is not None]
 
-    async def ancestry(self, birth: Birth) -> Ancestry:
+    async def read_ancestry(self, birth: ClusterOrigin) -> Ancestry:
         """Return the recorded ancestry of a stanza, or else `birth` alone."""
-        found = await self._reader(birth.stanza).recorded_ancestry()
+        found = await self._open_read_only(birth.stanza).read_stored_ancestry()
         return found if found is not None and found[-1].stanza == birth.stanza else (birth,)
 
-    async def clusters(self) -> list[StoredCluster]:
+    async def list_stored_clusters(self) -> list[StoredCluster]:
         """Look at every stanza.  One that can't be read is an error: it may be the right one."""
-        births = await self.births()
-        ancestries = [await self.ancestry(each) for each in births]
+        births = await self.list_stanzas()
+        ancestries = [await self.read_ancestry(each) for each in births]
         begun = (each for each in ancestries if not each[-1].is_pending)
-        return [await self._cluster(each, exact=len(births) > 1) for each in begun]
+        return [await self._inspect_cluster(each, exact=len(births) > 1) for each in begun]
 
-    async def _cluster(self, ancestry: Ancestry, *, exact: bool) -> StoredCluster:
+    async def _inspect_cluster(self, ancestry: Ancestry, *, exact: bool) -> StoredCluster:
         """Without `exact`, the last write is the last backup: listing all WAL takes long."""
-        archive = self._reader(ancestry[-1].stanza)
-        contents = await archive.contents()
+        archive = self._open_read_only(ancestry[-1].stanza)
+        contents = await archive.read_contents()
         writes = [each.ended_wall_s for each in contents.complete]
         if writes and exact:
-            writes += [each.wall_s for each in (await archive.segments()).values()]
+            writes += [each.wall_s for each in (await archive.list_segments()).values()]
         last_s = max(writes, default=None)
         return StoredCluster(ancestry, last_s, contents.system_identifier)

@@ -12,10 +12,10 @@ from base64 import b64encode
 from typing import Final
 
 from flightmode import process
-from flightmode.config.storage import Kind
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.errors import ArchiveUnreachable
-from flightmode.repository import bucket
-from flightmode.repository.program import error_of
+from flightmode.repository import s3_client
+from flightmode.repository.run_pgbackrest import classify_error
 from flightmode.repository.settings import ArchiveConfig
 
 _WRITE: Final = """set -e
@@ -34,38 +34,38 @@ async def upload(config: ArchiveConfig, name: str, content: bytes, within_s: flo
     try:
         async with asyncio.timeout(within_s):
             match config.place.kind:
-                case Kind.S3:
-                    await asyncio.to_thread(_to_bucket, config, path, content, within_s)
-                case Kind.SFTP:
+                case BackupStorageKind.S3:
+                    await asyncio.to_thread(_upload_to_bucket, config, path, content, within_s)
+                case BackupStorageKind.SFTP:
                     # asyncssh is large, and only this kind needs it.
                     from flightmode.repository import sftp
 
-                    await sftp.write(config, draft, path, content)
+                    await sftp.upload_file(config, draft, path, content)
                 case _:
-                    await _to_directory(config, draft, path, content)
+                    await _write_to_directory(config, draft, path, content)
     except TimeoutError:
         text = f"the backup storage did not answer within {within_s:g} s (writing {name})"
         raise ArchiveUnreachable(text) from None
 
 
-def _to_bucket(config: ArchiveConfig, path: str, content: bytes, within_s: float) -> None:
+def _upload_to_bucket(config: ArchiveConfig, path: str, content: bytes, within_s: float) -> None:
     """A bucket with object lock demands the checksum."""
     checksum = b64encode(hashlib.md5(content, usedforsecurity=False).digest()).decode()
     headers = {"content-md5": checksum, "content-type": "application/octet-stream"}
-    signer = bucket.of_backups(config)
-    answer = bucket.ask(signer, "PUT", path.lstrip("/"), "", headers, within_s, content)
+    signer = s3_client.backup_bucket(config)
+    answer = s3_client.send_request(signer, "PUT", path.lstrip("/"), "", headers, within_s, content)
     if answer.status == 0:
         raise ArchiveUnreachable(f"the request to the backup storage failed: {answer.failure}")
     if answer.status != 200:
         said = f"HTTP request failed with {answer.status} {answer.body.decode(errors='replace')}"
-        raise error_of(said, by="the backup storage")
+        raise classify_error(said, by="the backup storage")
 
 
-async def _to_directory(config: ArchiveConfig, draft: str, path: str, content: bytes) -> None:
+async def _write_to_directory(config: ArchiveConfig, draft: str, path: str, content: bytes) -> None:
     """Write in a process of PostgreSQL's user, which can be ended if a network disk hangs."""
     argv = ("sh", "-c", _WRITE, "sh", posixpath.dirname(path), draft, path)
     environment = {"LC_ALL": "C", "PATH": "/usr/bin:/bin"}
-    user = process.User(config.uid, config.gid)
-    ended = await process.run(argv, environment, user=user, given=content)
+    user = process.ProgramUser(config.uid, config.gid)
+    ended = await process.run_program(argv, environment, user=user, given=content)
     if ended.status != 0:
-        raise error_of(ended.complaint, by="the backup storage")
+        raise classify_error(ended.complaint, by="the backup storage")

@@ -5,14 +5,14 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Protocol, TypeVar
 
-from flightmode.model.cluster import ClusterState
-from flightmode.model.member import Member
-from flightmode.preflight.machine_load import Readings
+from flightmode.health.machine_load import MachineReadings
+from flightmode.model.cluster_state import ClusterState
+from flightmode.model.member import MemberRecord
 
 T = TypeVar("T")
 
 
-class Where(Enum):
+class DutyPlacement(Enum):
     """On which nodes a duty can be done."""
 
     LEADER = auto()
@@ -25,7 +25,7 @@ class Where(Enum):
     """On every node, without a claim."""
 
 
-class Reports(Protocol):
+class DutyReports(Protocol):
     """Reads the reports and requests in etcd, and publishes a duty's own report.
 
     Raises StoreError.
@@ -33,13 +33,13 @@ class Reports(Protocol):
     All reads of one round use the same snapshot, so they don't show what that round published.
     """
 
-    async def report(self, kind: type[T], duty: str) -> T | None:
+    async def read_report(self, kind: type[T], duty: str) -> T | None:
         """Return a duty's latest report."""
 
-    async def wish(self, kind: type[T], duty: str) -> T | None:
+    async def read_request(self, kind: type[T], duty: str) -> T | None:
         """Return the operator's request to a duty."""
 
-    async def readings(self) -> tuple[Readings, ...]:
+    async def read_readings(self) -> tuple[MachineReadings, ...]:
         """Return the measurements of all machines."""
 
     async def publish(self, value: object) -> None:
@@ -53,11 +53,11 @@ class DutyContext:
     me: str
     wall_s: float
     state: ClusterState
-    members: tuple[Member, ...]
-    reports: Reports
+    members: tuple[MemberRecord, ...]
+    reports: DutyReports
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         return self.state.leader == self.me
 
 
@@ -70,7 +70,7 @@ class Duty:
     """
 
     name: str
-    where: Where
+    where: DutyPlacement
     every_s: float
     work: Callable[[DutyContext], Awaitable[None]]
     lasts_s: float = 30.0

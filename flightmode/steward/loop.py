@@ -9,13 +9,13 @@ from typing import Final, TypeVar
 import structlog
 
 from flightmode.errors import DutyLost, FlightmodeError, StoreError
-from flightmode.model.cluster import ClusterState
-from flightmode.model.member import Member
-from flightmode.preflight.machine_load import Readings
-from flightmode.steward.claims import Claims, Holding
-from flightmode.steward.duty import Duty, DutyContext, Where
+from flightmode.health.machine_load import MachineReadings
+from flightmode.model.cluster_state import ClusterState
+from flightmode.model.member import MemberRecord
+from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
+from flightmode.steward.duty_claims import DutyClaim, DutyClaims
 from flightmode.store import codec, keys
-from flightmode.store.port import Compare, Put, Snapshot, Store
+from flightmode.store.port import Compare, Put, Store, StoreSnapshot
 
 _log = structlog.get_logger("steward")
 
@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class Clocks:
+class StewardClocks:
     """The wall clock, which may jump, and a monotonic clock for deadlines."""
 
     now_s: Callable[[], float]
@@ -35,7 +35,7 @@ class Clocks:
 
 
 @dataclass(slots=True)
-class _Work:
+class _DutyRun:
     """The current or last run of a duty."""
 
     task: asyncio.Task[None]
@@ -47,96 +47,90 @@ class _Work:
 class Steward:
     """Runs the duties of one node."""
 
-    def __init__(
-        self, me: str, cluster: str, store: Store, duties: Sequence[Duty], clocks: Clocks
-    ) -> None:
+    def __init__(self, me: str, cluster: str, store: Store, duties: Sequence[Duty], clocks: StewardClocks) -> None:
         self._me = me
         self._cluster = cluster
         self._store = store
         self._duties = duties
         self._clocks = clocks
-        self._claims = Claims(store, cluster, me, clocks.now_s)
-        self._work: dict[str, _Work] = {}
+        self._claims = DutyClaims(store, cluster, me, clocks.now_s)
+        self._work: dict[str, _DutyRun] = {}
 
     async def run(self) -> None:
         """Run until cancelled, then cancel all running duties."""
         try:
             while True:
-                await self.look()
+                await self.run_round()
                 urgent = any(duty.urgent(self._clocks.wall_s()) for duty in self._duties)
                 await asyncio.sleep(_URGENT_TICK_S if urgent else TICK_S)
         finally:
             for duty in self._duties:
-                await self._end(duty)
+                await self._cancel_duty(duty)
 
-    async def look(self) -> None:
+    async def run_round(self) -> None:
         """Run one round.
 
         Without the store only `alone` runs, and a duty ends when its claim expires.
         """
         try:
-            context = await self._scene()
-            held = await self._store.read(keys.steward(self._cluster))
+            context = await self._read_cluster_state()
+            held = await self._store.read(keys.steward_prefix(self._cluster))
         except StoreError as silence:
             _log.warning("the store does not answer", why=str(silence))
             for duty in self._duties:
-                await self._without_store(duty)
+                await self._run_duty_without_etcd(duty)
             return
         for duty in self._duties if context is not None else ():
             assert context is not None
             reports = _EtcdReports(self._store, self._cluster, duty, self._me)
-            mine = duty.where is Where.EVERYWHERE or (
-                _fits(duty.where, leads=context.leads)
+            mine = duty.where is DutyPlacement.EVERYWHERE or (
+                _can_run_here(duty.where, leads=context.leads)
                 and duty.fit()
-                and await self._claims.hold(duty, held, _leads_term(duty, context))
+                and await self._claims.acquire_or_renew(duty, held, _leader_term_for_duty(duty, context))
             )
             if mine:
-                found = DutyContext(
-                    self._me, context.wall_s, context.state, context.members, reports
-                )
-                self._begin(duty, partial(duty.work, found))
-            elif duty.where is Where.LEADER and context.leads and duty.alone is not None:
+                found = DutyContext(self._me, context.wall_s, context.state, context.members, reports)
+                self._start_duty_if_due(duty, partial(duty.work, found))
+            elif duty.where is DutyPlacement.LEADER and context.leads and duty.alone is not None:
                 # The store answers, but does not accept the leader's claim.
-                await self._without_store(duty)
+                await self._run_duty_without_etcd(duty)
             else:
-                await self._end(duty)
+                await self._cancel_duty(duty)
 
-    async def _without_store(self, duty: Duty) -> None:
+    async def _run_duty_without_etcd(self, duty: Duty) -> None:
         """End the duty's work if its claim has expired, and run its `alone`."""
         work = self._work.get(duty.name)
-        claimed = duty.where is not Where.EVERYWHERE and work is not None and not work.alone
+        claimed = duty.where is not DutyPlacement.EVERYWHERE and work is not None and not work.alone
         if claimed and not self._claims.still_holds(duty):
-            await self._end(duty)
+            await self._cancel_duty(duty)
         if duty.alone is not None:
-            self._begin(duty, duty.alone, alone=True)
+            self._start_duty_if_due(duty, duty.alone, alone=True)
 
-    async def _scene(self) -> "_Seen | None":
+    async def _read_cluster_state(self) -> "_ClusterSnapshot | None":
         """Read the cluster's state.  Returns None if there is no cluster yet."""
-        taken = await self._store.read(keys.prefix(self._cluster))
+        taken = await self._store.read(keys.cluster_prefix(self._cluster))
         entry = taken.entries.get(keys.state(self._cluster))
         if entry is None:
             return None
         members = (
-            codec.load_known(Member, each.value)
+            codec.load_if_readable(MemberRecord, each.value)
             for key, each in taken.entries.items()
-            if keys.node_of(self._cluster, key) is not None
+            if keys.parse_member_node(self._cluster, key) is not None
         )
         state = codec.load(ClusterState, entry.value)
         known = tuple(each for each in members if each is not None)
-        return _Seen(self._clocks.wall_s(), state, known, state.leader == self._me)
+        return _ClusterSnapshot(self._clocks.wall_s(), state, known, state.leader == self._me)
 
-    def _begin(
-        self, duty: Duty, work: Callable[[], Awaitable[None]], *, alone: bool = False
-    ) -> None:
+    def _start_duty_if_due(self, duty: Duty, work: Callable[[], Awaitable[None]], *, alone: bool = False) -> None:
         """Start the duty, unless it is running or started less than `every_s` ago."""
         now_s, last = self._clocks.now_s(), self._work.get(duty.name)
         every_s = 0.0 if duty.urgent(self._clocks.wall_s()) else duty.every_s
         if last is not None and (not last.task.done() or now_s - last.began_s < every_s):
             return
-        task = asyncio.create_task(_done(duty, work), name=duty.name)
-        self._work[duty.name] = _Work(task, now_s, alone)
+        task = asyncio.create_task(_run_duty_logging_errors(duty, work), name=duty.name)
+        self._work[duty.name] = _DutyRun(task, now_s, alone)
 
-    async def _end(self, duty: Duty) -> None:
+    async def _cancel_duty(self, duty: Duty) -> None:
         work = self._work.pop(duty.name, None)
         if work is not None and not work.task.done():
             _log.info("another node has the duty", duty=duty.name)
@@ -145,24 +139,24 @@ class Steward:
 
 
 @dataclass(frozen=True, slots=True)
-class _Seen:
+class _ClusterSnapshot:
     """The cluster's state and members, as read from the store."""
 
     wall_s: float
     state: ClusterState
-    members: tuple[Member, ...]
+    members: tuple[MemberRecord, ...]
     leads: bool
 
 
-def _fits(where: Where, *, leads: bool) -> bool:
-    return where is Where.ANYWHERE or (where is Where.LEADER) is leads
+def _can_run_here(where: DutyPlacement, *, leads: bool) -> bool:
+    return where is DutyPlacement.ANYWHERE or (where is DutyPlacement.LEADER) is leads
 
 
-def _leads_term(duty: Duty, context: _Seen) -> int:
-    return context.state.term if duty.where is Where.LEADER else 0
+def _leader_term_for_duty(duty: Duty, context: _ClusterSnapshot) -> int:
+    return context.state.term if duty.where is DutyPlacement.LEADER else 0
 
 
-async def _done(duty: Duty, work: Callable[[], Awaitable[None]]) -> None:
+async def _run_duty_logging_errors(duty: Duty, work: Callable[[], Awaitable[None]]) -> None:
     """Run one round of a duty.  An error is logged, and ends only this round."""
     try:
         await work()
@@ -180,28 +174,28 @@ class _EtcdReports:
     cluster: str
     duty: Duty
     me: str
-    _taken: Snapshot | None = None
+    _taken: StoreSnapshot | None = None
 
-    async def report(self, kind: type[T], duty: str) -> T | None:
-        return await self._read(kind, keys.report(self.cluster, duty))
+    async def read_report(self, kind: type[T], duty: str) -> T | None:
+        return await self._read_key(kind, keys.duty_report(self.cluster, duty))
 
-    async def wish(self, kind: type[T], duty: str) -> T | None:
-        return await self._read(kind, keys.wish(self.cluster, duty))
+    async def read_request(self, kind: type[T], duty: str) -> T | None:
+        return await self._read_key(kind, keys.duty_request(self.cluster, duty))
 
-    async def readings(self) -> tuple[Readings, ...]:
-        below = keys.readings(self.cluster)
-        names = [key for key in sorted((await self._all()).entries) if key.startswith(below)]
-        found = [await self._read(Readings, key) for key in names]
+    async def read_readings(self) -> tuple[MachineReadings, ...]:
+        below = keys.readings_prefix(self.cluster)
+        names = [key for key in sorted((await self._cached_snapshot()).entries) if key.startswith(below)]
+        found = [await self._read_key(MachineReadings, key) for key in names]
         return tuple(each for each in found if each is not None)
 
-    async def _read(self, kind: type[T], key: str) -> T | None:
-        entry = (await self._all()).entries.get(key)
-        return None if entry is None else codec.load_known(kind, entry.value)
+    async def _read_key(self, kind: type[T], key: str) -> T | None:
+        entry = (await self._cached_snapshot()).entries.get(key)
+        return None if entry is None else codec.load_if_readable(kind, entry.value)
 
-    async def _all(self) -> Snapshot:
+    async def _cached_snapshot(self) -> StoreSnapshot:
         """Return the snapshot, which is read once per round."""
         if self._taken is None:
-            self._taken = await self.store.read(keys.steward(self.cluster))
+            self._taken = await self.store.read(keys.steward_prefix(self.cluster))
         return self._taken
 
     async def publish(self, value: object) -> None:
@@ -209,11 +203,11 @@ class _EtcdReports:
 
         Retries, since a renewal may change the key.
         """
-        key, report = keys.duty(self.cluster, self.duty.name), codec.dump(value)
-        put = Put(keys.report(self.cluster, self.duty.name), report)
+        key, report = keys.duty_holder(self.cluster, self.duty.name), codec.dump(value)
+        put = Put(keys.duty_report(self.cluster, self.duty.name), report)
         for _ in range(_TRIES):
             entry = (await self.store.read(key)).entries.get(key)
-            holding = None if entry is None else codec.load_known(Holding, entry.value)
+            holding = None if entry is None else codec.load_if_readable(DutyClaim, entry.value)
             if entry is None or holding is None or holding.owner != self.me:
                 break
             if (await self.store.commit((Compare(key, entry.mod_revision),), (put,))).succeeded:

@@ -4,12 +4,12 @@ from pathlib import Path
 
 import structlog
 
-from flightmode.pki.files import make_directory, write_private
+from flightmode.pki.private_files import make_private_directory, write_private
 
 _log = structlog.get_logger("steward.keeping")
 
 
-class KeptFile:
+class LocalStateFile:
     """A file that falls back to memory if it can't be written.
 
     A full disk must not silence alerts.
@@ -34,14 +34,10 @@ class KeptFile:
     def write(self, content: bytes) -> None:
         """Write the file atomically, with mode 0600."""
         try:
-            make_directory(self._path.parent)
+            make_private_directory(self._path.parent)
             write_private(self._path, content)
         except OSError as broken:
-            _log.warning(
-                "a file can't be written, and is kept in memory only",
-                path=str(self._path),
-                why=str(broken),
-            )
+            _log.warning("a file can't be written, and is kept in memory only", path=str(self._path), why=str(broken))
             self._unwritten = content
         else:
             self._unwritten = None

@@ -19,7 +19,7 @@ from cattrs.strategies import configure_tagged_union
 from flightmode.errors import PostgresError, RecordUnreadable
 from flightmode.model.action import Action
 from flightmode.model.lsn import Lsn
-from flightmode.store.port import Snapshot
+from flightmode.store.port import StoreSnapshot
 
 VERSION: Final = 1
 """Raised when the meaning of a field changes; a new field with a default does not need it."""
@@ -42,18 +42,18 @@ def dump(value: object) -> bytes:
 
 def dump_data(data: dict[str, Any]) -> bytes:
     """Encode the result of `to_data`."""
-    return _compact({_VERSION_KEY: VERSION, **data})
+    return _encode_compact_json({_VERSION_KEY: VERSION, **data})
 
 
 def load(kind: type[T], record: bytes | str) -> T:
     """Decode a record as a `kind`.  Raises RecordUnreadable."""
     short = len(record) <= _SHORT_BYTES
     any_kind: Any = kind
-    value: T = (_loaded_before if short else _loaded)(any_kind, record)
+    value: T = (_loaded_before if short else _decode_record)(any_kind, record)
     return value
 
 
-def _loaded(kind: Any, record: bytes | str) -> Any:
+def _decode_record(kind: Any, record: bytes | str) -> Any:
     try:
         data = json.loads(record)
     except ValueError as wrong:
@@ -61,7 +61,7 @@ def _loaded(kind: Any, record: bytes | str) -> Any:
     return from_data(kind, data)
 
 
-def load_known(kind: type[T], record: bytes | str) -> T | None:
+def load_if_readable(kind: type[T], record: bytes | str) -> T | None:
     """Decode a record, or return None if this version can't read it, as when a newer one wrote it.
 
     Use it only for records that a node can do without.  The cluster's state is not one of them.
@@ -72,15 +72,15 @@ def load_known(kind: type[T], record: bytes | str) -> T | None:
         return None
 
 
-def load_at(kind: type[T], taken: Snapshot, key: str) -> T | None:
-    """Like `load_known`, for the record under `key`.  Also returns None if the key is missing."""
+def load_from_snapshot(kind: type[T], taken: StoreSnapshot, key: str) -> T | None:
+    """Like `load_if_readable`, for the record under `key`.  Also returns None if the key is missing."""
     entry = taken.entries.get(key)
-    return None if entry is None else load_known(kind, entry.value)
+    return None if entry is None else load_if_readable(kind, entry.value)
 
 
 # Decode a record only once, however often it is read.
 # Values are frozen, so readers can share them.
-_loaded_before = lru_cache(maxsize=64)(_loaded)
+_loaded_before = lru_cache(maxsize=64)(_decode_record)
 
 
 def to_data(value: object) -> dict[str, Any]:
@@ -92,25 +92,25 @@ def to_data(value: object) -> dict[str, Any]:
 def from_data(kind: type[T], data: object) -> T:
     """The opposite of `to_data`.  Raises RecordUnreadable."""
     if not isinstance(data, dict):
-        raise RecordUnreadable(f"a {kind.__name__} is not an object: {_short(data)}")
+        raise RecordUnreadable(f"a {kind.__name__} is not an object: {_truncate_repr(data)}")
     try:
         return _CONVERTER.structure(data, kind)
     except (ValueError, TypeError, KeyError, PostgresError) as wrong:
-        newer = _written_by_newer(data)
-        raise RecordUnreadable(f"not a {kind.__name__}{newer}: {wrong!r}: {_short(data)}") from None
+        newer = _describe_newer_version(data)
+        raise RecordUnreadable(f"not a {kind.__name__}{newer}: {wrong!r}: {_truncate_repr(data)}") from None
 
 
-def _written_by_newer(data: dict[str, Any]) -> str:
+def _describe_newer_version(data: dict[str, Any]) -> str:
     version = data.get(_VERSION_KEY, VERSION)
     known = isinstance(version, int) and version <= VERSION
     return "" if known else f" of version {VERSION} (the record has version {version})"
 
 
-def _compact(data: dict[str, Any]) -> bytes:
+def _encode_compact_json(data: dict[str, Any]) -> bytes:
     return _JSON.encode(data).encode()
 
 
-def _short(data: object) -> str:
+def _truncate_repr(data: object) -> str:
     text = repr(data)
     return text if len(text) <= 200 else f"{text[:200]}…"
 
@@ -121,7 +121,7 @@ def _short(data: object) -> str:
 Hook = Callable[[Any, Any], Any]
 
 
-def _exactly(kind: type) -> Hook:
+def _make_exact_type_hook(kind: type) -> Hook:
     """Return a hook that accepts only this exact type, and never converts from a string.
 
     It is also called for subclasses of `kind`, which here are enumerations.
@@ -129,21 +129,21 @@ def _exactly(kind: type) -> Hook:
 
     def structure(value: object, target: type) -> object:
         if type(value) is not kind:
-            raise TypeError(f"{_short(value)} instead of {kind.__name__}")
+            raise TypeError(f"{_truncate_repr(value)} instead of {kind.__name__}")
         return value if target is kind else target(value)
 
     return structure
 
 
-def _number(value: object, _: object) -> float:
+def _parse_float(value: object, _: object) -> float:
     if isinstance(value, bool) or not isinstance(value, (int, float)):
-        raise TypeError(f"{_short(value)} instead of a number")
+        raise TypeError(f"{_truncate_repr(value)} instead of a number")
     return float(value)
 
 
-def _lsn(value: object, _: object) -> Lsn:
+def _parse_lsn(value: object, _: object) -> Lsn:
     if not isinstance(value, str):
-        raise TypeError(f"{_short(value)} instead of a WAL position")
+        raise TypeError(f"{_truncate_repr(value)} instead of a WAL position")
     return Lsn.parse(value)
 
 
@@ -151,7 +151,7 @@ def _is_tuple(kind: Any) -> bool:
     return get_origin(kind) is tuple
 
 
-def _tuple(kind: Any, converter: BaseConverter) -> Hook:
+def _make_tuple_hook(kind: Any, converter: BaseConverter) -> Hook:
     """Return a hook for `tuple[T, ...]` or `tuple[A, B]`.  It accepts a list, but not a string."""
     kinds = get_args(kind)
     hooks = [converter.get_structure_hook(each) for each in kinds if each is not Ellipsis]
@@ -159,7 +159,7 @@ def _tuple(kind: Any, converter: BaseConverter) -> Hook:
 
     def structure(value: object, _: object) -> tuple[Any, ...]:
         if not isinstance(value, (list, tuple)):
-            raise TypeError(f"{_short(value)} instead of a list")
+            raise TypeError(f"{_truncate_repr(value)} instead of a list")
         if any_length:
             return tuple(hooks[0](each, kinds[0]) for each in value)
         return tuple(hook(each, kind) for hook, each, kind in zip(hooks, value, kinds, strict=True))
@@ -167,18 +167,21 @@ def _tuple(kind: Any, converter: BaseConverter) -> Hook:
     return structure
 
 
-def _converter() -> BaseConverter:
+def _build_converter() -> BaseConverter:
     converter = Converter(detailed_validation=False)
-    hooks = {str: _exactly(str), int: _exactly(int), bool: _exactly(bool), float: _number}
-    for kind, hook in {**hooks, Lsn: _lsn}.items():
+    hooks = {
+        str: _make_exact_type_hook(str),
+        int: _make_exact_type_hook(int),
+        bool: _make_exact_type_hook(bool),
+        float: _parse_float,
+    }
+    for kind, hook in {**hooks, Lsn: _parse_lsn}.items():
         converter.register_structure_hook(kind, hook)
-    converter.register_structure_hook_factory(_is_tuple)(_tuple)
+    converter.register_structure_hook_factory(_is_tuple)(_make_tuple_hook)
     converter.register_unstructure_hook(Lsn, str)
     converter.register_unstructure_hook(StrEnum, operator.attrgetter("value"))
-    configure_tagged_union(
-        Action, converter, tag_generator=operator.attrgetter("__name__"), tag_name=TAG
-    )
+    configure_tagged_union(Action, converter, tag_generator=operator.attrgetter("__name__"), tag_name=TAG)
     return converter
 
 
-_CONVERTER: Final = _converter()
+_CONVERTER: Final = _build_converter()

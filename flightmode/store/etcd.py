@@ -13,7 +13,7 @@ bound a call nor leave a frozen member.  The rules (S1):
   left, is no answer.
 
 The files: `wire` (JSON), `gateway` (one exchange), `endpoints` (whom to ask),
-`calls` (deadlines), `etcd_watch` (streams), `etcd_members` (etcd's own members), `relay` (what
+`calls` (deadlines), `etcd_watch` (streams), `etcd_members` (etcd's own members), `make_proxy_relay` (what
 proxies may read).
 """
 
@@ -22,14 +22,14 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
 from typing import Final
 
-from flightmode.store import wire
-from flightmode.store.calls import Call, Calls
-from flightmode.store.endpoints import Endpoints
+from flightmode.store import etcd_messages
+from flightmode.store.etcd_calls import EtcdCall, EtcdCaller
+from flightmode.store.etcd_endpoints import EtcdEndpoints
+from flightmode.store.etcd_gateway import EtcdGateway
 from flightmode.store.etcd_members import EtcdMembers
-from flightmode.store.etcd_watch import Watch
-from flightmode.store.gateway import Gateway
-from flightmode.store.port import Change, Compare, Op, Snapshot, Txn, check_txn
-from flightmode.store.proxy_reads import Relay
+from flightmode.store.etcd_watch import EtcdWatch
+from flightmode.store.port import Compare, Op, StoreChange, StoreSnapshot, Txn, check_txn
+from flightmode.store.proxy_relay import EtcdProxyRelay
 
 PROBE_S: Final = 10.0
 """How often a read is also sent to the preferred member while another one is the best."""
@@ -57,33 +57,35 @@ class EtcdStore:
     ) -> None:
         self._clock = clock
         self._silence_s = silence_s
-        self._gateway = Gateway(tls)
-        self._endpoints = Endpoints(tuple(url.rstrip("/") for url in endpoints), PROBE_S)
-        self._calls = Calls(self._gateway, self._endpoints, clock, deadline_s)
+        self._gateway = EtcdGateway(tls)
+        self._endpoints = EtcdEndpoints(tuple(url.rstrip("/") for url in endpoints), PROBE_S)
+        self._calls = EtcdCaller(self._gateway, self._endpoints, clock, deadline_s)
         self.members = EtcdMembers(self._calls, self._endpoints.urls)
 
-    async def read(self, prefix: str) -> Snapshot:
-        return await self._calls.ask(Call("/v3/kv/range", wire.range_body(prefix), wire.read_range))
+    async def read(self, prefix: str) -> StoreSnapshot:
+        return await self._calls.read(
+            EtcdCall("/v3/kv/range", etcd_messages.build_range_request(prefix), etcd_messages.parse_range_answer)
+        )
 
     async def commit(self, compares: tuple[Compare, ...], ops: tuple[Op, ...]) -> Txn:
         check_txn(compares, ops)
-        return await self._calls.send(
-            Call(
+        return await self._calls.send_write(
+            EtcdCall(
                 "/v3/kv/txn",
-                wire.txn_body(compares, ops),
-                lambda answer: wire.read_txn(answer, compares, ops),
+                etcd_messages.build_txn_request(compares, ops),
+                lambda answer: etcd_messages.parse_txn_answer(answer, compares, ops),
             )
         )
 
-    async def watch(self, prefix: str, from_revision: int) -> AsyncIterator[tuple[Change, ...]]:
+    async def watch(self, prefix: str, from_revision: int) -> AsyncIterator[tuple[StoreChange, ...]]:
         if from_revision < 1:
             raise ValueError("a watch starts at revision 1 or later")
         async with aclosing(self._new_watch().run(prefix, from_revision)) as stream:
             async for changes in stream:
                 yield changes
 
-    def _new_watch(self) -> Watch:
-        return Watch(
+    def _new_watch(self) -> EtcdWatch:
+        return EtcdWatch(
             self._gateway,
             self._endpoints,
             clock=self._clock,
@@ -91,9 +93,9 @@ class EtcdStore:
             silence_s=self._silence_s,
         )
 
-    def relay(self, cluster: str) -> Relay:
+    def make_proxy_relay(self, cluster: str) -> EtcdProxyRelay:
         """Return the read-only view of that cluster for proxies."""
-        return Relay(self._calls, self._endpoints, self._new_watch, self._clock, cluster)
+        return EtcdProxyRelay(self._calls, self._endpoints, self._new_watch, self._clock, cluster)
 
     async def close(self) -> None:
         await self._gateway.close()

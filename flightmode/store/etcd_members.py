@@ -4,8 +4,8 @@ import asyncio
 from dataclasses import dataclass
 
 from flightmode.errors import StoreUnknown
-from flightmode.store.calls import Call, Calls
-from flightmode.store.wire import Json, Malformed, number, objects, read_header
+from flightmode.store.etcd_calls import EtcdCall, EtcdCaller
+from flightmode.store.etcd_messages import Json, MalformedEtcdAnswer, parse_header, read_int_field, read_list_field
 
 _NO_SPACE = "NOSPACE"
 _FORGOTTEN = "required revision has been compacted"
@@ -46,7 +46,7 @@ class EtcdHealth:
 class EtcdMembers:
     """etcd's membership and maintenance calls, for commands, alerts and leader placement."""
 
-    def __init__(self, calls: Calls, urls: tuple[str, ...]) -> None:
+    def __init__(self, calls: EtcdCaller, urls: tuple[str, ...]) -> None:
         self._calls = calls
         self._urls = urls
         self._seen: dict[str, EtcdHealth | StoreUnknown] = {}
@@ -57,14 +57,14 @@ class EtcdMembers:
 
         etcd 3.4 answers from the member's own knowledge; later ones linearizably.
         """
-        return await self._calls.ask(
-            Call("/v3/cluster/member/list", {"linearizable": True}, _read_list, local=True)
+        return await self._calls.read(
+            EtcdCall("/v3/cluster/member/list", {"linearizable": True}, _parse_member_list, local=True)
         )
 
     async def health(self) -> dict[str, EtcdHealth | StoreUnknown]:
         """Return each endpoint's status or error, within one deadline.  Never raises."""
         asked_s = asyncio.get_running_loop().time()
-        found = await asyncio.gather(*(self._health(url) for url in self._urls))
+        found = await asyncio.gather(*(self._query_member_health(url) for url in self._urls))
         self._seen, self._seen_s = dict(zip(self._urls, found, strict=True)), asked_s
         return self._seen
 
@@ -73,10 +73,10 @@ class EtcdMembers:
         age_s = asyncio.get_running_loop().time() - self._seen_s
         return self._seen if age_s < _RECENT_S else await self.health()
 
-    async def _health(self, url: str) -> EtcdHealth | StoreUnknown:
-        call = Call("/v3/maintenance/status", {}, lambda a: _read_health(url, a), local=True)
+    async def _query_member_health(self, url: str) -> EtcdHealth | StoreUnknown:
+        call = EtcdCall("/v3/maintenance/status", {}, lambda a: _parse_health(url, a), local=True)
         try:
-            return await self._calls.ask_one(url, call)
+            return await self._calls.call_member(url, call)
         except StoreUnknown as unknown:
             return unknown
 
@@ -87,7 +87,7 @@ class EtcdMembers:
         if the remaining members would have no quorum.
         """
         body = {"ID": str(member_id)}
-        await self._calls.send(Call("/v3/cluster/member/remove", body, _read_nothing))
+        await self._calls.send_write(EtcdCall("/v3/cluster/member/remove", body, _ignore_answer))
 
     async def add(self, peer_url: str) -> None:
         """Add a new, empty member as a learner.  The request is sent only once.
@@ -96,7 +96,7 @@ class EtcdMembers:
         majority.  etcd accepts one learner at a time.  Raises StoreUnknown, like `remove`.
         """
         body = {"peerURLs": [peer_url], "isLearner": True}
-        await self._calls.send(Call("/v3/cluster/member/add", body, _read_nothing))
+        await self._calls.send_write(EtcdCall("/v3/cluster/member/add", body, _ignore_answer))
 
     async def promote(self, member_id: int) -> None:
         """Give a learner its vote.  The request is sent only once.
@@ -104,7 +104,7 @@ class EtcdMembers:
         etcd refuses until the learner has nearly caught up.  Raises StoreUnknown, like `remove`.
         """
         body = {"ID": str(member_id)}
-        await self._calls.send(Call("/v3/cluster/member/promote", body, _read_nothing))
+        await self._calls.send_write(EtcdCall("/v3/cluster/member/promote", body, _ignore_answer))
 
     async def move_leader(self, member_id: int) -> None:
         """Make `member_id` etcd's leader.  Safe to repeat; nothing to do if it is.
@@ -119,8 +119,8 @@ class EtcdMembers:
         for one in known:
             if latest is not None and one.id == latest.leader_id:
                 path, body = "/v3/maintenance/transfer-leadership", {"targetID": str(member_id)}
-                call = Call(path, body, _read_nothing, local=True)
-                return await self._calls.ask_one(one.endpoint, call)
+                call = EtcdCall(path, body, _ignore_answer, local=True)
+                return await self._calls.call_member(one.endpoint, call)
         raise StoreUnknown("none of the configured endpoints is the etcd leader right now")
 
     async def compact(self, revision: int) -> None:
@@ -131,39 +131,39 @@ class EtcdMembers:
         """
         body = {"revision": str(revision), "physical": True}
         try:
-            await self._calls.send(Call("/v3/kv/compaction", body, _read_nothing))
+            await self._calls.send_write(EtcdCall("/v3/kv/compaction", body, _ignore_answer))
         except StoreUnknown as unknown:
             if _FORGOTTEN not in str(unknown):
                 raise
 
     async def defragment(self, url: str, within_s: float) -> None:
         """Have that member rewrite its database file without gaps.  Raises StoreUnknown."""
-        call = Call("/v3/maintenance/defragment", {}, _read_nothing, local=True)
-        await self._calls.ask_one(url, call, within_s)
+        call = EtcdCall("/v3/maintenance/defragment", {}, _ignore_answer, local=True)
+        await self._calls.call_member(url, call, within_s)
 
-    async def alarmed(self) -> tuple[int, ...]:
+    async def list_quota_alarms(self) -> tuple[int, ...]:
         """Return the members that have a quota alarm.  Raises StoreUnknown."""
-        return await self._calls.ask(
-            Call("/v3/maintenance/alarm", {"action": "GET"}, _read_alarmed, local=True)
+        return await self._calls.read(
+            EtcdCall("/v3/maintenance/alarm", {"action": "GET"}, _parse_quota_alarms, local=True)
         )
 
-    async def disarm(self, member_id: int) -> None:
+    async def clear_quota_alarm(self, member_id: int) -> None:
         """Clear a member's quota alarm.  Raises StoreUnknown."""
         body = {"action": "DEACTIVATE", "memberID": str(member_id), "alarm": _NO_SPACE}
-        await self._calls.send(Call("/v3/maintenance/alarm", body, _read_nothing, local=True))
+        await self._calls.send_write(EtcdCall("/v3/maintenance/alarm", body, _ignore_answer, local=True))
 
 
-def _read_nothing(answer: Json) -> None:
+def _ignore_answer(answer: Json) -> None:
     """An answer of which only the header matters."""
 
 
-def _read_list(answer: Json) -> tuple[EtcdMember, ...]:
-    return tuple(map(_read_member, objects(answer, "members")))
+def _parse_member_list(answer: Json) -> tuple[EtcdMember, ...]:
+    return tuple(map(_parse_member, read_list_field(answer, "members")))
 
 
-def _read_member(row: Json) -> EtcdMember:
+def _parse_member(row: Json) -> EtcdMember:
     return EtcdMember(
-        number(row, "ID"),
+        read_int_field(row, "ID"),
         str(row.get("name", "")),
         tuple(map(str, row.get("peerURLs", ()))),
         tuple(map(str, row.get("clientURLs", ()))),
@@ -171,25 +171,25 @@ def _read_member(row: Json) -> EtcdMember:
     )
 
 
-def _read_health(url: str, answer: Json) -> EtcdHealth:
-    header = read_header(answer)
+def _parse_health(url: str, answer: Json) -> EtcdHealth:
+    header = parse_header(answer)
     version = answer.get("version")
     if not isinstance(version, str):
-        raise Malformed("a status without a version")
+        raise MalformedEtcdAnswer("a status without a version")
     return EtcdHealth(
         url,
         header.member_id,
-        number(answer, "leader"),
+        read_int_field(answer, "leader"),
         version,
         header.raft_term,
         header.revision,
-        number(answer, "dbSize"),
-        number(answer, "dbSizeInUse"),
+        read_int_field(answer, "dbSize"),
+        read_int_field(answer, "dbSizeInUse"),
         any(_NO_SPACE in str(error) for error in answer.get("errors", ())),
         answer.get("isLearner") is True,
     )
 
 
-def _read_alarmed(answer: Json) -> tuple[int, ...]:
-    alarms = objects(answer, "alarms")
-    return tuple(number(each, "memberID") for each in alarms if each.get("alarm") == _NO_SPACE)
+def _parse_quota_alarms(answer: Json) -> tuple[int, ...]:
+    alarms = read_list_field(answer, "alarms")
+    return tuple(read_int_field(each, "memberID") for each in alarms if each.get("alarm") == _NO_SPACE)

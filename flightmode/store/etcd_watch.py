@@ -17,10 +17,10 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
 from contextlib import aclosing, suppress
 from typing import Final, TypeVar
 
-from flightmode.store.endpoints import Endpoints, Floor
-from flightmode.store.gateway import Failed, Gateway
-from flightmode.store.port import Change
-from flightmode.store.wire import Malformed, WatchNews, read_watch, watch_body
+from flightmode.store.etcd_endpoints import EtcdEndpoints, FreshnessFloor
+from flightmode.store.etcd_gateway import EtcdGateway, EtcdRequestFailed
+from flightmode.store.etcd_messages import MalformedEtcdAnswer, WatchMessage, build_watch_request, parse_watch_message
+from flightmode.store.port import StoreChange
 
 T = TypeVar("T")
 Yields = AsyncGenerator[T, None]
@@ -29,16 +29,16 @@ PAUSES_S: Final = (0.0, 0.05, 0.1, 0.2, 0.4, 1.0)
 """The pause before the next member is tried, by the number of failures in a row."""
 
 
-class Watch:
+class EtcdWatch:
     """One watch, across any number of members."""
 
     def __init__(
         self,
-        gateway: Gateway,
-        endpoints: Endpoints,
+        gateway: EtcdGateway,
+        endpoints: EtcdEndpoints,
         *,
         clock: Callable[[], float],
-        floor: Callable[[], Floor],
+        floor: Callable[[], FreshnessFloor],
         silence_s: float,
     ) -> None:
         self._gateway = gateway
@@ -48,14 +48,12 @@ class Watch:
         self._silence_s = silence_s
         self._failures = 0
 
-    async def run(
-        self, prefix: str, from_revision: int
-    ) -> AsyncGenerator[tuple[Change, ...], None]:
+    async def run(self, prefix: str, from_revision: int) -> AsyncGenerator[tuple[StoreChange, ...], None]:
         """Yield changes until the gateway is closed.  See `Store.watch`."""
         while not self._gateway.closed.is_set():
-            url = self._endpoints.order()[0]
+            url = self._endpoints.urls_by_preference()[0]
             try:
-                async with aclosing(self.news(url, prefix, from_revision)) as stream:
+                async with aclosing(self.stream_from_member(url, prefix, from_revision)) as stream:
                     async for news in stream:
                         self._failures = 0
                         if news.compact_revision > from_revision:
@@ -63,46 +61,46 @@ class Watch:
                             yield ()
                             break
                         if news.canceled is not None:
-                            raise Failed(f"the member ended the watch: {news.canceled}")
+                            raise EtcdRequestFailed(f"the member ended the watch: {news.canceled}")
                         if news.changes:
                             from_revision = news.changes[-1].mod_revision + 1
                             yield news.changes
-            except Failed:
-                self._endpoints.failed(url, self._clock())
-                await self._pause()
+            except EtcdRequestFailed:
+                self._endpoints.record_failure(url, self._clock())
+                await self._back_off()
 
-    async def _pause(self) -> None:
+    async def _back_off(self) -> None:
         pause_s = PAUSES_S[min(self._failures, len(PAUSES_S) - 1)]
         self._failures += 1
         with suppress(TimeoutError):
             await asyncio.wait_for(self._gateway.closed.wait(), pause_s)
 
-    async def news(self, url: str, prefix: str, from_revision: int) -> Yields[WatchNews]:
+    async def stream_from_member(self, url: str, prefix: str, from_revision: int) -> Yields[WatchMessage]:
         """Yield the messages of one member's stream.  Raises Failed when it ends or goes silent."""
-        requests = self._requests(prefix, from_revision)
+        requests = self._generate_requests(prefix, from_revision)
         opening = self._gateway.open_watch(url, requests, self._silence_s)
-        stream = await self._unless_silent(opening)
+        stream = await self._await_with_timeout(opening)
         try:
             while True:
-                news = read_watch(await self._unless_silent(stream.next()))
-                Floor(self._floor().cluster_id).check(news.header)
+                news = parse_watch_message(await self._await_with_timeout(stream.read_message()))
+                FreshnessFloor(self._floor().cluster_id).check(news.header)
                 yield news
-        except Malformed as error:
-            raise Failed(str(error)) from error
+        except MalformedEtcdAnswer as error:
+            raise EtcdRequestFailed(str(error)) from error
         finally:
             stream.close()
 
-    async def _unless_silent(self, waiting: Coroutine[None, None, T]) -> T:
+    async def _await_with_timeout(self, waiting: Coroutine[None, None, T]) -> T:
         try:
             ends_at_s = asyncio.get_running_loop().time() + self._silence_s
-            async with self._gateway.until(ends_at_s):
+            async with self._gateway.enforce_deadline(ends_at_s):
                 return await waiting
         except TimeoutError as error:
-            raise Failed(f"no sign of life for {self._silence_s} s") from error
+            raise EtcdRequestFailed(f"no sign of life for {self._silence_s} s") from error
 
-    async def _requests(self, prefix: str, from_revision: int) -> AsyncIterator[bytes]:
+    async def _generate_requests(self, prefix: str, from_revision: int) -> AsyncIterator[bytes]:
         """Yield the watch request, and then regular progress requests."""
-        yield json.dumps(watch_body(prefix, from_revision)).encode() + b"\n"
+        yield json.dumps(build_watch_request(prefix, from_revision)).encode() + b"\n"
         while True:
             await asyncio.sleep(self._silence_s / 3)
             yield b'{"progress_request":{}}\n'

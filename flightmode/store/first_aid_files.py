@@ -6,7 +6,7 @@ Each file has one writer: the steward writes what it did, and the API what it wa
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.first_aid import Act, Report, merged
+from flightmode.model.first_aid import AppliedRemedy, FirstAidReport, merge_applied_remedies
 from flightmode.store import codec
 
 DONE: Final = "first-aid-done.json"
@@ -15,19 +15,19 @@ LOOKED: Final = "first-aid-looked"
 """The primary's steward touches this file after each look."""
 
 
-def recorded(room: Path) -> tuple[Act, ...]:
+def read_recorded_acts(room: Path) -> tuple[AppliedRemedy, ...]:
     """Return the acts in the steward's directory.  A file that can't be read has none."""
-    return merged((*_acts_in(room / HEARD), *_acts_in(room / DONE)))
+    return merge_applied_remedies((*_read_acts_file(room / HEARD), *_read_acts_file(room / DONE)))
 
 
-def acts_of(content: bytes | None) -> tuple[Act, ...]:
+def decode_acts(content: bytes | None) -> tuple[AppliedRemedy, ...]:
     """Decode one of the files."""
-    report = None if content is None else codec.load_known(Report, content)
+    report = None if content is None else codec.load_if_readable(FirstAidReport, content)
     return () if report is None else report.acts
 
 
-def _acts_in(path: Path) -> tuple[Act, ...]:
+def _read_acts_file(path: Path) -> tuple[AppliedRemedy, ...]:
     try:
-        return acts_of(path.read_bytes())
+        return decode_acts(path.read_bytes())
     except OSError:
         return ()

@@ -65,15 +65,15 @@ TERM_DIGITS: Final = 12
 """Terms are padded to this width, so that the order of keys is the order of terms."""
 
 
-def _name(what: str, value: str) -> str:
+def _validate_name(what: str, value: str) -> str:
     if NAME.fullmatch(value) is None or ".." in value:
         raise ValueError(f"{value!r} is not a valid {what} name")
     return value
 
 
-def prefix(cluster: str) -> str:
+def cluster_prefix(cluster: str) -> str:
     """The prefix of all keys of `cluster`.  Read by every node, before each decision."""
-    return f"{ROOT}{_name('cluster', cluster)}/"
+    return f"{ROOT}{_validate_name('cluster', cluster)}/"
 
 
 def state(cluster: str) -> str:
@@ -82,7 +82,7 @@ def state(cluster: str) -> str:
     Written, by comparison with its revision only: by the leader (renewal, sync set, handover)
     and by a claimant (S3).  Read by everybody.
     """
-    return f"{prefix(cluster)}state"
+    return f"{cluster_prefix(cluster)}state"
 
 
 def config(cluster: str) -> str:
@@ -90,21 +90,21 @@ def config(cluster: str) -> str:
 
     Written by an operator's command, by comparison with its revision.  Read by every node.
     """
-    return f"{prefix(cluster)}config"
+    return f"{cluster_prefix(cluster)}config"
 
 
-def timeline(cluster: str) -> str:
+def archived_timeline(cluster: str) -> str:
     """The highest timeline in the backup repository.
 
     Written by the leader's steward.  Read by every node, so that a promotion can avoid that number
     without waiting for the storage or for a second read (B3).
     """
-    return f"{prefix(cluster)}timeline"
+    return f"{cluster_prefix(cluster)}timeline"
 
 
-def members(cluster: str) -> str:
+def members_prefix(cluster: str) -> str:
     """The prefix of all members' keys.  Read by every node and by the proxies."""
-    return f"{prefix(cluster)}members/"
+    return f"{cluster_prefix(cluster)}members/"
 
 
 def member(cluster: str, node: str) -> str:
@@ -112,12 +112,12 @@ def member(cluster: str, node: str) -> str:
 
     Written only by that node.  Read by every node, but never trusted as the ground for a claim.
     """
-    return f"{members(cluster)}{_name('node', node)}"
+    return f"{members_prefix(cluster)}{_validate_name('node', node)}"
 
 
-def requests(cluster: str) -> str:
+def requests_prefix(cluster: str) -> str:
     """The prefix of all open requests.  Read by every node."""
-    return f"{prefix(cluster)}requests/"
+    return f"{cluster_prefix(cluster)}requests/"
 
 
 def request(cluster: str, kind: str, node: str | None = None) -> str:
@@ -126,15 +126,15 @@ def request(cluster: str, kind: str, node: str | None = None) -> str:
     Written by the operator's command if no request of that kind is open.  Read and, when it is
     done or has expired, deleted by the leader; one that names a node, by that node.
     """
-    return _kind_and_node(requests(cluster), kind, node)
+    return _build_kind_node_key(requests_prefix(cluster), kind, node)
 
 
-def histories(cluster: str) -> str:
+def history_prefix(cluster: str) -> str:
     """The prefix of the history; in the order of terms.  Read by commands, not by decisions."""
-    return f"{_HISTORY_ROOT}{_name('cluster', cluster)}/"
+    return f"{_HISTORY_ROOT}{_validate_name('cluster', cluster)}/"
 
 
-def history(cluster: str, term: int) -> str:
+def term_history(cluster: str, term: int) -> str:
     """The node that became the leader in `term`, and why.
 
     Written once, by the claimant, in the transaction that begins the term; the oldest are
@@ -142,109 +142,109 @@ def history(cluster: str, term: int) -> str:
     """
     if not 0 <= term < 10**TERM_DIGITS:
         raise ValueError(f"{term} is not a valid term")
-    return f"{histories(cluster)}{term:0{TERM_DIGITS}d}"
+    return f"{history_prefix(cluster)}{term:0{TERM_DIGITS}d}"
 
 
-def events(cluster: str) -> str:
+def events_prefix(cluster: str) -> str:
     """The prefix of the outcomes of requests.  Read by commands."""
-    return f"{prefix(cluster)}events/"
+    return f"{cluster_prefix(cluster)}events/"
 
 
-def event(cluster: str, kind: str, node: str | None = None) -> str:
+def request_outcome(cluster: str, kind: str, node: str | None = None) -> str:
     """The outcome of the last request of that kind.
 
     Written by the node that carried it out, in the transaction that deletes the request.  Read by
     the command that waits for it.  There is one key per kind and node, so their number is bounded.
     """
-    return _kind_and_node(events(cluster), kind, node)
+    return _build_kind_node_key(events_prefix(cluster), kind, node)
 
 
-def steward(cluster: str) -> str:
+def steward_prefix(cluster: str) -> str:
     """The prefix of what the stewards write.  Read by them, and by commands."""
-    return f"{_STEWARD_ROOT}{_name('cluster', cluster)}/"
+    return f"{_STEWARD_ROOT}{_validate_name('cluster', cluster)}/"
 
 
-def duty(cluster: str, name: str) -> str:
+def duty_holder(cluster: str, name: str) -> str:
     """Which node has the duty, and for how long.
 
     Written by that node's steward, by comparison with its revision.  Read by all stewards.
     """
-    return f"{steward(cluster)}duties/{_name('duty', name)}"
+    return f"{steward_prefix(cluster)}duties/{_validate_name('duty', name)}"
 
 
-def report(cluster: str, name: str) -> str:
+def duty_report(cluster: str, name: str) -> str:
     """A duty's latest report.
 
     Written by the steward that has the duty, in a transaction that fails when it is no longer its
     own.  Read by stewards, and by commands.
     """
-    return f"{steward(cluster)}reports/{_name('duty', name)}"
+    return f"{steward_prefix(cluster)}reports/{_validate_name('duty', name)}"
 
 
-def proofs(cluster: str) -> str:
+def proofs_prefix(cluster: str) -> str:
     """The prefix of all nodes' proofs.  Read by each node's API."""
-    return f"{steward(cluster)}proofs/"
+    return f"{steward_prefix(cluster)}proofs/"
 
 
-def proof(cluster: str, node: str) -> str:
+def service_proof(cluster: str, node: str) -> str:
     """Which outside services that node can use.  Written by its own steward alone."""
-    return f"{proofs(cluster)}{_name('node', node)}"
+    return f"{proofs_prefix(cluster)}{_validate_name('node', node)}"
 
 
-def readings(cluster: str) -> str:
+def readings_prefix(cluster: str) -> str:
     """The prefix of all nodes' readings.  Read by commands."""
-    return f"{steward(cluster)}readings/"
+    return f"{steward_prefix(cluster)}readings/"
 
 
-def reading(cluster: str, node: str) -> str:
+def load_reading(cluster: str, node: str) -> str:
     """How busy that machine was, hour by hour.
 
     Written by its own steward alone.  Read by that steward when it starts, and by commands.
     """
-    return f"{readings(cluster)}{_name('node', node)}"
+    return f"{readings_prefix(cluster)}{_validate_name('node', node)}"
 
 
-def deeds(cluster: str) -> str:
+def audit_log(cluster: str) -> str:
     """The audit log of people's requests, bounded.
 
     Written by the API and by stewards, by comparison with its revision.  Read by commands.
     """
-    return f"{steward(cluster)}deeds"
+    return f"{steward_prefix(cluster)}deeds"
 
 
-def all_slots(cluster: str) -> str:
+def slots_prefix(cluster: str) -> str:
     """The prefix of the nodes' reports on logical slots.  Read by commands."""
-    return f"{steward(cluster)}slots/"
+    return f"{steward_prefix(cluster)}slots/"
 
 
-def slots(cluster: str, node: str) -> str:
+def logical_slots(cluster: str, node: str) -> str:
     """The leader's logical slots, or those that would survive this standby's promotion.
 
     Written by its own steward alone.  Read by commands.
     """
-    return f"{all_slots(cluster)}{_name('node', node)}"
+    return f"{slots_prefix(cluster)}{_validate_name('node', node)}"
 
 
-def archived(cluster: str, node: str) -> str:
+def user_archive_progress(cluster: str, node: str) -> str:
     """The progress of a user's own archive_command on that node, when it last led.
 
     Written by its own steward alone.  Read by the stewards of the others.
     """
-    return f"{steward(cluster)}archived/{_name('node', node)}"
+    return f"{steward_prefix(cluster)}archived/{_validate_name('node', node)}"
 
 
-def wish(cluster: str, name: str) -> str:
+def duty_request(cluster: str, name: str) -> str:
     """An operator's request to a duty, such as a backup now.
 
     Written by the operator's command, also by a restore that needs the last changes stored.  Read
     by that steward, whose report says that it is done.
     """
-    return f"{steward(cluster)}wishes/{_name('duty', name)}"
+    return f"{steward_prefix(cluster)}wishes/{_validate_name('duty', name)}"
 
 
-def entry(cluster: str) -> str:
+def entry_prefix(cluster: str) -> str:
     """The prefix of the web entry's records.  Read by the stewards and the API."""
-    return f"{_ENTRY_ROOT}{_name('cluster', cluster)}/"
+    return f"{_ENTRY_ROOT}{_validate_name('cluster', cluster)}/"
 
 
 def entry_record(cluster: str, kind: str, node: str | None = None) -> str:
@@ -253,38 +253,38 @@ def entry_record(cluster: str, kind: str, node: str | None = None) -> str:
     One with a node's name is written by that node's steward alone.  The others are written by
     comparison with their revision: the wishes by the API, the rest by the holder of their duty.
     """
-    return _kind_and_node(entry(cluster), kind, node)
+    return _build_kind_node_key(entry_prefix(cluster), kind, node)
 
 
-def list_signed(cluster: str) -> tuple[str, ...]:
+def list_signed_keys(cluster: str) -> tuple[str, ...]:
     """The prefix and the keys that only a database node may write: see `signed.py`."""
-    wishes = (wish(cluster, each) for each in ("backups", "rehearsal", "flight", "drills"))
+    wishes = (duty_request(cluster, each) for each in ("backups", "rehearsal", "flight", "drills"))
     kinds = ("wishes", "dns", "certificate", "floating", "fault")
-    return (requests(cluster), *wishes, *(entry_record(cluster, each) for each in kinds))
+    return (requests_prefix(cluster), *wishes, *(entry_record(cluster, each) for each in kinds))
 
 
 def drill_history(cluster: str) -> str:
     """The results of drills.  Written in the transaction that ends a drill.  Read by commands."""
-    return f"{_DRILL_ROOT}{_name('cluster', cluster)}/history"
+    return f"{_DRILL_ROOT}{_validate_name('cluster', cluster)}/history"
 
 
-def drill_writers(cluster: str) -> str:
+def drill_writers_prefix(cluster: str) -> str:
     """The prefix of the writers' reports.  Written by the API during a drill, and read by it."""
-    return f"{_DRILL_ROOT}{_name('cluster', cluster)}/writers/"
+    return f"{_DRILL_ROOT}{_validate_name('cluster', cluster)}/writers/"
 
 
-def _kind_and_node(below: str, kind: str, node: str | None) -> str:
-    key = f"{below}{_name('kind', kind)}"
-    return key if node is None else f"{key}/{_name('node', node)}"
+def _build_kind_node_key(below: str, kind: str, node: str | None) -> str:
+    key = f"{below}{_validate_name('kind', kind)}"
+    return key if node is None else f"{key}/{_validate_name('node', node)}"
 
 
-def term_of(cluster: str, key: str) -> int | None:
-    """The term of a `history` key; None if it is another key."""
-    rest = key.removeprefix(histories(cluster))
+def parse_history_term(cluster: str, key: str) -> int | None:
+    """The term of a `term_history` key; None if it is another key."""
+    rest = key.removeprefix(history_prefix(cluster))
     return int(rest) if rest != key and rest.isascii() and rest.isdigit() else None
 
 
-def node_of(cluster: str, key: str) -> str | None:
-    """The node of a `members` key; None if it is another key."""
-    rest = key.removeprefix(members(cluster))
+def parse_member_node(cluster: str, key: str) -> str | None:
+    """The node of a `members_prefix` key; None if it is another key."""
+    rest = key.removeprefix(members_prefix(cluster))
     return rest if rest != key and NAME.fullmatch(rest) else None

@@ -4,11 +4,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from flightmode.errors import RecordUnreadable
-from flightmode.model.limits import LimitsReport
+from flightmode.model.resource_limits import LimitsReport
 from flightmode.store import codec
 
 
-def reports_in(answer: Mapping[str, Any] | None) -> tuple[LimitsReport, ...] | None:
+def decode_limit_reports(answer: Mapping[str, Any] | None) -> tuple[LimitsReport, ...] | None:
     """Return the reports.  None without an answer, or if this version can't read them."""
     if answer is None:
         return None

@@ -15,12 +15,12 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from typing import Protocol
 
-from flightmode.model.etcd_placement import Placement
-from flightmode.model.etcd_space import StoreRoom
+from flightmode.model.etcd_placement import EtcdLeaderLocation
+from flightmode.model.etcd_space import EtcdSpace
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class StoreEntry:
     """One key as read: its bytes and the revision of its last change (`mod_revision`)."""
 
     key: str
@@ -29,11 +29,11 @@ class Entry:
 
 
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class StoreSnapshot:
     """All entries under a prefix as of one store revision (one linearizable read)."""
 
     revision: int
-    entries: dict[str, Entry]
+    entries: dict[str, StoreEntry]
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +73,7 @@ class Txn:
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class StoreChange:
     """Something under a watched prefix changed (value None: the key was deleted)."""
 
     key: str
@@ -84,7 +84,7 @@ class Change:
 class Store(Protocol):
     """A linearizable key-value store."""
 
-    async def read(self, prefix: str) -> Snapshot:
+    async def read(self, prefix: str) -> StoreSnapshot:
         """Everything under `prefix`, linearizably.  Raises StoreUnknown within the deadline."""
 
     async def commit(self, compares: tuple[Compare, ...], ops: tuple[Op, ...]) -> Txn:
@@ -93,7 +93,7 @@ class Store(Protocol):
         Never repeats a request whose outcome is unknown: raises StoreUnknown instead.
         """
 
-    def watch(self, prefix: str, from_revision: int) -> AsyncIterator[tuple[Change, ...]]:
+    def watch(self, prefix: str, from_revision: int) -> AsyncIterator[tuple[StoreChange, ...]]:
         """Changes under `prefix` from `from_revision` on, without end.
 
         Survives reconnects by resuming at the last revision + 1.  After a compaction
@@ -122,7 +122,7 @@ def check_txn(compares: tuple[Compare, ...], ops: tuple[Op, ...]) -> None:
         raise ValueError("a key must not be empty")
 
 
-class Voting(Protocol):
+class VoterHealth(Protocol):
     """The health of etcd's voting members."""
 
     async def well(self) -> tuple[str, ...]:
@@ -134,27 +134,27 @@ class Voting(Protocol):
         """
 
 
-class Upkeep(Protocol):
+class StoreMaintenance(Protocol):
     """Makes room in the store.  Each call may be repeated.  Raises StoreError."""
 
-    async def look(self) -> StoreRoom:
+    async def measure_sizes(self) -> EtcdSpace:
         """Return the members' current sizes.  A member that doesn't answer causes no error."""
 
-    async def forget(self) -> None:
+    async def compact(self) -> None:
         """Drop every revision but the current one.  A watch that is further back gets a gap."""
 
     async def defragment(self, node: str) -> None:
         """Defragment that node's member, which answers no requests meanwhile."""
 
-    async def reopen(self) -> None:
+    async def clear_quota_alarms(self) -> None:
         """Accept writes again, after a member was full."""
 
 
-class Placing(Protocol):
+class StoreLeaderPlacement(Protocol):
     """Finds and moves the store's own leader.  Raises StoreError if no member answers."""
 
-    async def look(self) -> Placement:
+    async def find_leader(self) -> EtcdLeaderLocation:
         """Return which member leads now.  A member that doesn't answer causes no error."""
 
-    async def move(self, node: str) -> None:
+    async def move_leader(self, node: str) -> None:
         """Make that node's member lead.  Safe to repeat; an unknown outcome is harmless."""

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from flightmode.store import codec
-from flightmode.store.port import Entry
+from flightmode.store.port import StoreEntry
 
 if TYPE_CHECKING:
     from cryptography.fernet import MultiFernet
@@ -37,7 +37,7 @@ def strip_signature(value: bytes) -> bytes:
     return _SIGNATURE.sub(b"}", value)
 
 
-def is_authentic(secrets: Sequence[str], entry: Entry) -> bool:
+def is_authentic(secrets: Sequence[str], entry: StoreEntry) -> bool:
     """Whether a holder of one of these secrets has written this entry, at this key and time."""
     found = _SIGNATURE.search(entry.value)
     if found is None:
@@ -48,7 +48,7 @@ def is_authentic(secrets: Sequence[str], entry: Entry) -> bool:
     return is_timely and any(hmac.compare_digest(each, found[2]) for each in macs)
 
 
-def seal_certificate(secret: str, record: bytes) -> bytes:
+def encrypt_certificate_keys(secret: str, record: bytes) -> bytes:
     """Encrypt the private keys of a `Certificate`, if it asks for that."""
     data = json.loads(record)
     if not data.get("is_sealed"):
@@ -58,7 +58,7 @@ def seal_certificate(secret: str, record: bytes) -> bytes:
     return codec.dump_data(data)
 
 
-def mark_exposed(record: bytes) -> bytes | None:
+def mark_keys_exposed(record: bytes) -> bytes | None:
     """Void an unsigned `Certificate`'s claim that its keys are secret.  None: it is no record."""
     try:
         data = json.loads(record)
@@ -67,8 +67,8 @@ def mark_exposed(record: bytes) -> bytes | None:
         return None
 
 
-def open_certificate(secrets: Sequence[str], record: bytes) -> bytes | None:
-    """The opposite of `seal_certificate`.  None: none of these secrets opens it."""
+def decrypt_certificate_keys(secrets: Sequence[str], record: bytes) -> bytes | None:
+    """The opposite of `encrypt_certificate_keys`.  None: none of these secrets opens it."""
     if b'"sealed":' not in record:
         return record
     from cryptography.fernet import InvalidToken

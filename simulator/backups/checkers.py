@@ -3,17 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from simulator.backups.facts import (
-    Audited,
-    Awaited,
-    Expired,
-    Fact,
-    FirstWrite,
-    Promoted,
-    Raised,
-    Restore,
-    Settled,
-)
+from simulator.backups.facts import Audited, Awaited, Expired, Fact, FirstWrite, Promoted, Raised, Restore, Settled
 from simulator.checkers.checker import Violation
 
 _FRESH_S: Final = 90.0
@@ -132,9 +122,5 @@ CHECKERS: Final = {
 
 def check(facts: Sequence[Fact]) -> list[Violation]:
     """Return all violations, the earliest first."""
-    found = (
-        Violation(fact.at_s, rule, what)
-        for rule, checker in CHECKERS.items()
-        for fact, what in checker(facts)
-    )
+    found = (Violation(fact.at_s, rule, what) for rule, checker in CHECKERS.items() for fact, what in checker(facts))
     return sorted(found, key=lambda each: each.at_s)

@@ -8,25 +8,25 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final, TypeVar
 
-from flightmode.api.routes.backups import Backups, backups_of
-from flightmode.backup import due
-from flightmode.decide.timeline import next_timeline
-from flightmode.model.archive import (
+from flightmode.api.routes.backups import Backups, build_backups_answer
+from flightmode.backup import schedule as due
+from flightmode.decide.next_timeline import next_timeline
+from flightmode.model.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
-    Backup,
     BackupKind,
+    BaseBackup,
     RehearsalReport,
     WalReport,
 )
-from flightmode.model.cluster import ClusterState, Mode
+from flightmode.model.cluster_state import ClusterState, CommitMode
 from flightmode.model.stanza import Ancestry
 from flightmode.steward.backups import archive_from_standby, base_backup, retain_wal
-from flightmode.steward.backups.archive_wal import KeepArchive
-from flightmode.steward.backups.rehearsal import Rehearse
-from flightmode.steward.duty import Duty, Where
-from flightmode.steward.loop import Clocks, Steward
+from flightmode.steward.backups.archive_wal import WalArchiveDuty
+from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
+from flightmode.steward.duty import Duty, DutyPlacement
+from flightmode.steward.loop import Steward, StewardClocks
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.backups import wal
@@ -96,7 +96,7 @@ class Cluster:
         world, data = self.world, self.leader.data
         self.term += 1
         self.awaits_standby, timeline = False, data.history.timeline
-        state = ClusterState(data.system, self.term, self.leader.name, Mode.SOLO, (), 0, "", 0.0)
+        state = ClusterState(data.system, self.term, self.leader.name, CommitMode.SOLO, (), 0, "", 0.0)
         self.etcd.commit((), (Put(keys.state(NAME), codec.dump(state)),))
         if drops_commits:
             self.ledger.moments.append(Moment(world.wall_s(), data.commits, 0, timeline))
@@ -111,9 +111,7 @@ class Cluster:
         self.leader, self.other = self.other, self.leader
         stored, data = self.report(WalReport, ARCHIVE_DUTY), self.leader.data
         used = [] if stored is None or stored.lineage is None else [stored.lineage.highest]
-        self._reserved = next_timeline(
-            data.history.timeline, used, drops_commits=forced, reserved=self._reserved
-        )
+        self._reserved = next_timeline(data.history.timeline, used, drops_commits=forced, reserved=self._reserved)
         data.promote(self._reserved)
         self.boot(self.leader, primary=True)
         self.other.is_passed_over = forced
@@ -191,7 +189,7 @@ class Cluster:
             return
         world = self.world
         process = node.steward = Process(world)
-        store, clocks = Etcd(process, self, node), Clocks(world.now_s, world.wall_s)
+        store, clocks = Etcd(process, self, node), StewardClocks(world.now_s, world.wall_s)
         steward = Steward(node.name, NAME, store, self._duties(process, node), clocks)
 
         async def run() -> None:
@@ -212,38 +210,53 @@ class Cluster:
     def _duties(self, process: Process, node: Node) -> tuple[Duty, ...]:
         """Build the duties as `daemon/backup_duties.py` does."""
         plan, server, archive = self.world.plan, Server(process, node), Storage(process, self, node)
-        keep = KeepArchive(server, archive, Copy(), self.world.wall_s, _ARCHIVE_EVERY_S)
-        schedule = due.Plan(plan.full_every_s, plan.every_s, plan.keep_full)
-        back_up = base_backup.BackUp(server, archive, schedule)
-        rehearse = Rehearse(archive, Copy(), plan.rehearse_every_s)
-        lend, urgent = archive_from_standby.LendWal(server, archive), back_up.is_proving
+        keep = WalArchiveDuty(server, archive, Copy(), self.world.wall_s, _ARCHIVE_EVERY_S)
+        schedule = due.BackupSchedule(plan.full_every_s, plan.every_s, plan.keep_full)
+        back_up = base_backup.BaseBackupDuty(server, archive, schedule)
+        rehearse = RehearsalDuty(archive, Copy(), plan.rehearse_every_s)
+        lend, urgent = (
+            archive_from_standby.StandbyArchiveDuty(server, archive),
+            back_up.is_awaiting_proof,
+        )
         return (
-            Duty(REHEARSAL_DUTY, Where.STANDBY, 15.0, rehearse.work),
-            Duty(ARCHIVE_DUTY, Where.LEADER, 5.0, keep.work, alone=keep.alone, urgent=urgent),
-            Duty(BACKUP_DUTY, Where.LEADER, 5.0, back_up.work, urgent=urgent),
-            Duty(base_backup.HURRY, Where.EVERYWHERE, 5.0, back_up.hurry),
-            Duty(retain_wal.NAME, Where.EVERYWHERE, 10.0, retain_wal.HoldWal(server).work),
-            Duty(archive_from_standby.NAME, Where.EVERYWHERE, 5.0, lend.work),
+            Duty(REHEARSAL_DUTY, DutyPlacement.STANDBY, 15.0, rehearse.work),
+            Duty(
+                ARCHIVE_DUTY,
+                DutyPlacement.LEADER,
+                5.0,
+                keep.work,
+                alone=keep.work_without_etcd,
+                urgent=urgent,
+            ),
+            Duty(BACKUP_DUTY, DutyPlacement.LEADER, 5.0, back_up.work, urgent=urgent),
+            Duty(base_backup.HURRY, DutyPlacement.EVERYWHERE, 5.0, back_up.checkpoint_if_urgent),
+            Duty(
+                retain_wal.NAME,
+                DutyPlacement.EVERYWHERE,
+                10.0,
+                retain_wal.RetainWalDuty(server).work,
+            ),
+            Duty(archive_from_standby.NAME, DutyPlacement.EVERYWHERE, 5.0, lend.work),
         )
 
     # -------------------------------------------------------------- observations
 
     def report(self, kind: type[T], duty: str) -> T | None:
-        key = keys.report(NAME, duty)
-        return codec.load_at(kind, self.etcd.snapshot(key), key)
+        key = keys.duty_report(NAME, duty)
+        return codec.load_from_snapshot(kind, self.etcd.snapshot(key), key)
 
     async def offer(self) -> Backups:
         """Return what `backup list` shows."""
         if self._offer is None or self._offer[0] != self.etcd.revision:
-            found = await backups_of(MemoryStore(self.etcd), NAME, self.world.wall_s())
+            found = await build_backups_answer(MemoryStore(self.etcd), NAME, self.world.wall_s())
             self._offer = (self.etcd.revision, found)
         return self._offer[1]
 
-    def backups(self, data: Data | None = None) -> list[Backup]:
+    def backups(self, data: Data | None = None) -> list[BaseBackup]:
         """Return the stored backups that lead to `data`, which by default is the leader's."""
         history = (data or self.leader.data).history
         stored = (each.backup for each in self.stanza.repository.copies)
-        return [each for each in stored if history.contains(each.timeline, each.stop)]
+        return [each for each in stored if history.contains_position(each.timeline, each.stop)]
 
     def note_expiry(self, node: Node, labels: tuple[str, ...]) -> None:
         """Record an expiry.  It may have begun just before the cluster left a history."""
@@ -264,9 +277,7 @@ class Cluster:
         period_s = (plan.keep_full - 1) * plan.full_every_s
         now_s, (label, since_s) = self.world.now_s(), self._note_rehearsal()
         rehearsed = label if now_s - since_s > _NOTICED_S else None
-        self.world.facts.append(
-            Expired(now_s, labels, len(proven), plan.keep_full, rehearsed, span_s, period_s)
-        )
+        self.world.facts.append(Expired(now_s, labels, len(proven), plan.keep_full, rehearsed, span_s, period_s))
         self.world.tell(f"{self.name}: {labels} expired")
 
     def _note_rehearsal(self) -> tuple[str | None, float]:
@@ -283,12 +294,7 @@ class Cluster:
             self._note_rehearsal()
             node, number = self.leader, self.leader.data.position // SIZE - 1
             hindered = world.has(*STORAGE_FAULTS, f"steward_away {node.name}")
-            if (
-                hindered
-                or before is None
-                or before[0] is not node.steward
-                or before[1] != self.term
-            ):
+            if hindered or before is None or before[0] is not node.steward or before[1] != self.term:
                 waiting, before = [], (node.steward, self.term)
                 continue
             name = node.data.name(number)

@@ -33,9 +33,7 @@ class Ledger:
     def commit(self, wall_s: float, number: int, *, acknowledged: bool) -> None:
         last, bit = self.moments[-1], 1 << number
         sure, unknown = (bit, 0) if acknowledged else (0, bit)
-        self.moments.append(
-            Moment(wall_s, last.acknowledged | sure, last.unknown | unknown, last.era)
-        )
+        self.moments.append(Moment(wall_s, last.acknowledged | sure, last.unknown | unknown, last.era))
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,10 +13,17 @@ from flightmode.errors import (
     StoreReadOnly,
     StoreUnknown,
 )
-from flightmode.model.archive import Backup, BackupKind, Contents, Lineage, StoredFile, Trial
+from flightmode.model.backup_archive import (
+    BackupKind,
+    BaseBackup,
+    Lineage,
+    RepositoryContents,
+    StorageTrial,
+    StoredFile,
+)
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.wal.retention import Replayed, Written
-from flightmode.store.port import Compare, Op, Snapshot, Txn
+from flightmode.postgres.wal.retention import WalReplayPosition, WalWritePosition
+from flightmode.store.port import Compare, Op, StoreSnapshot, Txn
 from simulator.backups import wal
 from simulator.backups.facts import FirstWrite
 from simulator.backups.files import directory
@@ -38,7 +45,7 @@ _TIMEOUT_S: Final = 20.0
 
 
 class Server:
-    """A node's PostgreSQL.  It stands in for `Archiving`."""
+    """A node's PostgreSQL.  It stands in for `LocalWal`."""
 
     def __init__(self, process: Process, node: "Node", delay_s: float = 0.02) -> None:
         self._process, self._node, self._delay_s = process, node, delay_s
@@ -57,23 +64,23 @@ class Server:
         content = self._node.data.files.get(name)
         return None if content is None else hashlib.sha1(content).hexdigest()
 
-    async def written(self) -> Written | None:
+    async def read_wal_position(self) -> WalWritePosition | None:
         data = await self._data()
         if not self._node.is_primary:
             return None
         settled = None if data.waits else str(data.xid)
         position, since_s = Lsn(data.position), self._node.since_wall_s
-        return Written(data.system, position, data.history, SIZE, settled, 10.0, since_s)
+        return WalWritePosition(data.system, position, data.history, SIZE, settled, 10.0, since_s)
 
-    async def replayed(self) -> Replayed | None:
+    async def read_replay_position(self) -> WalReplayPosition | None:
         data = await self._data()
-        return None if self._node.is_primary else Replayed(Lsn(data.position), SIZE)
+        return None if self._node.is_primary else WalReplayPosition(Lsn(data.position), SIZE)
 
-    async def hold(self, since: Lsn) -> None:
+    async def retain_wal(self, since: Lsn) -> None:
         data = await self._data()
         data.slot = max(data.redo if data.slot is None else data.slot, min(since, data.position))
 
-    async def release(self) -> None:
+    async def release_wal(self) -> None:
         (await self._data()).slot = None
 
     async def finish_segment(self) -> str:
@@ -88,7 +95,7 @@ class Server:
     async def checkpoint(self) -> None:
         (await self._data(writes=True)).checkpoint()
 
-    async def backup_waits(self) -> bool:
+    async def is_backup_waiting(self) -> bool:
         return False
 
 
@@ -104,7 +111,7 @@ class Etcd(MemoryStore):
         if self._world.has("etcd_away") or (self._node is not None and self._node.is_cut_off):
             raise StoreUnknown("etcd does not answer")
 
-    async def read(self, prefix: str) -> Snapshot:
+    async def read(self, prefix: str) -> StoreSnapshot:
         await self._travel()
         return await super().read(prefix)
 
@@ -121,9 +128,7 @@ class Etcd(MemoryStore):
 class Storage:
     """A client of a cluster's stanza.  It adds the faults to `MemoryArchive`."""
 
-    def __init__(
-        self, process: Process, cluster: "Cluster", node: "Node", *, is_spared: bool = False
-    ) -> None:
+    def __init__(self, process: Process, cluster: "Cluster", node: "Node", *, is_spared: bool = False) -> None:
         """`is_spared`: no fault of the connection hits this client, and it never waits."""
         self._process, self._cluster, self._node = process, cluster, node
         self._world, self._is_spared, self._stanza = process.world, is_spared, cluster.stanza
@@ -152,8 +157,8 @@ class Storage:
             raise ArchiveUnreachable("the answer of the backup storage is lost")
         return result
 
-    async def try_out(self) -> Trial:
-        return await self._ask(self._real.try_out)
+    async def check_read_write(self) -> StorageTrial:
+        return await self._ask(self._real.check_read_write)
 
     async def prepare(self) -> None:
         cluster, self.prepared = self._cluster, False
@@ -163,33 +168,33 @@ class Storage:
         await self._ask(self._real.prepare)
         self.prepared = True
 
-    async def contents(self) -> Contents:
-        return await self._ask(self._real.contents)
+    async def read_contents(self) -> RepositoryContents:
+        return await self._ask(self._real.read_contents)
 
-    async def segments(self, folder: str = "") -> dict[str, StoredFile]:
-        return await self._ask(self._real.segments, folder)
+    async def list_segments(self, folder: str = "") -> dict[str, StoredFile]:
+        return await self._ask(self._real.list_segments, folder)
 
-    async def history(self, timeline: int) -> str:
-        return await self._ask(self._real.history, timeline)
+    async def read_timeline_history(self, timeline: int) -> str:
+        return await self._ask(self._real.read_timeline_history, timeline)
 
-    async def lineage(self) -> Lineage | None:
-        return await self._ask(self._real.lineage)
+    async def read_lineage(self) -> Lineage | None:
+        return await self._ask(self._real.read_lineage)
 
-    async def record(self, lineage: Lineage) -> None:
-        await self._ask(self._real.record, lineage)
+    async def store_lineage(self, lineage: Lineage) -> None:
+        await self._ask(self._real.store_lineage, lineage)
 
-    async def push(self, path: Path) -> None:
+    async def push_segment(self, path: Path) -> None:
         await self._ask(self._push, path)
 
     async def _push(self, path: Path) -> None:
-        await self._real.push(path)
+        await self._real.push_segment(path)
         self._stanza.ever.add(path.name)
 
-    async def fetch(self, name: str, into: Path, checksum: str | None = None) -> None:
-        await self._ask(self._real.fetch, name, into, checksum)
+    async def fetch_segment(self, name: str, into: Path, checksum: str | None = None) -> None:
+        await self._ask(self._real.fetch_segment, name, into, checksum)
 
-    async def size(self) -> int:
-        return await self._ask(self._real.size)
+    async def total_bytes(self) -> int:
+        return await self._ask(self._real.total_bytes)
 
     async def restore(self, into: Path, backup: str, *, over: bool = False) -> None:
         repository = self._stanza.repository
@@ -198,17 +203,17 @@ class Storage:
                 self.met_fault = True
         await self._ask(self._real.restore, into, backup)
 
-    async def expire(self, labels: Sequence[str]) -> None:
+    async def expire_backups(self, labels: Sequence[str]) -> None:
         await self._ask(self._expire, labels)
 
     async def _expire(self, labels: Sequence[str]) -> None:
-        await self._real.expire(labels)
+        await self._real.expire_backups(labels)
         self._cluster.note_expiry(self._node, tuple(labels))
 
     async def back_up(self, kind: BackupKind, spread_s: float | None = None) -> None:
         node, world = self._node, self._world
         began_s, life = world.wall_s() // 1, (node.starts, True, True)
-        await self._ask(self._real.contents)
+        await self._ask(self._real.read_contents)
         if (node.starts, node.runs, node.is_primary) != life:
             raise BackupCutShort("the server is down, or in recovery")
         data = node.data
@@ -222,7 +227,7 @@ class Storage:
         image.least, image.damaged = data.position, data.damaged
         data.switch()
         places = (Lsn(image.redo), Lsn(image.least), 1, 1, image.timeline, image.damaged)
-        await self._ask(self._add, Backup("", kind, began_s, world.wall_s() // 1, *places), image)
+        await self._ask(self._add, BaseBackup("", kind, began_s, world.wall_s() // 1, *places), image)
 
-    async def _add(self, backup: Backup, image: Image) -> None:
+    async def _add(self, backup: BaseBackup, image: Image) -> None:
         self._world.tell(f"stored {self._stanza.repository.add(backup, image.files())}")

@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from flightmode.errors import MomentUnreachable, PostgresCommandFailed, PostgresError
-from flightmode.model.archive import Commit, Replay, Segment, Target
+from flightmode.model.backup_archive import RecoveryOutcome, RecoveryTarget, WalCommit, WalSegment
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History, file_name, parse
+from flightmode.model.timeline import TimelineHistory, history_file_name, parse_history_file
 from simulator.backups import wal
 from simulator.backups.files import directory
 from simulator.backups.wal import SIZE, STEP, Data
@@ -76,31 +76,31 @@ class Copy:
         self.half_dropped = False
         self.met_damaged_record = False
 
-    async def make_room(self) -> None:
+    async def reset_directories(self) -> None:
         for each in (self._restored, self._fetched, self._pg_wal):
             each.clear()
         self._image, self.data, self.half_dropped = None, None, False
 
-    remove = make_room
+    remove = reset_directories
 
-    def check_room(self, needed: int) -> None:
+    def check_free_space(self, needed: int) -> None:
         """The disk is never full."""
 
-    def check_apart(self, wall_s: float | None) -> None:
+    def check_tablespace_clash(self, wall_s: float | None) -> None:
         """There are no tablespaces."""
 
-    async def with_room(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run_with_disk_guard(self, work: Coroutine[Any, Any, T]) -> T:
         return await work
 
-    async def commits(self, segment: Path) -> list[Commit]:
+    async def read_commits(self, segment: Path) -> list[WalCommit]:
         return wal.commits_in(self._fetched.pop(segment.name))
 
-    async def look_through(self) -> None:
+    async def verify_all_data(self) -> None:
         assert self.data is not None
         if self.data.damaged:
             raise PostgresCommandFailed("pg_checksums: checksum verification failed")
 
-    async def replay(self, target: Target, serve: Serve) -> Replay:
+    async def replay(self, target: RecoveryTarget, serve: Serve) -> RecoveryOutcome:
         assert self.data is None, "a server that was promoted can't recover again"
         image = self._image = self._image or Image.read(self._restored)
         history = await self._history(target.timeline, serve)
@@ -111,41 +111,39 @@ class Copy:
             pass
         if redo.at_target and redo.position < image.least:
             raise MomentUnreachable("there is no backup from before that moment")
-        if not redo.at_target and (
-            redo.position < image.least or target != Target(target.timeline)
-        ):
+        if not redo.at_target and (redo.position < image.least or target != RecoveryTarget(target.timeline)):
             if redo.position > image.least:
                 # Another recovery continues from a restartpoint, which may lie after each commit.
                 image.redo, image.least = redo.previous, redo.position
                 image.timeline = _timeline_at(history, image.least - 1)
-            return Replay(None, redo.last_commit_wall_s)
+            return RecoveryOutcome(None, redo.last_commit_wall_s)
         timeline = target.timeline + 1
-        while await serve(file_name(timeline)) is not None:
+        while await serve(history_file_name(timeline)) is not None:
             timeline += 1
         data = Data(image.system, history, redo.position, image.commits, dict(self._pg_wal))
         data.redo, data.slot, data.damaged = redo.position, redo.position, image.damaged
         data.promote(timeline, redo.last, "before then" if redo.at_target else "no target")
         self.data = data
         dropped = ("shop",) if self.half_dropped else ()
-        return Replay(Lsn(redo.position), redo.last_commit_wall_s, dropped)
+        return RecoveryOutcome(Lsn(redo.position), redo.last_commit_wall_s, dropped)
 
-    async def _history(self, timeline: int, serve: Serve) -> History:
+    async def _history(self, timeline: int, serve: Serve) -> TimelineHistory:
         if timeline == 1:
-            return History(1)
-        text = await serve(file_name(timeline))
+            return TimelineHistory(1)
+        text = await serve(history_file_name(timeline))
         if not isinstance(text, str):
             raise PostgresError(f"recovery target timeline {timeline} does not exist")
-        self._pg_wal[file_name(timeline)] = text.encode()
-        return parse(timeline, text)
+        self._pg_wal[history_file_name(timeline)] = text.encode()
+        return parse_history_file(timeline, text)
 
-    async def _next_file(self, redo: _Redo, history: History, serve: Serve) -> bool:
+    async def _next_file(self, redo: _Redo, history: TimelineHistory, serve: Serve) -> bool:
         """Get the segment of `redo.position`, from the archive or else from pg_wal."""
         number = redo.position // SIZE
         begins = (0, *(each.end // SIZE for each in history.ancestors))
         for timeline, begin in zip(history.timelines[::-1], begins[::-1], strict=True):
             if timeline < redo.timeline or number < begin:
                 continue
-            name = Segment(timeline, number).name(SIZE)
+            name = WalSegment(timeline, number).file_name(SIZE)
             found = await serve(name)
             if found is not None:
                 assert not isinstance(found, str)
@@ -155,7 +153,7 @@ class Copy:
                 return True
         return False
 
-    def _apply(self, redo: _Redo, image: Image, target: Target) -> bool:
+    def _apply(self, redo: _Redo, image: Image, target: RecoveryTarget) -> bool:
         """Replay one segment.  Return whether the recovery needs the next one."""
         end = (redo.position // SIZE + 1) * SIZE
         for lsn, kind, number, wall_s in wal.records(redo.last):
@@ -178,7 +176,7 @@ class Copy:
         return redo.position == end
 
 
-def _timeline_at(history: History, lsn: int) -> int:
+def _timeline_at(history: TimelineHistory, lsn: int) -> int:
     """Return the timeline of an LSN, as tliOfPointInHistory does."""
     begins = (0, *(each.end for each in history.ancestors))
     return max(x for x, begin in zip(history.timelines, begins, strict=True) if begin <= lsn)

@@ -5,9 +5,9 @@ They skip no timeline number after a restore, and let a copy of the cluster writ
 
 from dataclasses import replace
 
-from flightmode.backup.recovery import plan
+from flightmode.backup.restore_plan import plan_restore
 from flightmode.errors import ArchiveError
-from flightmode.model.archive import BackupKind
+from flightmode.model.backup_archive import BackupKind
 from flightmode.repository.catalog import read_catalog
 from flightmode.steward.backups.recover import Recoverer
 from simulator.backups.cluster import Cluster
@@ -57,7 +57,7 @@ async def restore(cluster: Cluster, wall_s: float | None) -> Data | None:
     store_wal(cluster, cluster.leader.data)
     try:
         catalog = await read_catalog(archive, cluster.leader.data.history)
-        recovery = replace(plan(catalog, wall_s), taken=catalog.lineage.highest)
+        recovery = replace(plan_restore(catalog, wall_s), taken=catalog.lineage.highest)
         await Recoverer(archive, copy, cluster.world.tell).recover(recovery)
     except ArchiveError:
         return None

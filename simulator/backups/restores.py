@@ -7,10 +7,10 @@ from typing import Any, Final, cast
 
 from flightmode.api.routes.backups import Backups
 from flightmode.errors import FlightmodeError
-from flightmode.model.archive import Segment, segment_at
+from flightmode.model.backup_archive import WalSegment, segment_in_history
 from flightmode.model.lsn import Lsn
-from flightmode.operations.backups.end_marker import have_marked, reported_lineage
-from flightmode.operations.backups.restore import Restoring
+from flightmode.operations.backups.marker_commit import read_reported_lineage, request_marker_commit
+from flightmode.operations.backups.restore import NodeRestore
 from simulator.backups import wal
 from simulator.backups.cluster import NAME, Cluster, Node
 from simulator.backups.facts import Moment, Restore
@@ -42,17 +42,15 @@ async def restore(
         Storage(process, cluster, node, is_spared=is_spared),
         Etcd(process, cluster, None),
     )
-    doing = Restoring(archive, cast(Any, Server(process, node, 0.0)), cast(Any, copy), _ignore)
+    doing = NodeRestore(archive, cast(Any, Server(process, node, 0.0)), cast(Any, copy), _ignore)
     if where != "outside":
-        mark = partial(have_marked, store, NAME) if where == "asking" else None
-        doing = replace(
-            doing, stored_s=30.0, mark=mark, reported=partial(reported_lineage, store, NAME)
-        )
+        mark = partial(request_marker_commit, store, NAME) if where == "asking" else None
+        doing = replace(doing, stored_s=30.0, mark=mark, reported=partial(read_reported_lineage, store, NAME))
     offer, term = await _offer(cluster, where), cluster.term
     excused = bool(cluster.stanza.unseen)
     stored, error = dict(cluster.stanza.repository.stored) if wall_s is None else {}, ""
     try:
-        await doing.bring_up(wall_s if before is None else None, before)
+        await doing.start_scratch_server(wall_s if before is None else None, before)
     except FlightmodeError as failure:
         error = failure.message
     excused |= bool(cluster.stanza.unseen)
@@ -95,9 +93,7 @@ def _has(offer: Backups | None, wall_s: float | None) -> bool:
     return wall_s is not None and any(x.from_wall_s <= wall_s <= x.to_wall_s for x in spans)
 
 
-def _newest(
-    cluster: Cluster, data: Data | None, offer: Backups | None, stored: dict[str, Any]
-) -> Moment:
+def _newest(cluster: Cluster, data: Data | None, offer: Backups | None, stored: dict[str, Any]) -> Moment:
     """Return the moment that a restore of the newest one is held to.
 
     It is no older than the newest offered moment, or than any stored commit of its history.
@@ -105,10 +101,10 @@ def _newest(
     ledger, least_s = cluster.ledger, (offer and offer.newest_wall_s) or 0.0
     if data is None:
         return ledger.moments[-1]
-    history = data.history.up_to(data.history.ancestors[-1].timeline)
+    history = data.history.truncate_at(data.history.ancestors[-1].timeline)
     for name, (content, _) in stored.items():
-        segment = Segment.parse(name, SIZE) if len(name) == 24 else None
-        if segment is not None and segment == segment_at(history, segment.number, SIZE):
+        segment = WalSegment.parse(name, SIZE) if len(name) == 24 else None
+        if segment is not None and segment == segment_in_history(history, segment.number, SIZE):
             for _, _, number, wall_s in wal.records(content):
                 if number and not cluster.world.strangers >> number & 1:
                     least_s = max(least_s, wall_s)

@@ -3,8 +3,8 @@
 from random import Random
 from typing import Final
 
-from flightmode.backup.stanzas import born_from
-from flightmode.model.archive import (
+from flightmode.backup.stanzas import new_cluster_ancestry
+from flightmode.model.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
@@ -13,8 +13,8 @@ from flightmode.model.archive import (
     RehearsalRequest,
     WalReport,
 )
-from flightmode.model.stanza import Birth
-from flightmode.model.timeline import History
+from flightmode.model.stanza import ClusterOrigin
+from flightmode.model.timeline import TimelineHistory
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.backups import released, restores, wal
@@ -36,7 +36,7 @@ class Steps:
 
     def __init__(self, world: World) -> None:
         self._world, self._sleep, self._draw = world, world.loop.sleep, Random(0)
-        self.cluster = Cluster(world, (Birth(NAME),), Data("1", History(1), SIZE, redo=SIZE))
+        self.cluster = Cluster(world, (ClusterOrigin(NAME),), Data("1", TimelineHistory(1), SIZE, redo=SIZE))
         self.others: list[Cluster] = []
         """The lost clusters, and the second ones."""
         self._reported: set[str] = set()
@@ -89,7 +89,7 @@ class Steps:
         self._ask(BACKUP_DUTY, BackupRequest(str(self._world.now_s()), kind, "ann"))
 
     def _ask(self, duty: str, wish: object) -> None:
-        self.cluster.etcd.commit((), (Put(keys.wish(NAME, duty), codec.dump(wish)),))
+        self.cluster.etcd.commit((), (Put(keys.duty_request(NAME, duty), codec.dump(wish)),))
 
     # -------------------------------------------------------------- damage
 
@@ -198,9 +198,7 @@ class Steps:
         listed = {each.label for each in (await cluster.offer()).backups}
         if is_done and broken & listed:
             self._world.facts.append(Audited(self._world.now_s(), ("listed backup",), ()))
-        await self._judge_alarms(
-            unreadable=is_same and is_done and any(not repository.can_restore(x) for x in good)
-        )
+        await self._judge_alarms(unreadable=is_same and is_done and any(not repository.can_restore(x) for x in good))
 
     async def _judge_alarms(self, *, unreadable: bool = False) -> None:
         cluster, repository = self.cluster, self.cluster.stanza.repository
@@ -320,7 +318,7 @@ class Steps:
         data.switch()
         data = data.clone()
         data.system = str(world.clusters + 1)
-        return Cluster(world, born_from(parent.ancestry, world.wall_s(), 0.0, wall_s), data)
+        return Cluster(world, new_cluster_ancestry(parent.ancestry, world.wall_s(), 0.0, wall_s), data)
 
     async def second_cluster(self) -> None:
         second = await self._from_backups(self.cluster)

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Final
 
-from flightmode.model.archive import Commit, Segment, segment_at
+from flightmode.model.backup_archive import WalCommit, WalSegment, segment_in_history
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History, Switch, file_name, text_of
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch, history_file_name, render_history_file
 
 SIZE: Final = 1 << 20
 STEP: Final = SIZE // 8
@@ -32,14 +32,14 @@ def records(content: bytes) -> tuple[Record, ...]:
     return tuple(_RECORD.iter_unpack(content))
 
 
-def commits_in(content: bytes) -> list[Commit]:
+def commits_in(content: bytes) -> list[WalCommit]:
     """Return what pg_waldump shows: the commits before the first damaged record."""
     found = []
     for lsn, kind, _, wall_s in records(content):
         if kind == DAMAGED:
             break
         if kind == COMMIT:
-            found.append(Commit(Lsn(lsn), wall_s))
+            found.append(WalCommit(Lsn(lsn), wall_s))
     return found
 
 
@@ -55,7 +55,7 @@ class Data:
     """One server's data directory."""
 
     system: str
-    history: History
+    history: TimelineHistory
     position: int
     commits: int = 0
     files: dict[str, bytes] = field(default_factory=dict)
@@ -72,11 +72,11 @@ class Data:
 
     def name(self, number: int) -> str:
         """Return the file name of a segment of this history."""
-        return segment_at(self.history, number, SIZE).name(SIZE)
+        return segment_in_history(self.history, number, SIZE).file_name(SIZE)
 
     def write(self, kind: int, number: int = 0, wall_s: float = 0.0) -> None:
         """Append a record."""
-        name = Segment(self.history.timeline, self.position // SIZE).name(SIZE)
+        name = WalSegment(self.history.timeline, self.position // SIZE).file_name(SIZE)
         record = _RECORD.pack(self.position, kind, number, wall_s)
         self.files[name] = self.files.get(name, b"") + record
         self.position += SIZE - self.position % SIZE if kind == SWITCH else STEP
@@ -104,17 +104,17 @@ class Data:
             self.slot = None
         self.redo, first = redo, min(redo, redo if self.slot is None else self.slot) // SIZE
         for name in [each for each in self.files if len(each) == 24]:
-            if Segment.parse(name, SIZE).number < first:
+            if WalSegment.parse(name, SIZE).number < first:
                 del self.files[name]
 
     def promote(self, timeline: int, last: bytes | None = None, reason: str = "switch") -> None:
         """Begin a timeline.  Its first segment starts with a copy of the `last` one."""
         number, parent = self.position // SIZE, self.history
         last = self.files.get(self.name(number), b"") if last is None else last
-        switch = Switch(parent.timeline, Lsn(self.position))
-        self.history = History(timeline, (*parent.ancestors, switch))
-        text = f"{text_of(parent)}{switch.timeline}\t{switch.end}\t{reason}\n"
-        self.files[file_name(timeline)] = text.encode()
+        switch = TimelineSwitch(parent.timeline, Lsn(self.position))
+        self.history = TimelineHistory(timeline, (*parent.ancestors, switch))
+        text = f"{render_history_file(parent)}{switch.timeline}\t{switch.end}\t{reason}\n"
+        self.files[history_file_name(timeline)] = text.encode()
         self.files[self.name(number)] = last[: self.position % SIZE // STEP * _RECORD.size]
         self.follower, self.waits = None, False
         self.write(OTHER)
@@ -134,7 +134,7 @@ class Data:
         """Stream what is missing.  Return False if the histories differ, or the WAL is gone."""
         numbers = range(self.position // SIZE, -(-primary.position // SIZE))
         names = [primary.name(each) for each in numbers]
-        fits = primary.history.contains(self.history.timeline, Lsn(self.position))
+        fits = primary.history.contains_position(self.history.timeline, Lsn(self.position))
         if not fits or not all(each in primary.files for each in names):
             return False
         names += [each for each in primary.files if each.endswith(".history")]

@@ -21,9 +21,7 @@ WALL_S: Final = 1_800_000_000.0
 class Stanza:
     """One stanza's files, and what the world knows about them."""
 
-    repository: MemoryRepository = field(
-        default_factory=lambda: MemoryRepository(segment_bytes=SIZE)
-    )
+    repository: MemoryRepository = field(default_factory=lambda: MemoryRepository(segment_bytes=SIZE))
     ever: set[str] = field(default_factory=set)
     """The names of all files that were ever stored."""
     writers: set[int] = field(default_factory=set)

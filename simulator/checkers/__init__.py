@@ -20,10 +20,7 @@ from simulator.checkers.permission import permission_ends_in_time
 from simulator.checkers.promises import a_promise_is_kept
 from simulator.checkers.promotable import only_the_promotable_lead
 from simulator.checkers.recovers import it_recovers
-from simulator.checkers.requests_answered import (
-    a_copy_that_is_called_done_was_made,
-    who_asks_is_answered,
-)
+from simulator.checkers.requests_answered import a_copy_that_is_called_done_was_made, who_asks_is_answered
 from simulator.checkers.solo_not_fenced import who_is_alone_is_not_fenced
 from simulator.checkers.stable_primary import nothing_happens_by_itself, who_is_well_is_not_fenced
 from simulator.checkers.stop_announced import a_stop_is_said_before

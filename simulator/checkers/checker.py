@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from flightmode.model.cluster import ClusterState
+from flightmode.model.cluster_state import ClusterState
 from flightmode.model.major_upgrade import IN_BETWEEN, SWAPPED
 from flightmode.model.policy import Policy
 from simulator.history import History, StateChanged

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from flightmode.model.cluster import ClusterState
+from flightmode.model.cluster_state import ClusterState
 from flightmode.model.policy import Policy
 from simulator.checkers.checker import Violation
 from simulator.checkers.solo_since import Solitude

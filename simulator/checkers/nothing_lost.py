@@ -2,19 +2,11 @@
 
 from collections.abc import Iterator
 
-from flightmode.model.cluster import ClusterState
+from flightmode.model.cluster_state import ClusterState
 from flightmode.model.policy import Policy
 from simulator.checkers.checker import FORCED, Violation
 from simulator.checkers.forced_failover import Overruled
-from simulator.history import (
-    Acknowledged,
-    BecamePrimary,
-    History,
-    Restored,
-    Seen,
-    Standing,
-    StateChanged,
-)
+from simulator.history import Acknowledged, BecamePrimary, History, Restored, Seen, Standing, StateChanged
 
 
 def nothing_acknowledged_is_lost(history: History, policy: Policy) -> Iterator[Violation]:
@@ -50,9 +42,7 @@ def nothing_acknowledged_is_lost(history: History, policy: Policy) -> Iterator[V
                 how = "acknowledged" if isinstance(fact, Acknowledged) else "shown"
                 yield from _too_late(fact, how, claimed)
                 kept[fact.row] = f"{how} by {fact.node} at {fact.at_s:.3f}"
-            case BecamePrimary() if _of_leader(fact.node, claimed) or not overruled.excuses(
-                fact.node, fact.at_s
-            ):
+            case BecamePrimary() if _of_leader(fact.node, claimed) or not overruled.excuses(fact.node, fact.at_s):
                 yield from _missing(fact.at_s, fact.node, kept, fact.holds)
             case Standing(state=ClusterState(leader=leader)) if leader == fact.node:
                 yield from _missing(fact.at_s, fact.node, kept, fact.holds)
@@ -64,9 +54,7 @@ def _of_leader(node: str, claimed: StateChanged | None) -> bool:
     return claimed is None or claimed.new is None or claimed.new.leader == node
 
 
-def _too_late(
-    fact: Acknowledged | Seen, how: str, claimed: StateChanged | None
-) -> Iterator[Violation]:
+def _too_late(fact: Acknowledged | Seen, how: str, claimed: StateChanged | None) -> Iterator[Violation]:
     """Report a row from another node than the leader, which the leader lacked when it took over."""
     if _of_leader(fact.node, claimed) or claimed is None or claimed.holds is None:
         return
@@ -76,9 +64,7 @@ def _too_late(
         yield Violation(fact.at_s, "I3", what)
 
 
-def _missing(
-    at_s: float, node: str, kept: dict[int, str], holds: frozenset[int]
-) -> Iterator[Violation]:
+def _missing(at_s: float, node: str, kept: dict[int, str], holds: frozenset[int]) -> Iterator[Violation]:
     lost = sorted(set(kept) - holds)
     if lost:
         what = f"{node} leads without {len(lost)} rows, first {lost[0]} ({kept[lost[0]]})"

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from flightmode.model.cluster import Mode
+from flightmode.model.cluster_state import CommitMode
 from flightmode.model.policy import Policy
 from simulator.checkers.checker import Violation, is_upgrade
 from simulator.history import History, StateChanged
@@ -22,7 +22,7 @@ def _faults_of_swap(fact: StateChanged) -> Iterator[str]:
     if new is None:
         yield f"{fact.node} deleted the state"
         return
-    if (new.mode is Mode.SYNC) != bool(new.sync) or new.leader in new.sync:
+    if (new.mode is CommitMode.SYNC) != bool(new.sync) or new.leader in new.sync:
         yield f"mode {new.mode} with sync set {new.sync} of {new.leader}"
     if old is None:
         return

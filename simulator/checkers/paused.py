@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from flightmode.model.cluster import Pause
+from flightmode.model.cluster_state import ClusterPause
 from flightmode.model.policy import Policy
 from simulator.checkers.checker import FORCED, Violation
 from simulator.history import History, PermissionEnded, StateChanged, StateKnown
@@ -53,7 +53,7 @@ def _fencings(history: History) -> Iterator[Violation]:
                 pass
 
 
-def _pause_of(fact: PermissionEnded) -> Pause | None:
+def _pause_of(fact: PermissionEnded) -> ClusterPause | None:
     """The pause in which the leader was fenced, if its agent and its fence ran well."""
     state = fact.state
     if state is None or state.leader != fact.node or not (fact.agent_well and fact.fence_well):

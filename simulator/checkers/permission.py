@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from flightmode.model.cluster import ClusterState, Mode
+from flightmode.model.cluster_state import ClusterState, CommitMode
 from flightmode.model.policy import Policy
 from simulator.checkers.checker import FORCED, Violation
 from simulator.history import Extended, History, Promised, StateChanged, Stood
@@ -48,9 +48,7 @@ def permission_ends_in_time(history: History, policy: Policy) -> Iterator[Violat
                 allowed_s = -1.0
                 if sent_s is not None:
                     # The others counted on while this machine stood still.
-                    sent_s -= sum(
-                        stop.for_s - hidden_s for stop in stops if _since(sent_s, stop, fact)
-                    )
+                    sent_s -= sum(stop.for_s - hidden_s for stop in stops if _since(sent_s, stop, fact))
                     allowed_s = sent_s + policy.ttl_s * (1 - policy.margin)
                 if fact.term in paused_until:
                     paused_s = fact.now_s + paused_until[fact.term] - fact.wall_s + 1.0
@@ -74,7 +72,7 @@ def _forced_in_time(fact: StateChanged, promises: dict[tuple[str, int], float]) 
     if old is None or new is None or old.leader == new.leader or FORCED not in new.reason:
         return False
     promised_s = promises.get((old.leader, old.term), 0.0)
-    return old.mode is Mode.SYNC and old.pause is None and promised_s < fact.at_s
+    return old.mode is CommitMode.SYNC and old.pause is None and promised_s < fact.at_s
 
 
 def _since(sent_s: float, stop: Stood, extended: Extended) -> bool:

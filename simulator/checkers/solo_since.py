@@ -1,6 +1,6 @@
 """Tracks since when a leader knows that it is in mode solo.  Two checkers use this."""
 
-from flightmode.model.cluster import Mode
+from flightmode.model.cluster_state import CommitMode
 from simulator.history import Began, Fact, StateKnown
 
 
@@ -13,7 +13,7 @@ class Solitude:
     def heard(self, fact: Fact) -> None:
         """Take note of it, if it is about that."""
         match fact:
-            case StateKnown() if fact.state is not None and fact.state.mode is Mode.SOLO:
+            case StateKnown() if fact.state is not None and fact.state.mode is CommitMode.SOLO:
                 self._since_s.setdefault(fact.node, fact.at_s)
             case StateKnown() | Began():
                 self._since_s.pop(fact.node, None)

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from flightmode.model.cluster import ClusterState
+from flightmode.model.cluster_state import ClusterState
 from flightmode.model.policy import Policy
 from simulator.checkers.checker import Violation
 from simulator.history import Began, History, Parted, Published
@@ -28,9 +28,7 @@ def a_stop_is_said_before(history: History, policy: Policy) -> Iterator[Violatio
             case Parted() if fact.at_s - began_s.get(fact.node, -1e9) < _NEW_S:
                 continue
             case Parted(state=ClusterState(leader=leader), said=False) if leader == fact.node:
-                broken = Violation(
-                    fact.at_s, "S7", f"{fact.node} was stopped and had not said so before"
-                )
+                broken = Violation(fact.at_s, "S7", f"{fact.node} was stopped and had not said so before")
                 if fact.asked:
                     asked[fact.node] = broken
                 else:

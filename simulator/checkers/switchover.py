@@ -5,18 +5,10 @@ Writes stop only for a target that has nearly caught up, and it is sent the last
 
 from collections.abc import Iterator
 
-from flightmode.model.cluster import RequestKind
+from flightmode.model.cluster_state import RequestKind
 from flightmode.model.policy import Policy
 from simulator.checkers.checker import Violation, changes_of_leader
-from simulator.history import (
-    Answered,
-    Asked,
-    BecamePrimary,
-    History,
-    Parted,
-    SentNoMore,
-    Unanswered,
-)
+from simulator.history import Answered, Asked, BecamePrimary, History, Parted, SentNoMore, Unanswered
 
 # Postgres is stopped and another one promoted, and who was asked may take its time.
 _DONE_WITHIN_S = 3.0

@@ -4,8 +4,8 @@ import random
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from flightmode.model.drill import Verdict
-from flightmode.parts.drills.rules.steps import ON_A_NODE
+from flightmode.model.drill import DrillVerdict
+from flightmode.parts.drills.rules.state_machine import ON_A_NODE
 from simulator.drills.world import NAMES, World
 
 _LONGEST_S: Final = 4000.0
@@ -70,11 +70,11 @@ def _violations(world: World, without_effect: set[str], losing: set[str]) -> Ite
         proxies = world.writers_start_s
         is_counted = all((result.id, each) in world.counted for each in proxies)
         is_counted = is_counted and result.id not in losing
-        if result.verdict is Verdict.PASSED and not (is_real and is_counted):
+        if result.verdict is DrillVerdict.PASSED and not (is_real and is_counted):
             yield "D4: a drill passed without proof"
         if result.id in made and result.fault_wall_s is None:
             yield "D4: a result hides its fault"
-    if any(each.verdict is not Verdict.PASSED for each in world.results[:-1]):
+    if any(each.verdict is not DrillVerdict.PASSED for each in world.results[:-1]):
         yield "D5: a drill followed one that had gone wrong"
     if any(each.hit_command for each in world.made):
         yield "D6: a fault began while a command changed the cluster"

@@ -6,31 +6,31 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeVar
 
 from flightmode.errors import FaultRefused, FaultUnknown, StoreError, StoreUnknown
-from flightmode.model.cluster import ClusterState, Mode
+from flightmode.health.finding_codes import Warned
+from flightmode.model.cluster_state import ClusterState, CommitMode
 from flightmode.model.drill import (
     NEW_LEADER,
-    Drills,
+    DrillHoldRequest,
+    DrillKind,
+    DrillRequest,
+    DrillResultRecord,
     DrillsAnswer,
-    HoldRequest,
-    Kind,
-    Request,
-    Result,
+    DrillsRecord,
     WriterReport,
 )
-from flightmode.model.fault import FaultOrder, Obstacles
-from flightmode.model.member import Node, NodeKind
+from flightmode.model.drill_fault import FaultOrder, Obstacles
+from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.model.policy import Policy
-from flightmode.parts.drills.operations.requests import may_make_a_fault
-from flightmode.parts.drills.rules.effects import is_drilled_failover
-from flightmode.parts.drills.rules.holds import apply_hold
-from flightmode.parts.drills.rules.look import BackupLook, Look, NodeLook
-from flightmode.parts.drills.rules.steps import Step, accepted, orders_for
-from flightmode.parts.drills.steward.duty import Conductor
+from flightmode.parts.drills.operations.drill_client import is_fault_on_or_pending
+from flightmode.parts.drills.rules.alert_suppression import is_drilled_failover
+from flightmode.parts.drills.rules.cluster_snapshot import BackupSnapshot, DrillSnapshot, NodeSnapshot
+from flightmode.parts.drills.rules.command_holds import apply_hold
+from flightmode.parts.drills.rules.state_machine import DrillStep, begin_next_drill, writer_orders_for
+from flightmode.parts.drills.steward.duty import DrillDuty
 from flightmode.parts.drills.store.records import DrillRecords
-from flightmode.preflight.shortfalls import Warned
-from flightmode.steward.loop import Clocks
+from flightmode.steward.loop import StewardClocks
 from flightmode.store import codec
-from flightmode.store.port import Compare, Op, Snapshot, Txn
+from flightmode.store.port import Compare, Op, StoreSnapshot, Txn
 from simulator.memory.store import MemoryCluster, MemoryStore
 
 T = TypeVar("T")
@@ -39,7 +39,9 @@ START_S: Final = 1_800_000_000.0
 NAMES: Final = ("ams", "fra", "wit")
 _KINDS: Final = (NodeKind.DATABASE, NodeKind.DATABASE, NodeKind.WITNESS)
 POLICY: Final = Policy(
-    tuple(Node(name, kind, name) for name, kind in zip(NAMES, _KINDS, strict=True)), "ams", 15
+    tuple(ClusterNode(name, kind, name) for name, kind in zip(NAMES, _KINDS, strict=True)),
+    "ams",
+    15,
 )
 _REJOIN_S: Final = 4.0
 
@@ -75,7 +77,7 @@ class World:
     noise: float = 0.0
     now_s: float = START_S
     state: ClusterState = field(
-        default_factory=lambda: ClusterState("1", 4, "ams", Mode.SYNC, ("fra",), 0, "", 0.0)
+        default_factory=lambda: ClusterState("1", 4, "ams", CommitMode.SYNC, ("fra",), 0, "", 0.0)
     )
     away: dict[str, tuple[float, float]] = field(default_factory=dict)
     """When each node went, and when it returns."""
@@ -105,7 +107,7 @@ class World:
         self._busy: set[str] = set()
         self.conductors = {name: self._conductor(name, etcd) for name in NAMES}
 
-    def _conductor(self, name: str, etcd: MemoryCluster) -> Conductor:
+    def _conductor(self, name: str, etcd: MemoryCluster) -> DrillDuty:
         async def ask(_: str) -> object:
             look = None if self.is_unlucky() else codec.to_data(self.look(name))
             if self.is_unlucky():
@@ -113,24 +115,24 @@ class World:
             return look
 
         skew_s = self.dice.uniform(-2, 2) if self.noise else 0.0
-        clocks = Clocks(lambda: self.now_s, lambda: self.now_s + skew_s)
+        clocks = StewardClocks(lambda: self.now_s, lambda: self.now_s + skew_s)
         records = DrillRecords(_Etcd(etcd, self), "main")
-        return Conductor(name, records, ask, _Machine(self, name), clocks)
+        return DrillDuty(name, records, ask, _Machine(self, name), clocks)
 
     def is_unlucky(self) -> bool:
         return self.dice.random() < self.noise
 
     @property
-    def drills(self) -> Drills:
+    def drills(self) -> DrillsRecord:
         return done(self.records.read()).value
 
     @property
-    def results(self) -> tuple[Result, ...]:
-        return done(self.records.history()).results
+    def results(self) -> tuple[DrillResultRecord, ...]:
+        return done(self.records.read_history()).results
 
-    def ask_for(self, name: str, *kinds: Kind) -> None:
-        request = Request(name, kinds, "jo", self.now_s, self.now_s + 3600)
-        self._store(accepted(self.drills, request, self.now_s))
+    def ask_for(self, name: str, *kinds: DrillKind) -> None:
+        request = DrillRequest(name, kinds, "jo", self.now_s, self.now_s + 3600)
+        self._store(begin_next_drill(self.drills, request, self.now_s))
 
     def abort(self) -> None:
         if (request := self.drills.request) is not None:
@@ -138,8 +140,8 @@ class World:
 
     def run_command(self, for_s: float) -> None:
         """Start a command that changes the cluster, unless a drill makes it stop."""
-        self._store(apply_hold(self.drills, HoldRequest(f"{self.now_s}", "upgrade"), self.now_s))
-        if not may_make_a_fault(DrillsAnswer(self.now_s, self.drills)):
+        self._store(apply_hold(self.drills, DrillHoldRequest(f"{self.now_s}", "upgrade"), self.now_s))
+        if not is_fault_on_or_pending(DrillsAnswer(self.now_s, self.drills)):
             self.command_ends_s = self.now_s + for_s
 
     def fail_target_again(self) -> None:
@@ -154,17 +156,15 @@ class World:
         if last.kind not in NEW_LEADER or not last.target or (running and running.fault_wall_s):
             return
         if state.leader != last.target:
-            self.state = replace(
-                state, term=state.term + 1, leader=last.target, sync=(state.leader,)
-            )
+            self.state = replace(state, term=state.term + 1, leader=last.target, sync=(state.leader,))
         before = self.state.term
         self.fail(last.target, 5)
         term, windows = self.state.term, self.drills.windows
         if term > before and is_drilled_failover(windows, last.target, term, self.now_s):
             self.excused_terms.append(term)
 
-    def _store(self, drills: Drills) -> None:
-        done(self.records.take(done(self.records.read()), Step(drills)))
+    def _store(self, drills: DrillsRecord) -> None:
+        done(self.records.store_step(done(self.records.read()), DrillStep(drills)))
 
     def fail(self, node: str, for_s: float) -> None:
         """Take a node away.  Its partner goes on alone, if it may."""
@@ -174,7 +174,7 @@ class World:
         self.unwell_since_s = self.now_s if was_whole else self.unwell_since_s
         if node == state.leader and state.sync:
             state = replace(state, term=state.term + 1, leader=state.sync[0], previous=node)
-        self.state = state if node == "wit" else replace(state, mode=Mode.SOLO, sync=())
+        self.state = state if node == "wit" else replace(state, mode=CommitMode.SOLO, sync=())
 
     def is_whole(self) -> bool:
         return self.now_s >= self.whole_s
@@ -185,20 +185,20 @@ class World:
     def has_etcd(self) -> bool:
         return self.now_s >= self.etcd_back_s and len(self.gone()) < 2
 
-    def look(self, node: str) -> Look:
+    def look(self, node: str) -> DrillSnapshot:
         silent = {name: self.now_s - self.away[name][0] for name in self.gone()}
         running = self.drills.running
-        return Look(
+        return DrillSnapshot(
             node,
             self.now_s,
             POLICY,
             self.state if self.has_etcd() else None,
             self.state.leader,
-            tuple(NodeLook(name, name not in silent, silent.get(name, 0.0)) for name in NAMES),
-            findings=() if self.is_whole() else (Warned.found("a node is away"),),
-            backups=BackupLook(600, self.now_s),
+            tuple(NodeSnapshot(name, name not in silent, silent.get(name, 0.0)) for name in NAMES),
+            findings=() if self.is_whole() else (Warned.build_finding("a node is away"),),
+            backups=BackupSnapshot(600, self.now_s),
             proxies=tuple(self.writers_start_s),
-            writers=() if running is None else done(self.records.writers(running.id)),
+            writers=() if running is None else done(self.records.read_writer_reports(running.id)),
         )
 
     def turn(self, node: str) -> None:
@@ -206,7 +206,7 @@ class World:
         if is_there and node not in self._busy:
             self._busy.add(node)
             try:
-                done(self.conductors[node].turn())
+                done(self.conductors[node].take_step())
             except StoreError:
                 return
             finally:
@@ -217,15 +217,15 @@ class World:
         self.now_s += by_s
         if self.is_whole() and not self.state.sync:
             standby = "fra" if self.state.leader == "ams" else "ams"
-            self.state = replace(self.state, mode=Mode.SYNC, sync=(standby,))
+            self.state = replace(self.state, mode=CommitMode.SYNC, sync=(standby,))
         for proxy, start_s in self.writers_start_s.items():
-            orders = orders_for(self.drills, proxy, self.now_s)
+            orders = writer_orders_for(self.drills, proxy, self.now_s)
             if orders.drill and self.has_writer and self.has_etcd() and self.now_s >= start_s:
                 lost = self.rows_lost if orders.count else None
                 self.counted |= {(orders.drill, proxy)} if orders.count else set()
                 writes = int(self.now_s - START_S) + 1
                 report = WriterReport(orders.drill, "1", writes, 0, self.pause_s, lost, proxy=proxy)
-                done(self.records.hear(report))
+                done(self.records.store_writer_report(report))
         for node in self.dice.sample(NAMES, 3):
             self.turn(node)
 
@@ -237,7 +237,7 @@ class _Etcd(MemoryStore):
         super().__init__(cluster)
         self._world = world
 
-    async def read(self, prefix: str) -> Snapshot:
+    async def read(self, prefix: str) -> StoreSnapshot:
         if not self._world.has_etcd():
             raise StoreUnknown("no answer")
         return await super().read(prefix)
@@ -263,14 +263,14 @@ class _Machine:
     world: World
     node: str
 
-    async def obstacles(self) -> Obstacles:
+    async def find_obstacles(self) -> Obstacles:
         return self.world.obstacles
 
-    async def make(self, order: FaultOrder) -> bool:
-        world, kind = self.world, Kind(order.fault)
+    async def inject_fault(self, order: FaultOrder) -> bool:
+        world, kind = self.world, DrillKind(order.fault)
         if world.is_unlucky():
             raise FaultRefused("the runner refuses")
-        roles = {Kind.STANDBY: world.state.sync, Kind.WITNESS: ("wit",)}
+        roles = {DrillKind.STANDBY: world.state.sync, DrillKind.WITNESS: ("wit",)}
         fits = self.node in ((world.state.leader,) if kind in NEW_LEADER else roles[kind])
         is_fresh = world.is_whole() or world.unwell_since_s == world.now_s
         request = world.drills.request
@@ -290,5 +290,5 @@ class _Machine:
             raise FaultUnknown("the answer was lost")
         return True
 
-    async def end(self, drill_id: str) -> None:
+    async def end_fault(self, drill_id: str) -> None:
         self.world.ended.append(drill_id)

@@ -31,7 +31,7 @@ def never_no_address(world: World) -> Iterator[str]:
 def no_dead_address(world: World) -> Iterator[str]:
     limit_s = SINGLE_S if len(world.plan.faults) == 1 else TROUBLED_S
     for name in world.zone:
-        for address, machine in world.site.addresses.items():
+        for address, machine in world.site.machine_by_address.items():
             for fault in world.plan.faults:
                 for since_s in (fault.from_s, fault.until_s):
                     at_s = since_s + limit_s
@@ -50,7 +50,7 @@ def no_false_removal(world: World) -> Iterator[str]:
     """Two nodes saw it fail, and not only because the application did.  Probes are 40 s fresh."""
     for each in world.writes:
         machine, recent = (
-            world.site.addresses[each.address],
+            world.site.machine_by_address[each.address],
             _moments(each.sent_s - 60, each.sent_s),
         )
         if each.adds or _was_drained(world, machine, each) or _was_tried(world, each):
@@ -62,9 +62,7 @@ def no_false_removal(world: World) -> Iterator[str]:
             if any(one is None or not (one.is_healthy or one.is_reached) for one in found)
         ]
         is_mixed = any(world.faults(Kind.APPLICATION, at_s=s) for s in recent) and bool(blamed)
-        failed_s = max(
-            sum(one is None or not one.is_healthy for one in r) for r in results.values()
-        )
+        failed_s = max(sum(one is None or not one.is_healthy for one in r) for r in results.values())
         # Probes are 3 s apart, and a lost one ends 3 s later.
         if (len(blamed) < 2 and not is_mixed) or failed_s < _AFTER_S - 4:
             yield f"E3: the healthy {machine} was removed from {each.name} at {each.at_s:.1f} s"
@@ -87,7 +85,7 @@ def a_trial_leaves_a_working_address(world: World) -> Iterator[str]:
     """Probes are 40 s fresh at worst, so a later death can't be known."""
     for each in (one for one in world.writes if one.is_trial):
         machines, recent = (
-            [world.site.addresses[e] for e in each.left],
+            [world.site.machine_by_address[e] for e in each.left],
             _moments(each.sent_s - 45, each.sent_s),
         )
         if not any(not world.is_dead(machine, s) for machine in machines for s in recent):
@@ -112,7 +110,7 @@ def all_return(world: World) -> Iterator[str]:
     quiet_s = world.loop.now_s - max(each.until_s for each in world.plan.faults)
     if quiet_s >= (_CALM_S + 25 if len(world.plan.faults) == 1 else RETURNS_S):
         for name, values in world.zone.items():
-            if values != set(world.site.addresses):
+            if values != set(world.site.machine_by_address):
                 yield f"E5: {name} only has {sorted(values)} after {quiet_s:.0f} quiet seconds"
 
 

@@ -3,14 +3,14 @@
 import asyncio
 from typing import Final
 
-from flightmode.model.cluster import ClusterState, Mode
-from flightmode.model.entry import Drain, Trial, Wishes
-from flightmode.parts.entry.steward.floating import Mover
-from flightmode.parts.entry.steward.probes import Prober
-from flightmode.parts.entry.steward.records import DnsWriter
-from flightmode.parts.entry.steward.shared_state import SharedState
+from flightmode.model.cluster_state import ClusterState, CommitMode
+from flightmode.model.entry import DnsProviderTrial, EntryRequests, MachineDrain
+from flightmode.parts.entry.steward.dns_duty import DnsWriter
+from flightmode.parts.entry.steward.floating_duty import FloatingAddressDuty
+from flightmode.parts.entry.steward.probe_duty import EntryProbeDuty
+from flightmode.parts.entry.steward.state_cache import EntryStateCache
 from flightmode.parts.entry.store.records import EntryRecords
-from flightmode.steward.loop import Clocks, Steward
+from flightmode.steward.loop import Steward, StewardClocks
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.entry.plan import NODES, Kind, Plan
@@ -33,19 +33,19 @@ def run(plan: Plan, after_faults_s: float) -> World:
 
 
 async def _live(world: World, until_s: float) -> None:
-    state = ClusterState("1", 1, "ams", Mode.SYNC, ("fra",), 0, "created", 0.0)
+    state = ClusterState("1", 1, "ams", CommitMode.SYNC, ("fra",), 0, "created", 0.0)
     world.etcd.commit((), (Put(keys.state(CLUSTER), codec.dump(state)),))
     stewards: dict[str, asyncio.Task[None]] = {}
-    trial = Trial("ams", "")
+    trial = DnsProviderTrial("ams", "")
     moments = {s for each in world.plan.faults for s in (each.from_s, each.until_s)}
     async with asyncio.TaskGroup() as group:
         for at_s in sorted({0.0, *moments, *world.plan.preflights_s, until_s}):
             await asyncio.sleep(at_s - world.loop.now_s + 1e-6)
-            drains = tuple(Drain(each.machine) for each in world.faults(Kind.DRAIN))
+            drains = tuple(MachineDrain(each.machine) for each in world.faults(Kind.DRAIN))
             if at_s in world.plan.preflights_s:
-                trial = Trial("ams", str(at_s), _EPOCH_S + at_s, names=world.site.domains)
-                await EntryRecords(MemoryStore(world.etcd), CLUSTER).publish(trial)
-            wishes = codec.dump(Wishes(drains, trial=trial.id))
+                trial = DnsProviderTrial("ams", str(at_s), _EPOCH_S + at_s, names=world.site.domains)
+                await EntryRecords(MemoryStore(world.etcd), CLUSTER).write_node_record(trial)
+            wishes = codec.dump(EntryRequests(drains, trial=trial.id))
             world.etcd.commit((), (Put(keys.entry_record(CLUSTER, "wishes"), wishes),))
             for node in NODES:
                 is_off = world.is_off(node) or at_s == until_s
@@ -58,15 +58,15 @@ async def _live(world: World, until_s: float) -> None:
 async def _steward(world: World, node: str) -> None:
     await asyncio.sleep(world.chance.uniform(0.0, 5.0))
     ahead_s = _EPOCH_S + (world.plan.skew_s if node == "wit" else 0.0)
-    clocks = Clocks(world.loop.time, lambda: ahead_s + world.loop.now_s)
+    clocks = StewardClocks(world.loop.time, lambda: ahead_s + world.loop.now_s)
     reach, site = Reach(world, node), world.site
-    shared = SharedState(EntryRecords(reach, CLUSTER), clocks)
-    prober = Prober(node, site, site.probed, reach.probe, shared, clocks)
+    shared = EntryStateCache(EntryRecords(reach, CLUSTER), clocks)
+    prober = EntryProbeDuty(node, site, site.probed_addresses, reach.probe, shared, clocks)
     provider = Provider(world, node, reach)
     writer = (
-        Mover(node, site, provider.hook, shared, clocks)
+        FloatingAddressDuty(node, site, provider.hook, shared, clocks)
         if world.plan.floats
         else DnsWriter(node, site, provider, shared, clocks)
     )
-    duties = (prober.duty(), writer.duty(prober.is_urgent))
+    duties = (prober.duty(), writer.duty(prober.has_recent_failure))
     await Steward(node, CLUSTER, reach, duties, clocks).run()

@@ -6,12 +6,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from flightmode.errors import DnsChanged, DnsError, HookFailed, StoreUnknown
-from flightmode.model.entry import DnsLedger, EntryMachine, RecordSet, Site
-from flightmode.model.floating import Floating, FloatingRecord
+from flightmode.model.entry import DnsDutyState, DnsRecordSet, EntryMachine, EntrySite
+from flightmode.model.floating_address import FloatingRecord, FloatingSettings
 from flightmode.parts.entry.dns.port import DEADLINE_S
-from flightmode.parts.entry.rules.streaks import EVERY_S, Result
+from flightmode.parts.entry.rules.probe_streaks import EVERY_S, ProbeResult
 from flightmode.store import codec, keys
-from flightmode.store.port import Compare, Op, Snapshot, Txn
+from flightmode.store.port import Compare, Op, StoreSnapshot, Txn
 from simulator.entry.plan import NODES, Fault, Kind, Plan
 from simulator.loop import VirtualLoop
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -59,14 +59,13 @@ class World:
     def __post_init__(self) -> None:
         self.chance = random.Random(self.plan.seed)
         machines = tuple(
-            EntryMachine(name, name, (f"192.0.2.{number}",))
-            for number, name in enumerate(self.plan.machines, 1)
+            EntryMachine(name, name, (f"192.0.2.{number}",)) for number, name in enumerate(self.plan.machines, 1)
         )
         domains = ("shop.example", "*.shop.example")[: self.plan.domains]
-        self.site = Site(domains, machines, ttl_s=TTL_S)
+        self.site = EntrySite(domains, machines, ttl_s=TTL_S)
         self.zone: dict[str, set[str]] = {name: set() for name in domains}
         if self.plan.floats:
-            self.site = replace(self.site, ttl_s=None, floating=Floating(FLOATING, "own"))
+            self.site = replace(self.site, ttl_s=None, floating=FloatingSettings(FLOATING, "own"))
 
     def holder(self, at_s: float | None = None) -> str:
         """Return the machine that has the floating address now, or at that time."""
@@ -75,13 +74,11 @@ class World:
 
     def recorded_holder(self) -> str:
         key = keys.entry_record(CLUSTER, "floating")
-        return (
-            codec.load_at(FloatingRecord, self.etcd.snapshot(key), key) or FloatingRecord()
-        ).holder
+        return (codec.load_from_snapshot(FloatingRecord, self.etcd.snapshot(key), key) or FloatingRecord()).holder
 
-    def ledger(self) -> DnsLedger:
+    def ledger(self) -> DnsDutyState:
         key = keys.entry_record(CLUSTER, "dns")
-        return codec.load_at(DnsLedger, self.etcd.snapshot(key), key) or DnsLedger()
+        return codec.load_from_snapshot(DnsDutyState, self.etcd.snapshot(key), key) or DnsDutyState()
 
     def is_tried(self, name: str, address: str) -> bool:
         """Whether the latest removal of this address that was announced is a trial's."""
@@ -105,17 +102,17 @@ class World:
         voters = [each for each in NODES if each not in cut and not self.is_off(each, at_s)]
         return node in voters and len(voters) >= 2 and not self.faults(Kind.ETCD, at_s=at_s)
 
-    def result(self, node: str, machine: str, at_s: float) -> Result | None:
+    def result(self, node: str, machine: str, at_s: float) -> ProbeResult | None:
         """Return what that node's probe finds.  None: its packets vanish."""
         for each in self.faults(Kind.ROUTE, Kind.BLIND, at_s=at_s):
             if each.node == node and (each.kind is Kind.BLIND or each.machine == machine):
                 return None
         if self.is_dead(machine, at_s):
-            return None if self.is_off(machine, at_s) else Result(False, "refused")
+            return None if self.is_off(machine, at_s) else ProbeResult(False, "refused")
         late_s = 5.0 * self.plan.machines.index(machine)
         if any(self.faults(Kind.APPLICATION, at_s=at_s - ago_s) for ago_s in (0.0, late_s)):
-            return Result(False, "HTTP 503", is_reached=True)
-        return Result(True)
+            return ProbeResult(False, "HTTP 503", is_reached=True)
+        return ProbeResult(True)
 
 
 class Reach(MemoryStore):
@@ -139,7 +136,7 @@ class Reach(MemoryStore):
             await self._pass(_ETCD_DEADLINE_S)
             raise StoreUnknown("etcd does not answer")
 
-    async def read(self, prefix: str) -> Snapshot:
+    async def read(self, prefix: str) -> StoreSnapshot:
         await self._to_etcd()
         taken = await super().read(prefix)
         await self._to_etcd(answers=True)
@@ -151,13 +148,13 @@ class Reach(MemoryStore):
         await self._to_etcd(answers=True)
         return done
 
-    async def probe(self, address: str, _verifies: bool) -> Result:
+    async def probe(self, address: str, _verifies: bool) -> ProbeResult:
         world = self._world
         await self._pass(0.0)
-        machine = world.site.addresses.get(address) or world.holder()
+        machine = world.site.machine_by_address.get(address) or world.holder()
         found = world.result(self._node, machine, world.loop.now_s) if machine else None
         await self._pass(EVERY_S if found is None else world.chance.uniform(0.005, 0.1))
-        return found or Result(False, "no answer")
+        return found or ProbeResult(False, "no answer")
 
     async def to_provider(self, effect: Callable[[], None], *, changes: bool) -> None:
         """Make one call.  A request that is on its way arrives even if its sender has stopped."""
@@ -181,11 +178,11 @@ class Provider:
     node: str
     reach: Reach
 
-    async def read(self, name: str, kind: str) -> RecordSet:
+    async def read_records(self, name: str, kind: str) -> DnsRecordSet:
         values: list[str] = []
         zone = self.world.zone[name] if kind == "A" else set()
         await self.reach.to_provider(lambda: values.extend(sorted(zone)), changes=False)
-        return RecordSet(name, kind, tuple(values), TTL_S if values else None)
+        return DnsRecordSet(name, kind, tuple(values), TTL_S if values else None)
 
     async def hook(self, verb: str, machine: EntryMachine) -> None:
         """Move the floating address, unless it is there."""
@@ -201,13 +198,13 @@ class Provider:
         except DnsError as failure:
             raise HookFailed(failure.message) from None
 
-    async def add(self, before: RecordSet, value: str, ttl_s: int) -> None:
+    async def add_record(self, before: DnsRecordSet, value: str, ttl_s: int) -> None:
         await self._change(before, value, adds=True)
 
-    async def remove(self, before: RecordSet, value: str) -> None:
+    async def remove_record(self, before: DnsRecordSet, value: str) -> None:
         await self._change(before, value, adds=False)
 
-    async def _change(self, before: RecordSet, value: str, *, adds: bool) -> None:
+    async def _change(self, before: DnsRecordSet, value: str, *, adds: bool) -> None:
         world, zone, refused = self.world, self.world.zone[before.name], list[DnsChanged]()
         sent_s = world.loop.now_s
         is_trial = not adds and world.is_tried(before.name, value)

@@ -10,11 +10,20 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from typing import TypeVar
 
-from flightmode.errors import ServerUnwilling
-from flightmode.model.jobs import KEPT_RUNS, History, Job, KeptRun, Look, Run, Start, State
+from flightmode.errors import ServerRefusedConnection
+from flightmode.model.jobs import (
+    KEPT_RUNS,
+    DueJobRun,
+    JobHistory,
+    JobRun,
+    JobRunState,
+    JobRunWithOutput,
+    JobsSnapshot,
+    ScheduledJob,
+)
 
 T = TypeVar("T")
-Rows = dict[str, Run]
+Rows = dict[str, JobRun]
 """The runs of the one job, by token."""
 
 
@@ -33,9 +42,9 @@ class Server:
 class Cluster:
     """The servers, as seen through the proxies."""
 
-    def __init__(self, job: Job, random: Random, began_wall_s: float) -> None:
+    def __init__(self, job: ScheduledJob, random: Random, began_wall_s: float) -> None:
         self.job, self.random, self._began_wall_s = job, random, began_wall_s
-        self.history = History(job.timetable, began_wall_s)
+        self.history = JobHistory(job.timetable, began_wall_s)
         self.primary = Server({}, 0.0)
         self.reached: Server | None = self.primary
         self.lag_s = random.choice((0.002, 0.1, 0.6))
@@ -47,7 +56,7 @@ class Cluster:
         skew_s = 0.0 if server is None else server.skew_s
         return self._began_wall_s + asyncio.get_running_loop().time() + skew_s
 
-    def runs(self, server: Server) -> tuple[Run, ...]:
+    def runs(self, server: Server) -> tuple[JobRun, ...]:
         """Return a server's runs, the oldest first."""
         return tuple(sorted(server.rows.values(), key=lambda run: (run.due_wall_s, run.attempt)))
 
@@ -67,7 +76,7 @@ class Cluster:
         await asyncio.sleep(self.random.uniform(0.001, 0.05))
         server = self.reached
         if server is None:
-            raise ServerUnwilling("no primary")
+            raise ServerRefusedConnection("no primary")
         before = dict(server.rows)
         result = statement(server)
         has_written = server.rows != before
@@ -80,7 +89,7 @@ class Cluster:
         await asyncio.sleep(self.random.uniform(0.001, 0.05))
         if (has_written and server.is_deposed) or self.random.random() < 0.02:
             self.unknown += has_written
-            raise ServerUnwilling("the outcome is unknown", sqlstate="08007")
+            raise ServerRefusedConnection("the outcome is unknown", sqlstate="08007")
         return result
 
 
@@ -98,76 +107,76 @@ class Link:
             if not self.is_cut:
                 return result
         await asyncio.sleep(20)
-        raise ServerUnwilling("no answer")
+        raise ServerRefusedConnection("no answer")
 
-    async def look(self) -> Look:
-        def read(server: Server) -> Look:
+    async def read_jobs(self) -> JobsSnapshot:
+        def read(server: Server) -> JobsSnapshot:
             history = replace(self.cluster.history, runs=self.cluster.runs(server))
-            return Look(self.cluster.wall_s(server), {self.cluster.job.name: history})
+            return JobsSnapshot(self.cluster.wall_s(server), {self.cluster.job.name: history})
 
         return await self.ask(read)
 
     def _insert(self, server: Server, token: str, *values: int, machine: str = "") -> None:
         (due_s, attempt), now_s = values, self.cluster.wall_s(server)
         if all((run.due_wall_s, run.attempt) != values for run in server.rows.values()):
-            state = State.RUNNING if machine else State.MISSED
-            server.rows[token] = Run(due_s, attempt, state, machine, now_s, now_s)
+            state = JobRunState.RUNNING if machine else JobRunState.MISSED
+            server.rows[token] = JobRun(due_s, attempt, state, machine, now_s, now_s)
 
-    def _update(self, server: Server, token: str, state: State, status: int | None = None) -> None:
+    def _update(self, server: Server, token: str, state: JobRunState, status: int | None = None) -> None:
         now_s, run = self.cluster.wall_s(server), server.rows[token]
         server.rows[token] = replace(run, state=state, exit_status=status, seen_wall_s=now_s)
 
-    async def claim(self, start: Start, token: str, machine: str) -> None:
+    async def claim_run(self, start: DueJobRun, token: str, machine: str) -> None:
         def insert(server: Server) -> None:
-            is_free = all(run.state is not State.RUNNING for run in server.rows.values())
+            is_free = all(run.state is not JobRunState.RUNNING for run in server.rows.values())
             if is_free and self.cluster.wall_s(server) < start.claim_by_wall_s:
                 self._insert(server, token, start.due_wall_s, start.attempt, machine=machine)
 
         await self.ask(insert)
 
-    async def renew(self, token: str, output: bytes) -> bool:
+    async def renew_claim(self, token: str, output: bytes) -> bool:
         def update(server: Server) -> bool:
-            is_held = token in server.rows and server.rows[token].state is State.RUNNING
+            is_held = token in server.rows and server.rows[token].state is JobRunState.RUNNING
             if is_held:
-                self._update(server, token, State.RUNNING)
+                self._update(server, token, JobRunState.RUNNING)
             return is_held
 
         return await self.ask(update)
 
-    async def finish(self, token: str, state: State, status: int | None, output: bytes) -> None:
+    async def finish_run(self, token: str, state: JobRunState, status: int | None, output: bytes) -> None:
         def update(server: Server) -> None:
             if token in server.rows:
                 self._update(server, token, state, status)
 
         await self.ask(update)
 
-    async def cut_off(self, job: str, run: Run) -> None:
+    async def mark_interrupted(self, job: str, run: JobRun) -> None:
         def update(server: Server) -> None:
             for token in [token for token, each in server.rows.items() if each == run]:
-                self._update(server, token, State.CUT_OFF)
+                self._update(server, token, JobRunState.CUT_OFF)
 
         await self.ask(update)
 
-    async def miss(self, job: str, due_wall_s: int) -> None:
+    async def record_missed_run(self, job: str, due_wall_s: int) -> None:
         await self.ask(lambda server: self._insert(server, f"missed {due_wall_s}", due_wall_s, 1))
 
-    async def prune(self, job: str) -> None:
+    async def prune_runs(self, job: str) -> None:
         def delete(server: Server) -> None:
             kept = self.cluster.runs(server)[-KEPT_RUNS:]
             server.rows = {token: run for token, run in server.rows.items() if run in kept}
 
         await self.ask(delete)
 
-    async def register(self, job: Job, drained: Sequence[str]) -> None:
+    async def register_job(self, job: ScheduledJob, drained: Sequence[str]) -> None:
         self.cluster.history = replace(self.cluster.history, drained=tuple(drained))
 
-    async def retire(self, job: str) -> None:
+    async def retire_job(self, job: str) -> None:
         self.cluster.history = replace(self.cluster.history, timetable="")
 
-    async def runs(self, job: str) -> tuple[KeptRun, ...]:
-        return tuple(map(KeptRun, reversed(await self.ask(self.cluster.runs))))
+    async def list_runs(self, job: str) -> tuple[JobRunWithOutput, ...]:
+        return tuple(map(JobRunWithOutput, reversed(await self.ask(self.cluster.runs))))
 
-    async def create(self) -> None:
+    async def create_schema(self) -> None:
         """The table is always there."""
 
     async def close(self) -> None:

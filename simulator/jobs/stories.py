@@ -2,10 +2,10 @@
 
 import asyncio
 
-from flightmode.model.jobs import SILENT_S, Job, State
+from flightmode.model.jobs import SILENT_S, JobRunState, ScheduledJob
 from simulator.jobs.world import DUE_S, World, run
 
-HOURLY = Job("invoices", "0 * * * *", "send")
+HOURLY = ScheduledJob("invoices", "0 * * * *", "send")
 
 
 def failover(seed: int) -> tuple[World, list[str]]:
@@ -25,14 +25,14 @@ def failover(seed: int) -> tuple[World, list[str]]:
 
     world = run(HOURLY, seed, story)
     found, states = world.violations(), [each.state for each in world.runs]
-    if len(world.executions) != 1 or states != [State.SUCCEEDED]:
+    if len(world.executions) != 1 or states != [JobRunState.SUCCEEDED]:
         found.append(f"{len(world.executions)} commands ran, and the table has {states}")
     return world, found
 
 
 def lost_machine(seed: int) -> tuple[World, list[str]]:
     """Switch off or cut off the claim's machine, before or while its long command runs."""
-    job = Job("invoices", "0 * * * *", "send", repeat_if_cut_off=seed % 2 == 0)
+    job = ScheduledJob("invoices", "0 * * * *", "send", repeat_if_cut_off=seed % 2 == 0)
 
     async def story(world: World) -> None:
         random = world.random
@@ -53,8 +53,8 @@ def lost_machine(seed: int) -> tuple[World, list[str]]:
 
     world = run(job, seed, story)
     found, states = world.violations(), [each.state for each in world.runs]
-    expected = [State.CUT_OFF, State.SUCCEEDED][: 1 + job.repeat_if_cut_off]
+    expected = [JobRunState.CUT_OFF, JobRunState.SUCCEEDED][: 1 + job.repeat_if_cut_off]
     # A claim that never reached the standby is lost with its machine, and the other one runs.
-    if states != expected and (states, len(world.executions)) != ([State.SUCCEEDED], 1):
+    if states != expected and (states, len(world.executions)) != ([JobRunState.SUCCEEDED], 1):
         found.append(f"the table has {states}")
     return world, found

@@ -10,10 +10,10 @@ from random import Random
 from typing import Final
 
 from flightmode.errors import PostgresError
-from flightmode.model.jobs import Job, Run, RunnerSettings, Start
-from flightmode.parts.jobs.runner.runner import Runner
-from flightmode.parts.jobs.runner.supervisor import Supervisor
-from flightmode.parts.jobs.steward.outcomes import upkeep
+from flightmode.model.jobs import DueJobRun, JobRun, JobRunnerSettings, ScheduledJob
+from flightmode.parts.jobs.runner.runner import ScheduledJobRunner
+from flightmode.parts.jobs.runner.supervisor import JobSupervisor
+from flightmode.parts.jobs.steward.jobs_duty import update_jobs_database
 from simulator.jobs.database import Cluster, Link
 from simulator.loop import VirtualLoop
 
@@ -27,7 +27,7 @@ class Execution:
     """A command that was really started.  The checks trust these, and not the table."""
 
     machine: str
-    start: Start
+    start: DueJobRun
     began_s: float
     obeys: bool
     status: asyncio.Future[int]
@@ -55,13 +55,13 @@ class Machine:
     def __init__(self, world: "World", name: str) -> None:
         self._world, self.name, self.link = world, name, Link(world.cluster)
         self.has_release = True
-        self.supervisors: dict[asyncio.Task[None], Supervisor] = {}
+        self.supervisors: dict[asyncio.Task[None], JobSupervisor] = {}
         self._tokens = count()
         self._runner = self._new_runner()
 
     def _new_runner(self) -> asyncio.Task[None]:
-        settings = RunnerSettings(self.name, (self._world.job,), "", "")
-        runner = Runner(settings, self.link, self._supervise, lambda: self.has_release)
+        settings = JobRunnerSettings(self.name, (self._world.job,), "", "")
+        runner = ScheduledJobRunner(settings, self.link, self._supervise, lambda: self.has_release)
         return self._world.spawn(runner.run)
 
     def restart_runner(self) -> None:
@@ -77,9 +77,9 @@ class Machine:
             if each.machine == self.name:
                 each.end(-signal.SIGKILL)
 
-    async def _supervise(self, job: Job) -> None:
+    async def _supervise(self, job: ScheduledJob) -> None:
         token, now_s = f"{self.name} {next(self._tokens)}", asyncio.get_running_loop().time
-        supervisor = Supervisor(job, self.name, token, self.link, self._execute, now_s)
+        supervisor = JobSupervisor(job, self.name, token, self.link, self._execute, now_s)
 
         async def process() -> None:
             await asyncio.sleep(self._world.random.uniform(0.05, 0.6))
@@ -90,7 +90,7 @@ class Machine:
         self.supervisors[task] = supervisor
         await asyncio.wait({task})
 
-    async def _execute(self, _: Job, start: Start) -> Execution:
+    async def _execute(self, _: ScheduledJob, start: DueJobRun) -> Execution:
         world, loop = self._world, asyncio.get_running_loop()
         one = Execution(self.name, start, loop.time(), world.obeys, loop.create_future())
         world.executions.append(one)
@@ -101,7 +101,7 @@ class Machine:
 class World:
     """Everything of one run.  `takes_s`, `status` and `obeys` describe the next command."""
 
-    def __init__(self, job: Job, seed: int) -> None:
+    def __init__(self, job: ScheduledJob, seed: int) -> None:
         self.job, self.random = job, Random(seed)
         self.cluster = Cluster(job, self.random, DUE_WALL_S - DUE_S)
         self.takes_s, self.status, self.obeys = 2.0, 0, True
@@ -123,11 +123,11 @@ class World:
         link = Link(self.cluster)
         while True:
             with suppress(PostgresError):
-                await upkeep(link, (self.job,), self.cluster.history.drained)
+                await update_jobs_database(link, (self.job,), self.cluster.history.drained)
             await asyncio.sleep(30)
 
     @property
-    def runs(self) -> tuple[Run, ...]:
+    def runs(self) -> tuple[JobRun, ...]:
         """The table on the current primary."""
         return self.cluster.runs(self.cluster.primary)
 
@@ -146,7 +146,7 @@ class World:
         return found
 
 
-def run(job: Job, seed: int, story: Callable[[World], Awaitable[None]]) -> World:
+def run(job: ScheduledJob, seed: int, story: Callable[[World], Awaitable[None]]) -> World:
     """Play a story in virtual time, and return the world as it then is."""
 
     async def play() -> World:

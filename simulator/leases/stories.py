@@ -31,9 +31,7 @@ async def inject_faults(world: LeaseWorld) -> list[str]:
             case "stall":
                 machine.stall_s = lasts_s
             case "switch":
-                name, bad = random.choice(
-                    (("is_cut", True), ("can_run", False), ("has_disk", False))
-                )
+                name, bad = random.choice((("is_cut", True), ("can_run", False), ("has_disk", False)))
                 setattr(machine, name, bad)
                 loop.call_later(lasts_s, setattr, machine, name, not bad)
             case "outage":

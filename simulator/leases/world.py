@@ -8,7 +8,7 @@ from itertools import count
 from random import Random
 from typing import TypeVar
 
-from flightmode.errors import PostgresError, ServerUnwilling
+from flightmode.errors import PostgresError, ServerRefusedConnection
 from flightmode.model.worker_lease import GONE_S, ROUND_S, LeaseMemory, LeaseRow
 from flightmode.parts.app.workers.lease_keeper import LeaseKeeper
 
@@ -112,11 +112,11 @@ class LeaseMachine:
         await asyncio.sleep(before_s + self._random.uniform(0, self._world.lag_s))
         if self.is_cut or not self._world.database.is_up:
             await asyncio.sleep(self._random.uniform(0, 10))
-            raise ServerUnwilling("no answer")
+            raise ServerRefusedConnection("no answer")
         result = statement()
         await asyncio.sleep(stall_s - before_s + 0.01)
         if self._random.random() < 0.02:
-            raise ServerUnwilling("the outcome is unknown", sqlstate="08007")
+            raise ServerRefusedConnection("the outcome is unknown", sqlstate="08007")
         return result
 
     async def read_row(self, worker: str) -> LeaseRow:

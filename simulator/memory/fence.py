@@ -11,14 +11,14 @@ from typing import Final, Protocol
 
 from flightmode.errors import FenceRefused, FenceUnreachable
 from flightmode.fence.port import (
-    Exited,
-    Fenced,
     FenceEvent,
     FenceReport,
-    StartRequest,
-    TreeEmpty,
+    FenceStartRequest,
+    PostmasterExited,
+    PrimaryFenced,
+    ProcessTreeEmpty,
 )
-from flightmode.model.server import FenceView, Role
+from flightmode.model.postgres_state import FenceView, PostgresRole
 from simulator.memory.fence_deadline import Grant, Permission
 
 QUIT_PATIENCE_S: Final = 2.0
@@ -29,7 +29,7 @@ MODES: Final = ("smart", "fast", "immediate")
 class Tree(Protocol):
     """The processes of a pretended Postgres."""
 
-    def start(self, request: StartRequest) -> int:
+    def start(self, request: FenceStartRequest) -> int:
         """Its postmaster begins; its pid.  Raises FenceRefused("start_failed", …)."""
 
     def signal(self, mode: str) -> None:
@@ -48,20 +48,18 @@ class Tree(Protocol):
 class MemoryFence:
     """One node's fence.  `lost` makes it unreachable, as when its process is gone."""
 
-    def __init__(
-        self, now: Callable[[], float], wall: Callable[[], float], tree: Tree, node: str = "memory"
-    ) -> None:
+    def __init__(self, now: Callable[[], float], wall: Callable[[], float], tree: Tree, node: str = "memory") -> None:
         self._now = now
         self._wall = wall
         self._tree = tree
         self._node = node
         self._started_s = now()
         self._permission = Permission()
-        self._role: Role | None = None
+        self._role: PostgresRole | None = None
         self._pid: int | None = None
         self._pid_started_s: float | None = None
         self._kill_s: float | None = None
-        self._last_exit: Exited | None = None
+        self._last_exit: PostmasterExited | None = None
         self._listeners: list[asyncio.Queue[FenceEvent | None]] = []
         self._heartbeats_to: tuple[str, ...] = ()
         self.lost = False
@@ -84,7 +82,7 @@ class MemoryFence:
         if self.lost:
             return
         now_s = self._now()
-        primary = self._role is Role.PRIMARY
+        primary = self._role is PostgresRole.PRIMARY
         why = self._permission.look(now_s, self._wall(), primary=primary)
         if why is not None:
             self._ended(why, stop=primary)
@@ -95,7 +93,7 @@ class MemoryFence:
         self._reap(now_s)
 
     def _ended(self, why: str, *, stop: bool) -> None:
-        self._tell(Fenced(self._permission.term, why))
+        self._tell(PrimaryFenced(self._permission.term, why))
         if not stop or self._role is None or self._kill_s is not None:
             return
         if self._pid is None:
@@ -107,13 +105,13 @@ class MemoryFence:
 
     def _reap(self, now_s: float) -> None:
         if self._pid is not None and self._tree.postmaster() != self._pid:
-            self._last_exit = Exited(self._pid, None, None, now_s)
+            self._last_exit = PostmasterExited(self._pid, None, None, now_s)
             self._pid = None
             self._tell(self._last_exit)
         if self._role is not None and self._pid is None and self._tree.empty():
             self._role = self._kill_s = None
             self._permission.stopped()
-            self._tell(TreeEmpty())
+            self._tell(ProcessTreeEmpty())
 
     def die(self) -> None:
         """SIGKILL of the fence itself: Postgres gets SIGQUIT from the kernel."""
@@ -128,7 +126,7 @@ class MemoryFence:
 
     # ------------------------------------------------------------------ requests
 
-    async def start(self, request: StartRequest) -> int:
+    async def start_postgres(self, request: FenceStartRequest) -> int:
         self._look()
         if self._pid is not None:
             raise FenceRefused("already_running", f"postmaster {self._pid} is already running")
@@ -139,9 +137,9 @@ class MemoryFence:
         self._pid, self._role, self._pid_started_s = pid, request.role, self._now()
         return pid
 
-    def _permit(self, request: StartRequest) -> None:
+    def _permit(self, request: FenceStartRequest) -> None:
         now_s, term = self._now(), request.term
-        if request.role is Role.STANDBY:
+        if request.role is PostgresRole.STANDBY:
             self._permission.follow(term)
             return
         if request.deadline_s is not None:
@@ -154,28 +152,28 @@ class MemoryFence:
         if not self._permission.allows(term, self._now()):
             raise FenceRefused("no_permission", f"nothing allows a primary in term {term}")
 
-    async def extend(self, term: int, deadline_s: float, counted_s: float | None = None) -> None:
+    async def extend_deadline(self, term: int, deadline_s: float, counted_s: float | None = None) -> None:
         self._look()
         self._permission.extend(term, deadline_s, self._now(), counted_s)
         self.tick()
 
-    async def lift(self, term: int) -> None:
+    async def lift_deadline(self, term: int) -> None:
         self._look()
         self._permission.lift(term)
 
-    async def set_role(self, role: Role, term: int) -> None:
+    async def set_role(self, role: PostgresRole, term: int) -> None:
         self._look()
         if self._pid is None:
             raise FenceRefused("not_running", "no postmaster is running")
         if term < self._permission.term:
             raise FenceRefused("older_term", f"the fence is in term {self._permission.term}")
-        if self._role is Role.PRIMARY and role is Role.STANDBY:
+        if self._role is PostgresRole.PRIMARY and role is PostgresRole.STANDBY:
             raise FenceRefused("still_primary", "a primary becomes a standby only by a restart")
-        if role is Role.PRIMARY:
+        if role is PostgresRole.PRIMARY:
             self._allowed(term)
         self._role = role
 
-    async def stop(self, mode: str) -> None:
+    async def stop_postgres(self, mode: str) -> None:
         self._look()
         if mode not in MODES:
             raise FenceRefused("bad_request", f"there is no mode {mode!r}")
@@ -184,16 +182,16 @@ class MemoryFence:
         self._tree.signal(mode)
         self.tick()
 
-    async def void(self) -> None:
+    async def revoke_permission(self) -> None:
         self._look()
         ended = self._permission.ended is not None
         if ended and (self._role is None or self._kill_s is not None):
             return
-        why = self._permission.end("void", primary=self._role is Role.PRIMARY)
+        why = self._permission.end("void", primary=self._role is PostgresRole.PRIMARY)
         self._ended(why, stop=True)
         self.tick()
 
-    async def kill(self) -> None:
+    async def kill_postgres(self) -> None:
         self._look()
         if self._role is not None or not self._tree.empty():
             self._tree.kill()

@@ -79,16 +79,12 @@ class Permission:
         self._settled_s = self._granted_s = apart_s
         return moved_s
 
-    def extend(
-        self, term: int, deadline_s: float, now_s: float, counted_s: float | None = None
-    ) -> None:
+    def extend(self, term: int, deadline_s: float, now_s: float, counted_s: float | None = None) -> None:
         """`counted_s`: from when that was counted."""
         if not math.isfinite(deadline_s):
             raise FenceRefused("bad_request", "the deadline is not a finite number")
         if counted_s is not None and counted_s < self._jumped_s:
-            raise FenceRefused(
-                "stood_still", "this machine may have been frozen since the deadline was computed"
-            )
+            raise FenceRefused("stood_still", "this machine may have been frozen since the deadline was computed")
         self._may_grant(term)
         in_force = term == self.term and self.ended is None and self.grant is not Grant.NOTHING
         if deadline_s <= now_s and not in_force:

@@ -11,24 +11,18 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import (
-    ArchiveError,
-    ArchiveTaken,
-    ArchiveUnreachable,
-    BackupCutShort,
-    StoredDiffers,
-)
-from flightmode.model.archive import (
-    Backup,
+from flightmode.errors import ArchiveError, ArchiveTaken, ArchiveUnreachable, BackupCutShort, StoredFileDiffers
+from flightmode.model.backup_archive import (
     BackupKind,
-    Contents,
+    BaseBackup,
     Lineage,
-    Segment,
+    RepositoryContents,
+    StorageTrial,
     StoredFile,
-    Trial,
+    WalSegment,
 )
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.timeline import file_name
+from flightmode.model.timeline import history_file_name
 
 HISTORY: Final = ".history"
 _STORED: Final = re.compile(r"[0-9A-F]{24}|[0-9A-F]{8}\.history")
@@ -38,7 +32,7 @@ _STORED: Final = re.compile(r"[0-9A-F]{24}|[0-9A-F]{8}\.history")
 class _Copy:
     """A backup, and the files that it restores."""
 
-    backup: Backup
+    backup: BaseBackup
     files: dict[str, bytes]
 
 
@@ -67,12 +61,12 @@ class MemoryRepository:
     made: int = 0
     """How many backups were ever completed."""
 
-    def add(self, backup: Backup, files: dict[str, bytes]) -> Backup:
+    def add(self, backup: BaseBackup, files: dict[str, bytes]) -> BaseBackup:
         """Store a finished backup under a new label.  The first one is always a full one."""
         kind = backup.kind if self.copies else BackupKind.FULL
         label = f"{self.made}-{backup.began_wall_s:.3f}"
         if kind is BackupKind.INCREMENTAL:
-            label = f"{self.copies[-1].backup.full}_{label}"
+            label = f"{self.copies[-1].backup.full_backup_label}_{label}"
         self.made += 1
         self.copies.append(_Copy(replace(backup, label=label, kind=kind), files))
         return self.copies[-1].backup
@@ -83,20 +77,20 @@ class MemoryRepository:
         pgBackRest compares file names.  So all files of a lower timeline go, whatever their LSN.
         """
         for label in labels:
-            left = [each for each in self.copies if each.backup.full != label]
+            left = [each for each in self.copies if each.backup.full_backup_label != label]
             if self.copies and not left:
                 raise ArchiveError(f"{label} can't expire until there is another full backup")
             self.copies = left
         for oldest in (each.backup for each in self.copies[:1]):
             size = self.segment_bytes
-            first = Segment(oldest.timeline, oldest.start // size).name(size)
+            first = WalSegment(oldest.timeline, oldest.start // size).file_name(size)
             for name in list(self.stored):
                 if name[:8] < first[:8] if name.endswith(HISTORY) else name < first:
                     del self.stored[name]
 
-    def can_restore(self, backup: Backup) -> bool:
+    def can_restore(self, backup: BaseBackup) -> bool:
         """Whether the files of a backup, and of those that it builds on, can be read."""
-        chain = [each.backup.label for each in self.copies if each.backup.full == backup.full]
+        chain = [each.backup.label for each in self.copies if each.backup.full_backup_label == backup.full_backup_label]
         return self.unreadable.isdisjoint(chain[: chain.index(backup.label) + 1])
 
 
@@ -124,9 +118,9 @@ class MemoryArchive:
             raise ArchiveUnreachable("the backup storage does not answer")
         return self._shared
 
-    async def try_out(self) -> Trial:
+    async def check_read_write(self) -> StorageTrial:
         self._reach()
-        return Trial(deletes=True)
+        return StorageTrial(deletes=True)
 
     async def prepare(self) -> None:
         self.prepared = False
@@ -136,32 +130,32 @@ class MemoryArchive:
         shared.owner = self._system
         self.prepared = True
 
-    async def contents(self) -> Contents:
+    async def read_contents(self) -> RepositoryContents:
         shared = self._reach()
         backups = tuple(each.backup for each in shared.copies)
-        return Contents(shared.owner, backups, shared.segment_bytes)
+        return RepositoryContents(shared.owner, backups, shared.segment_bytes)
 
-    async def segments(self, folder: str = "") -> dict[str, StoredFile]:
+    async def list_segments(self, folder: str = "") -> dict[str, StoredFile]:
         return {
             name: StoredFile(came_s, None if name.endswith(HISTORY) else _checksum(content))
             for name, (content, came_s) in self._reach().stored.items()
             if name.startswith(folder)
         }
 
-    async def history(self, timeline: int) -> str:
-        found = self._reach().stored.get(file_name(timeline))
+    async def read_timeline_history(self, timeline: int) -> str:
+        found = self._reach().stored.get(history_file_name(timeline))
         if found is None:
-            raise ArchiveError(f"{file_name(timeline)} is not stored")
+            raise ArchiveError(f"{history_file_name(timeline)} is not stored")
         return found[0].decode()
 
-    async def lineage(self) -> Lineage | None:
+    async def read_lineage(self) -> Lineage | None:
         records = self._reach().lineages
         return records[max(records)] if records else None
 
-    async def record(self, lineage: Lineage) -> None:
-        self._reach().lineages[lineage.live.history.timeline] = lineage
+    async def store_lineage(self, lineage: Lineage) -> None:
+        self._reach().lineages[lineage.live_branch.history.timeline] = lineage
 
-    async def push(self, path: Path) -> None:
+    async def push_segment(self, path: Path) -> None:
         shared, content = self._reach(), _read(path)
         if shared.owner != self._system or not _STORED.fullmatch(path.name):
             raise ArchiveError(f"there is no room for {path.name}")
@@ -170,9 +164,9 @@ class MemoryArchive:
             shared.corrupt.pop(path.name, None)
         before = shared.stored.setdefault(path.name, (content, self._wall_s()))
         if before[0] != content:
-            raise StoredDiffers(f"{path.name} is already stored with different content")
+            raise StoredFileDiffers(f"{path.name} is already stored with different content")
 
-    async def fetch(self, name: str, into: Path, checksum: str | None = None) -> None:
+    async def fetch_segment(self, name: str, into: Path, checksum: str | None = None) -> None:
         shared = self._reach()
         if name not in shared.stored:
             raise ArchiveError(f"{name} is not stored")
@@ -194,12 +188,12 @@ class MemoryArchive:
         }
         at = self._position()
         size = sum(map(len, files.values()))
-        shared.add(Backup("", kind, now_s, now_s, at, at, size, size, 1, shared.damaged), files)
+        shared.add(BaseBackup("", kind, now_s, now_s, at, at, size, size, 1, shared.damaged), files)
 
-    async def expire(self, labels: Sequence[str]) -> None:
+    async def expire_backups(self, labels: Sequence[str]) -> None:
         self._reach().expire(labels)
 
-    async def size(self) -> int:
+    async def total_bytes(self) -> int:
         shared = self._reach()
         backups = sum(each.backup.stored_bytes for each in shared.copies)
         return backups + sum(len(content) for content, _ in shared.stored.values())

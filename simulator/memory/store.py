@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 
 from flightmode.errors import StoreUnknown
-from flightmode.store.port import Change, Compare, Delete, Entry, Op, Put, Snapshot, Txn, check_txn
+from flightmode.store.port import Compare, Delete, Op, Put, StoreChange, StoreEntry, StoreSnapshot, Txn, check_txn
 
 
 class MemoryCluster:
@@ -19,24 +19,24 @@ class MemoryCluster:
     def __init__(self) -> None:
         self.revision = 1
         self.compacted = 0
-        self._entries: dict[str, Entry] = {}
+        self._entries: dict[str, StoreEntry] = {}
         self._order: list[str] | None = None
         """The sorted keys.  None if they must be sorted again."""
-        self._taken: dict[str, Snapshot] = {}
+        self._taken: dict[str, StoreSnapshot] = {}
         """The cached snapshots of the current revision, by prefix.
         Readers share and never modify them."""
-        self._changes: list[tuple[Change, ...]] = []
+        self._changes: list[tuple[StoreChange, ...]] = []
         """The changes of each revision."""
         self._listeners: dict[asyncio.Event, None] = {}  # a dict: woken in a fixed order
 
-    def snapshot(self, prefix: str) -> Snapshot:
+    def snapshot(self, prefix: str) -> StoreSnapshot:
         """Everything under `prefix` now, in the order of keys (by their bytes, as etcd does)."""
         taken = self._taken.get(prefix)
         if taken is None:
             if self._order is None:
                 self._order = sorted(self._entries, key=str.encode)
             entries = {key: self._entries[key] for key in self._order if key.startswith(prefix)}
-            taken = self._taken[prefix] = Snapshot(self.revision, entries)
+            taken = self._taken[prefix] = StoreSnapshot(self.revision, entries)
         return taken
 
     def commit(self, compares: tuple[Compare, ...], ops: tuple[Op, ...]) -> Txn:
@@ -56,19 +56,19 @@ class MemoryCluster:
         entry = self._entries.get(compare.key)
         return compare.mod_revision == (0 if entry is None else entry.mod_revision)
 
-    def _apply(self, op: Op) -> Change | None:
+    def _apply(self, op: Op) -> StoreChange | None:
         """Carry out `op` as part of the next revision; None if it changes nothing."""
         revision = self.revision + 1
         match op:
             case Put(key, value):
                 if key not in self._entries:
                     self._order = None
-                self._entries[key] = Entry(key, value, revision)
-                return Change(key, value, revision)
+                self._entries[key] = StoreEntry(key, value, revision)
+                return StoreChange(key, value, revision)
             case Delete(key):
                 gone = self._entries.pop(key, None)
                 self._order = None
-                return None if gone is None else Change(key, None, revision)
+                return None if gone is None else StoreChange(key, None, revision)
 
     def compact(self, revision: int) -> None:
         """Forget the changes before `revision`; watches that still need them get an empty tuple."""
@@ -78,7 +78,7 @@ class MemoryCluster:
         self._changes = self._changes[self._first(revision) :]
         self._wake()
 
-    def changes(self, prefix: str, from_revision: int) -> tuple[tuple[Change, ...], ...]:
+    def changes(self, prefix: str, from_revision: int) -> tuple[tuple[StoreChange, ...], ...]:
         """The known changes from `from_revision` on, one tuple per revision."""
         if from_revision > self.revision:
             return ()
@@ -106,9 +106,7 @@ class MemoryCluster:
 class MemoryStore:
     """One client of a `MemoryCluster`; a `Store`."""
 
-    def __init__(
-        self, cluster: MemoryCluster, news: Callable[[], asyncio.Event] = asyncio.Event
-    ) -> None:
+    def __init__(self, cluster: MemoryCluster, news: Callable[[], asyncio.Event] = asyncio.Event) -> None:
         """`news` creates the event that a watch waits for.
 
         An event that fires late simulates latency.
@@ -118,7 +116,7 @@ class MemoryStore:
         self._closed = False
         self._watches: dict[asyncio.Event, None] = {}
 
-    async def read(self, prefix: str) -> Snapshot:
+    async def read(self, prefix: str) -> StoreSnapshot:
         self._check_open()
         return self._cluster.snapshot(prefix)
 
@@ -126,7 +124,7 @@ class MemoryStore:
         self._check_open()
         return self._cluster.commit(compares, ops)
 
-    async def watch(self, prefix: str, from_revision: int) -> AsyncIterator[tuple[Change, ...]]:
+    async def watch(self, prefix: str, from_revision: int) -> AsyncIterator[tuple[StoreChange, ...]]:
         if from_revision < 1:
             raise ValueError("a watch starts at revision 1 or later")
         news = self._news()

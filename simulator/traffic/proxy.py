@@ -3,12 +3,12 @@
 from collections import Counter
 from dataclasses import dataclass, field
 
-from flightmode.model.customers import Causes
-from flightmode.model.traffic import EVERY_S, ErrorCount, PoolCounts, Queue, Sample, Traffic
-from flightmode.preflight.clients import hurt_clients
-from flightmode.preflight.evidence import Evidence, Expected, Heard
-from flightmode.preflight.finding import Finding
-from flightmode.preflight.traffic_window import Window, advanced, traffic_of
+from flightmode.health.client_findings import check_proxy_reports
+from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters, Heard
+from flightmode.health.finding import Finding
+from flightmode.health.traffic_window import TrafficWindow, add_sample, build_traffic_report
+from flightmode.model.customer_verdict import HarmCauses
+from flightmode.model.proxy_traffic import EVERY_S, ErrorCount, PoolCounts, PoolQueue, ProxySample, ProxyTraffic
 
 
 @dataclass(slots=True)
@@ -21,7 +21,7 @@ class Period:
     refused: dict[str, int] = field(default_factory=dict)
     slow: int = 0
     slow_waits: int = 0
-    queue: Queue = field(default_factory=Queue)
+    queue: PoolQueue = field(default_factory=PoolQueue)
     lock_waiters: int = 0
 
     def fail(self, sqlstate: str, count: int) -> None:
@@ -32,10 +32,10 @@ class Period:
 class Proxy:
     """One pool of one proxy."""
 
-    def __init__(self, expected: Expected | None = None) -> None:
+    def __init__(self, expected: ExpectedReporters | None = None) -> None:
         self.now_s = 0.0
-        self.traffic = Traffic()
-        self._expected, self._window = expected or Expected(), Window()
+        self.traffic = ProxyTraffic()
+        self._expected, self._window = expected or ExpectedReporters(), TrafficWindow()
         self._counts = PoolCounts("shop", "app")
         self._errors = Counter[str](), Counter[str](), Counter[str]()
 
@@ -56,12 +56,10 @@ class Proxy:
             (*_counted(errors), *_counted(by_hand, by_hand=True)),
             period.queue,
         )
-        self._window = advanced(
-            self._window, Sample(self.now_s, (self._counts,), _counted(refused))
-        )
-        self.traffic = traffic_of(self._window)
-        heard, causes = Heard("web", 0.0, self.traffic), Causes(period.lock_waiters)
-        return tuple(hurt_clients(Evidence(self._expected, proxies=(heard,), causes=causes)))
+        self._window = add_sample(self._window, ProxySample(self.now_s, (self._counts,), _counted(refused)))
+        self.traffic = build_traffic_report(self._window)
+        heard, causes = Heard("web", 0.0, self.traffic), HarmCauses(period.lock_waiters)
+        return tuple(check_proxy_reports(CustomerEvidence(self._expected, proxies=(heard,), causes=causes)))
 
 
 def _counted(errors: Counter[str], *, by_hand: bool = False) -> tuple[ErrorCount, ...]:

@@ -4,7 +4,7 @@ from collections.abc import Awaitable
 
 import pytest
 
-from flightmode.operations.clients.https import Line
+from flightmode.operations.clients.https import HttpsConnection
 from tests.wait import WAIT_S
 
 _TIMEOUTS = (
@@ -23,13 +23,13 @@ def _long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture(autouse=True)
 def silent_ports(monkeypatch: pytest.MonkeyPatch) -> set[int]:
     """The ports for which commands keep their real connect timeout.  A test adds its own."""
-    ports, real = set[int](), Line.ask
+    ports, real = set[int](), HttpsConnection.request
 
     def ask(
-        line: Line, method: str, target: str, body: bytes, *, connect_s: float
+        line: HttpsConnection, method: str, target: str, body: bytes, *, connect_s: float
     ) -> Awaitable[tuple[int, bytes]]:
         within_s = connect_s if line.port in ports else WAIT_S
         return real(line, method, target, body, connect_s=within_s)
 
-    monkeypatch.setattr(Line, "ask", ask)
+    monkeypatch.setattr(HttpsConnection, "request", ask)
     return ports

@@ -151,9 +151,7 @@ class Cloudflare(HttpService):
 
     def route(self, request: Request) -> Answer | None:
         if request.path == "/zones":
-            zones = [
-                {"id": each, "name": self.zone, "status": each} for each in ("moved", "active")
-            ]
+            zones = [{"id": each, "name": self.zone, "status": each} for each in ("moved", "active")]
             return self._paged(request, zones if request.query["name"] == self.zone else [])
         match request.method, request.path.split("/")[1:]:
             case "GET", ["zones", "active", "dns_records"]:

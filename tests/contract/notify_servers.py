@@ -81,8 +81,7 @@ class NtfyServer(Provider):
         if shown not in self.tokens:
             return web.json_response({"code": 40101, "error": "unauthorized"}, status=401)
         known = [
-            {"token": token, **({} if ends_s is None else {"expires": ends_s})}
-            for token, ends_s in self.tokens.items()
+            {"token": token, **({} if ends_s is None else {"expires": ends_s})} for token, ends_s in self.tokens.items()
         ]
         return web.json_response({"username": "jo", "role": "user", "tokens": known})
 

@@ -23,15 +23,15 @@ import trustme
 from bench.ports import free_port
 from chaos.knot import Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
-from flightmode.config import parse
-from flightmode.config.site import site_of
-from flightmode.daemon.entry_duties import entry_duties
+from flightmode.config import parse_config
+from flightmode.config.entry_site import site_of
+from flightmode.daemon.entry_duties import build_entry_duties
 from flightmode.errors import AcmeError, OrderFailed
-from flightmode.model.entry import DnsLedger, EntryMachine, OpenOrder, RecordSet, Site, Subject
-from flightmode.parts.entry.acme.child import ChildAuthority
-from flightmode.parts.entry.acme.client import answer
-from flightmode.parts.entry.steward.challenge import Challenge
-from flightmode.steward.duty import Where
+from flightmode.model.entry import CertificateSubject, DnsDutyState, DnsRecordSet, EntryMachine, EntrySite, OpenOrder
+from flightmode.parts.entry.acme.child_authority import ChildAuthority
+from flightmode.parts.entry.acme.client import handle_call
+from flightmode.parts.entry.steward.http_challenge import HttpChallengeCheck
+from flightmode.steward.duty import DutyPlacement
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.config.test_entry_rules import with_entry
 from tests.wait import NEVER_S, WAIT_S
@@ -39,14 +39,12 @@ from tests.wait import NEVER_S, WAIT_S
 SHOP, WWW, LOST = "shop.example.test", "www.example.test", "lost.example.test"
 RECORDS = ("shop 1 A 127.0.0.1", "www 1 CNAME shop", "lost 1 A 127.0.0.1")
 LIFETIME_S = 45 * 86400
-KEY, THUMBPRINT = answer("new_key", (), ())["result"]
+KEY, THUMBPRINT = handle_call("new_key", (), ())["result"]
 Reply = tuple[int, dict[str, str], str]
 
 
 @contextmanager
-def serving(
-    reply_to: Callable[[str, str], Reply], tls: ssl.SSLContext | None = None
-) -> Iterator[int]:
+def serving(reply_to: Callable[[str, str], Reply], tls: ssl.SSLContext | None = None) -> Iterator[int]:
     """Answer each Host and path on a free port of 127.0.0.1."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -89,9 +87,7 @@ def knot(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Knot]:
 
 
 @pytest.fixture(scope="module")
-def pebble(
-    tmp_path_factory: pytest.TempPathFactory, knot: Knot, http_port: int
-) -> Iterator[Pebble]:
+def pebble(tmp_path_factory: pytest.TempPathFactory, knot: Knot, http_port: int) -> Iterator[Pebble]:
     with real_pebble(
         tmp_path_factory.mktemp("pebble"),
         dns=(knot.address, knot.port),
@@ -103,7 +99,7 @@ def pebble(
 
 
 def call(pebble: Pebble, domains: tuple[str, ...], verb: str, *arguments: str) -> dict[str, Any]:
-    return answer(verb, arguments, (pebble.directory, domains, "jo@example.test", pebble.roots))
+    return handle_call(verb, arguments, (pebble.directory, domains, "jo@example.test", pebble.roots))
 
 
 # ------------------------------------------------------------------------- pebble
@@ -113,7 +109,7 @@ async def test_another_process_fetches_the_same_certificate_again(pebble: Pebble
     url, key, wall_s = call(pebble, (SHOP, WWW), "place", KEY)["result"]
     assert pebble.issued() == 0
     first, _ = call(pebble, (SHOP, WWW), "finish", KEY, url, key)["result"]
-    child = ChildAuthority(Subject(pebble.directory, (SHOP, WWW)), "", lambda: pebble.roots)
+    child = ChildAuthority(CertificateSubject(pebble.directory, (SHOP, WWW)), "", lambda: pebble.roots)
     pem, issued = await child.finish(KEY, OpenOrder(url, key))
     assert (pem, pebble.issued()) == (first, 1)
     assert pem.endswith(key)
@@ -127,10 +123,8 @@ async def test_another_process_fetches_the_same_certificate_again(pebble: Pebble
 async def test_a_failed_validation_ends_the_order_and_names_the_domain(pebble: Pebble) -> None:
     domains = (SHOP, LOST)
     url, key, _ = call(pebble, domains, "place", KEY)["result"]
-    child = ChildAuthority(Subject(pebble.directory, domains), "", lambda: pebble.roots)
-    with pytest.raises(
-        OrderFailed, match=r"could not validate lost\.example\.test: .*404.*port 80"
-    ):
+    child = ChildAuthority(CertificateSubject(pebble.directory, domains), "", lambda: pebble.roots)
+    with pytest.raises(OrderFailed, match=r"could not validate lost\.example\.test: .*404.*port 80"):
         await child.finish(KEY, OpenOrder(url, key))
     forgotten = call(pebble, domains, "finish", KEY, f"{url}x", key)
     assert (forgotten["has_ended"], "forgotten" in forgotten["problem"]) == (True, True)
@@ -138,7 +132,7 @@ async def test_a_failed_validation_ends_the_order_and_names_the_domain(pebble: P
 
 def test_wrong_settings_name_what_to_correct(pebble: Pebble) -> None:
     def problem(directory: str, roots: str) -> str:
-        return str(answer("advice", ("",), (directory, (SHOP,), "", roots))["problem"])
+        return str(handle_call("advice", ("",), (directory, (SHOP,), "", roots))["problem"])
 
     assert "into the secret entry-ca" in problem(pebble.directory, "")
     assert "entry-ca is not in PEM" in problem(pebble.directory, "hello")
@@ -171,7 +165,7 @@ class Imitation:
         )
 
     def call(self, verb: str, argument: str) -> dict[str, Any]:
-        return answer(verb, (argument,), (f"http://127.0.0.1:{self.port}/dir", (SHOP,), "", ""))
+        return handle_call(verb, (argument,), (f"http://127.0.0.1:{self.port}/dir", (SHOP,), "", ""))
 
 
 @pytest.fixture
@@ -204,7 +198,7 @@ def test_advice_has_the_authority_s_time_and_window(imitation: Imitation) -> Non
 async def test_a_cancelled_call_kills_its_process_and_a_late_one_is_an_error() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         silent.settimeout(WAIT_S)
-        subject = Subject(f"http://127.0.0.1:{silent.getsockname()[1]}/dir", (SHOP,))
+        subject = CertificateSubject(f"http://127.0.0.1:{silent.getsockname()[1]}/dir", (SHOP,))
         child = ChildAuthority(subject, "", str, NEVER_S)
         task = asyncio.create_task(child.place(KEY))
         connection, _ = await asyncio.to_thread(silent.accept)
@@ -229,18 +223,14 @@ def test_the_steward_loads_none_of_the_libraries() -> None:
 # ------------------------------------------------------------------------- our own challenge
 
 
-async def test_every_address_in_dns_must_answer_our_own_challenge(
-    knot: Knot, http_port: int
-) -> None:
+async def test_every_address_in_dns_must_answer_our_own_challenge(knot: Knot, http_port: int) -> None:
     async def obstacle(*domains: str, thumbprint: str = THUMBPRINT) -> str:
-        site = Site(domains, (EntryMachine("ams", "", ("127.0.0.1",)),), http_port=http_port)
-        challenge = Challenge(site, (knot.address,), knot.port, WAIT_S)
-        return await challenge.obstacle(thumbprint, DnsLedger(), 0)
+        site = EntrySite(domains, (EntryMachine("ams", "", ("127.0.0.1",)),), http_port=http_port)
+        challenge = HttpChallengeCheck(site, (knot.address,), knot.port, WAIT_S)
+        return await challenge.find_obstacle(thumbprint, DnsDutyState(), 0)
 
     assert await obstacle(SHOP, WWW) == ""
-    assert "its answer is wrong. Check that the entry on ams" in await obstacle(
-        SHOP, thumbprint="x"
-    )
+    assert "its answer is wrong. Check that the entry on ams" in await obstacle(SHOP, thumbprint="x")
     assert f"{LOST} fails the authority's challenge at 127.0.0.1: it answers with HTTP 404" in (
         await obstacle(SHOP, LOST)
     )
@@ -249,17 +239,17 @@ async def test_every_address_in_dns_must_answer_our_own_challenge(
 
 
 async def test_the_address_of_a_cdn_is_not_to_be_removed(http_port: int) -> None:
-    site = Site((SHOP,), (), http_port=http_port, ttl_s=1, trusted_proxies=("::1", "127.0.0.2/31"))
-    ledger = DnsLedger(records=(RecordSet(SHOP, "A", ("127.0.0.2",), 1),))
-    found = await Challenge(site, within_s=WAIT_S).obstacle(THUMBPRINT, ledger, 0)
+    site = EntrySite((SHOP,), (), http_port=http_port, ttl_s=1, trusted_proxies=("::1", "127.0.0.2/31"))
+    ledger = DnsDutyState(records=(DnsRecordSet(SHOP, "A", ("127.0.0.2",), 1),))
+    found = await HttpChallengeCheck(site, within_s=WAIT_S).find_obstacle(THUMBPRINT, ledger, 0)
     assert "Have your CDN pass /.well-known/acme-challenge/ on" in found
 
 
 async def test_the_ledger_names_the_addresses_if_we_manage_them(http_port: int) -> None:
     async def obstacle(*addresses: str) -> str:
-        challenge = Challenge(Site((SHOP,), (), http_port=http_port, ttl_s=1), within_s=WAIT_S)
-        ledger = DnsLedger(records=(RecordSet(SHOP, "A", addresses, 1),))
-        return await challenge.obstacle(THUMBPRINT, ledger, 0)
+        challenge = HttpChallengeCheck(EntrySite((SHOP,), (), http_port=http_port, ttl_s=1), within_s=WAIT_S)
+        ledger = DnsDutyState(records=(DnsRecordSet(SHOP, "A", addresses, 1),))
+        return await challenge.find_obstacle(THUMBPRINT, ledger, 0)
 
     assert await obstacle("127.0.0.1") == ""
     assert "has no addresses in DNS yet" in await obstacle()
@@ -271,10 +261,10 @@ async def test_the_ledger_names_the_addresses_if_we_manage_them(http_port: int) 
 
 async def test_a_node_behind_nat_asks_its_own_entry_at_its_host(http_port: int) -> None:
     machines = (EntryMachine("ams", "127.0.0.1", ("127.0.0.2",)),)
-    site = Site((SHOP,), machines, http_port=http_port, ttl_s=1)
-    ledger = DnsLedger(records=(RecordSet(SHOP, "A", ("127.0.0.2",), 1),))
+    site = EntrySite((SHOP,), machines, http_port=http_port, ttl_s=1)
+    ledger = DnsDutyState(records=(DnsRecordSet(SHOP, "A", ("127.0.0.2",), 1),))
     for me, is_blocked in (("ams", False), ("fra", True)):
-        found = await Challenge(site, within_s=WAIT_S, me=me).obstacle(THUMBPRINT, ledger, 0)
+        found = await HttpChallengeCheck(site, within_s=WAIT_S, me=me).find_obstacle(THUMBPRINT, ledger, 0)
         assert bool(found) is is_blocked
 
 
@@ -286,17 +276,15 @@ async def test_a_cdn_may_redirect_the_challenge_to_https() -> None:
         return 301, {"Location": f"https://{host}:{https_port}{path}"}, ""
 
     with serving(as_an_entry, tls) as https_port, serving(redirect) as port:
-        challenge = Challenge(Site((SHOP,), (), http_port=port, ttl_s=1), within_s=WAIT_S)
-        ledger = DnsLedger(records=(RecordSet(SHOP, "A", ("127.0.0.1",), 1),))
-        assert await challenge.obstacle(THUMBPRINT, ledger, 0) == ""
+        challenge = HttpChallengeCheck(EntrySite((SHOP,), (), http_port=port, ttl_s=1), within_s=WAIT_S)
+        ledger = DnsDutyState(records=(DnsRecordSet(SHOP, "A", ("127.0.0.1",), 1),))
+        assert await challenge.find_obstacle(THUMBPRINT, ledger, 0) == ""
 
 
-@pytest.mark.parametrize(("kind", "where"), [("acme", [Where.ANYWHERE]), ("own", [])])
-def test_one_steward_orders_unless_the_certificate_is_the_user_s(
-    kind: str, where: list[Where]
-) -> None:
-    config = parse(with_entry(certificate=kind, acme_directory="https://127.0.0.1:1/dir"))
+@pytest.mark.parametrize(("kind", "where"), [("acme", [DutyPlacement.ANYWHERE]), ("own", [])])
+def test_one_steward_orders_unless_the_certificate_is_the_user_s(kind: str, where: list[DutyPlacement]) -> None:
+    config = parse_config(with_entry(certificate=kind, acme_directory="https://127.0.0.1:1/dir"))
     site = site_of(config)
     assert site is not None
-    duties = entry_duties(config, site, "ams", MemoryStore(MemoryCluster()))
+    duties = build_entry_duties(config, site, "ams", MemoryStore(MemoryCluster()))
     assert [each.where for each in duties if each.name == "certificate"] == where

@@ -1,6 +1,6 @@
 """Alerts that come from the backups' report, and from a node of an older version."""
 
-from flightmode.model.archive import BackupReport
+from flightmode.model.backup_archive import BackupReport
 from tests.contract.test_alerting import OUTAGE, Bed, bed, no_waiting
 
 __all__ = ["bed", "no_waiting"]

@@ -10,25 +10,25 @@ from typing import Any, TypeVar
 import pytest
 from aiohttp import web
 
-from flightmode.alert.book import Book, with_alert
-from flightmode.alert.due import Plan
-from flightmode.alert.offline import OfflineBook
-from flightmode.alert.requests import LOOKS, Acknowledgement, Flight
-from flightmode.alert.signal import Level, Signal
-from flightmode.api.state.steward_files import Beside
+from flightmode.alert.alert_book import AlertBook, add_alert
+from flightmode.alert.due_messages import EscalationPlan
+from flightmode.alert.offline_merge import OfflineBook
+from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.alert.user_requests import LOOKS, Acknowledgement, OwnerFlight
+from flightmode.api.state.steward_files import StewardFiles
 from flightmode.daemon.alert_duties import _LASTS_S
 from flightmode.errors import ReachTested
-from flightmode.model.archive import BACKUP_DUTY, BackupReport
-from flightmode.model.cluster import ClusterState, Mode
-from flightmode.model.limits import Gauge, Kind, LimitsReport, Measured
+from flightmode.health.finding_codes import NobodyServes
+from flightmode.health.machine_load import MachineReadings
+from flightmode.health.preflight import FlightCheck
+from flightmode.health.weekly_readiness import WeekReadiness, add_check_results
+from flightmode.model.backup_archive import BACKUP_DUTY, BackupReport
+from flightmode.model.cluster_state import ClusterState, CommitMode
+from flightmode.model.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport
 from flightmode.model.status import Status
 from flightmode.notify.ntfy import Ntfy
-from flightmode.preflight.flight import Check
-from flightmode.preflight.machine_load import Readings
-from flightmode.preflight.shortfalls import NobodyServes
-from flightmode.preflight.week import Week, with_look
-from flightmode.steward.alerts.deliver import Delivery
-from flightmode.steward.alerts.evaluate import Alerting
+from flightmode.steward.alerts.deliver import AlertDelivery
+from flightmode.steward.alerts.evaluate import AlertsDuty
 from flightmode.steward.duty import DutyContext
 from flightmode.steward.loop import TICK_S
 from flightmode.store import codec
@@ -42,7 +42,7 @@ OUTAGE = {
     "node": None,
 }
 T = TypeVar("T")
-LED = ClusterState("7", 3, "ams", Mode.SYNC, ("fra",), 1, "bootstrap", 0.0)
+LED = ClusterState("7", 3, "ams", CommitMode.SYNC, ("fra",), 1, "bootstrap", 0.0)
 STATE = {"term": 3, "leader": "ams", "previous": "fra", "reason": "bootstrap"}
 
 
@@ -56,14 +56,14 @@ class Cluster:
     slow_until_s: float = 0.0
     """Until this time, even live nodes don't answer in time."""
     wall: float = 1.0e9
-    book: Book | None = None
-    wish: Acknowledgement | Flight | None = None
+    book: AlertBook | None = None
+    wish: Acknowledgement | OwnerFlight | None = None
     answers: bool = True
     first_release: bool = False
     """The node that answers reports no findings."""
     spoken: dict[str, OfflineBook] = field(default_factory=dict)
-    readings: tuple[Readings, ...] = ()
-    week: Week | None = None
+    readings: tuple[MachineReadings, ...] = ()
+    week: WeekReadiness | None = None
     backups: BackupReport | None = None
     customers: str | None = None
     """The verdict.  None: the node is too old to have one."""
@@ -96,12 +96,9 @@ class Cluster:
     async def is_sending(self, node: str) -> bool:
         return node in self.alive and self.wall >= self.slow_until_s
 
-    async def told(self, nodes: Collection[str]) -> Sequence[OfflineBook]:
+    async def fetch_alert_books(self, nodes: Collection[str]) -> Sequence[OfflineBook]:
         books = {name: self.copies[name] for name in nodes if name in self.copies}
-        return [
-            OfflineBook(name, self.wall, codec.load(Book, path.read_bytes()))
-            for name, path in books.items()
-        ]
+        return [OfflineBook(name, self.wall, codec.load(AlertBook, path.read_bytes())) for name, path in books.items()]
 
     def scene(self) -> DutyContext:
         return DutyContext("wit", self.wall, LED, (), Desk(self))
@@ -113,22 +110,22 @@ class Desk:
 
     cluster: Cluster
 
-    async def report(self, kind: type[T], duty: str) -> T | None:
-        if kind is Week:
+    async def read_report(self, kind: type[T], duty: str) -> T | None:
+        if kind is WeekReadiness:
             return self.cluster.week  # type: ignore[return-value]
         others = self.cluster.backups if duty == BACKUP_DUTY else self.cluster.book
         found = self.cluster.spoken.get(duty, others)
         return found if isinstance(found, kind) else None
 
-    async def wish(self, kind: type[T], duty: str) -> T | None:
+    async def read_request(self, kind: type[T], duty: str) -> T | None:
         wish = self.cluster.wish
         return wish if isinstance(wish, kind) else None
 
-    async def readings(self) -> tuple[Readings, ...]:
+    async def read_readings(self) -> tuple[MachineReadings, ...]:
         return self.cluster.readings
 
     async def publish(self, value: object) -> None:
-        assert isinstance(value, Book)
+        assert isinstance(value, AlertBook)
         self.cluster.book = value
 
 
@@ -139,18 +136,18 @@ class Bed:
     owner: Ntfy
     copy: Path
 
-    def alerting(self, me: str = "wit", late_s: float | None = None) -> Alerting:
+    def alerting(self, me: str = "wit", late_s: float | None = None) -> AlertsDuty:
         """Return the alert duty of a steward that has just started."""
-        telling = Delivery(
+        telling = AlertDelivery(
             cluster="shop",
-            plan=Plan(("jo",), escalate_after_s=600, repeat_every_s=300),
+            plan=EscalationPlan(("jo",), escalate_after_s=600, repeat_every_s=300),
             names={"jo": "Jo"},
             channels={"jo": (self.owner,)},
             zone=UTC,
             digest_at=(8, 0),
         )
         nodes, one = ("ams", "fra", "wit"), self.cluster
-        return Alerting(me, nodes, one, telling, self.copy / f"{me}.json", one.wall_s, late_s)
+        return AlertsDuty(me, nodes, one, telling, self.copy / f"{me}.json", one.wall_s, late_s)
 
     def titles(self) -> list[str]:
         return [each["title"] for each in self.phone.messages]
@@ -176,7 +173,7 @@ async def test_an_outage_reaches_the_phone_and_its_answer_comes_back(bed: Bed) -
     await bed.alerting().work(bed.cluster.scene())
     assert bed.titles() == ["shop: Your customers can't save anything."]
     assert bed.cluster.book is not None
-    bed.phone.press(bed.cluster.book.alerts[0].question)
+    bed.phone.press(bed.cluster.book.alerts[0].acknowledgement_id)
     await bed.alerting().work(bed.cluster.scene())
     assert bed.cluster.book.alerts[0].acknowledged_by == "Jo"
     assert len(bed.titles()) == 1
@@ -209,8 +206,8 @@ async def test_without_etcd_one_node_speaks_and_knows_what_was_said(bed: Bed) ->
     bed.cluster.findings = [OUTAGE]
     await bed.alerting("fra").work(bed.cluster.scene())
     bed.cluster.alive = {"fra"}
-    await bed.alerting("wit").alone()
-    await bed.alerting("fra").alone()
+    await bed.alerting("wit").work_without_etcd()
+    await bed.alerting("fra").work_without_etcd()
     assert len(bed.titles()) == 1
 
 
@@ -218,13 +215,13 @@ async def test_a_node_that_was_only_slow_to_answer_speaks_itself(bed: Bed) -> No
     """etcd is down and the database nodes work.  The witness misses one of their answers."""
     bed.cluster.findings = [OUTAGE]
     bed.cluster.alive, bed.cluster.slow_until_s = {"ams"}, bed.cluster.wall + 1
-    await bed.alerting("wit").alone()
+    await bed.alerting("wit").work_without_etcd()
     assert bed.titles() == []
 
 
 async def test_the_last_node_that_is_alive_speaks(bed: Bed) -> None:
     bed.cluster.answers = False
-    await bed.alerting("wit").alone()
+    await bed.alerting("wit").work_without_etcd()
     assert bed.titles() == ["shop: Your customers probably can't save anything."]
 
 
@@ -232,7 +229,7 @@ async def test_what_one_node_has_said_alone_is_ended_by_another(bed: Bed) -> Non
     """Both database nodes lose power, the witness raises the alarm, and the nodes come back."""
     bed.cluster.answers = False
     witness = bed.alerting("wit")
-    await witness.alone()
+    await witness.work_without_etcd()
     (alarm,) = bed.phone.messages
     bed.cluster.answers = True
     await bed.alerting("ams").work(bed.cluster.scene())
@@ -297,7 +294,7 @@ async def test_what_one_address_does_not_take_arrives_by_the_next_and_is_answere
         assert (len(bed.titles()), len(second_phone.messages)) == (0, 1)
         assert one.can_deliver(), "another node could do no better"
         assert bed.cluster.book is not None
-        second_phone.press(bed.cluster.book.alerts[0].question)
+        second_phone.press(bed.cluster.book.alerts[0].acknowledgement_id)
         await one.work(bed.cluster.scene())
         assert bed.cluster.book.alerts[0].acknowledged_by == "Jo"
         await second.close()
@@ -310,7 +307,7 @@ async def test_an_alarm_that_cannot_reach_the_owner_reaches_the_deputy_at_once(b
     async with deputys_phone.serve() as url:
         one, anna = bed.alerting(), Ntfy(url, "shop")
         telling = one._delivery
-        telling.plan = Plan(("jo", "anna"), escalate_after_s=600, repeat_every_s=300)
+        telling.plan = EscalationPlan(("jo", "anna"), escalate_after_s=600, repeat_every_s=300)
         telling.names, telling.channels = (
             {"jo": "Jo", "anna": "Anna"},
             {
@@ -318,9 +315,7 @@ async def test_an_alarm_that_cannot_reach_the_owner_reaches_the_deputy_at_once(b
                 "anna": (anna,),
             },
         )
-        bed.phone.refusals = [
-            web.Response(status=429, headers={"Retry-After": "600"}) for _ in range(9)
-        ]
+        bed.phone.refusals = [web.Response(status=429, headers={"Retry-After": "600"}) for _ in range(9)]
         await one.work(bed.cluster.scene())
         assert (len(bed.titles()), len(deputys_phone.messages)) == (0, 1)
         await one.work(bed.cluster.scene())
@@ -329,7 +324,7 @@ async def test_an_alarm_that_cannot_reach_the_owner_reaches_the_deputy_at_once(b
         bed.phone.refusals = []
         await one.work(bed.cluster.scene())
         assert len(bed.titles()) == 1, "the owner is still tried"
-        before, bed.cluster.book = len(deputys_phone.messages), Book(term=3)
+        before, bed.cluster.book = len(deputys_phone.messages), AlertBook(term=3)
         await one.work(bed.cluster.scene())
         assert (len(bed.titles()), len(deputys_phone.messages)) == (2, before), "and is first again"
         await anna.close()
@@ -350,20 +345,20 @@ async def test_only_a_node_that_looks_and_delivers_gives_a_sign_of_life(bed: Bed
 
 async def test_without_etcd_a_node_that_cannot_speak_leaves_it_to_the_next_one(bed: Bed) -> None:
     """An agent that answers is not enough: its steward must be able to send alerts."""
-    one, beside = bed.alerting("ams"), Beside(bed.copy)
-    assert not beside.speaks(), "its steward has never looked"
-    await one.alone()
-    assert beside.speaks()
+    one, beside = bed.alerting("ams"), StewardFiles(bed.copy)
+    assert not beside.can_send_alerts(), "its steward has never looked"
+    await one.work_without_etcd()
+    assert beside.can_send_alerts()
     bed.cluster.findings, bed.phone.lost_answers = [OUTAGE], 9
     for _ in range(2):
-        await one.alone()
-    assert not beside.speaks(), "its messages don't leave it"
+        await one.work_without_etcd()
+    assert not beside.can_send_alerts(), "its messages don't leave it"
     bed.phone.lost_answers = 0
     for _ in range(2):
-        await one.alone()
-    assert beside.speaks()
+        await one.work_without_etcd()
+    assert beside.can_send_alerts()
     os.utime(bed.copy / LOOKS, (0, 0))
-    assert not beside.speaks(), "it has not looked for long"
+    assert not beside.can_send_alerts(), "it has not looked for long"
 
 
 async def test_three_nodes_that_can_deliver_nothing_never_leave_the_duty_lying(bed: Bed) -> None:
@@ -378,11 +373,11 @@ async def test_three_nodes_that_can_deliver_nothing_never_leave_the_duty_lying(b
 
 async def test_once_a_week_the_owner_hears_on_which_days_they_could_have_flown(bed: Bed) -> None:
     """The clock of these tests begins on a Sunday, 9 September 2001, at 1:46."""
-    good, bad = Check("disk", True, "it lasts"), Check("disk", False, "full in 2 days")
+    good, bad = FlightCheck("disk", True, "it lasts"), FlightCheck("disk", False, "full in 2 days")
     await bed.alerting().work(bed.cluster.scene())
-    week = Week()
+    week = WeekReadiness()
     for day in range(3, 11):
-        week = with_look(week, f"2001-09-{day:02}", [bad if day == 6 else good])
+        week = add_check_results(week, f"2001-09-{day:02}", [bad if day == 6 else good])
     bed.cluster.week, bed.cluster.wall = week, 1.0e9 + 86400
     alerting = bed.alerting()
     await alerting.work(bed.cluster.scene())
@@ -413,7 +408,7 @@ async def test_every_node_knows_what_was_said_before_it_has_to_speak_alone(bed: 
     """The witness reported an outage that has since ended.  It must report the next one too."""
     bed.cluster.answers = False
     witness, ams = bed.alerting("wit"), bed.alerting("ams")
-    await witness.alone()
+    await witness.work_without_etcd()
     bed.cluster.answers = True
     await witness.upload_offline_book(bed.cluster.scene(), bed.cluster.put)
     for _ in range(2):
@@ -423,17 +418,17 @@ async def test_every_node_knows_what_was_said_before_it_has_to_speak_alone(bed: 
     bed.cluster.spoken.clear()
     await witness.upload_offline_book(bed.cluster.scene(), bed.cluster.put)
     bed.cluster.answers = False
-    await witness.alone()
+    await witness.work_without_etcd()
     called = [title for title in bed.titles() if "probably" in title]
     assert len(called) == 2
 
 
 async def test_a_test_is_answered_by_its_own_person_only(bed: Bed) -> None:
     """Otherwise a deputy's acknowledgement would count as proof that the owner's phone rings."""
-    signal = Signal(ReachTested.code, "jo 1", Level.ALARM, "A test.", "x", "x", person="jo")
+    signal = AlertSignal(ReachTested.code, "jo 1", AlertLevel.ALARM, "A test.", "x", "x", person="jo")
     await bed.alerting().work(bed.cluster.scene())
     assert bed.cluster.book is not None
-    bed.cluster.book = with_alert(bed.cluster.book, signal, bed.cluster.wall)
+    bed.cluster.book = add_alert(bed.cluster.book, signal, bed.cluster.wall)
     for who in ("deputy.anna", "Jo"):
         assert bed.cluster.book.alerts[0].acknowledged_by is None
         bed.cluster.wish = Acknowledgement("A1", who, bed.cluster.wall + 1)
@@ -444,10 +439,10 @@ async def test_a_test_is_answered_by_its_own_person_only(bed: Bed) -> None:
 # ------------------------------------------------------------------------- unreachable people
 
 
-async def with_deputy(bed: Bed, deputy: Ntfy, me: str = "wit") -> Alerting:
+async def with_deputy(bed: Bed, deputy: Ntfy, me: str = "wit") -> AlertsDuty:
     one = bed.alerting(me)
     telling = one._delivery
-    telling.plan = Plan(("jo", "anna"), escalate_after_s=600, repeat_every_s=300)
+    telling.plan = EscalationPlan(("jo", "anna"), escalate_after_s=600, repeat_every_s=300)
     telling.names = {"jo": "Jo", "anna": "Anna"}
     telling.channels = {"jo": (bed.owner,), "anna": (deputy,)}
     return one
@@ -479,15 +474,15 @@ async def test_that_a_token_is_refused_again_and_again_is_told_to_another_person
         assert "HTTP 401" in told[0]
         bed.phone.refusals = []
         assert bed.cluster.book is not None
-        test = Signal(ReachTested.code, "jo 1", Level.ALARM, "A test.", "x", "x", person="jo")
-        bed.cluster.book = with_alert(bed.cluster.book, test, bed.cluster.wall)
+        test = AlertSignal(ReachTested.code, "jo 1", AlertLevel.ALARM, "A test.", "x", "x", person="jo")
+        bed.cluster.book = add_alert(bed.cluster.book, test, bed.cluster.wall)
         for _ in range(2):
             await one.work(bed.cluster.scene())
             bed.cluster.wall += 61
         await one.work(bed.cluster.scene())
-        found = bed.cluster.book.find("FM976")
+        found = bed.cluster.book.find_alert("FM976")
         assert found is not None
-        assert not found.open
+        assert not found.is_open
         await anna.close()
 
 
@@ -502,8 +497,7 @@ async def test_of_an_address_that_fails_its_person_hears_by_another_one(bed: Bed
             await one.work(bed.cluster.scene())
             bed.cluster.wall += 605
         assert any(
-            f"Jo can only be reached by {second.label}: ntfy at" in each["message"]
-            for each in second_phone.messages
+            f"Jo can only be reached by {second.label}: ntfy at" in each["message"] for each in second_phone.messages
         )
         await second.close()
 
@@ -520,9 +514,9 @@ async def test_where_nobody_can_be_reached_that_is_no_reason_to_try_more(bed: Be
         bed.cluster.wall += 605
         await one.work(bed.cluster.scene())
     assert bed.cluster.book is not None
-    found = bed.cluster.book.find("FM976")
+    found = bed.cluster.book.find_alert("FM976")
     assert found is not None
-    assert (found.ripe, found.open) == (True, True), "`flightmode alerts` shows it"
+    assert (found.is_due, found.is_open) == (True, True), "`flightmode alerts` shows it"
     assert len(bed.phone.requests) == tried
 
 
@@ -534,18 +528,18 @@ async def test_without_etcd_the_next_node_that_speaks_knows_what_the_one_before_
 ) -> None:
     """ams has alerted Jo.  Then fra takes over, and must not send the alert again."""
     bed.cluster.findings = [OUTAGE]
-    await bed.alerting("ams").alone()
+    await bed.alerting("ams").work_without_etcd()
     assert len(bed.titles()) == 1
     bed.cluster.copies = {"ams": bed.copy / "ams.json"}
     fra = bed.alerting("fra")
     for _ in range(2):
-        await fra.alone()
+        await fra.work_without_etcd()
     assert len(bed.titles()) == 1
-    copy = codec.load(Book, (bed.copy / "ams.json").read_bytes())
-    bed.phone.press(copy.alerts[0].question)
-    await fra.alone()
+    copy = codec.load(AlertBook, (bed.copy / "ams.json").read_bytes())
+    bed.phone.press(copy.alerts[0].acknowledgement_id)
+    await fra.work_without_etcd()
     bed.cluster.wall += 301
-    await fra.alone()
+    await fra.work_without_etcd()
     assert len(bed.titles()) == 1, "Jo's answer to the first one counts here too"
 
 
@@ -580,13 +574,11 @@ async def test_an_alarm_that_was_told_ahead_of_time_is_repeated_and_ends(bed: Be
 
 
 async def test_a_sequence_at_its_end_rings_the_phone(bed: Bed) -> None:
-    full = Gauge(Kind.SEQUENCE, "5/1", "the sequence public.ids", 995, 1000)
-    report = LimitsReport("", bed.cluster.wall, Measured((full,)))
+    full = LimitGauge(LimitKind.SEQUENCE, "5/1", "the sequence public.ids", 995, 1000)
+    report = LimitsReport("", bed.cluster.wall, LimitMeasurements((full,)))
     bed.cluster.spoken["limits"] = report  # type: ignore[assignment]
     await bed.alerting().work(bed.cluster.scene())
     (message,) = bed.phone.messages
     assert "PostgreSQL has used 99% of the sequence public.ids." in message["message"]
     assert bed.cluster.book is not None
-    assert [(x.signal.code, x.signal.level) for x in bed.cluster.book.alerts] == [
-        ("FM981", "alarm")
-    ]
+    assert [(x.signal.code, x.signal.level) for x in bed.cluster.book.alerts] == [("FM981", "alarm")]

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.api.app import Access, make_app
+from flightmode.api.app import AccessControl, make_app
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
-from flightmode.model.deputy import fingerprint_of
-from flightmode.pki import Authority, client_context, server_context
+from flightmode.model.deputy_certificate import fingerprint_of
+from flightmode.pki import CertificateAuthority, client_context, server_context
 from flightmode.store import keys
-from flightmode.store.wire import watch_body
+from flightmode.store.etcd_messages import build_watch_request
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.test_app import APPS, NAMES, Face
 from tests.wait import WAIT_S
@@ -53,19 +53,19 @@ class Node:
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[Node]:
-    authority = Authority.create("main")
+    authority = CertificateAuthority.create("main")
     authority.issue_node("ams", ["127.0.0.1"]).save(tmp_path, "node")
     names = {"operator": "operator", "web": "web", "lost": "deputy.anna", "new": "deputy.anna"}
     for who, name in names.items():
         authority.issue_client(name).save(tmp_path / who, "client")
     der = ssl.PEM_cert_to_DER_cert((tmp_path / "new" / "client.crt").read_text())
     anna = {"deputy.anna": frozenset([fingerprint_of(der)])}
-    access = Access(None, NAMES, frozenset(anna), apps=APPS, fingerprints=anna)
+    access = AccessControl(None, NAMES, frozenset(anna), apps=APPS, fingerprints=anna)
     listening = bind("127.0.0.1", 0)
     here = Node(tmp_path, listening.getsockname()[1])
     app = make_app(Face(), here.store, "main", access, here)
     tls = server_context(tmp_path, client_required=False)
-    server = ApiServer(app, listening, tls, knows=access.knows)
+    server = ApiServer(app, listening, tls, knows=access.is_known_certificate)
     serving = asyncio.create_task(server.run())
     yield here
     for each in here.opened:
@@ -99,7 +99,7 @@ async def test_of_two_certificates_with_one_name_only_the_listed_one_is_admitted
 async def test_stalled_connections_are_closed_and_working_ones_are_not(
     node: Node, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    wish = json.dumps(watch_body(keys.prefix("main"), 1)).encode() + b"\n"
+    wish = json.dumps(build_watch_request(keys.cluster_prefix("main"), 1)).encode() + b"\n"
     head = b"POST /v3/watch HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
     watch = await node.sends("web", head + b"%x\r\n%b\r\n" % (len(wish), wish))
     await hears(watch, b" 200 ")
@@ -114,10 +114,8 @@ async def test_stalled_connections_are_closed_and_working_ones_are_not(
     # A header that never ends, and a body that goes on after its refusal.
     endless = (GET[:-4], POST.replace(b"100", b"9000000"))
     trickling = [await node.sends("lost", each) for each in endless]
-    await asyncio.gather(
-        *map(is_closed, stalled), *(is_closed(each, trickle=True) for each in trickling)
-    )
-    assert (await node.store.read(keys.requests("main"))).entries == {}
+    await asyncio.gather(*map(is_closed, stalled), *(is_closed(each, trickle=True) for each in trickling))
+    assert (await node.store.read(keys.requests_prefix("main"))).entries == {}
     assert [each for each in caplog.records if each.levelname == "ERROR"] == []
     node.news.put_nowait(b"a change")
     await hears(watch, b"a change")

@@ -14,14 +14,14 @@ import pytest_asyncio
 from ports import free_port
 from structlog.testing import capture_logs
 
-from flightmode.api.app import Access, make_app
+from flightmode.api.app import AccessControl, make_app
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
 from flightmode.errors import PortTaken
-from flightmode.model.traffic import PoolTraffic, Queue, Traffic
-from flightmode.pki import Authority, client_context, server_context
-from flightmode.proxy.reporter import Nodes
-from flightmode.proxy.traffic_report import body_of
+from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
+from flightmode.pki import CertificateAuthority, client_context, server_context
+from flightmode.proxy.traffic_report import encode_report
+from flightmode.proxy.traffic_reporter import NodeReportClient
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.wait import WAIT_S, until
@@ -33,7 +33,7 @@ def tls(tmp_path_factory: pytest.TempPathFactory) -> Path:
     base = tmp_path_factory.mktemp("tls")
     for name in ("ours", "foreign"):
         (base / name).mkdir()
-        authority = Authority.create(name)
+        authority = CertificateAuthority.create(name)
         authority.issue_node("ams", ["127.0.0.1"]).save(base / name, "node")
         authority.issue_client("operator").save(base / name, "client")
         if name == "ours":
@@ -43,7 +43,7 @@ def tls(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest_asyncio.fixture
 async def url(tls: Path) -> AsyncIterator[str]:
-    app = make_app(Face(), MemoryStore(MemoryCluster()), "main", Access(TOKEN, NAMES, apps=APPS))
+    app = make_app(Face(), MemoryStore(MemoryCluster()), "main", AccessControl(TOKEN, NAMES, apps=APPS))
     listening = bind("127.0.0.1", 0)
     port = listening.getsockname()[1]
     context = server_context(tls / "ours", client_required=False)
@@ -58,9 +58,7 @@ def anonymous(tls: Path) -> ssl.SSLContext:
     return ssl.create_default_context(cafile=tls / "ours" / "ca.crt")
 
 
-async def ask(
-    method: str, url: str, tls: ssl.SSLContext, **options: object
-) -> tuple[int, str, bytes]:
+async def ask(method: str, url: str, tls: ssl.SSLContext, **options: object) -> tuple[int, str, bytes]:
     timeout = aiohttp.ClientTimeout(WAIT_S)
     async with (
         aiohttp.ClientSession(timeout=timeout) as session,
@@ -79,16 +77,12 @@ async def test_without_a_certificate_nothing_is_changed(url: str, tls: Path) -> 
 
 
 @pytest.mark.parametrize("stem", ["client", "node"])
-async def test_a_certificate_of_the_cluster_may_change_something(
-    url: str, tls: Path, stem: str
-) -> None:
+async def test_a_certificate_of_the_cluster_may_change_something(url: str, tls: Path, stem: str) -> None:
     status, _, body = await ask("POST", f"{url}/resume", client_context(tls / "ours", stem))
     assert status == 202, body
 
 
-async def test_the_certificate_of_an_application_s_host_may_look_and_change_nothing(
-    url: str, tls: Path
-) -> None:
+async def test_the_certificate_of_an_application_s_host_may_look_and_change_nothing(url: str, tls: Path) -> None:
     web = client_context(tls / "app", "client")
     assert (await ask("GET", f"{url}/primary", web))[0] == 200
     status, _, body = await ask("POST", f"{url}/resume", web)
@@ -98,18 +92,21 @@ async def test_the_certificate_of_an_application_s_host_may_look_and_change_noth
 async def test_a_node_shows_what_a_proxy_has_reported(url: str, tls: Path) -> None:
     """The proxy's first node is down.  Its certificate arrives after its first attempt."""
     urls, home = [f"https://127.0.0.1:{free_port()}"], tls / "later"
-    nodes, reader = Nodes(lambda: urls, home, "client"), client_context(tls / "ours", "node")
-    traffic = Traffic("1", (PoolTraffic("shöp", "app", queue=Queue(3, 12.5, why="timed out")),))
+    nodes, reader = (
+        NodeReportClient(lambda: urls, home, "client"),
+        client_context(tls / "ours", "node"),
+    )
+    traffic = ProxyTraffic("1", (PoolTraffic("shöp", "app", queue=PoolQueue(3, 12.5, why="timed out")),))
     try:
         with capture_logs() as logged:
-            assert not await nodes.post(body_of(traffic), WAIT_S)
+            assert not await nodes.post_to_all(encode_report(traffic), WAIT_S)
             shutil.copytree(tls / "foreign", home)
             urls.append(url)
-            assert not await nodes.post(body_of(traffic), WAIT_S)
+            assert not await nodes.post_to_all(encode_report(traffic), WAIT_S)
             shutil.copytree(tls / "app", home, dirs_exist_ok=True)
-            assert await nodes.post(body_of(traffic), WAIT_S)
+            assert await nodes.post_to_all(encode_report(traffic), WAIT_S)
             (home / "client.key").write_text("half a k")
-            assert await nodes.post(body_of(traffic), WAIT_S)
+            assert await nodes.post_to_all(encode_report(traffic), WAIT_S)
     finally:
         await nodes.close()
     assert [each["event"] for each in logged if "reports" in each["event"]] == [
@@ -117,7 +114,10 @@ async def test_a_node_shows_what_a_proxy_has_reported(url: str, tls: Path) -> No
         "a node takes this proxy's reports again",
     ]
     (heard,) = json.loads((await ask("GET", f"{url}/traffic", reader))[2])["proxies"]
-    assert (heard["proxy"], heard["traffic"]) == ("web", json.loads(body_of(traffic))["traffic"])
+    assert (heard["proxy"], heard["traffic"]) == (
+        "web",
+        json.loads(encode_report(traffic))["traffic"],
+    )
     (short,) = json.loads((await ask("GET", f"{url}/clients", reader))[2])["proxies"]
     assert {"proxy": "web", "waits_s": 12.5, "why": "timed out"}.items() <= short.items()
 
@@ -177,7 +177,7 @@ async def test_a_crowd_that_asks_nothing_keeps_nobody_out(url: str, tls: Path) -
 
 
 async def test_an_agent_that_ends_gives_its_port_back(tls: Path) -> None:
-    app = make_app(Face(), MemoryStore(MemoryCluster()), "main", Access(None, NAMES))
+    app = make_app(Face(), MemoryStore(MemoryCluster()), "main", AccessControl(None, NAMES))
     port = free_port()
     listening = bind("127.0.0.1", port)
     context = server_context(tls / "ours", client_required=False)

@@ -19,13 +19,13 @@ from ports import free_port
 
 from flightmode.agent.journal import FileJournal
 from flightmode.api.server.socket import bind
-from flightmode.config import parse
-from flightmode.config.reference import sample
-from flightmode.daemon.api_child import Answering, Setup, Telling
+from flightmode.config import parse_config
+from flightmode.config.reference_docs import render_sample_config
+from flightmode.daemon.api_supervisor import ApiSetup, ApiSupervisor, ForwardingJournal
 from flightmode.model.decision import Decision
-from flightmode.model.memory import Memory
+from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.view import View
-from flightmode.pki import Authority, client_context
+from flightmode.pki import CertificateAuthority, client_context
 from tests.unit.views import view
 from tests.wait import WAIT_S, until
 
@@ -34,12 +34,12 @@ from tests.wait import WAIT_S, until
 class Node:
     """A fake agent that only passes the test's decisions to its API."""
 
-    telling: Telling
+    telling: ForwardingJournal
     port: int
     tls: Path
 
     def look(self, rule: str = "leading: serve", seen: View | None = None) -> None:
-        decision = Decision(rule, "primary of term 4", (), Memory(), 0.5)
+        decision = Decision(rule, "primary of term 4", (), DecisionMemory(), 0.5)
         now_s = time.clock_gettime(time.CLOCK_BOOTTIME)
         self.telling.write(replace(seen or view(), now_s=now_s), decision, ())
 
@@ -71,23 +71,21 @@ def nodes_at(port: int) -> dict[str, dict[str, object]]:
 
 
 @asynccontextmanager
-async def agent(
-    directory: Path, *, loaded: bool = False, beat_s: float = 5.0
-) -> AsyncIterator[Node]:
+async def agent(directory: Path, *, loaded: bool = False, beat_s: float = 5.0) -> AsyncIterator[Node]:
     port = free_port()
     listening = bind("127.0.0.1", port)
-    authority = Authority.create("main")
+    authority = CertificateAuthority.create("main")
     authority.issue_node("ams", ["127.0.0.1"]).save(directory / "tls", "node")
     authority.issue_client("web").save(directory / "tls", "client")
     rooms = {name: {"directory": str(directory / name)} for name in ("tls", "secrets")}
     tables = {"nodes": nodes_at(port), "provision": {"apps": {"web": {"host": "127.0.0.9"}}}}
-    config = parse(sample({"cluster": {"name": "main"}, **tables, **rooms}))
+    config = parse_config(render_sample_config({"cluster": {"name": "main"}, **tables, **rooms}))
     journal = FileJournal(directory / "state")
-    telling, looked = Telling(journal), asyncio.Event()
+    telling, looked = ForwardingJournal(journal), asyncio.Event()
     looked.set()
-    answering = Answering(Setup(config, "ams", beat_s))
+    answering = ApiSupervisor(ApiSetup(config, "ams", beat_s))
     if loaded:
-        await answering.load()
+        await answering.prestart_process()
     serving = asyncio.create_task(answering.serve(listening, telling, after=looked))
     try:
         yield Node(telling, port, directory / "tls")
@@ -99,9 +97,7 @@ async def agent(
 
 
 def children() -> list[psutil.Process]:
-    return [
-        each for each in psutil.Process().children() if "flightmode.daemon.api" in each.cmdline()
-    ]
+    return [each for each in psutil.Process().children() if "flightmode.daemon.api" in each.cmdline()]
 
 
 @contextmanager
@@ -159,9 +155,9 @@ async def test_one_that_was_loaded_before_answers_at_once(tmp_path: Path) -> Non
 
 
 async def test_one_that_was_loaded_and_is_not_needed_ends(tmp_path: Path) -> None:
-    config = parse(sample({"cluster": {"name": "main"}, "nodes": nodes_at(8008)}))
-    answering = Answering(Setup(config, "ams"))
-    await answering.load()
+    config = parse_config(render_sample_config({"cluster": {"name": "main"}, "nodes": nodes_at(8008)}))
+    answering = ApiSupervisor(ApiSetup(config, "ams"))
+    await answering.prestart_process()
     assert len(children()) == 1
     await answering.aclose()
     assert not children()

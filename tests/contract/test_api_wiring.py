@@ -15,25 +15,25 @@ import pytest
 from ports import free_port
 
 from flightmode.api.server.socket import bind
-from flightmode.api.state.agent import Told
-from flightmode.api.state.snapshot import Mirror, Picture, frame
-from flightmode.config import Config, locations_of, parse
+from flightmode.api.state.agent_snapshot import AgentSnapshot, AgentStateMirror, encode_frame
+from flightmode.api.state.agent_state import DecisionSummary
+from flightmode.config import Config, locations_of, parse_config
 from flightmode.config.cache import CacheTable
-from flightmode.config.derive import api_url
+from flightmode.config.derived_values import api_url
 from flightmode.daemon import api
-from flightmode.daemon.api_child import Setup
+from flightmode.daemon.api_supervisor import ApiSetup
 from flightmode.errors import NodeUnreachable
 from flightmode.model.cache import DUTY, CacheReport
 from flightmode.model.decision import Decision
-from flightmode.model.entry import REPORT_PATH, Drain, EntryReport, Orders, Wishes
-from flightmode.model.memory import Memory
-from flightmode.model.record import FILE, Event, Kind, Record
-from flightmode.model.record_news import NEWS_PATH, News
-from flightmode.model.traffic import PoolTraffic, Queue, Traffic
+from flightmode.model.decision_memory import DecisionMemory
+from flightmode.model.entry import REPORT_PATH, EntryOrders, EntryReport, EntryRequests, MachineDrain
+from flightmode.model.history_record import FILE, HistoryEvent, HistoryEventKind, HistoryPage
+from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
+from flightmode.model.record_news import NEWS_PATH, RecordNews
 from flightmode.parts.entry.store.records import EntryRecords
-from flightmode.parts.history.recorder.writer import Batch, Writer
-from flightmode.pki import Authority, client_context
-from flightmode.pki.entries import issue_entry
+from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter
+from flightmode.pki import CertificateAuthority, client_context
+from flightmode.pki.entry_certificates import issue_entry_certificate
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -68,12 +68,12 @@ certificate = "own"
 
 
 @asynccontextmanager
-async def node(config: Config, name: str, *tales: Told) -> AsyncIterator[str]:
+async def node(config: Config, name: str, *tales: DecisionSummary) -> AsyncIterator[str]:
     """Serve as the API's process does, and yield the URL."""
     ours, theirs = socket.socketpair()
-    picture = Picture(view(), Decision("serve", "", (), Memory(), 0.5), 0, tales)
+    picture = AgentSnapshot(view(), Decision("serve", "", (), DecisionMemory(), 0.5), 0, tales)
     with ours, bind("127.0.0.1", config.nodes[name].api_port) as listening:
-        ours.sendall(frame(Setup(config, name)) + frame(picture))
+        ours.sendall(encode_frame(ApiSetup(config, name)) + encode_frame(picture))
         serving = asyncio.create_task(api._serve(theirs, listening))
         try:
             yield api_url(config, name)
@@ -85,16 +85,16 @@ async def node(config: Config, name: str, *tales: Told) -> AsyncIterator[str]:
 async def test_a_new_node_judges_by_its_settings_and_by_what_its_peers_have_heard(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Mirror, "now_s", lambda _: NOW_S)
+    monkeypatch.setattr(AgentStateMirror, "now_s", lambda _: NOW_S)
     monkeypatch.setattr(api, "provisioned_wall_s", lambda: WALL_S - 60)
-    authority = Authority.create("main")
+    authority = CertificateAuthority.create("main")
     authority.issue_node("ams", ["127.0.0.1"]).save(tmp_path / "tls", "node")
     authority.issue_client("web").save(tmp_path / "tls", "client")
     ports: dict[str, object] = {name: free_port() for name in ("ams", "fra", "wit")}
-    config = parse(toml(free_port(), ports) + EXPECTS, base=tmp_path)
-    web, waits = client_context(tmp_path / "tls", "client"), Queue(3, 20.0)
+    config = parse_config(toml(free_port(), ports) + EXPECTS, base=tmp_path)
+    web, waits = client_context(tmp_path / "tls", "client"), PoolQueue(3, 20.0)
     pools = PoolTraffic("shop", "app", queue=waits), PoolTraffic("jobs", "batch", queue=waits)
-    report = {"traffic": asdict(Traffic("1", pools))}
+    report = {"traffic": asdict(ProxyTraffic("1", pools))}
 
     async with node(config, "fra") as fra:
         assert (await ask("POST", f"{fra}/traffic", web, json=report))[0] == 204
@@ -116,26 +116,29 @@ async def test_an_entry_gets_the_drain_that_another_node_has_stored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = MemoryStore(MemoryCluster())
-    monkeypatch.setattr(store, "relay", Mock(), raising=False)
+    monkeypatch.setattr(store, "make_proxy_relay", Mock(), raising=False)
     monkeypatch.setattr(api, "open_store", lambda *_: store)
-    authority, apps = Authority.create("main"), Authority.create("apps")
+    authority, apps = CertificateAuthority.create("main"), CertificateAuthority.create("apps")
     authority.issue_node("ams", ["127.0.0.1"]).save(tmp_path / "tls", "node")
     (tmp_path / "tls" / "apps.crt").write_bytes(apps.pem)
-    issue_entry(apps, authority, "web", tmp_path / "entry")
+    issue_entry_certificate(apps, authority, "web", tmp_path / "entry")
     ports: dict[str, object] = {name: free_port() for name in ("ams", "fra", "wit")}
-    config = parse(toml(free_port(), ports) + EXPECTS + ENTRY, base=tmp_path)
+    config = parse_config(toml(free_port(), ports) + EXPECTS + ENTRY, base=tmp_path)
     web, records = client_context(tmp_path / "entry", "client"), EntryRecords(store, "main")
-    report, drained = {"report": codec.to_data(EntryReport("web"))}, Wishes((Drain("web"),))
+    report, drained = (
+        {"report": codec.to_data(EntryReport("web"))},
+        EntryRequests((MachineDrain("web"),)),
+    )
 
     async with node(config, "ams") as ams:
 
-        async def wishes() -> Wishes | None:
+        async def wishes() -> EntryRequests | None:
             _, _, body = await ask("POST", f"{ams}{REPORT_PATH}", web, json=report)
             orders = json.loads(body)["orders"]
-            return None if orders is None else codec.from_data(Orders, orders).wishes
+            return None if orders is None else codec.from_data(EntryOrders, orders).wishes
 
-        await until(wishes, equals=Wishes())
-        await records.replace((await records.read()).wishes, drained)
+        await until(wishes, equals=EntryRequests())
+        await records.compare_and_swap((await records.read()).wishes, drained)
         await until(wishes, equals=drained)
 
 
@@ -143,14 +146,14 @@ async def test_status_shows_that_the_steward_has_found_no_primary_of_the_cache(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store, report = MemoryStore(MemoryCluster()), CacheReport(WALL_S, seen(REPLICA))
-    await store.commit((), (Put(keys.report("main", DUTY), codec.dump(report)),))
-    monkeypatch.setattr(store, "relay", Mock(), raising=False)
+    await store.commit((), (Put(keys.duty_report("main", DUTY), codec.dump(report)),))
+    monkeypatch.setattr(store, "make_proxy_relay", Mock(), raising=False)
     monkeypatch.setattr(api, "open_store", lambda *_: store)
-    monkeypatch.setattr(Mirror, "now_s", lambda _: NOW_S)
-    Authority.create("main").issue_node("ams", ["127.0.0.1"]).save(tmp_path / "tls", "node")
+    monkeypatch.setattr(AgentStateMirror, "now_s", lambda _: NOW_S)
+    CertificateAuthority.create("main").issue_node("ams", ["127.0.0.1"]).save(tmp_path / "tls", "node")
     ports: dict[str, object] = {name: free_port() for name in ("ams", "fra", "wit")}
-    config = parse(toml(free_port(), ports) + EXPECTS, base=tmp_path)
-    # `parse` refuses a cache on nodes that share an address.
+    config = parse_config(toml(free_port(), ports) + EXPECTS, base=tmp_path)
+    # `parse_config` refuses a cache on nodes that share an address.
     config = config.model_copy(update={"cache": CacheTable(memory_mb=64)})
     tls = client_context(tmp_path / "tls", "node")
 
@@ -166,42 +169,41 @@ async def test_status_shows_that_the_steward_has_found_no_primary_of_the_cache(
 def alone(home: Path, monkeypatch: pytest.MonkeyPatch, more: str = "") -> Config:
     """Return a cluster whose store is in memory, with a certificate for ams."""
     store = MemoryStore(MemoryCluster())
-    monkeypatch.setattr(store, "relay", Mock(), raising=False)
+    monkeypatch.setattr(store, "make_proxy_relay", Mock(), raising=False)
     monkeypatch.setattr(api, "open_store", lambda *_: store)
-    monkeypatch.setattr(Mirror, "now_s", lambda _: NOW_S)
-    Authority.create("main").issue_node("ams", ["127.0.0.1"]).save(home / "tls", "node")
+    monkeypatch.setattr(AgentStateMirror, "now_s", lambda _: NOW_S)
+    CertificateAuthority.create("main").issue_node("ams", ["127.0.0.1"]).save(home / "tls", "node")
     ports: dict[str, object] = {name: free_port() for name in ("ams", "fra", "wit")}
-    return parse(toml(free_port(), ports) + EXPECTS + more, base=home)
+    return parse_config(toml(free_port(), ports) + EXPECTS + more, base=home)
 
 
 async def test_the_agent_s_decisions_reach_the_steward_and_its_record_is_served(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    config, deed = alone(tmp_path, monkeypatch), Event(WALL_S, Kind.DEED, "jo paused")
+    config, deed = (
+        alone(tmp_path, monkeypatch),
+        HistoryEvent(WALL_S, HistoryEventKind.DEED, "jo paused"),
+    )
     tls = client_context(tmp_path / "tls", "node")
-    with closing(Writer(locations_of(config, "ams").state_dir / FILE)) as writer:
-        writer.write(Batch(events=[deed]), WALL_S)
+    with closing(RecordWriter(locations_of(config, "ams").state_dir / FILE)) as writer:
+        writer.write(RecordBatch(events=[deed]), WALL_S)
 
-    async with node(config, "ams", Told(WALL_S, "promote", "fra is silent", None, ())) as ams:
+    async with node(config, "ams", DecisionSummary(WALL_S, "promote", "fra is silent", None, ())) as ams:
         _, _, news = await ask("POST", f"{ams}{NEWS_PATH}", tls, json={})
         _, _, record = await ask("GET", f"{ams}/record?from={WALL_S}&to={WALL_S}", tls)
-    events = codec.from_data(News, json.loads(news)).events
-    assert [each.text for each in events if each.kind == Kind.DECISION] == ["fra is silent"]
-    assert codec.from_data(Record, json.loads(record)).events == (deed,)
+    events = codec.from_data(RecordNews, json.loads(news)).events
+    assert [each.text for each in events if each.kind == HistoryEventKind.DECISION] == ["fra is silent"]
+    assert codec.from_data(HistoryPage, json.loads(record)).events == (deed,)
 
 
-async def test_the_api_knows_when_the_next_drill_is_due(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_the_api_knows_when_the_next_drill_is_due(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     config = alone(tmp_path, monkeypatch, BACKUP + SCHEDULE)
     async with node(config, "ams") as ams:
         _, _, body = await ask("GET", f"{ams}/drills", client_context(tmp_path / "tls", "node"))
     assert json.loads(body)["next_wall_s"] % 86400 == 3 * 3600
 
 
-async def test_the_page_asks_the_node_that_it_names(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_the_page_asks_the_node_that_it_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     config = alone(tmp_path, monkeypatch)
     monkeypatch.setattr(api, "make_app", made := Mock(wraps=api.make_app))
     async with node(config, "ams") as ams, node(config, "fra"):

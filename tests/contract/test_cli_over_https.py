@@ -18,22 +18,29 @@ import pytest
 import tomlkit
 from ports import free_port
 
-from flightmode.api.app import Access, make_app
+from flightmode.api.app import AccessControl, make_app
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
-from flightmode.api.state.agent import Told, told
-from flightmode.api.state.steward_files import Beside
-from flightmode.config import parse
-from flightmode.config.reference import sample
-from flightmode.model.cluster import ClusterState, Mode, Outcome, Pause, Request, RequestKind
-from flightmode.model.consumers import Consumers, LogicalSlot
+from flightmode.api.state.agent_state import DecisionSummary, summarize_decision
+from flightmode.api.state.steward_files import StewardFiles
+from flightmode.config import parse_config
+from flightmode.config.reference_docs import render_sample_config
+from flightmode.model.cluster_state import (
+    ClusterPause,
+    ClusterRequest,
+    ClusterState,
+    CommitMode,
+    RequestKind,
+    RequestOutcome,
+)
 from flightmode.model.decision import Decision
+from flightmode.model.decision_memory import DecisionMemory
+from flightmode.model.logical_slots import ConsumersReport, LogicalSlot
 from flightmode.model.lsn import Lsn
-from flightmode.model.memory import Memory
-from flightmode.model.server import Run
-from flightmode.model.survey import Survey, Votes
-from flightmode.operations.failover import has_most
-from flightmode.pki import Authority, server_context
+from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.readiness_survey import EtcdMemberHealth, ReadinessSurvey
+from flightmode.operations.failover import choose_best_candidate
+from flightmode.pki import CertificateAuthority, server_context
 from flightmode.store import codec, keys
 from flightmode.store.port import Delete, Put
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -55,14 +62,14 @@ class Nodes:
         self.memory = MemoryCluster()
         self.faces = {name: Face(view(name)) for name in NODES}
         self.answers: dict[RequestKind, tuple[bool, str]] = {}
-        self.asked: list[Request] = []
+        self.asked: list[ClusterRequest] = []
         self._sockets = {name: bind("127.0.0.1", 0) for name in NODES}
         self._write_files()
         self._ready, self._done = threading.Event(), asyncio.Event()
         self._thread = threading.Thread(target=lambda: asyncio.run(self._serve()))
 
     def _write_files(self) -> None:
-        authority = Authority.create("main")
+        authority = CertificateAuthority.create("main")
         nodes = {}
         spare = iter(range(1, 65535))
         for name in NODES:
@@ -74,8 +81,8 @@ class Nodes:
                 nodes[name][key] = next(p for p in spare if p not in taken)
             authority.issue_node(name, ["127.0.0.1"]).save(self.directory / name, "node")
         authority.issue_client("operator").save(self.directory / "operator", "client")
-        text = sample({"cluster": {"name": "main"}, "nodes": nodes, "tls": {"directory": "{node}"}})
-        parse(text)
+        text = render_sample_config({"cluster": {"name": "main"}, "nodes": nodes, "tls": {"directory": "{node}"}})
+        parse_config(text)
         self.toml.write_text(text.replace('"{node}"', '"nothing"'))
 
     def __enter__(self) -> "Nodes":
@@ -92,8 +99,8 @@ class Nodes:
         self._loop = asyncio.get_running_loop()
         servers = []
         for name, face in self.faces.items():
-            beside = Beside(self.directory / name)
-            access = Access(TOKEN, NAMES)
+            beside = StewardFiles(self.directory / name)
+            access = AccessControl(TOKEN, NAMES)
             app = make_app(face, MemoryStore(self.memory), "main", access, beside=beside)
             tls = server_context(self.directory / name, client_required=False)
             servers.append(ApiServer(app, self._sockets[name], tls))
@@ -111,10 +118,10 @@ class Nodes:
     async def _lead(self) -> None:
         """Finish each request whose kind is in `answers`, as the executor does."""
         own = MemoryStore(self.memory)
-        prefix = keys.requests("main")
+        prefix = keys.requests_prefix("main")
         async for _ in own.watch(prefix, 1):
             for key, entry in (await own.read(prefix)).entries.items():
-                request = codec.load(Request, entry.value)
+                request = codec.load(ClusterRequest, entry.value)
                 self.asked.append(request)
                 if request.kind in self.answers:
                     await self._end(own, key, request)
@@ -124,19 +131,19 @@ class Nodes:
         commit = MemoryStore(self.memory).commit((), puts)
         asyncio.run_coroutine_threadsafe(commit, self._loop).result(WAIT_S)
 
-    async def _end(self, own: MemoryStore, key: str, request: Request) -> None:
+    async def _end(self, own: MemoryStore, key: str, request: ClusterRequest) -> None:
         ok, why = self.answers[request.kind]
         if ok and request.kind in (RequestKind.SWITCHOVER, RequestKind.FAILOVER):
             self.let_lead(request.node or "fra")
-        outcome = Outcome(request.id, request.kind, request.node, ok, why, WALL_S)
-        event = keys.event("main", request.kind, request.node)
+        outcome = RequestOutcome(request.id, request.kind, request.node, ok, why, WALL_S)
+        event = keys.request_outcome("main", request.kind, request.node)
         await own.commit((), (Delete(key), Put(event, codec.dump(outcome))))
 
     def let_lead(self, name: str) -> None:
         """Make all nodes see that this node leads a new term."""
-        state = replace(STATE, term=5, leader=name, mode=Mode.SOLO, sync=(), reason="asked for")
-        run = member("fra", run=Run.PRIMARY, term=5, streaming=False, following=None)
-        about = store(seen(member("ams", run=Run.STOPPED, term=5)), seen(run), state=state)
+        state = replace(STATE, term=5, leader=name, mode=CommitMode.SOLO, sync=(), reason="asked for")
+        run = member("fra", run=PostgresRunState.PRIMARY, term=5, streaming=False, following=None)
+        about = store(seen(member("ams", run=PostgresRunState.STOPPED, term=5)), seen(run), state=state)
         for node in NODES:
             self.faces[node].view = view(node, store=about)
         lifted = replace(view("ams").fence, term=5, lifted=True)
@@ -219,8 +226,8 @@ def test_a_strict_status_is_content_with_a_whole_cluster_only(shell: Shell, node
         "a warning": store(seen(member("ams", warnings=("disk",))), seen(member("fra"))),
         "a restart": store(seen(member("ams", pending_restart=("port",))), seen(member("fra"))),
         "silence": store(seen(member("ams")), seen(member("fra"), 30)),
-        "alone": store(state=replace(STATE, mode=Mode.SOLO, sync=())),
-        "a pause": store(state=replace(STATE, pause=Pause(WALL_S + 60, "ada"))),
+        "alone": store(state=replace(STATE, mode=CommitMode.SOLO, sync=())),
+        "a pause": store(state=replace(STATE, pause=ClusterPause(WALL_S + 60, "ada"))),
         "no etcd": store(reachable=False),
     }
     for what, about in troubled.items():
@@ -255,18 +262,16 @@ def left_by_its_leader(nodes: Nodes, state: ClusterState, **changes: object) -> 
     server = replace(view("fra").server, receiver=None, following=None)
     for name in ("fra", "wit"):
         own: dict[str, object] = {"server": server} if name == "fra" else {}
-        own["survey"] = Survey(READY, NOW_S, Votes(NOW_S, ("fra", "wit"), ()))
+        own["survey"] = ReadinessSurvey(READY, NOW_S, EtcdMemberHealth(NOW_S, ("fra", "wit"), ()))
         nodes.faces[name].view = view(name, store=replace(about, **changes), **own)  # type: ignore[arg-type]
     nodes.faces["ams"].view = None
 
 
-ALONE = replace(STATE, mode=Mode.SOLO, sync=())
-PAUSED = replace(STATE, pause=Pause(WALL_S + 60, "ada"))
+ALONE = replace(STATE, mode=CommitMode.SOLO, sync=())
+PAUSED = replace(STATE, pause=ClusterPause(WALL_S + 60, "ada"))
 
 
-def test_status_says_that_nothing_is_heard_of_a_primary_that_was_alone(
-    shell: Shell, nodes: Nodes
-) -> None:
+def test_status_says_that_nothing_is_heard_of_a_primary_that_was_alone(shell: Shell, nodes: Nodes) -> None:
     left_by_its_leader(nodes, ALONE)
     ran = shell("status")
     words = " ".join(ran.out.split())
@@ -296,9 +301,7 @@ def test_status_says_what_a_cluster_without_etcd_waits_for(shell: Shell, nodes: 
     assert "No standby can take over until etcd answers" in words
 
 
-def test_a_primary_that_is_streamed_from_is_one_also_while_its_agent_is_away(
-    shell: Shell, nodes: Nodes
-) -> None:
+def test_a_primary_that_is_streamed_from_is_one_also_while_its_agent_is_away(shell: Shell, nodes: Nodes) -> None:
     """This happens during a pause for maintenance of the agents."""
     nodes.see(state=PAUSED, members=(seen(member("ams"), 3600), seen(member("fra"))))
     nodes.faces["ams"].view = None
@@ -327,9 +330,7 @@ def let_be_off(nodes: Nodes, name: str, port: int) -> None:
     nodes.toml.write_text(tomlkit.dumps(document))
 
 
-@pytest.mark.parametrize(
-    "words", [("failover", "--accept-data-loss", "--yes"), ("pause", "--for", "15m"), ("reload",)]
-)
+@pytest.mark.parametrize("words", [("failover", "--accept-data-loss", "--yes"), ("pause", "--for", "15m"), ("reload",)])
 @pytest.mark.slow
 def test_what_is_asked_for_goes_past_a_first_node_whose_host_is_off(
     shell: Shell, nodes: Nodes, deaf: int, words: tuple[str, ...]
@@ -368,12 +369,10 @@ def test_a_switchover_to_whoever_is_in_sync(shell: Shell, nodes: Nodes) -> None:
 
 def test_a_switchover_says_which_consumer_does_not_go_on(shell: Shell, nodes: Nodes) -> None:
     """An interactive user is asked.  A script gets a warning, and continues as before."""
-    slots = tuple(
-        LogicalSlot(name, "shop", "pgoutput", True, Lsn(1), Lsn(2), 700) for name in ("dwh", "feed")
-    )
-    ams = Consumers("ams", WALL_S, STATE.term, slots, ("shop",))
-    for each in (ams, Consumers("fra", WALL_S, STATE.term, slots[:1])):
-        nodes.write(Put(keys.slots("main", each.node), codec.dump(each)))
+    slots = tuple(LogicalSlot(name, "shop", "pgoutput", True, Lsn(1), Lsn(2), 700) for name in ("dwh", "feed"))
+    ams = ConsumersReport("ams", WALL_S, STATE.term, slots, ("shop",))
+    for each in (ams, ConsumersReport("fra", WALL_S, STATE.term, slots[:1])):
+        nodes.write(Put(keys.logical_slots("main", each.node), codec.dump(each)))
     nodes.answers[RequestKind.SWITCHOVER] = (True, "fra leads term 5")
     ran = shell("switchover")
     words = " ".join(ran.err.split())
@@ -407,11 +406,9 @@ def test_a_switchover_to_the_witness_is_refused_by_the_node(shell: Shell) -> Non
     assert (ran.status, ran.error["code"]) == (64, "FM502")
 
 
-def test_without_a_certificate_of_the_cluster_nothing_is_done(
-    shell: Shell, nodes: Nodes, tmp_path: Path
-) -> None:
+def test_without_a_certificate_of_the_cluster_nothing_is_done(shell: Shell, nodes: Nodes, tmp_path: Path) -> None:
     foreign = tmp_path / "foreign"
-    Authority.create("main").issue_client("eve").save(foreign, "client")
+    CertificateAuthority.create("main").issue_client("eve").save(foreign, "client")
     ran = shell("switchover", "--tls", foreign, "--json")
     assert (ran.status, ran.error["code"]) == (69, "FM520")
     ran = shell("switchover", "--tls", tmp_path / "none", "--json")
@@ -419,12 +416,10 @@ def test_without_a_certificate_of_the_cluster_nothing_is_done(
     assert nodes.asked == []
 
 
-def test_where_nobody_answers_a_certificate_of_two_clusters_is_told(
-    shell: Shell, nodes: Nodes
-) -> None:
+def test_where_nobody_answers_a_certificate_of_two_clusters_is_told(shell: Shell, nodes: Nodes) -> None:
     """The certificate is checked only then, because the check takes longer than a request."""
     own = nodes.directory / "operator"
-    foreign = Authority.create("other").issue_client("operator")
+    foreign = CertificateAuthority.create("other").issue_client("operator")
     foreign.save(nodes.directory / "foreign", "client")
     for name in ("client.crt", "client.key"):
         (own / name).write_bytes((nodes.directory / "foreign" / name).read_bytes())
@@ -462,9 +457,7 @@ def test_a_failover_is_refused_while_the_leader_lives(shell: Shell, nodes: Nodes
     assert nodes.asked == []
 
 
-def test_a_failover_is_refused_while_a_standby_follows_a_leader_without_its_agent(
-    shell: Shell, nodes: Nodes
-) -> None:
+def test_a_failover_is_refused_while_a_standby_follows_a_leader_without_its_agent(shell: Shell, nodes: Nodes) -> None:
     """Its PostgreSQL accepts commits, and the cluster would lose them."""
     nodes.see(state=ALONE, members=(seen(member("ams"), 3600), seen(member("fra"))))
     nodes.faces["ams"].view = None
@@ -498,9 +491,9 @@ def test_who_holds_every_commit_is_promoted_whatever_the_others_said_last() -> N
         return {"name": name, "sync": sync, **known}
 
     state, nodes = {"leader": "ams"}, [node("ams", "0/9"), node("fra", "0/5"), node("par", "0/7")]
-    assert has_most({"state": state, "nodes": nodes}) == "par"
+    assert choose_best_candidate({"state": state, "nodes": nodes}) == "par"
     nodes[1] = node("fra", "0/5", sync=True)
-    assert has_most({"state": state, "nodes": nodes}) == "fra"
+    assert choose_best_candidate({"state": state, "nodes": nodes}) == "fra"
 
 
 def test_a_failover_may_go_on_without_asking(shell: Shell, nodes: Nodes) -> None:
@@ -546,9 +539,7 @@ def test_a_reload_of_everything_goes_to_every_database_node(shell: Shell, nodes:
     assert [request.node for request in nodes.asked] == ["ams", "fra"]
 
 
-def test_a_reload_of_everything_goes_past_a_node_that_does_not_answer(
-    shell: Shell, nodes: Nodes
-) -> None:
+def test_a_reload_of_everything_goes_past_a_node_that_does_not_answer(shell: Shell, nodes: Nodes) -> None:
     """The primary must get new access rules even while the standby is down."""
     ran = shell("reload", "--wait", "0.5", "--json")
     assert (ran.status, ran.error["code"]) == (75, "FM506")
@@ -564,16 +555,16 @@ def test_a_reinit_asks_first(shell: Shell, nodes: Nodes, monkeypatch: pytest.Mon
 
 
 def test_why_of_a_node_is_told_by_it(shell: Shell, nodes: Nodes) -> None:
-    decision = Decision("following: claim", "ams is silent", (), Memory(), 1.0)
-    nodes.faces["fra"].tales = (told(WALL_S, decision),)
+    decision = Decision("following: claim", "ams is silent", (), DecisionMemory(), 1.0)
+    nodes.faces["fra"].tales = (summarize_decision(WALL_S, decision),)
     assert shell("why", "--node", "fra", "--json").json[0]["rule"] == "following: claim"
     assert "ams is silent" in shell("why", "--node", "fra").out
     assert "nothing has been decided yet" in shell("why", "--node", "ams").out
 
 
 def test_why_tells_one_story_of_all_nodes(shell: Shell, nodes: Nodes) -> None:
-    def tale(after_s: float, rule: str) -> Told:
-        return told(WALL_S + after_s, Decision(rule, "so it is", (), Memory(), 1.0))
+    def tale(after_s: float, rule: str) -> DecisionSummary:
+        return summarize_decision(WALL_S + after_s, Decision(rule, "so it is", (), DecisionMemory(), 1.0))
 
     nodes.faces["ams"].tales = (tale(0, "leading: renew"), tale(9, "following: rewind"))
     nodes.faces["fra"].tales = (tale(5, "following: claim"),)
@@ -590,8 +581,8 @@ def test_why_tells_one_story_of_all_nodes(shell: Shell, nodes: Nodes) -> None:
 
 @pytest.mark.slow
 def test_why_says_whose_decisions_are_missing(shell: Shell, nodes: Nodes, deaf: int) -> None:
-    decision = Decision("following: claim", "ams is silent", (), Memory(), 1.0)
-    nodes.faces["fra"].tales = (told(WALL_S, decision),)
+    decision = Decision("following: claim", "ams is silent", (), DecisionMemory(), 1.0)
+    nodes.faces["fra"].tales = (summarize_decision(WALL_S, decision),)
     let_be_off(nodes, "ams", deaf)
     ran = shell("why")
     assert (ran.status, "ams is silent" in ran.out) == (0, True)

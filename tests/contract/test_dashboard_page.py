@@ -12,10 +12,10 @@ import uvicorn
 from playwright.async_api import Page, expect
 from starlette.types import Receive, Scope, Send
 
-from flightmode.alert.book import Book, noted
-from flightmode.alert.signal import Level, Signal
-from flightmode.model.traffic import PoolTraffic, Traffic
-from flightmode.preflight.evidence import Heard
+from flightmode.alert.alert_book import AlertBook, apply_signals
+from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.health.customer_evidence import Heard
+from flightmode.model.proxy_traffic import PoolTraffic, ProxyTraffic
 from flightmode.store import keys
 from tests.browser import browser
 from tests.dashboard_page import complaints_of, greens, show_month
@@ -26,7 +26,7 @@ from tests.wait import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
-DOWN = Signal("FM652", "", Level.ALARM, "Customers can't save anything.", f"{MARKUP} is down.", "x")
+DOWN = AlertSignal("FM652", "", AlertLevel.ALARM, "Customers can't save anything.", f"{MARKUP} is down.", "x")
 
 
 @dataclass
@@ -41,7 +41,7 @@ async def opened(tmp_path: Path) -> AsyncIterator[Open]:
     """Open the page as the operator.  No script may fail, and the policy may block nothing."""
     fill_month(tmp_path / "record", WALL_S)
     node = Node(record=tmp_path / "record")
-    node.inbox.hear(Heard("web1", 0.0, Traffic("1", (PoolTraffic("shop", "app", succeeded=900),))))
+    node.inbox.record_proxy_report(Heard("web1", 0.0, ProxyTraffic("1", (PoolTraffic("shop", "app", succeeded=900),))))
 
     async def as_operator(scope: Scope, receive: Receive, send: Send) -> None:
         scope["extensions"] = {"tls": {"client_cert_name": "operator"}}
@@ -79,11 +79,9 @@ async def tab_to(page: Page, text: str) -> None:
 
 
 @pytest.mark.parametrize("width", [390, 1280])
-async def test_the_first_screen_has_all_that_matters_in_light_and_dark(
-    opened: Open, width: int
-) -> None:
+async def test_the_first_screen_has_all_that_matters_in_light_and_dark(opened: Open, width: int) -> None:
     page, papers = opened.page, set()
-    await opened.node.knows(noted(Book(), [DOWN], WALL_S))
+    await opened.node.knows(apply_signals(AlertBook(), [DOWN], WALL_S))
     opened.node.face.now += 0.3
     await page.set_viewport_size({"width": width, "height": 844 if width == 390 else 800})
     await page.get_by_text(f"{MARKUP} is down.").first.wait_for()
@@ -105,7 +103,7 @@ async def test_the_keyboard_reaches_the_buttons_and_an_incident(opened: Open) ->
     await tab_to(page, "Pause failovers")
     await page.keyboard.press("Enter")
     await page.get_by_text("Accepted: it is under way.").wait_for()
-    assert len((await opened.node.store.read(keys.requests("main"))).entries) == 1
+    assert len((await opened.node.store.read(keys.requests_prefix("main"))).entries) == 1
     await tab_to(page, "Month")
     await page.keyboard.press("Space")
     await expect(page.locator(".incidents li")).to_have_count(3)
@@ -155,4 +153,4 @@ async def test_another_website_can_neither_press_a_button_nor_frame_the_page(ope
     async with page.expect_response("**/pause") as reply:
         await page.locator("button").click()
     assert (await reply.value).status == 403
-    assert not (await opened.node.store.read(keys.requests("main"))).entries
+    assert not (await opened.node.store.read(keys.requests_prefix("main"))).entries

@@ -15,16 +15,16 @@ import trustme
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from flightmode.model.cluster import ClusterState, Mode
-from flightmode.preflight.flight import Dependencies, Dependency
-from flightmode.preflight.machine_load import Readings
+from flightmode.health.machine_load import MachineReadings
+from flightmode.health.preflight import DependenciesReport, DependencyState
+from flightmode.model.cluster_state import ClusterState, CommitMode
 from flightmode.steward.duty import DutyContext
-from flightmode.steward.monitors.dependencies import Depending, Service
-from flightmode.steward.monitors.domains import Domains, Ending, host_with_domain
-from flightmode.steward.web_request import Page
+from flightmode.steward.monitors.domain_expiry import DomainExpiry, DomainExpiryCache, host_with_domain
+from flightmode.steward.monitors.external_services import DependenciesDuty, MonitoredService
+from flightmode.steward.website_probe import MonitoredPage
 
 T = TypeVar("T")
-LED = ClusterState("7", 3, "ams", Mode.SYNC, ("fra",), 1, "bootstrap", 0.0)
+LED = ClusterState("7", 3, "ams", CommitMode.SYNC, ("fra",), 1, "bootstrap", 0.0)
 ENDS = "2031-02-03T04:05:06Z"
 ENDS_S = datetime(2031, 2, 3, 4, 5, 6, tzinfo=UTC).timestamp()
 
@@ -69,15 +69,15 @@ def registered(ends: str | None = ENDS) -> dict[str, Any]:
     return {"objectClassName": "domain", "events": events}
 
 
-async def ending(registry: Registry, url: str, stated: str = "") -> Ending:
+async def ending(registry: Registry, url: str, stated: str = "") -> DomainExpiry:
     async with registry.serve() as where, aiohttp.ClientSession() as session:
-        return await Domains(where).ending(session, url, stated)
+        return await DomainExpiryCache(where).look_up_expiry(session, url, stated)
 
 
 async def test_the_registry_says_when_a_domain_ends() -> None:
     registry = Registry({"shop.example": registered()})
     found = await ending(registry, "https://www.pay.shop.example/health")
-    assert found == Ending("shop.example", ENDS_S)
+    assert found == DomainExpiry("shop.example", ENDS_S)
 
 
 async def test_a_name_that_nobody_can_register_is_passed_over() -> None:
@@ -98,9 +98,7 @@ async def test_a_name_that_nobody_can_register_is_passed_over() -> None:
         (Registry({"shop.example": [1]}), "https://shop.example", "does not answer with RDAP"),
     ],
 )
-async def test_what_can_t_be_told_is_said_with_its_reason(
-    registry: Registry, url: str, says: str
-) -> None:
+async def test_what_can_t_be_told_is_said_with_its_reason(registry: Registry, url: str, says: str) -> None:
     found = await ending(registry, url)
     assert found.wall_s is None
     assert says in found.problem
@@ -109,21 +107,21 @@ async def test_what_can_t_be_told_is_said_with_its_reason(
 async def test_a_date_that_the_owner_has_written_down_needs_no_registry() -> None:
     registry = Registry()
     found = await ending(registry, "https://shop.de", "2027-05-31")
-    assert found == Ending("shop.de", datetime(2027, 5, 31, tzinfo=UTC).timestamp())
+    assert found == DomainExpiry("shop.de", datetime(2027, 5, 31, tzinfo=UTC).timestamp())
     assert registry.asked == []
 
 
 async def test_a_registry_is_asked_twice_a_day_and_again_soon_after_a_failure() -> None:
     registry, now = Registry({"shop.example": registered()}), [0.0]
     async with registry.serve() as where, aiohttp.ClientSession() as session:
-        domains = Domains(where, lambda: now[0])
+        domains = DomainExpiryCache(where, lambda: now[0])
         for now[0] in (0.0, 20.0, 11 * 3600.0):
-            assert (await domains.ending(session, "https://shop.example", "")).wall_s == ENDS_S
+            assert (await domains.look_up_expiry(session, "https://shop.example", "")).wall_s == ENDS_S
         assert len(registry.asked) == 1
         registry.status, now[0] = 500, 13 * 3600.0
-        assert (await domains.ending(session, "https://shop.example", "")).problem
+        assert (await domains.look_up_expiry(session, "https://shop.example", "")).problem
         registry.status, now[0] = 200, now[0] + 601
-        assert not (await domains.ending(session, "https://shop.example", "")).problem
+        assert not (await domains.look_up_expiry(session, "https://shop.example", "")).problem
 
 
 @pytest.mark.parametrize(
@@ -133,9 +131,9 @@ async def test_a_registry_is_asked_twice_a_day_and_again_soon_after_a_failure() 
 async def test_a_day_has_few_lookups_without_a_date(registry: Registry, lookups: int) -> None:
     now = [0]
     async with registry.serve() as where, aiohttp.ClientSession() as session:
-        domains = Domains(where, lambda: now[0])
+        domains = DomainExpiryCache(where, lambda: now[0])
         for now[0] in range(0, 86400, 300):
-            assert (await domains.ending(session, "https://shop.example", "")).problem
+            assert (await domains.look_up_expiry(session, "https://shop.example", "")).problem
     assert len(registry.asked) == lookups
 
 
@@ -158,19 +156,19 @@ def test_only_a_registered_name_can_end(url: str, host: str) -> None:
 class Desk:
     """Records the reports that the duty publishes."""
 
-    said: list[Dependencies] = field(default_factory=list)
+    said: list[DependenciesReport] = field(default_factory=list)
 
-    async def report(self, kind: type[T], duty: str) -> T | None:
+    async def read_report(self, kind: type[T], duty: str) -> T | None:
         return None
 
-    async def wish(self, kind: type[T], duty: str) -> T | None:
+    async def read_request(self, kind: type[T], duty: str) -> T | None:
         return None
 
-    async def readings(self) -> tuple[Readings, ...]:
+    async def read_readings(self) -> tuple[MachineReadings, ...]:
         return ()
 
     async def publish(self, value: object) -> None:
-        assert isinstance(value, Dependencies)
+        assert isinstance(value, DependenciesReport)
         self.said.append(value)
 
 
@@ -201,22 +199,20 @@ def closed_port() -> Iterator[str]:
         yield f"http://127.0.0.1:{held.getsockname()[1]}/"
 
 
-async def looked_at(*urls: str, own: bool = False) -> tuple[Dependency, ...]:
+async def looked_at(*urls: str, own: bool = False) -> tuple[DependencyState, ...]:
     desk = Desk()
     services = {
-        f"s{number}": Service(url, 500, page=Page(url) if own else None)
+        f"s{number}": MonitoredService(url, 500, page=MonitoredPage(url) if own else None)
         for number, url in enumerate(urls)
     }
     with closed_port() as no_registries:
-        work = Depending(services, Domains(no_registries)).work
+        work = DependenciesDuty(services, DomainExpiryCache(no_registries)).work
         await work(DutyContext("wit", 1.0e9, LED, (), desk))
     (found,) = desk.said
     return found.services
 
 
-async def test_a_website_is_asked_and_its_certificate_is_read(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_website_is_asked_and_its_certificate_is_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """This includes an answer without a body, whose connection is gone at once."""
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")

@@ -10,24 +10,24 @@ import pytest
 from playwright.async_api import Page, expect
 from starlette.types import ASGIApp
 
-from flightmode.alert.book import Book, noted
-from flightmode.alert.links import Link, signed
-from flightmode.alert.requests import DUTY, Acknowledgement
-from flightmode.alert.signal import Level, Signal
-from flightmode.alert.stretches import Got, Stretch
-from flightmode.api.app import Access, make_app
+from flightmode.alert.ack_links import AckLink, sign_link
+from flightmode.alert.alert_book import AlertBook, apply_signals
+from flightmode.alert.service_periods import ServiceLevel, ServiceLevelPeriod
+from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.alert.user_requests import DUTY, Acknowledgement
+from flightmode.api.app import AccessControl, make_app
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
-from flightmode.api.state.evidence import Inbox
-from flightmode.first_aid.rule import remedies
+from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.first_aid.remedies import choose_remedies
+from flightmode.health.customer_evidence import Heard
 from flightmode.model import first_aid
-from flightmode.model.cluster import Outcome, Request, RequestKind
-from flightmode.model.deputy import name_of_deputy
-from flightmode.model.traffic import PoolTraffic, Queue, Traffic
-from flightmode.pki import Authority, server_context
-from flightmode.pki.deputies import Handover, hand_over
-from flightmode.pki.validity import APPS
-from flightmode.preflight.evidence import Heard
+from flightmode.model.cluster_state import ClusterRequest, RequestKind, RequestOutcome
+from flightmode.model.deputy_certificate import deputy_common_name
+from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
+from flightmode.pki import CertificateAuthority, server_context
+from flightmode.pki.certificate_checks import APPS
+from flightmode.pki.deputy_certificates import DeputyCertificate, issue_deputy_certificate
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -36,12 +36,12 @@ from tests.dashboard_page import greens
 from tests.unit.activities import JAM
 from tests.unit.api.test_app import NAMES, TOKEN, Face
 from tests.unit.asgi import call
-from tests.unit.preflight.test_customers import with_leader
+from tests.unit.health.test_customers import with_leader
 from tests.unit.views import WALL_S, view
 from tests.wait import WAIT_S, until
 
-DOWN = Signal("FM652", "", Level.ALARM, "Nothing works.", "<img src=x> is down.", "x")
-BOOK = noted(Book(), [DOWN], WALL_S)
+DOWN = AlertSignal("FM652", "", AlertLevel.ALARM, "Nothing works.", "<img src=x> is down.", "x")
+BOOK = apply_signals(AlertBook(), [DOWN], WALL_S)
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
@@ -53,24 +53,24 @@ class Desk:
     url: str
     store: MemoryStore
     file: Path
-    given: Handover
+    given: DeputyCertificate
     face: Face
-    inbox: Inbox
+    inbox: ReportInbox
     server: ApiServer
     app: ASGIApp
 
     async def asked(self) -> list[tuple[str, str | None, str]]:
-        taken = await self.store.read(keys.requests("main"))
-        found = [codec.load(Request, each.value) for each in taken.entries.values()]
+        taken = await self.store.read(keys.requests_prefix("main"))
+        found = [codec.load(ClusterRequest, each.value) for each in taken.entries.values()]
         return [(str(each.kind), each.node, each.asked_by) for each in found]
 
     async def acknowledged(self) -> Acknowledgement | None:
-        key = keys.wish("main", DUTY)
+        key = keys.duty_request("main", DUTY)
         entry = (await self.store.read(key)).entries.get(key)
         return None if entry is None else codec.load(Acknowledgement, entry.value)
 
-    async def knows(self, book: Book) -> None:
-        await self.store.commit((), (Put(keys.report("main", DUTY), codec.dump(book)),))
+    async def knows(self, book: AlertBook) -> None:
+        await self.store.commit((), (Put(keys.duty_report("main", DUTY), codec.dump(book)),))
 
     def as_anna(self) -> AbstractAsyncContextManager[Page]:
         """Open a browser that has the deputy's certificate."""
@@ -79,19 +79,22 @@ class Desk:
 
 @pytest.fixture
 async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
-    authority, apps = Authority.create("main"), Authority.create("main applications")
+    authority, apps = (
+        CertificateAuthority.create("main"),
+        CertificateAuthority.create("main applications"),
+    )
     authority.save(tmp_path / "ca")
     apps.save(tmp_path / "ca" / "apps")
     authority.issue_node("ams", ["127.0.0.1"]).save(tmp_path / "node", "node")
     (tmp_path / "node" / APPS).write_bytes(apps.pem)
-    given = hand_over(tmp_path, "anna")
+    given = issue_deputy_certificate(tmp_path, "anna")
     (tmp_path / "anna.p12").write_bytes(given.content)
     kept = MemoryStore(MemoryCluster())
-    await kept.commit((), (Put(keys.report("main", DUTY), codec.dump(BOOK)),))
-    anna = {name_of_deputy("anna"): frozenset([given.fingerprint])}
-    access = Access(TOKEN, NAMES, frozenset(anna), fingerprints=anna, people={"Jo": 0.0})
+    await kept.commit((), (Put(keys.duty_report("main", DUTY), codec.dump(BOOK)),))
+    anna = {deputy_common_name("anna"): frozenset([given.fingerprint])}
+    access = AccessControl(TOKEN, NAMES, frozenset(anna), fingerprints=anna, people={"Jo": 0.0})
     face = Face(view("wit", store=with_leader()))
-    inbox = Inbox(face.now_s)
+    inbox = ReportInbox(face.now_s)
     app = make_app(face, kept, "main", access, inbox=inbox)
     listening = bind("127.0.0.1", 0)
     url = f"https://127.0.0.1:{listening.getsockname()[1]}"
@@ -118,9 +121,9 @@ async def test_a_deputy_sees_how_it_is_and_does_what_a_deputy_may(desk: Desk) ->
             await page.get_by_role("button", name=name).click()
             await page.get_by_text("Accepted: it is under way.").wait_for()
         taken = await desk.store.read(keys.request("main", "switchover"))
-        (request,) = (codec.load(Request, each.value) for each in taken.entries.values())
-        ended = Outcome(request.id, RequestKind.SWITCHOVER, None, False, "fra lags", WALL_S)
-        await desk.store.commit((), (Put(keys.event("main", "switchover"), codec.dump(ended)),))
+        (request,) = (codec.load(ClusterRequest, each.value) for each in taken.entries.values())
+        ended = RequestOutcome(request.id, RequestKind.SWITCHOVER, None, False, "fra lags", WALL_S)
+        await desk.store.commit((), (Put(keys.request_outcome("main", "switchover"), codec.dump(ended)),))
         await page.get_by_text("Not done: fra lags").wait_for()
     answer = await desk.acknowledged()
     assert answer is not None
@@ -145,22 +148,22 @@ async def test_the_headline_is_green_only_with_fresh_proof(desk: Desk, tmp_path:
         await page.set_viewport_size({"width": 340, "height": 700})
         await page.goto(f"{desk.url}/desk")
         await headline_is(page, "red", "An alarm is open")
-        await desk.knows(Book())
+        await desk.knows(AlertBook())
         await looks("green", "the next single failure costs nothing")
         desk.face.view = replace(seen, policy=replace(seen.policy, people=("anna",)))
-        await desk.knows(Book(stretches=(Stretch(0.0, WALL_S - 300, Got.SERVED),)))
+        await desk.knows(AlertBook(stretches=(ServiceLevelPeriod(0.0, WALL_S - 300, ServiceLevel.SERVED),)))
         await looks("yellow", "Nothing is checking for alerts")
-        await desk.knows(noted(Book(), [replace(DOWN, level=Level.WARNING)], WALL_S))
+        await desk.knows(apply_signals(AlertBook(), [replace(DOWN, level=AlertLevel.WARNING)], WALL_S))
         await looks("yellow", "A warning is open")
         await desk.knows(BOOK)
-        waiting = Traffic("1", (PoolTraffic("shop" * 15, "app", queue=Queue(3, 20.0)),))
-        desk.inbox.hear(Heard("web", 0.0, waiting))
+        waiting = ProxyTraffic("1", (PoolTraffic("shop" * 15, "app", queue=PoolQueue(3, 20.0)),))
+        desk.inbox.record_proxy_report(Heard("web", 0.0, waiting))
         await looks("red", "Customers are affected")
         await expect(page.locator("#findings")).to_contain_text("shop" * 15)
         assert await page.evaluate("document.documentElement.scrollWidth") <= 340
         await page.screenshot(path=tmp_path / "desk.png", full_page=True)
-        await desk.knows(Book())
-        desk.inbox.hear(Heard("web", 0.0, Traffic("1")))
+        await desk.knows(AlertBook())
+        desk.inbox.record_proxy_report(Heard("web", 0.0, ProxyTraffic("1")))
         await looks("green", "costs nothing")
         await until(lambda: greens(page), "green marks")
         desk.face.now += 6
@@ -182,8 +185,8 @@ async def test_a_browser_without_the_file_is_told_that_it_needs_one(desk: Desk) 
 
 
 async def test_a_link_from_a_mail_needs_no_file(desk: Desk) -> None:
-    question = BOOK.alerts[0].question
-    link = f"/acknowledge/{signed(TOKEN, Link(question, 'Jo', WALL_S + 60))}"
+    question = BOOK.alerts[0].acknowledgement_id
+    link = f"/acknowledge/{sign_link(TOKEN, AckLink(question, 'Jo', WALL_S + 60))}"
     async with browser(desk.url) as page:
         await page.goto(desk.url + link)
         assert await desk.acknowledged() is None
@@ -195,13 +198,13 @@ async def test_a_link_from_a_mail_needs_no_file(desk: Desk) -> None:
 
 
 async def test_a_deputy_gives_first_aid_and_sees_the_outcome(desk: Desk) -> None:
-    async def steward_reports(report: first_aid.Report) -> None:
+    async def steward_reports(report: first_aid.FirstAidReport) -> None:
         body = {"report": codec.to_data(report)}
         await call(desk.app, "POST", first_aid.REPORT_PATH, body, certificate="ams")
         desk.face.now += 0.3
 
-    (remedy,) = remedies(JAM)
-    await steward_reports(first_aid.Report((remedy,)))
+    (remedy,) = choose_remedies(JAM)
+    await steward_reports(first_aid.FirstAidReport((remedy,)))
     async with desk.as_anna() as page:
         await page.goto(f"{desk.url}/desk")
         await page.get_by_text("ALTER TABLE orders ADD note text DEFAULT ?").wait_for()
@@ -210,8 +213,8 @@ async def test_a_deputy_gives_first_aid_and_sees_the_outcome(desk: Desk) -> None
         desk.face.now += 0.3
         (wish,) = (await call(desk.app, "GET", first_aid.PATH, certificate="ams")).json["wishes"]
         assert (wish["by"], wish["remedies"]) == ("deputy.anna", [remedy.id])
-        done = first_aid.Outcome.DONE
-        act = first_aid.Act("a", remedy, "ams", wish["by"], WALL_S, done, "It helped.", wish["id"])
-        await steward_reports(first_aid.Report(acts=(act,)))
+        done = first_aid.RemedyOutcome.DONE
+        act = first_aid.AppliedRemedy("a", remedy, "ams", wish["by"], WALL_S, done, "It helped.", wish["id"])
+        await steward_reports(first_aid.FirstAidReport(acts=(act,)))
         await page.get_by_text("Done: It helped.").wait_for()
         await expect(page.get_by_role("button", name="Give first aid")).to_have_count(0)

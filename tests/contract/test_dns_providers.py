@@ -13,20 +13,20 @@ import pytest
 
 from chaos.knot import ZONE
 from flightmode.config.entry import Dns
-from flightmode.daemon.dns_provider import Configured
+from flightmode.daemon.dns_provider import ReloadingDnsProvider
 from flightmode.errors import DnsChanged, DnsError, DnsRefused
-from flightmode.model.entry import RecordSet
-from flightmode.parts.entry.dns.checked import Checked
-from flightmode.parts.entry.dns.credentials import TESTED, options_of
+from flightmode.model.entry import DnsRecordSet
+from flightmode.parts.entry.dns.checked_provider import CheckedDnsProvider
+from flightmode.parts.entry.dns.credentials import TESTED, parse_options
 from flightmode.parts.entry.dns.lexicon_apis import LexiconApi
 from flightmode.parts.entry.dns.lexicon_child import APIS
-from flightmode.parts.entry.dns.port import Provider
+from flightmode.parts.entry.dns.port import DnsProvider
 from flightmode.pki import write_private
 from tests.contract.dns_services import TOKEN, WRONG, Row, running, silent
 from tests.wait import NEVER_S, WAIT_S, until
 
 SHOP = f"shop.{ZONE}"
-BOTH = RecordSet(SHOP, "A", ("192.0.2.1", "192.0.2.2"), 3600)
+BOTH = DnsRecordSet(SHOP, "A", ("192.0.2.1", "192.0.2.2"), 3600)
 SLOW = [pytest.param(n, marks=pytest.mark.slow) for n in ("hetzner", "digitalocean", "route53")]
 HTTP = ["cloudflare", "linode", *SLOW]
 ALL = ["rfc2136", *HTTP]
@@ -50,16 +50,19 @@ def service(kind: str, tmp_path: Path) -> Iterator[Any]:
 
 
 @pytest.fixture
-def provider(kind: str, service: Any, tmp_path: Path) -> Provider:
+def provider(kind: str, service: Any, tmp_path: Path) -> DnsProvider:
     if "in this process" in kind:
-        api, options = APIS.get(service.name, LexiconApi), options_of(service.name, service.secret)
-        return Checked(api(service.name, options, ZONE, service.url, 60), (ZONE,))
+        api, options = (
+            APIS.get(service.name, LexiconApi),
+            parse_options(service.name, service.secret),
+        )
+        return CheckedDnsProvider(api(service.name, options, ZONE, service.url, 60), (ZONE,))
     return configured(tmp_path, service.secret, service.settings)
 
 
-def configured(room: Path, secret: str, settings: Any, deadline_s: float = WAIT_S) -> Provider:
+def configured(room: Path, secret: str, settings: Any, deadline_s: float = WAIT_S) -> DnsProvider:
     write_private(room / "dns", secret)
-    return Configured(Dns(**settings), room / "dns", deadline_s)
+    return ReloadingDnsProvider(Dns(**settings), room / "dns", deadline_s)
 
 
 def zone_of(service: Any) -> set[tuple[str, str, str, int]]:
@@ -72,41 +75,37 @@ def zone_of(service: Any) -> set[tuple[str, str, str, int]]:
 
 
 @on(*ALL, *QUICK)
-async def test_a_change_touches_one_value_among_500_records(
-    service: Any, provider: Provider
-) -> None:
+async def test_a_change_touches_one_value_among_500_records(service: Any, provider: DnsProvider) -> None:
     others = {row for row in zone_of(service) if row[:2] != ("shop", "A")}
-    assert await provider.read(SHOP, "A") == BOTH
+    assert await provider.read_records(SHOP, "A") == BOTH
     for _ in range(2):
-        await provider.add(BOTH, "192.0.2.3", 120)
-    three = await provider.read(SHOP, "A")
-    assert three == RecordSet(SHOP, "A", (*BOTH.values, "192.0.2.3"), 120)
+        await provider.add_record(BOTH, "192.0.2.3", 120)
+    three = await provider.read_records(SHOP, "A")
+    assert three == DnsRecordSet(SHOP, "A", (*BOTH.values, "192.0.2.3"), 120)
     for _ in range(2):
-        await provider.remove(three, "192.0.2.1")
+        await provider.remove_record(three, "192.0.2.1")
     assert zone_of(service) == others | {("shop", "A", f"192.0.2.{n}", 120) for n in (2, 3)}
 
 
 @on(*ALL, *QUICK)
-async def test_the_apex_a_text_and_any_spelling_of_ipv6_work(
-    service: Any, provider: Provider
-) -> None:
+async def test_the_apex_a_text_and_any_spelling_of_ipv6_work(service: Any, provider: DnsProvider) -> None:
     before = zone_of(service)
-    apex = await provider.read(ZONE, "A")
+    apex = await provider.read_records(ZONE, "A")
     assert apex.values == ("192.0.2.7",)
-    await provider.add(apex, "192.0.2.8", 120)
-    await provider.remove(replace(apex, values=("192.0.2.7", "192.0.2.8")), "192.0.2.7")
+    await provider.add_record(apex, "192.0.2.8", 120)
+    await provider.remove_record(replace(apex, values=("192.0.2.7", "192.0.2.8")), "192.0.2.7")
 
-    six = await provider.read(SHOP, "AAAA")
+    six = await provider.read_records(SHOP, "AAAA")
     assert six.values == ("2001:db8::1",)
-    await provider.add(six, "2001:db8::1", 120)
+    await provider.add_record(six, "2001:db8::1", 120)
     assert ("shop", "AAAA", "2001:db8::1", 120) in zone_of(service)
-    await provider.remove(six, "2001:db8::1")
+    await provider.remove_record(six, "2001:db8::1")
 
-    none = await provider.read(f"_new.{SHOP}", "TXT")
-    assert none == RecordSet(f"_new.{SHOP}", "TXT")
-    await provider.add(none, "a text", 120)
+    none = await provider.read_records(f"_new.{SHOP}", "TXT")
+    assert none == DnsRecordSet(f"_new.{SHOP}", "TXT")
+    await provider.add_record(none, "a text", 120)
     assert ("_new.shop", "TXT", "a text", 120) in zone_of(service)
-    await provider.remove(replace(none, values=("a text",)), "a text")
+    await provider.remove_record(replace(none, values=("a text",)), "a text")
     assert zone_of(service) ^ before == {
         ("", "A", "192.0.2.7", 3600),
         ("", "A", "192.0.2.8", 120),
@@ -122,14 +121,14 @@ def test_this_suite_holds_exactly_the_providers_that_are_listed_as_tested() -> N
 @on(*FIXED_TTL)
 @pytest.mark.parametrize("label", ["", pytest.param("shop", marks=pytest.mark.slow)])
 async def test_a_failover_touches_one_address_although_other_names_have_it_too(
-    label: str, service: Any, provider: Provider
+    label: str, service: Any, provider: DnsProvider
 ) -> None:
     service.rows += [Row("", "A", "192.0.2.1"), Row("*", "A", "192.0.2.1")]
     before, name = zone_of(service), f"{label}.{ZONE}".lstrip(".")
-    await provider.add(await provider.read(name, "A"), "192.0.2.3", 120)
-    await provider.remove(await provider.read(name, "A"), "192.0.2.1")
-    await provider.add(await provider.read(name, "TXT"), "a text", 120)
-    await provider.remove(await provider.read(name, "TXT"), "a text")
+    await provider.add_record(await provider.read_records(name, "A"), "192.0.2.3", 120)
+    await provider.remove_record(await provider.read_records(name, "A"), "192.0.2.1")
+    await provider.add_record(await provider.read_records(name, "TXT"), "a text", 120)
+    await provider.remove_record(await provider.read_records(name, "TXT"), "a text")
     assert zone_of(service) ^ before == {
         (label, "A", "192.0.2.1", 3600),
         (label, "A", "192.0.2.3", 120),
@@ -137,80 +136,72 @@ async def test_a_failover_touches_one_address_although_other_names_have_it_too(
 
 
 @on(FIXED_TTL[-1])
-async def test_scaleway_s_record_with_the_zone_twice_is_not_the_domain_s(
-    service: Any, provider: Provider
-) -> None:
+async def test_scaleway_s_record_with_the_zone_twice_is_not_the_domain_s(service: Any, provider: DnsProvider) -> None:
     service.rows.append(Row(SHOP, "A", "192.0.2.9"))
-    assert (await provider.read(SHOP, "A")).values == BOTH.values
+    assert (await provider.read_records(SHOP, "A")).values == BOTH.values
 
 
 @on("cloudflare", "linode", *QUICK, *FIXED_TTL[2:])
-async def test_a_removal_that_the_provider_ignores_is_no_success(
-    service: Any, provider: Provider
-) -> None:
+async def test_a_removal_that_the_provider_ignores_is_no_success(service: Any, provider: DnsProvider) -> None:
     service.ignores_removals = True
     with pytest.raises(DnsError, match=r"still lists it|has not changed") as failure:
-        await provider.remove(BOTH, "192.0.2.1")
+        await provider.remove_record(BOTH, "192.0.2.1")
     assert type(failure.value) is DnsError
 
 
 @on(*ALL, *QUICK, *FIXED_TTL)
-async def test_a_wildcard_has_records_of_its_own_and_lends_them_to_no_name(
-    service: Any, provider: Provider
-) -> None:
-    before, star = zone_of(service), RecordSet(f"*.{ZONE}", "A")
-    await provider.add(star, "192.0.2.1", 120)
-    await provider.add(replace(star, values=("192.0.2.1",)), "192.0.2.2", 120)
+async def test_a_wildcard_has_records_of_its_own_and_lends_them_to_no_name(service: Any, provider: DnsProvider) -> None:
+    before, star = zone_of(service), DnsRecordSet(f"*.{ZONE}", "A")
+    await provider.add_record(star, "192.0.2.1", 120)
+    await provider.add_record(replace(star, values=("192.0.2.1",)), "192.0.2.2", 120)
     for name in (f"customer.{ZONE}", f"*.customer.{ZONE}"):
-        assert await provider.read(name, "A") == RecordSet(name, "A")
-    await provider.remove(await provider.read(star.name, "A"), "192.0.2.1")
+        assert await provider.read_records(name, "A") == DnsRecordSet(name, "A")
+    await provider.remove_record(await provider.read_records(star.name, "A"), "192.0.2.1")
     assert zone_of(service) ^ before == {("*", "A", "192.0.2.2", 120)}
 
 
 @on(*ALL, *FIXED_TTL[:2])
 async def test_a_stale_look_a_cname_a_wrong_zone_and_a_wrong_token_change_nothing(
-    service: Any, provider: Provider, tmp_path: Path
+    service: Any, provider: DnsProvider, tmp_path: Path
 ) -> None:
     before, stale = zone_of(service), replace(BOTH, values=("192.0.2.1", "192.0.2.9"))
     with pytest.raises(DnsChanged):
-        await provider.remove(stale, "192.0.2.1")
+        await provider.remove_record(stale, "192.0.2.1")
     with pytest.raises(DnsChanged):
-        await provider.add(stale, "192.0.2.3", 120)
+        await provider.add_record(stale, "192.0.2.3", 120)
     with pytest.raises(DnsRefused, match=r"www\.example\.test is a CNAME"):
-        await provider.add(RecordSet(f"www.{ZONE}", "A"), "192.0.2.3", 120)
+        await provider.add_record(DnsRecordSet(f"www.{ZONE}", "A"), "192.0.2.3", 120)
     elsewhere = configured(tmp_path, service.secret, service.settings | {"zones": ("other.test",)})
     with pytest.raises(DnsRefused):
-        await elsewhere.read("shop.other.test", "A")
+        await elsewhere.read_records("shop.other.test", "A")
     with pytest.raises(DnsRefused, match="none of the zones"):
-        await elsewhere.read("another.test", "A")
+        await elsewhere.read_records("another.test", "A")
     wrong = configured(tmp_path, service.wrong_secret, service.settings)
     with pytest.raises(DnsRefused, match="the secret `dns`") as refusal:
-        await wrong.remove(BOTH, "192.0.2.1")
+        await wrong.remove_record(BOTH, "192.0.2.1")
     assert WRONG not in refusal.value.message
     assert zone_of(service) == before
 
 
 @on(*HTTP, *QUICK)
-async def test_a_busy_or_broken_provider_is_an_error_that_may_pass(
-    service: Any, provider: Provider
-) -> None:
+async def test_a_busy_or_broken_provider_is_an_error_that_may_pass(service: Any, provider: DnsProvider) -> None:
     # The 200 comes with the body of an error.
     for service.status in (429, 503, 200):
         with pytest.raises(DnsError) as failure:
-            await provider.read(SHOP, "A")
+            await provider.read_records(SHOP, "A")
         assert type(failure.value) is DnsError
 
 
 @on("cloudflare", "linode", *QUICK)
 async def test_a_refusal_after_a_first_change_does_not_claim_that_nothing_changed(
-    service: Any, provider: Provider
+    service: Any, provider: DnsProvider
 ) -> None:
     service.changes_left = 0
     with pytest.raises(DnsRefused, match="read only"):
-        await provider.add(BOTH, "192.0.2.3", 120)
+        await provider.add_record(BOTH, "192.0.2.3", 120)
     service.changes_left = 1
     with pytest.raises(DnsError, match="only a part") as failure:
-        await provider.add(BOTH, "192.0.2.3", 120)
+        await provider.add_record(BOTH, "192.0.2.3", 120)
     assert type(failure.value) is DnsError
 
 
@@ -237,7 +228,7 @@ async def test_a_silent_provider_ends_at_the_deadline(kind: str, tmp_path: Path)
     with silent() as listener:
         provider = configured(tmp_path, *on_port(kind, listener.getsockname()[1]), deadline_s=0.05)
         with pytest.raises(DnsError, match=r"did not answer within 0\.05 s") as failure:
-            await provider.remove(BOTH, "192.0.2.1")
+            await provider.remove_record(BOTH, "192.0.2.1")
     assert type(failure.value) is DnsError
     assert children() == []
 
@@ -248,7 +239,7 @@ async def test_the_child_shows_no_secret_and_ends_with_its_call(how: str, tmp_pa
     with silent() as listener:
         deadline_s = NEVER_S if how == "cancelled" else 10
         provider = configured(tmp_path, *on_port("hetzner", listener.getsockname()[1]), deadline_s)
-        call = asyncio.create_task(provider.read(SHOP, "A"))
+        call = asyncio.create_task(provider.read_records(SHOP, "A"))
         connection, _ = await until(listener.accept, "it connects", not_yet=BlockingIOError)
         with connection:
             (child,) = children()
@@ -266,45 +257,41 @@ async def test_the_child_shows_no_secret_and_ends_with_its_call(how: str, tmp_pa
 
 @on("rfc2136", "cloudflare", "hetzner")
 async def test_a_missing_or_bad_secret_is_a_refusal_of_the_call(kind: str, tmp_path: Path) -> None:
-    provider = Configured(Dns(**on_port(kind, 1)[1]), tmp_path / "dns")
+    provider = ReloadingDnsProvider(Dns(**on_port(kind, 1)[1]), tmp_path / "dns")
     with pytest.raises(DnsRefused, match=str(tmp_path / "dns")):
-        await provider.read(SHOP, "A")
+        await provider.read_records(SHOP, "A")
     write_private(tmp_path / "dns", "two words")
     with pytest.raises(DnsRefused, match="the secret `dns`"):
-        await provider.read(SHOP, "A")
+        await provider.read_records(SHOP, "A")
 
 
 @on("cloudflare")
-async def test_cloudflare_proxies_a_new_address_like_its_siblings(
-    service: Any, provider: Provider
-) -> None:
+async def test_cloudflare_proxies_a_new_address_like_its_siblings(service: Any, provider: DnsProvider) -> None:
     for row in service.rows:
         row.is_proxied = (row.label, row.kind) == ("shop", "A")
     service.rows = [row for row in service.rows if row.kind != "AAAA"]
-    records = await provider.read(SHOP, "A")
+    records = await provider.read_records(SHOP, "A")
     assert records == replace(BOTH, ttl_s=None, is_proxied=True)
-    await provider.add(records, "192.0.2.3", 60)
-    await provider.add(RecordSet(SHOP, "AAAA"), "2001:db8::3", 60)
-    await provider.add(RecordSet(ZONE, "A", ("192.0.2.7",)), "192.0.2.8", 60)
-    await provider.add(RecordSet(SHOP, "TXT", ("v=spf1 -all",)), "text", 60)
+    await provider.add_record(records, "192.0.2.3", 60)
+    await provider.add_record(DnsRecordSet(SHOP, "AAAA"), "2001:db8::3", 60)
+    await provider.add_record(DnsRecordSet(ZONE, "A", ("192.0.2.7",)), "192.0.2.8", 60)
+    await provider.add_record(DnsRecordSet(SHOP, "TXT", ("v=spf1 -all",)), "text", 60)
     flags = [(row.is_proxied, row.ttl_s) for row in service.rows[-4:]]
     assert flags == [(True, 1), (True, 1), (False, 60), (False, 60)]
     assert [each.method for each in service.requests].count("PATCH") == 2
 
     service.rows.append(Row("auto", "A", "192.0.2.1", 1))
-    assert (await provider.read(f"auto.{ZONE}", "A")).ttl_s == 300
+    assert (await provider.read_records(f"auto.{ZONE}", "A")).ttl_s == 300
     with pytest.raises(DnsRefused, match="ttl_s = 60"):
-        await provider.add(RecordSet(f"new.{ZONE}", "A"), "192.0.2.1", 1)
+        await provider.add_record(DnsRecordSet(f"new.{ZONE}", "A"), "192.0.2.1", 1)
 
 
 @on("cloudflare")
-async def test_a_name_stays_proxied_when_its_only_proxied_address_leaves(
-    service: Any, provider: Provider
-) -> None:
+async def test_a_name_stays_proxied_when_its_only_proxied_address_leaves(service: Any, provider: DnsProvider) -> None:
     for row in service.rows:
         row.is_proxied = (row.label, row.content) == ("shop", "192.0.2.1")
-    await provider.remove(BOTH, "192.0.2.1")
-    assert await provider.read(SHOP, "A") == RecordSet(SHOP, "A", ("192.0.2.2",), None, True)
+    await provider.remove_record(BOTH, "192.0.2.1")
+    assert await provider.read_records(SHOP, "A") == DnsRecordSet(SHOP, "A", ("192.0.2.2",), None, True)
     assert {(row.label, row.kind) for row in service.rows if row.is_proxied} == {
         ("shop", "A"),
         ("shop", "AAAA"),
@@ -312,57 +299,49 @@ async def test_a_name_stays_proxied_when_its_only_proxied_address_leaves(
 
 
 @on("cloudflare")
-async def test_cloudflare_knows_an_international_zone_only_in_unicode(
-    service: Any, tmp_path: Path
-) -> None:
+async def test_cloudflare_knows_an_international_zone_only_in_unicode(service: Any, tmp_path: Path) -> None:
     service.zone, zone = "straße.test", "xn--strae-oqa.test"
     provider = configured(tmp_path, TOKEN, service.settings | {"zones": (service.zone,)})
-    assert await provider.read(zone, "A") == RecordSet(zone, "A")
+    assert await provider.read_records(zone, "A") == DnsRecordSet(zone, "A")
 
 
 @on("linode")
-async def test_linode_gets_the_next_shorter_ttl_that_it_has(
-    service: Any, provider: Provider
-) -> None:
+async def test_linode_gets_the_next_shorter_ttl_that_it_has(service: Any, provider: DnsProvider) -> None:
     next(row for row in service.rows if row.content == "192.0.2.2").ttl_s = None
-    assert (await provider.read(SHOP, "A")).ttl_s == 86400
-    await provider.add(BOTH, "192.0.2.1", 60)
-    assert (await provider.read(SHOP, "A")).ttl_s == 30
+    assert (await provider.read_records(SHOP, "A")).ttl_s == 86400
+    await provider.add_record(BOTH, "192.0.2.1", 60)
+    assert (await provider.read_records(SHOP, "A")).ttl_s == 30
     with pytest.raises(DnsRefused, match="ttl_s = 30"):
-        await provider.add(BOTH, "192.0.2.1", 29)
+        await provider.add_record(BOTH, "192.0.2.1", 29)
     service.type = "slave"
     with pytest.raises(DnsRefused, match="secondary"):
-        await provider.read(SHOP, "A")
+        await provider.read_records(SHOP, "A")
 
 
 @on(QUICK[0])
-async def test_hetzner_has_a_default_ttl_and_actions_that_fail_later(
-    service: Any, provider: Provider
-) -> None:
+async def test_hetzner_has_a_default_ttl_and_actions_that_fail_later(service: Any, provider: DnsProvider) -> None:
     for row in service.rows:
         row.ttl_s = None
-    assert (await provider.read(SHOP, "A")).ttl_s == 7200
+    assert (await provider.read_records(SHOP, "A")).ttl_s == 7200
     with pytest.raises(DnsRefused, match="ttl_s = 60"):
-        await provider.add(BOTH, "192.0.2.3", 59)
+        await provider.add_record(BOTH, "192.0.2.3", 59)
     service.action = "error"
     with pytest.raises(DnsError, match="remove_records has failed"):
-        await provider.remove(BOTH, "192.0.2.1")
+        await provider.remove_record(BOTH, "192.0.2.1")
 
 
 @on(QUICK[1])
-async def test_digitalocean_is_asked_for_long_pages(service: Any, provider: Provider) -> None:
-    await provider.read(SHOP, "A")
+async def test_digitalocean_is_asked_for_long_pages(service: Any, provider: DnsProvider) -> None:
+    await provider.read_records(SHOP, "A")
     assert sum(each.path.endswith("/records") for each in service.requests) == 3
 
 
 @pytest.mark.slow
 @on("route53")
-async def test_route53_compares_and_swaps_and_refuses_routing_policies(
-    service: Any, provider: Provider
-) -> None:
+async def test_route53_compares_and_swaps_and_refuses_routing_policies(service: Any, provider: DnsProvider) -> None:
     service.before_change = lambda: service.upsert(SHOP, "A", ["192.0.2.1"])
     with pytest.raises(DnsChanged):
-        await provider.remove(BOTH, "192.0.2.1")
+        await provider.remove_record(BOTH, "192.0.2.1")
     assert ("shop", "A", "192.0.2.1", 3600) in zone_of(service)
 
     target = {"HostedZoneId": "Z1", "DNSName": "lb.example.test.", "EvaluateTargetHealth": False}
@@ -370,20 +349,18 @@ async def test_route53_compares_and_swaps_and_refuses_routing_policies(
     service.upsert(f"alias.{ZONE}", "A", [], AliasTarget=target)
     for label in ("weighted", "alias"):
         with pytest.raises(DnsRefused, match="replace it by a simple A record"):
-            await provider.read(f"{label}.{ZONE}", "A")
+            await provider.read_records(f"{label}.{ZONE}", "A")
 
 
 @pytest.mark.slow
 @on("linode")
-async def test_another_provider_of_lexicon_works_by_the_common_calls(
-    service: Any, tmp_path: Path
-) -> None:
+async def test_another_provider_of_lexicon_works_by_the_common_calls(service: Any, tmp_path: Path) -> None:
     """`linode4` is the library's own code for Linode."""
     del service.rows[:500]
     settings = service.settings | {"provider": "linode4", "api_url": service.url}
     provider = configured(tmp_path, TOKEN, settings)
-    assert await provider.read(SHOP, "A") == replace(BOTH, ttl_s=None)
-    await provider.add(BOTH, "192.0.2.3", 120)
-    await provider.remove(replace(BOTH, values=(*BOTH.values, "192.0.2.3")), "192.0.2.1")
+    assert await provider.read_records(SHOP, "A") == replace(BOTH, ttl_s=None)
+    await provider.add_record(BOTH, "192.0.2.3", 120)
+    await provider.remove_record(replace(BOTH, values=(*BOTH.values, "192.0.2.3")), "192.0.2.1")
     left = [row.content for row in service.rows if (row.label, row.kind) == ("shop", "A")]
     assert left == ["192.0.2.2", "192.0.2.3"]

@@ -15,17 +15,17 @@ import pytest
 from ports import free_port
 
 from chaos.knot import ZONE, Knot, real_knot
-from flightmode.config import parse
-from flightmode.config.plain import plain
-from flightmode.daemon.dns_provider import try_provider
+from flightmode.config import parse_config
+from flightmode.config.plain_objects import to_plain_config
+from flightmode.daemon.dns_provider import probe_dns_provider
 from flightmode.errors import DnsChanged, DnsError, DnsRefused
-from flightmode.model.entry import RecordSet
-from flightmode.parts.entry.dns.authoritative import Authoritative
-from flightmode.parts.entry.dns.checked import Checked
-from flightmode.parts.entry.dns.credentials import TsigKey, tsig_key_of
+from flightmode.model.entry import DnsRecordSet
+from flightmode.parts.entry.dns.authoritative_servers import AuthoritativeServers
+from flightmode.parts.entry.dns.checked_provider import CheckedDnsProvider
+from flightmode.parts.entry.dns.credentials import TsigKey, parse_tsig_key
 from flightmode.parts.entry.dns.port import NameServer
-from flightmode.parts.entry.dns.records import Place, Record
-from flightmode.parts.entry.dns.rfc2136 import Rfc2136
+from flightmode.parts.entry.dns.records import DnsRecord, RecordLocation
+from flightmode.parts.entry.dns.rfc2136 import Rfc2136Api
 from flightmode.pki import write_private
 from tests.contract.dns_services import silent
 from tests.unit.operations.test_people import TOML
@@ -50,49 +50,52 @@ def knot(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Knot]:
         yield one
 
 
-def provider_of(knot: Knot, kind: type[Rfc2136] = Rfc2136) -> Checked:
-    return Checked(kind(knot.address, knot.port, tsig_key_of(knot.secret)), (ZONE,), WAIT_S)
+def provider_of(knot: Knot, kind: type[Rfc2136Api] = Rfc2136Api) -> CheckedDnsProvider:
+    return CheckedDnsProvider(kind(knot.address, knot.port, parse_tsig_key(knot.secret)), (ZONE,), WAIT_S)
 
 
 async def test_the_server_refuses_a_change_that_another_has_overtaken(knot: Knot) -> None:
     other = provider_of(knot)
 
-    class Overtaken(Rfc2136):
-        async def find(self, place: Place) -> Sequence[Record]:
-            found, now = await super().find(place), await other.read(place.name, "A")
-            await (other.remove(now, "192.0.2.2") if found else other.add(now, "192.0.2.2", 60))
+    class Overtaken(Rfc2136Api):
+        async def find_records(self, place: RecordLocation) -> Sequence[DnsRecord]:
+            found, now = (
+                await super().find_records(place),
+                await other.read_records(place.name, "A"),
+            )
+            await (other.remove_record(now, "192.0.2.2") if found else other.add_record(now, "192.0.2.2", 60))
             return found
 
     late = provider_of(knot, Overtaken)
     with pytest.raises(DnsChanged):
-        await late.remove(await other.read(f"race.{ZONE}", "A"), "192.0.2.1")
+        await late.remove_record(await other.read_records(f"race.{ZONE}", "A"), "192.0.2.1")
     assert knot.lookup(f"race.{ZONE}") == (("192.0.2.1",), 60)
     with pytest.raises(DnsChanged):
-        await late.add(RecordSet(f"new.{ZONE}", "A"), "192.0.2.1", 60)
+        await late.add_record(DnsRecordSet(f"new.{ZONE}", "A"), "192.0.2.1", 60)
     assert knot.lookup(f"new.{ZONE}") == (("192.0.2.2",), 60)
 
 
 @pytest.mark.parametrize("name", [f"x.any.{ZONE}", f"x.alias.{ZONE}"])
 async def test_an_answer_from_a_wildcard_is_not_a_record_of_the_name(knot: Knot, name: str) -> None:
     provider = provider_of(knot)
-    assert await provider.read(name, "A") == RecordSet(name, "A")
-    await provider.add(RecordSet(name, "A"), "192.0.2.3", 60)
+    assert await provider.read_records(name, "A") == DnsRecordSet(name, "A")
+    await provider.add_record(DnsRecordSet(name, "A"), "192.0.2.3", 60)
     assert knot.lookup(name) == (("192.0.2.3",), 60)
 
 
 async def test_a_text_in_several_strings_is_one_value_and_stays_as_it_is(knot: Knot) -> None:
     provider = provider_of(knot)
-    before = await provider.read(f"split.{ZONE}", "TXT")
+    before = await provider.read_records(f"split.{ZONE}", "TXT")
     assert before.values == ('one "two"',)
-    await provider.add(before, 'a "b" \\', 60)
+    await provider.add_record(before, 'a "b" \\', 60)
     assert knot.lookup(before.name, "TXT")[0] == ('"a \\"b\\" \\\\"', '"one " "\\"two\\""')
 
 
 async def test_a_referral_and_an_unknown_key_are_refusals(knot: Knot) -> None:
     with pytest.raises(DnsRefused, match="not authoritative"):
-        await provider_of(knot).read(f"shop.away.{ZONE}", "A")
+        await provider_of(knot).read_records(f"shop.away.{ZONE}", "A")
     with pytest.raises(DnsRefused, match="TSIG key"):
-        await Checked(Rfc2136(knot.address, knot.port, KEY), (ZONE,)).read(ZONE, "A")
+        await CheckedDnsProvider(Rfc2136Api(knot.address, knot.port, KEY), (ZONE,)).read_records(ZONE, "A")
 
 
 @asynccontextmanager
@@ -126,7 +129,7 @@ SPOILED = {
 async def test_a_bad_answer_never_means_that_there_are_no_records(words: str) -> None:
     async with answering(SPOILED[words]) as port:
         with pytest.raises(DnsError, match=words) as failure:
-            await Checked(Rfc2136("127.0.0.1", port, KEY), (ZONE,), WAIT_S).read(ZONE, "A")
+            await CheckedDnsProvider(Rfc2136Api("127.0.0.1", port, KEY), (ZONE,), WAIT_S).read_records(ZONE, "A")
     assert isinstance(failure.value, DnsRefused) == (words == "REFUSED")
 
 
@@ -135,35 +138,35 @@ async def test_an_update_that_fails_is_not_reported_as_done() -> None:
         answer.set_rcode(dns.rcode.SERVFAIL if answer.opcode() else dns.rcode.NOERROR)
 
     async with answering(spoil) as port:
-        provider = Checked(Rfc2136("127.0.0.1", port, KEY), (ZONE,), WAIT_S)
+        provider = CheckedDnsProvider(Rfc2136Api("127.0.0.1", port, KEY), (ZONE,), WAIT_S)
         with pytest.raises(DnsError, match="SERVFAIL"):
-            await provider.add(RecordSet(ZONE, "A"), "192.0.2.1", 60)
+            await provider.add_record(DnsRecordSet(ZONE, "A"), "192.0.2.1", 60)
 
 
 async def test_the_servers_of_a_zone_are_found_and_read(knot: Knot) -> None:
     resolver = dns.asyncresolver.Resolver(configure=False)
     resolver.port, resolver.lifetime = knot.port, WAIT_S
     resolver.nameservers = [knot.address]
-    asked = Authoritative((), knot.port, resolver, WAIT_S)
-    lost, server = await asked.of(ZONE)
+    asked = AuthoritativeServers((), knot.port, resolver, WAIT_S)
+    lost, server = await asked.find_for_zone(ZONE)
     assert server == NameServer(f"ns.{ZONE}", ("127.0.0.1",))
-    shop = RecordSet(f"shop.{ZONE}", "A", ("192.0.2.1",), 300)
-    assert await asked.read(server, shop.name, "A") == shop
-    assert await asked.read(server, f"none.{ZONE}", "A") == RecordSet(f"none.{ZONE}", "A")
+    shop = DnsRecordSet(f"shop.{ZONE}", "A", ("192.0.2.1",), 300)
+    assert await asked.query_records(server, shop.name, "A") == shop
+    assert await asked.query_records(server, f"none.{ZONE}", "A") == DnsRecordSet(f"none.{ZONE}", "A")
     with pytest.raises(DnsError, match=r"no address of lost\.example\.test"):
-        await asked.read(lost, shop.name, "A")
+        await asked.query_records(lost, shop.name, "A")
     with pytest.raises(DnsError, match="has no name servers"):
-        await asked.of(shop.name)
+        await asked.find_for_zone(shop.name)
     # Nothing listens on the first address.
-    assert await asked.read(NameServer("ns", ("127.0.0.2", "127.0.0.1")), shop.name, "A") == shop
-    assert await replace(asked, given=("::1",)).of(ZONE) == (NameServer("::1", ("::1",)),)
+    assert await asked.query_records(NameServer("ns", ("127.0.0.2", "127.0.0.1")), shop.name, "A") == shop
+    assert await replace(asked, given=("::1",)).find_for_zone(ZONE) == (NameServer("::1", ("::1",)),)
 
 
 async def test_a_silent_name_server_is_an_error() -> None:
     with silent() as listener:
-        asked = Authoritative(port=listener.getsockname()[1], answers_s=0.01)
+        asked = AuthoritativeServers(port=listener.getsockname()[1], answers_s=0.01)
         with pytest.raises(DnsError, match="does not answer"):
-            await asked.read(NameServer("ns", ("127.0.0.1",)), ZONE, "A")
+            await asked.query_records(NameServer("ns", ("127.0.0.1",)), ZONE, "A")
 
 
 @pytest.mark.slow
@@ -171,11 +174,11 @@ async def test_a_node_s_proof_tries_its_own_secret(knot: Knot, tmp_path: Path) -
     settings = f'provider = "rfc2136", zones = ["{ZONE}"], server = "{knot.address}"'
     entry = f'[entry]\ndomains = ["shop.{ZONE}"]\nmachines = ["ams"]\ncertificate = "own"\n'
     entry += f'addresses.ams = ["127.0.0.1"]\ndns = {{ {settings}, port = {knot.port} }}\n'
-    config = plain(parse(TOML + entry, base=tmp_path))
+    config = to_plain_config(parse_config(TOML + entry, base=tmp_path))
     with pytest.raises(DnsError, match="dns"):
-        await try_provider(config, tmp_path, f"shop.{ZONE}")
+        await probe_dns_provider(config, tmp_path, f"shop.{ZONE}")
     write_private(tmp_path / "dns", knot.secret.rpartition(":")[0] + ":d3Jvbmc=")
     with pytest.raises(DnsError, match="key"):
-        await try_provider(config, tmp_path, f"shop.{ZONE}")
+        await probe_dns_provider(config, tmp_path, f"shop.{ZONE}")
     write_private(tmp_path / "dns", knot.secret)
-    await try_provider(config, tmp_path, f"shop.{ZONE}")
+    await probe_dns_provider(config, tmp_path, f"shop.{ZONE}")

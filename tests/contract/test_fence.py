@@ -13,8 +13,15 @@ from typing import Protocol
 import pytest
 
 from flightmode.errors import FenceRefused, FenceUnreachable
-from flightmode.fence.port import Exited, Fence, Fenced, FenceEvent, StartRequest, TreeEmpty
-from flightmode.model.server import FenceView, Role
+from flightmode.fence.port import (
+    Fence,
+    FenceEvent,
+    FenceStartRequest,
+    PostmasterExited,
+    PrimaryFenced,
+    ProcessTreeEmpty,
+)
+from flightmode.model.postgres_state import FenceView, PostgresRole
 from simulator.memory.fence import MemoryFence
 from tests.integration.fence_process import FenceProcess, Program, boottime_s, proc
 from tests.wait import NEVER_S, WAIT_S, until
@@ -96,7 +103,7 @@ class PretendedTree:
         self._script = PLAIN
         self._child = False
 
-    def start(self, request: StartRequest) -> int:
+    def start(self, request: FenceStartRequest) -> int:
         self._script = request.command.argv[-1]
         self._child = self._script == WITH_CHILD
         self._pid = next(self._pids)
@@ -188,9 +195,7 @@ async def pass_time_until(
     return world.now_s()
 
 
-async def until_view(
-    world: World, what: str, holds: Callable[[FenceView], bool], within_s: float = WAIT_S
-) -> float:
+async def until_view(world: World, what: str, holds: Callable[[FenceView], bool], within_s: float = WAIT_S) -> float:
     async def seen() -> bool:
         return holds(await world.fence.status())
 
@@ -204,11 +209,11 @@ async def until_empty(world: World) -> float:
 async def start(
     world: World,
     script: str = PLAIN,
-    role: Role = Role.PRIMARY,
+    role: PostgresRole = PostgresRole.PRIMARY,
     term: int = 1,
     deadline_s: float | None = None,
 ) -> int:
-    pid = await world.fence.start(StartRequest(world.program(script), role, term, deadline_s))
+    pid = await world.fence.start_postgres(FenceStartRequest(world.program(script), role, term, deadline_s))
     if script == STUBBORN:
         await world.ignores_signals(pid)
     if script == WITH_CHILD:
@@ -219,7 +224,7 @@ async def start(
 async def ends_in(world: World, seconds: float, term: int = 1) -> float:
     """Set the deadline, and return it.  Call it after the start, which may take long."""
     deadline_s = world.now_s() + seconds
-    await world.fence.extend(term, deadline_s)
+    await world.fence.extend_deadline(term, deadline_s)
     return deadline_s
 
 
@@ -242,13 +247,13 @@ async def test_a_new_fence_holds_nothing(world: World) -> None:
 
 async def test_a_primary_needs_a_permission(world: World) -> None:
     assert await refusal(start(world)) == "no_permission"
-    await world.fence.lift(1)
+    await world.fence.lift_deadline(1)
     assert await refusal(start(world, term=2)) == "no_permission"
     pid = await start(world)
     report = await world.fence.report()
     assert (report.pid, report.verdict) == (pid, "lifted")
     assert (report.view.running, report.view.tree_empty) == (True, False)
-    assert (report.view.role, report.view.term) == (Role.PRIMARY, 1)
+    assert (report.view.role, report.view.term) == (PostgresRole.PRIMARY, 1)
 
 
 async def test_a_start_can_bring_its_permission(world: World) -> None:
@@ -265,23 +270,23 @@ async def test_a_start_with_a_deadline_in_the_past_is_refused(world: World) -> N
 
 
 async def test_a_standby_needs_no_permission_but_no_old_term(world: World) -> None:
-    await world.fence.lift(3)
-    assert await refusal(start(world, role=Role.STANDBY, term=2)) == "older_term"
-    await start(world, role=Role.STANDBY, term=4)
+    await world.fence.lift_deadline(3)
+    assert await refusal(start(world, role=PostgresRole.STANDBY, term=2)) == "older_term"
+    await start(world, role=PostgresRole.STANDBY, term=4)
     view = await world.fence.status()
-    assert (view.role, view.term, view.lifted) == (Role.STANDBY, 4, False)
+    assert (view.role, view.term, view.lifted) == (PostgresRole.STANDBY, 4, False)
 
 
 async def test_there_is_one_postgres_at_a_time(world: World) -> None:
-    await world.fence.lift(1)
+    await world.fence.lift_deadline(1)
     await start(world)
     assert await refusal(start(world)) == "already_running"
 
 
 async def test_older_terms_are_refused(world: World) -> None:
-    await world.fence.lift(5)
-    assert await refusal(world.fence.lift(4)) == "older_term"
-    assert await refusal(world.fence.extend(4, world.now_s() + NEVER_S)) == "older_term"
+    await world.fence.lift_deadline(5)
+    assert await refusal(world.fence.lift_deadline(4)) == "older_term"
+    assert await refusal(world.fence.extend_deadline(4, world.now_s() + NEVER_S)) == "older_term"
     assert await refusal(start(world, term=4)) == "older_term"
     assert await refusal(start(world, term=4, deadline_s=world.now_s() + NEVER_S)) == "older_term"
 
@@ -305,19 +310,17 @@ async def test_a_primary_ends_at_its_deadline_and_not_before(world: World, limit
 async def test_a_deadline_moves_either_way(world: World, limit_s: float) -> None:
     await start(world, deadline_s=world.now_s() + NEVER_S)
     first_s = await ends_in(world, 0.5)
-    await world.fence.extend(1, first_s + NEVER_S)
-    await world.fence.extend(1, first_s + 0.3)
+    await world.fence.extend_deadline(1, first_s + NEVER_S)
+    await world.fence.extend_deadline(1, first_s + 0.3)
     ended_s = await until_empty(world)
     assert first_s + 0.3 <= ended_s < first_s + 0.3 + limit_s
 
 
-@pytest.mark.parametrize(
-    "world", ["memory", pytest.param("real", marks=pytest.mark.timing)], indirect=True
-)
+@pytest.mark.parametrize("world", ["memory", pytest.param("real", marks=pytest.mark.timing)], indirect=True)
 async def test_a_lifted_deadline_ends_nothing(world: World) -> None:
     pid = await start(world, deadline_s=world.now_s() + NEVER_S)
     deadline_s = await ends_in(world, 1.0)
-    await world.fence.lift(1)
+    await world.fence.lift_deadline(1)
 
     async def later() -> bool:
         return world.now_s() > deadline_s + 0.3
@@ -327,13 +330,13 @@ async def test_a_lifted_deadline_ends_nothing(world: World) -> None:
 
 
 async def test_a_standby_goes_on_after_a_deadline(world: World) -> None:
-    pid = await start(world, role=Role.STANDBY)
+    pid = await start(world, role=PostgresRole.STANDBY)
     await ends_in(world, NEVER_S)
     await ends_in(world, 0.2)
     await until_view(world, "it has expired", lambda view: view.expired)
     await world.pass_time()
     assert (await world.fence.report()).pid == pid
-    await world.fence.extend(1, world.now_s() + NEVER_S)
+    await world.fence.extend_deadline(1, world.now_s() + NEVER_S)
     assert not (await world.fence.status()).expired
 
 
@@ -345,33 +348,33 @@ async def test_a_stubborn_primary_is_killed_two_seconds_later_and_nothing_revive
     deadline_s = await ends_in(world, 0.3)
     await until_view(world, "it has expired", lambda view: view.expired)
     assert (await world.fence.status()).running
-    assert await refusal(world.fence.extend(1, world.now_s() + NEVER_S)) == "not_stopped"
-    assert await refusal(world.fence.lift(2)) == "not_stopped"
+    assert await refusal(world.fence.extend_deadline(1, world.now_s() + NEVER_S)) == "not_stopped"
+    assert await refusal(world.fence.lift_deadline(2)) == "not_stopped"
     ended_s = await until_empty(world)
     assert deadline_s + 2.0 <= ended_s < deadline_s + 2.0 + limit_s
     assert await refusal(start(world)) == "no_permission"
-    await world.fence.extend(2, world.now_s() + NEVER_S)
+    await world.fence.extend_deadline(2, world.now_s() + NEVER_S)
     await start(world, term=2)
 
 
 async def test_void_ends_whatever_runs(world: World) -> None:
-    for term, role in ((1, Role.PRIMARY), (2, Role.STANDBY)):
-        await world.fence.lift(term)
+    for term, role in ((1, PostgresRole.PRIMARY), (2, PostgresRole.STANDBY)):
+        await world.fence.lift_deadline(term)
         await start(world, role=role, term=term)
-        await world.fence.void()
-        await world.fence.void()
+        await world.fence.revoke_permission()
+        await world.fence.revoke_permission()
         await until_empty(world)
         assert (await world.fence.report()).ended_by == "void"
 
 
 @ends_within(0.4)
 async def test_asking_again_to_void_gives_no_more_time(world: World, limit_s: float) -> None:
-    await world.fence.lift(1)
+    await world.fence.lift_deadline(1)
     await start(world, STUBBORN)
     began_s = world.now_s()
 
     async def asked_again() -> bool:
-        await world.fence.void()
+        await world.fence.revoke_permission()
         return (await world.fence.status()).tree_empty
 
     ended_s = await pass_time_until(world, "nothing is left", asked_again)
@@ -379,30 +382,30 @@ async def test_asking_again_to_void_gives_no_more_time(world: World, limit_s: fl
 
 
 async def test_a_stop_ends_the_postmaster_and_keeps_the_permission(world: World) -> None:
-    await world.fence.lift(1)
-    assert await refusal(world.fence.stop("fast")) == "not_running"
+    await world.fence.lift_deadline(1)
+    assert await refusal(world.fence.stop_postgres("fast")) == "not_running"
     for mode in ("smart", "fast", "immediate"):
         await start(world)
-        await world.fence.stop(mode)
+        await world.fence.stop_postgres(mode)
         await until_empty(world)
     assert (await world.fence.status()).lifted
 
 
 async def test_kill_ends_what_ignores_everything_else(world: World) -> None:
-    await world.fence.kill()
-    await world.fence.lift(1)
+    await world.fence.kill_postgres()
+    await world.fence.lift_deadline(1)
     await start(world, STUBBORN)
-    await world.fence.stop("immediate")
+    await world.fence.stop_postgres("immediate")
     await world.pass_time()
     assert (await world.fence.status()).running
-    await world.fence.kill()
+    await world.fence.kill_postgres()
     await until_empty(world)
 
 
 async def test_what_outlives_the_postmaster_blocks_a_start_until_it_is_killed(
     world: World,
 ) -> None:
-    await world.fence.lift(1)
+    await world.fence.lift_deadline(1)
     pid = await start(world, WITH_CHILD)
     await world.crash()
     await until_view(world, "the postmaster is gone", lambda view: not view.running)
@@ -412,7 +415,7 @@ async def test_what_outlives_the_postmaster_blocks_a_start_until_it_is_killed(
     assert report.last_exit.pid == pid
     assert report.view.exited_s == report.last_exit.boottime_s
     assert await refusal(start(world)) == "remnants"
-    await world.fence.kill()
+    await world.fence.kill_postgres()
     await until_empty(world)
     await start(world)
 
@@ -421,23 +424,23 @@ async def test_what_outlives_the_postmaster_blocks_a_start_until_it_is_killed(
 
 
 async def test_a_standby_becomes_a_primary_only_with_a_permission(world: World) -> None:
-    assert await refusal(world.fence.set_role(Role.PRIMARY, 1)) == "not_running"
-    await start(world, role=Role.STANDBY)
-    assert await refusal(world.fence.set_role(Role.PRIMARY, 1)) == "no_permission"
-    await world.fence.lift(2)
-    assert await refusal(world.fence.set_role(Role.PRIMARY, 1)) == "older_term"
-    assert await refusal(world.fence.set_role(Role.PRIMARY, 3)) == "no_permission"
-    await world.fence.set_role(Role.PRIMARY, 2)
-    await world.fence.set_role(Role.PRIMARY, 2)
-    assert (await world.fence.status()).role is Role.PRIMARY
-    assert await refusal(world.fence.set_role(Role.STANDBY, 2)) == "still_primary"
+    assert await refusal(world.fence.set_role(PostgresRole.PRIMARY, 1)) == "not_running"
+    await start(world, role=PostgresRole.STANDBY)
+    assert await refusal(world.fence.set_role(PostgresRole.PRIMARY, 1)) == "no_permission"
+    await world.fence.lift_deadline(2)
+    assert await refusal(world.fence.set_role(PostgresRole.PRIMARY, 1)) == "older_term"
+    assert await refusal(world.fence.set_role(PostgresRole.PRIMARY, 3)) == "no_permission"
+    await world.fence.set_role(PostgresRole.PRIMARY, 2)
+    await world.fence.set_role(PostgresRole.PRIMARY, 2)
+    assert (await world.fence.status()).role is PostgresRole.PRIMARY
+    assert await refusal(world.fence.set_role(PostgresRole.STANDBY, 2)) == "still_primary"
 
 
 @ends_within(0.3)
 async def test_a_promoted_standby_ends_at_its_deadline(world: World, limit_s: float) -> None:
-    await start(world, role=Role.STANDBY)
-    await world.fence.extend(2, world.now_s() + NEVER_S)
-    await world.fence.set_role(Role.PRIMARY, 2)
+    await start(world, role=PostgresRole.STANDBY)
+    await world.fence.extend_deadline(2, world.now_s() + NEVER_S)
+    await world.fence.set_role(PostgresRole.PRIMARY, 2)
     deadline_s = await ends_in(world, 0.3, term=2)
     ended_s = await until_empty(world)
     assert deadline_s <= ended_s < deadline_s + limit_s
@@ -467,10 +470,10 @@ async def test_events_come_in_the_order_of_what_happened(world: World) -> None:
 
     await pass_time_until(world, "three events", complete)
     fenced, exited, empty = heard
-    assert fenced == Fenced(7, "deadline")
-    assert isinstance(exited, Exited)
+    assert fenced == PrimaryFenced(7, "deadline")
+    assert isinstance(exited, PostmasterExited)
     assert exited.pid == pid
-    assert empty == TreeEmpty()
+    assert empty == ProcessTreeEmpty()
 
     await world.lose()
     with pytest.raises(FenceUnreachable):
@@ -506,21 +509,21 @@ async def test_no_deadline_is_taken_that_was_counted_before_a_clock_jump(
     pretended: MemoryWorld,
 ) -> None:
     """The request was in transit while the machine was paused.  A lifted permission stays (I6)."""
-    await pretended.fence.lift(1)
+    await pretended.fence.lift_deadline(1)
     await start(pretended)
     before_s = pretended.now_s()
     pretended.wall_s += 20
     await pretended.pass_time()
-    late = pretended.fence.extend(1, before_s + 60, before_s)
+    late = pretended.fence.extend_deadline(1, before_s + 60, before_s)
     assert await refusal(late) == "stood_still"
     assert (await pretended.fence.status()).lifted
-    await pretended.fence.extend(1, before_s + 60, pretended.now_s())
-    await pretended.fence.extend(1, before_s + 50)
+    await pretended.fence.extend_deadline(1, before_s + 60, pretended.now_s())
+    await pretended.fence.extend_deadline(1, before_s + 50)
     assert (await pretended.fence.status()).deadline_s == before_s + 50
 
 
 async def test_a_clock_jump_leaves_a_lifted_permission(pretended: MemoryWorld) -> None:
-    await pretended.fence.lift(1)
+    await pretended.fence.lift_deadline(1)
     await start(pretended)
     pretended.wall_s += 3600
     await pretended.pass_time()

@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.alert.book import Alert, Book, noted
-from flightmode.alert.from_status import STOPPED
-from flightmode.alert.requests import DUTY, FLIGHT, LOOKS, Flight
-from flightmode.alert.signal import Level, Signal
+from flightmode.alert.alert_book import Alert, AlertBook, apply_signals
+from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.alert.status_signals import STOPPED
+from flightmode.alert.user_requests import DUTY, FLIGHT, LOOKS, OwnerFlight
 from flightmode.errors import RequestWrong, StoreUnknown
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.rollout.provision import bring
-from flightmode.pki import Authority
-from flightmode.provision.step import Plan, Step
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.rollout.provision import execute_plans
+from flightmode.pki import CertificateAuthority
+from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from tests.contract.test_cli_over_https import Nodes, Shell
@@ -31,8 +31,8 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
 
 
 def takes_off(nodes: Nodes) -> None:
-    flight = Flight(WALL_S, WALL_S + 3600, "operator")
-    nodes.write(Put(keys.wish("main", FLIGHT), codec.dump(flight)))
+    flight = OwnerFlight(WALL_S, WALL_S + 3600, "operator")
+    nodes.write(Put(keys.duty_request("main", FLIGHT), codec.dump(flight)))
 
 
 RISKY = pytest.mark.parametrize(
@@ -93,20 +93,20 @@ def test_nothing_risky_begins_while_nobody_can_say_whether_the_owner_flies(
 
 # ------------------------------------------------------------------------- provision
 
-TO_DO = Plan("ams", (), (Step("write a file", "true"),), has_database=True)
-NOTHING = Plan("fra", (), (), has_database=True)
-BARE = Plan("ams", (), (Step("install etcd", "true"),))
+TO_DO = HostPlan("ams", (), (ProvisionStep("write a file", "true"),), has_database=True)
+NOTHING = HostPlan("fra", (), (), has_database=True)
+BARE = HostPlan("ams", (), (ProvisionStep("install etcd", "true"),))
 
 
-def brought(nodes: Nodes, *plans: Plan, during_flight: bool = False) -> list[str]:
+def brought(nodes: Nodes, *plans: HostPlan, during_flight: bool = False) -> list[str]:
     """Run `provision` with these plans, and return the steps that it began."""
     begun: list[str] = []
 
-    async def does(some: Sequence[Plan]) -> None:
+    async def does(some: Sequence[HostPlan]) -> None:
         begun.extend(step.title for each in some for step in each.steps)
 
-    here = place(nodes.toml)
-    asyncio.run(bring(here, plans, does, lambda _: None, during_flight=during_flight, wait_s=1.0))
+    here = load_cluster_dir(nodes.toml)
+    asyncio.run(execute_plans(here, plans, does, lambda _: None, during_flight=during_flight, wait_s=1.0))
     return begun
 
 
@@ -141,14 +141,17 @@ def test_a_landing_without_a_report_can_be_typed_again(
     nodes: Nodes, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The report includes an outage that ended before the flight, and came back during it."""
-    outage = Signal("FM652", "", Level.ALARM, STOPPED, "Nobody serves.", "x")
-    book = Book((Alert("A1", outage, WALL_S - 900, WALL_S + 60, WALL_S + 120, count=2),))
+    outage = AlertSignal("FM652", "", AlertLevel.ALARM, STOPPED, "Nobody serves.", "x")
+    book = AlertBook((Alert("A1", outage, WALL_S - 900, WALL_S + 60, WALL_S + 120, count=2),))
     nodes.write(
-        Put(keys.wish("main", FLIGHT), codec.dump(Flight(WALL_S, WALL_S + 3600, "operator"))),
-        Put(keys.report("main", DUTY), codec.dump(book)),
+        Put(
+            keys.duty_request("main", FLIGHT),
+            codec.dump(OwnerFlight(WALL_S, WALL_S + 3600, "operator")),
+        ),
+        Put(keys.duty_report("main", DUTY), codec.dump(book)),
     )
     with monkeypatch.context() as patch:
-        patch.setattr("flightmode.api.routes.audit_log.deeds_of", _no_answer)
+        patch.setattr("flightmode.api.routes.audit_log.read_audit_entries", _no_answer)
         assert run_command(capsys, "land", "--config", nodes.toml).status != 0
     ran = run_command(capsys, "land", "--config", nodes.toml)
     assert ran.status == 0, ran.err
@@ -165,8 +168,11 @@ def test_land_and_alerts_speak_of_an_outage_that_has_just_ended_in_the_past(
     watch.sees("hurt", replace(ERRORS, what="statements fail " * 14), for_s=120)
     watch.sees("served", for_s=10)
     nodes.write(
-        Put(keys.wish("main", FLIGHT), codec.dump(Flight(WALL_S - 900, WALL_S, "operator"))),
-        Put(keys.report("main", DUTY), codec.dump(watch.book)),
+        Put(
+            keys.duty_request("main", FLIGHT),
+            codec.dump(OwnerFlight(WALL_S - 900, WALL_S, "operator")),
+        ),
+        Put(keys.duty_report("main", DUTY), codec.dump(watch.book)),
     )
     for verb in ("alerts", "land"):
         shown = run_command(capsys, verb, "--config", nodes.toml).out
@@ -180,20 +186,24 @@ def test_land_and_alerts_speak_of_an_outage_that_has_just_ended_in_the_past(
 def test_land_does_not_say_that_customers_noticed_nothing_if_nobody_looked(
     nodes: Nodes, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    flight = Flight(WALL_S - 900, WALL_S, "operator")
-    nodes.write(Put(keys.wish("main", FLIGHT), codec.dump(flight)))
+    flight = OwnerFlight(WALL_S - 900, WALL_S, "operator")
+    nodes.write(Put(keys.duty_request("main", FLIGHT), codec.dump(flight)))
     shown = " ".join(run_command(capsys, "land", "--config", nodes.toml).out.split())
     assert "it is unknown what your customers got: without [people]" in shown
     assert "noticed nothing" not in shown
 
 
-def test_land_does_not_call_all_well_below_an_open_alert(
-    nodes: Nodes, capsys: pytest.CaptureFixture[str]
-) -> None:
-    filling = Signal("FM971", "fra", Level.WARNING, "", "The disk of fra fills up.", "x")
+def test_land_does_not_call_all_well_below_an_open_alert(nodes: Nodes, capsys: pytest.CaptureFixture[str]) -> None:
+    filling = AlertSignal("FM971", "fra", AlertLevel.WARNING, "", "The disk of fra fills up.", "x")
     nodes.write(
-        Put(keys.wish("main", FLIGHT), codec.dump(Flight(WALL_S - 900, WALL_S, "operator"))),
-        Put(keys.report("main", DUTY), codec.dump(noted(Book(), (filling,), WALL_S))),
+        Put(
+            keys.duty_request("main", FLIGHT),
+            codec.dump(OwnerFlight(WALL_S - 900, WALL_S, "operator")),
+        ),
+        Put(
+            keys.duty_report("main", DUTY),
+            codec.dump(apply_signals(AlertBook(), (filling,), WALL_S)),
+        ),
     )
     shown = " ".join(run_command(capsys, "land", "--config", nodes.toml).out.split())
     assert "now: your customers are served, but an alert is still open" in shown
@@ -205,7 +215,7 @@ def test_an_alert_book_that_no_steward_keeps_up_is_no_proof_of_calm(
     for ago_s, is_calm in ((10, True), (300, False)):
         watch = Watch(now_s=WALL_S - ago_s)
         watch.sees("served", for_s=2)
-        nodes.write(Put(keys.report("main", DUTY), codec.dump(watch.book)))
+        nodes.write(Put(keys.duty_report("main", DUTY), codec.dump(watch.book)))
         nodes.see(state=STATE)
         ran = run_command(capsys, "preflight", "--json", "--config", nodes.toml)
         assert [each["go"] for each in ran.json["checks"] if each["name"] == "calm"] == [is_calm]
@@ -219,9 +229,7 @@ def test_the_certificate_of_a_proxy_has_to_last_beyond_the_landing(
     nodes: Nodes, capsys: pytest.CaptureFixture[str]
 ) -> None:
     home = nodes.toml.parent
-    Authority.create("apps").issue_client("web", days=3).save(
-        home / "apps" / "web" / "tls", "client"
-    )
+    CertificateAuthority.create("apps").issue_client("web", days=3).save(home / "apps" / "web" / "tls", "client")
     nodes.toml.write_text(f'{nodes.toml.read_text()}\n[provision.apps.web]\nhost = "192.0.2.9"\n')
     for until, lasts in (("2 days", True), ("5 days", False)):
         ran = run_command(capsys, "preflight", "--until", until, "--json", "--config", nodes.toml)
@@ -229,9 +237,7 @@ def test_the_certificate_of_a_proxy_has_to_last_beyond_the_landing(
         assert ("web's proxy expires in" in str(told)) is not lasts
 
 
-def test_status_names_the_stewards_that_could_call_nobody(
-    nodes: Nodes, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_status_names_the_stewards_that_could_call_nobody(nodes: Nodes, capsys: pytest.CaptureFixture[str]) -> None:
     shell = Shell(nodes, capsys)
     assert "mute" not in shell("status", "--json").json, "without people nobody is called"
     nodes.toml.write_text(f"{nodes.toml.read_text()}\n[people.jo]\n")
@@ -250,8 +256,8 @@ def test_status_names_the_stewards_that_could_call_nobody(
 def test_an_alarm_that_is_resolved_does_not_fail_the_list_of_all_alerts(
     nodes: Nodes, capsys: pytest.CaptureFixture[str], cleared_wall_s: float | None, status: int
 ) -> None:
-    signal = Signal("FM652", "", Level.ALARM, "Nothing can be saved.", "why", "flightmode why")
-    alert = replace(noted(Book(), (signal,), WALL_S).alerts[0], cleared_wall_s=cleared_wall_s)
-    nodes.write(Put(keys.report("main", DUTY), codec.dump(Book(alerts=(alert,)))))
+    signal = AlertSignal("FM652", "", AlertLevel.ALARM, "Nothing can be saved.", "why", "flightmode why")
+    alert = replace(apply_signals(AlertBook(), (signal,), WALL_S).alerts[0], cleared_wall_s=cleared_wall_s)
+    nodes.write(Put(keys.duty_report("main", DUTY), codec.dump(AlertBook(alerts=(alert,)))))
     ran = Shell(nodes, capsys)("alerts", "--all", "--json")
     assert ([each["id"] for each in ran.json["alerts"]], ran.status) == (["A1"], status)

@@ -5,22 +5,20 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.limits import Gauge, Kind, LimitsReport, Measured
+from flightmode.model.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from tests.contract.test_cli_over_https import Nodes
 from tests.unit.commands import flightmode as run_command
 
 
-def test_status_and_preflight_name_what_is_nearly_used_up(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    used = {"limits": ("", Kind.SEQUENCE), "files-fra": ("fra", Kind.INODES)}
+def test_status_and_preflight_name_what_is_nearly_used_up(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    used = {"limits": ("", LimitKind.SEQUENCE), "files-fra": ("fra", LimitKind.INODES)}
     with Nodes(tmp_path) as nodes:
         wall_s = max(time.time(), nodes.faces["ams"].wall_s())
         for name, (node, kind) in used.items():
-            report = LimitsReport(node, wall_s, Measured((Gauge(kind, "", "them", 98, 100),)))
-            nodes.write(Put(keys.report("main", name), codec.dump(report)))
+            report = LimitsReport(node, wall_s, LimitMeasurements((LimitGauge(kind, "", "them", 98, 100),)))
+            nodes.write(Put(keys.duty_report("main", name), codec.dump(report)))
         status = run_command(capsys, "status", "--json", "--config", nodes.toml).json
         words = ("preflight", "--until", "1 day", "--json", "--config", nodes.toml)
         lines = run_command(capsys, *words).json["checks"]

@@ -11,20 +11,20 @@ import pytest
 import tomlkit
 from ports import free_port
 
-from flightmode.api.app import Access, make_app
+from flightmode.api.app import AccessControl, make_app
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
-from flightmode.config.derive import nodes_of
+from flightmode.config.derived_values import nodes_of
 from flightmode.model import cache
-from flightmode.operations.credentials.certificates import issue
+from flightmode.operations.credentials.certificates import issue_certificates
 from flightmode.operations.credentials.new_authority import create_authorities
-from flightmode.operations.credentials.refusals import Refusals, Trial
+from flightmode.operations.credentials.old_secret_checks import OldSecretChecks, SecretTrial
 from flightmode.operations.credentials.renewal_record import begin_record, write_secret
-from flightmode.operations.local.cluster_dir import ClusterDir, place
-from flightmode.operations.nodes.reinstall import host_of
+from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
+from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.pki import BEFORE, read_secret, server_context
-from flightmode.pki.passwords import new_secret
-from flightmode.provision.login_probe import PROGRAM, Probe, Protocol, encode_probes
+from flightmode.pki.passwords import generate_secret
+from flightmode.provision.login_probe import PROGRAM, LoginProbe, PortProtocol, encode_probes
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.contract.test_node_heartbeats import running
 from tests.unit.api.test_app import Face
@@ -38,29 +38,29 @@ HOST = "127.0.0.1"
 @pytest.mark.parametrize(
     ("protocol", "old", "new", "problem"),
     [
-        (Protocol.HTTP, "HTTP/1.1 200 OK", "HTTP/1.1 200 OK", "still accepts"),
-        (Protocol.HTTP, "closed", "closed", "does not accept the new"),
-        (Protocol.HTTP, "HTTP/1.1 503 Unavailable", "HTTP/1.1 200 OK", "is unclear"),
-        (Protocol.HTTP, "silent", "HTTP/1.1 200 OK", "is unclear"),
-        (Protocol.CACHE, "+OK", "+OK", "still accepts"),
-        (Protocol.CACHE, "closed", "+OK", "is unclear"),
-        (Protocol.HEARTBEAT, "silent", "silent", "still accepts"),
-        (Protocol.HEARTBEAT, "closed", "no connection: refused", "does not accept the new"),
+        (PortProtocol.HTTP, "HTTP/1.1 200 OK", "HTTP/1.1 200 OK", "still accepts"),
+        (PortProtocol.HTTP, "closed", "closed", "does not accept the new"),
+        (PortProtocol.HTTP, "HTTP/1.1 503 Unavailable", "HTTP/1.1 200 OK", "is unclear"),
+        (PortProtocol.HTTP, "silent", "HTTP/1.1 200 OK", "is unclear"),
+        (PortProtocol.CACHE, "+OK", "+OK", "still accepts"),
+        (PortProtocol.CACHE, "closed", "+OK", "is unclear"),
+        (PortProtocol.HEARTBEAT, "silent", "silent", "still accepts"),
+        (PortProtocol.HEARTBEAT, "closed", "no connection: refused", "does not accept the new"),
     ],
 )
-def test_only_a_clear_refusal_counts(protocol: Protocol, old: str, new: str, problem: str) -> None:
-    probe = Probe(protocol, HOST, 1, "")
-    assert problem in str(Trial("key", "ams", probe, probe).judge(old, new))
+def test_only_a_clear_refusal_counts(protocol: PortProtocol, old: str, new: str, problem: str) -> None:
+    probe = LoginProbe(protocol, HOST, 1, "")
+    assert problem in str(SecretTrial("key", "ams", probe, probe).find_problem(old, new))
 
 
-async def judge(trials: list[Trial]) -> list[str | None]:
+async def judge(trials: list[SecretTrial]) -> list[str | None]:
     probes = encode_probes([probe for each in trials for probe in (each.old, each.new)])
     argv = [sys.executable, "-I", "-c", PROGRAM]
     answers = json.loads(await asyncio.to_thread(subprocess.check_output, argv, input=probes))
-    return [x.judge(*pair) for x, *pair in zip(trials, answers[::2], answers[1::2], strict=True)]
+    return [x.find_problem(*pair) for x, *pair in zip(trials, answers[::2], answers[1::2], strict=True)]
 
 
-def make_renewed_directory(home: Path) -> Refusals:
+def make_renewed_directory(home: Path) -> OldSecretChecks:
     toml = make_full_directory(home)
     settings = tomlkit.parse(toml.read_text()).unwrap()
     for number, node in enumerate(settings["nodes"].values(), 1):
@@ -69,19 +69,19 @@ def make_renewed_directory(home: Path) -> Refusals:
     settings["nodes"]["ams"] |= {"api_port": free_port(), "heartbeat_port": free_port()}
     settings["cache"] |= {"server_port": free_port(), "sentinel_port": free_port()}
     toml.write_text(tomlkit.dumps(settings))
-    here, record = place(toml), begin_record(home)
+    here, record = load_cluster_dir(toml), begin_record(home)
     create_authorities(here, record)
     for path in home.glob(f"ca/**/{BEFORE}"):
         path.unlink()
-    issue(here)
+    issue_certificates(here)
     for name in ("api-token", "heartbeat", "cache"):
-        write_secret(home, name, new_secret())
-    return Refusals(here, World(), record, with_cache=True)
+        write_secret(home, name, generate_secret())
+    return OldSecretChecks(here, World(), record, with_cache=True)
 
 
 def start_redis(here: ClusterDir, room: Path) -> subprocess.Popen[bytes]:
     (room / "tls").mkdir(parents=True, exist_ok=True)
-    for file in host_of(here, "ams").files:
+    for file in load_desired_host(here, "ams").files:
         if file.path.startswith(cache.DIRECTORY):
             text = file.content.decode().replace(cache.DIRECTORY, str(room))
             Path(file.path.replace(cache.DIRECTORY, str(room))).write_text(text)
@@ -94,10 +94,8 @@ async def test_the_api_and_the_agent_refuse_the_old_secrets(tmp_path: Path) -> N
     home = tmp_path / "cluster"
     refusals = make_renewed_directory(home)
     config = refusals.here.config
-    trials = [
-        x for x in refusals.list_trials("fra", "ams") if "API" in x.place or "agent" in x.place
-    ]
-    access = Access(read_secret(home / "secrets", "api-token"), frozenset(("operator", "fra")))
+    trials = [x for x in refusals.list_trials("fra", "ams") if "API" in x.place or "agent" in x.place]
+    access = AccessControl(read_secret(home / "secrets", "api-token"), frozenset(("operator", "fra")))
     app = make_app(Face(), MemoryStore(MemoryCluster()), "main", access)
     context = server_context(home / "nodes/ams/tls", client_required=False)
     server = ApiServer(app, bind(HOST, config.nodes["ams"].api_port), context)
@@ -114,9 +112,7 @@ async def test_the_api_and_the_agent_refuse_the_old_secrets(tmp_path: Path) -> N
 
 @pytest.mark.slow
 @pytest.mark.parametrize("has_both", [True, False])
-async def test_redis_accepts_both_passwords_only_during_a_renewal(
-    tmp_path: Path, has_both: bool
-) -> None:
+async def test_redis_accepts_both_passwords_only_during_a_renewal(tmp_path: Path, has_both: bool) -> None:
     home = tmp_path / "cluster"
     refusals = make_renewed_directory(home)
     both = f"{refusals.record.old['cache']}\n{read_secret(home / 'secrets', 'cache')}\n"
@@ -124,9 +120,7 @@ async def test_redis_accepts_both_passwords_only_during_a_renewal(
     trials = [each for each in refusals.list_trials("fra", "ams") if "server" in each.place]
     redis = start_redis(refusals.here, tmp_path / "redis")
     try:
-        found = await until(
-            lambda: judge(trials), "Redis answers", holds=lambda x: "no connection" not in str(x)
-        )
+        found = await until(lambda: judge(trials), "Redis answers", holds=lambda x: "no connection" not in str(x))
     finally:
         redis.kill()
         redis.wait(WAIT_S)

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.notify.shorten import utf16_units
+from flightmode.notify.shorten import utf16_length
 from tests.contract.notify_servers import PushoverServer
 from tests.contract.test_notify import ALARM, Side, side
 
@@ -17,8 +17,4 @@ async def test_a_long_alarm_keeps_its_first_words_and_its_command(side: Side) ->
     text = message.get("message") or message["text"]
     assert "Why: 😀" in text
     assert text.endswith(END)
-    assert (
-        len(text) <= 1024
-        if isinstance(side.provider, PushoverServer)
-        else utf16_units(text) <= 4096
-    )
+    assert len(text) <= 1024 if isinstance(side.provider, PushoverServer) else utf16_length(text) <= 4096

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from flightmode.errors import NotDelivered
-from flightmode.notify.apprise_channel import Others
-from flightmode.notify.connection import greet_mail_server
+from flightmode.notify.apprise_channel import AppriseChannel
+from flightmode.notify.connection_check import probe_smtp_server
 
 
 class MailServer:
@@ -27,13 +27,13 @@ async def test_it_says_quit_and_notices_a_server_that_refuses_this_machine() -> 
     mail = MailServer(b"220 ready")
     async with await asyncio.start_server(mail.serve, "127.0.0.1", 0) as server:
         url = f"smtp://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        await asyncio.to_thread(greet_mail_server, url)
+        await asyncio.to_thread(probe_smtp_server, url)
         assert mail.heard == [b"EHLO", b"QUIT"]
         mail.greeting = b"554 blocked"
         with pytest.raises(NotDelivered, match="answers 554"):
-            await asyncio.to_thread(greet_mail_server, url)
+            await asyncio.to_thread(probe_smtp_server, url)
     with pytest.raises(NotDelivered, match="no connection"):
-        await asyncio.to_thread(greet_mail_server, url)
+        await asyncio.to_thread(probe_smtp_server, url)
 
 
 @pytest.mark.slow
@@ -41,7 +41,7 @@ async def test_the_address_decides_whether_it_begins_with_tls() -> None:
     mail = MailServer(b"220 ready")
     async with await asyncio.start_server(mail.serve, "127.0.0.1", 0) as server:
         address = f"jo:pw@example.test:{server.sockets[0].getsockname()[1]}?smtp=127.0.0.1"
-        await Others(f"mailto://{address}").probe()
+        await AppriseChannel(f"mailto://{address}").probe()
         assert mail.heard == [b"EHLO", b"QUIT"]
         with pytest.raises(NotDelivered, match="SSLError"):
-            await Others(f"mailtos://{address}&mode=ssl").probe()
+            await AppriseChannel(f"mailtos://{address}&mode=ssl").probe()

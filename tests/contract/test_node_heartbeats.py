@@ -13,13 +13,13 @@ import pytest
 from ports import free_port
 
 from flightmode.heartbeat import network
-from flightmode.heartbeat.datagram import Beat, encode
-from flightmode.heartbeat.last_heard import Channel
-from flightmode.heartbeat.network import NetworkPulse
-from flightmode.heartbeat.tcp_connection import HANDSHAKES, Speaking
-from flightmode.model.heartbeat import Heard, RoundTrip
-from flightmode.model.lease import Leased
-from flightmode.model.member import Node, NodeKind
+from flightmode.heartbeat.datagram import HeartbeatMessage, encode_heartbeat
+from flightmode.heartbeat.last_heard import HeartbeatChannel
+from flightmode.heartbeat.network import NetworkHeartbeats
+from flightmode.heartbeat.tcp_connection import HANDSHAKES, HeartbeatConnection
+from flightmode.model.heartbeat import HeartbeatTimes, RoundTrip
+from flightmode.model.lease import PeerLease
+from flightmode.model.member import ClusterNode, NodeKind
 from tests.integration.fence_process import FenceProcess
 from tests.wait import WAIT_S, until
 
@@ -36,31 +36,32 @@ class Leases:
 
     wishes: tuple[int, tuple[str, ...]] | None = None
     for_s: float | None = None
-    taken: list[Leased] = field(default_factory=list)
+    taken: list[PeerLease] = field(default_factory=list)
 
-    def wish(self) -> tuple[int, tuple[str, ...]] | None:
+    def promises_needed(self) -> tuple[int, tuple[str, ...]] | None:
         return self.wishes
 
-    def asked(self, node: str, term: int) -> float | None:
+    def give_promise(self, node: str, term: int) -> float | None:
         return self.for_s if (node, term) == ("ams", 3) else None
 
-    def granted(self, leased: Leased) -> None:
+    def accept_promise(self, leased: PeerLease) -> None:
         self.taken.append(leased)
 
 
 @pytest.fixture
-def nodes() -> tuple[Node, ...]:
+def nodes() -> tuple[ClusterNode, ...]:
     kinds = {"ams": NodeKind.DATABASE, "fra": NodeKind.DATABASE, "wit": NodeKind.WITNESS}
-    return tuple(
-        Node(name, kind, "127.0.0.1", heartbeat_port=free_port()) for name, kind in kinds.items()
-    )
+    return tuple(ClusterNode(name, kind, "127.0.0.1", heartbeat_port=free_port()) for name, kind in kinds.items())
 
 
 @contextlib.asynccontextmanager
 async def running(
-    node: Node, nodes: tuple[Node, ...], key: bytes = KEY, leases: Leases | None = None
-) -> AsyncIterator[NetworkPulse]:
-    pulse = NetworkPulse(node, nodes, key, now_s)
+    node: ClusterNode,
+    nodes: tuple[ClusterNode, ...],
+    key: bytes = KEY,
+    leases: Leases | None = None,
+) -> AsyncIterator[NetworkHeartbeats]:
+    pulse = NetworkHeartbeats(node, nodes, key, now_s)
     task = asyncio.create_task(pulse.run(leases or Leases()))
     try:
         yield pulse
@@ -69,17 +70,17 @@ async def running(
         await asyncio.gather(task, return_exceptions=True)
 
 
-def heard(pulse: NetworkPulse, name: str) -> Heard:
-    found = pulse.listening().of(name)
+def heard(pulse: NetworkHeartbeats, name: str) -> HeartbeatTimes:
+    found = pulse.received_heartbeats().times_for_node(name)
     assert found is not None
     return found
 
 
-async def test_an_agent_that_ends_waits_for_no_peer(nodes: tuple[Node, ...]) -> None:
+async def test_an_agent_that_ends_waits_for_no_peer(nodes: tuple[ClusterNode, ...]) -> None:
     """The peers keep their connections open, and the next agent must start in time to renew."""
     ams, fra, _ = nodes
     async with running(fra, nodes) as other:
-        pulse = NetworkPulse(ams, nodes, KEY, now_s)
+        pulse = NetworkHeartbeats(ams, nodes, KEY, now_s)
         task = asyncio.create_task(pulse.run(Leases()))
         await until(lambda: udp_and_tcp(pulse, "fra") and udp_and_tcp(other, "ams"))
         task.cancel()
@@ -88,13 +89,13 @@ async def test_an_agent_that_ends_waits_for_no_peer(nodes: tuple[Node, ...]) -> 
 
 
 def test_an_agent_that_ends_leaves_no_trace_in_its_log(
-    nodes: tuple[Node, ...], caplog: pytest.LogCaptureFixture
+    nodes: tuple[ClusterNode, ...], caplog: pytest.LogCaptureFixture
 ) -> None:
     """Otherwise every restart would distract a reader who searches the log for errors."""
     ams, fra, _ = nodes
 
     async def life() -> None:
-        pulses = [NetworkPulse(each, nodes, KEY, now_s) for each in (ams, fra)]
+        pulses = [NetworkHeartbeats(each, nodes, KEY, now_s) for each in (ams, fra)]
         running = [asyncio.create_task(each.run(Leases())) for each in pulses]
         await until(lambda: udp_and_tcp(pulses[0], "fra") and udp_and_tcp(pulses[1], "ams"))
         assert not any(each.done() for each in running)
@@ -106,21 +107,21 @@ def test_an_agent_that_ends_leaves_no_trace_in_its_log(
     assert caplog.text == ""
 
 
-def udp_and_tcp(pulse: NetworkPulse, name: str) -> bool:
+def udp_and_tcp(pulse: NetworkHeartbeats, name: str) -> bool:
     of = heard(pulse, name)
     return of.agent_udp_s is not None and of.agent_tcp_s is not None
 
 
-async def test_agents_hear_each_other_on_both_ways(nodes: tuple[Node, ...]) -> None:
+async def test_agents_hear_each_other_on_both_ways(nodes: tuple[ClusterNode, ...]) -> None:
     ams, fra, wit = nodes
     async with running(ams, nodes) as a, running(fra, nodes) as f, running(wit, nodes) as w:
         await until(lambda: udp_and_tcp(a, "fra") and udp_and_tcp(f, "ams"))
         await until(lambda: udp_and_tcp(w, "ams") and udp_and_tcp(w, "fra"))
-        assert a.listening().of("wit") is None, "a witness has nothing to say"
-        assert a.listening().deaf is None
+        assert a.received_heartbeats().times_for_node("wit") is None, "a witness has nothing to say"
+        assert a.received_heartbeats().deaf is None
 
 
-async def test_a_fence_is_heard_beside_its_agent(nodes: tuple[Node, ...], tmp_path: Path) -> None:
+async def test_a_fence_is_heard_beside_its_agent(nodes: tuple[ClusterNode, ...], tmp_path: Path) -> None:
     fra, key = nodes[1], tmp_path / "heartbeat"
     key.write_bytes(KEY + b"\n")
     key.chmod(0o600)
@@ -134,7 +135,7 @@ async def test_a_fence_is_heard_beside_its_agent(nodes: tuple[Node, ...], tmp_pa
 
 
 async def test_who_ends_falls_silent_and_who_returns_is_heard_again(
-    nodes: tuple[Node, ...],
+    nodes: tuple[ClusterNode, ...],
 ) -> None:
     ams, fra, _ = nodes
     async with running(fra, nodes) as listener:
@@ -146,14 +147,14 @@ async def test_who_ends_falls_silent_and_who_returns_is_heard_again(
             await until(lambda: min(times(listener)) > silent_s, "ams is heard again")
 
 
-def times(pulse: NetworkPulse) -> tuple[float, float]:
+def times(pulse: NetworkHeartbeats) -> tuple[float, float]:
     of = heard(pulse, "ams")
     assert of.agent_udp_s is not None
     assert of.agent_tcp_s is not None
     return of.agent_udp_s, of.agent_tcp_s
 
 
-async def test_another_key_is_another_cluster(nodes: tuple[Node, ...]) -> None:
+async def test_another_key_is_another_cluster(nodes: tuple[ClusterNode, ...]) -> None:
     ams, fra, wit = nodes
     async with (
         running(fra, nodes) as f,
@@ -161,13 +162,13 @@ async def test_another_key_is_another_cluster(nodes: tuple[Node, ...]) -> None:
         running(ams, nodes),
     ):
         await until(lambda: udp_and_tcp(f, "ams"))
-        assert heard(w, "ams") == Heard("ams")
+        assert heard(w, "ams") == HeartbeatTimes("ams")
 
 
-async def test_a_stranger_on_tcp_is_shown_the_door(nodes: tuple[Node, ...]) -> None:
+async def test_a_stranger_on_tcp_is_shown_the_door(nodes: tuple[ClusterNode, ...]) -> None:
     fra = nodes[1]
     async with running(fra, nodes) as pulse:
-        await until(lambda: pulse.listening().deaf is None)
+        await until(lambda: pulse.received_heartbeats().deaf is None)
         where = ("127.0.0.1", fra.heartbeat_port)
         for said in (b"GET / HTTP/1.1\r\n\r\n", b"x" * 5000, b"\n\n"):
             reader, writer = await asyncio.open_connection(*where)
@@ -176,7 +177,7 @@ async def test_a_stranger_on_tcp_is_shown_the_door(nodes: tuple[Node, ...]) -> N
                 async with asyncio.timeout(WAIT_S):
                     assert await reader.read() == b""
             writer.transport.abort()
-        genuine = encode(Beat("ams", Channel.AGENT_TCP, 1.0, 1), KEY) + b"\n"
+        genuine = encode_heartbeat(HeartbeatMessage("ams", HeartbeatChannel.AGENT_TCP, 1.0, 1), KEY) + b"\n"
         _, writer = await asyncio.open_connection(*where)
         writer.write(genuine)
         await until(lambda: heard(pulse, "ams").agent_tcp_s is not None)
@@ -184,10 +185,12 @@ async def test_a_stranger_on_tcp_is_shown_the_door(nodes: tuple[Node, ...]) -> N
 
 
 @pytest.mark.slow
-async def test_strangers_can_not_take_all_connections_for_long(nodes: tuple[Node, ...]) -> None:
+async def test_strangers_can_not_take_all_connections_for_long(
+    nodes: tuple[ClusterNode, ...],
+) -> None:
     ams, fra, _ = nodes
     async with running(fra, nodes) as pulse:
-        await until(lambda: pulse.listening().deaf is None)
+        await until(lambda: pulse.received_heartbeats().deaf is None)
         links = [await asyncio.open_connection("127.0.0.1", fra.heartbeat_port) for _ in range(40)]
         async with running(ams, nodes):
             await until(lambda: udp_and_tcp(pulse, "ams"))
@@ -196,18 +199,18 @@ async def test_strangers_can_not_take_all_connections_for_long(nodes: tuple[Node
 
 
 @pytest.mark.slow
-async def test_a_port_that_is_taken_is_said_and_tried_again(nodes: tuple[Node, ...]) -> None:
+async def test_a_port_that_is_taken_is_said_and_tried_again(nodes: tuple[ClusterNode, ...]) -> None:
     ams = nodes[0]
     with socket.socket(type=socket.SOCK_DGRAM) as taken:
         taken.bind(("127.0.0.1", ams.heartbeat_port))
         async with running(ams, nodes) as pulse:
-            await until(lambda: "can't listen" in (pulse.listening().deaf or ""))
-            assert pulse.listening().since_s is None
+            await until(lambda: "can't listen" in (pulse.received_heartbeats().deaf or ""))
+            assert pulse.received_heartbeats().since_s is None
             taken.close()
-            await until(lambda: pulse.listening().since_s is not None)
+            await until(lambda: pulse.received_heartbeats().since_s is not None)
 
 
-async def test_the_fence_is_told_numbers_and_not_names(nodes: tuple[Node, ...]) -> None:
+async def test_the_fence_is_told_numbers_and_not_names(nodes: tuple[ClusterNode, ...]) -> None:
     named = (nodes[0], replace(nodes[1], host="localhost"), nodes[2])
     async with running(named[0], named) as pulse:
         await until(lambda: len(pulse.targets) == 2)
@@ -215,7 +218,7 @@ async def test_the_fence_is_told_numbers_and_not_names(nodes: tuple[Node, ...]) 
 
 
 async def test_a_promise_is_asked_for_and_given_over_the_same_port(
-    nodes: tuple[Node, ...],
+    nodes: tuple[ClusterNode, ...],
 ) -> None:
     ams, fra, _ = nodes
     leader, standby = Leases(wishes=(3, ("fra",))), Leases(for_s=5.0)
@@ -228,7 +231,7 @@ async def test_a_promise_is_asked_for_and_given_over_the_same_port(
     assert standby.taken == []
 
 
-async def test_who_promises_nothing_is_not_believed_to(nodes: tuple[Node, ...]) -> None:
+async def test_who_promises_nothing_is_not_believed_to(nodes: tuple[ClusterNode, ...]) -> None:
     ams, fra, _ = nodes
     leader = Leases(wishes=(4, ("fra",)))
     async with (
@@ -241,25 +244,25 @@ async def test_who_promises_nothing_is_not_believed_to(nodes: tuple[Node, ...]) 
     assert leader.taken == []
 
 
-async def test_a_database_node_measures_its_round_trips(nodes: tuple[Node, ...]) -> None:
+async def test_a_database_node_measures_its_round_trips(nodes: tuple[ClusterNode, ...]) -> None:
     ams, _, wit = nodes
     async with running(wit, nodes) as witness, running(ams, nodes) as pulse:
-        await until(lambda: bool(pulse.listening().round_trips))
-        assert [each.to for each in pulse.listening().round_trips] == ["wit"]
-        assert witness.listening().round_trips == ()
+        await until(lambda: bool(pulse.received_heartbeats().round_trips))
+        assert [each.to for each in pulse.received_heartbeats().round_trips] == ["wit"]
+        assert witness.received_heartbeats().round_trips == ()
 
 
 async def test_a_link_that_becomes_slow_is_noticed_by_new_handshakes(
-    nodes: tuple[Node, ...], monkeypatch: pytest.MonkeyPatch
+    nodes: tuple[ClusterNode, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    class Slowed(Speaking):
+    class Slowed(HeartbeatConnection):
         """Every connection but the one with the heartbeats has a long round trip."""
 
         speaks = False
 
-        def say(self, beat: bytes) -> None:
+        def send_heartbeat(self, beat: bytes) -> None:
             self.speaks = True
-            super().say(beat)
+            super().send_heartbeat(beat)
 
         def round_trip_ms(self) -> int | None:
             return super().round_trip_ms() if self.speaks else 180
@@ -267,16 +270,16 @@ async def test_a_link_that_becomes_slow_is_noticed_by_new_handshakes(
     def is_slow() -> bool:
         link = pulse._links.get("fra")
         speaks = isinstance(link, Slowed) and link.speaks
-        return speaks and pulse.listening().round_trips == (RoundTrip("fra", 180),)
+        return speaks and pulse.received_heartbeats().round_trips == (RoundTrip("fra", 180),)
 
-    monkeypatch.setattr(network, "Speaking", Slowed)
+    monkeypatch.setattr(network, "HeartbeatConnection", Slowed)
     monkeypatch.setattr(network, "_MEASURE_S", 0.02)
     async with running(nodes[1], nodes), running(nodes[0], nodes) as pulse:
         await until(is_slow)
 
 
 def test_a_few_slow_handshakes_do_not_count() -> None:
-    link = Speaking()
+    link = HeartbeatConnection()
     link.handshakes_ms.extend([180] * (HANDSHAKES - 1))
     assert link.round_trip_ms() is None
     link.handshakes_ms.append(20)

@@ -8,27 +8,27 @@ import pytest
 from aiohttp import web
 
 from flightmode.errors import AddressWrong, NotDelivered
-from flightmode.notify.addresses import channel
-from flightmode.notify.apprise_channel import Others
+from flightmode.notify.apprise_channel import AppriseChannel
+from flightmode.notify.build_channels import build_channel
+from flightmode.notify.http_client import ProviderHttpClient
 from flightmode.notify.ntfy import Ntfy
-from flightmode.notify.port import Channel, Note
+from flightmode.notify.port import Notification, NotificationChannel
 from flightmode.notify.pushover import Pushover
 from flightmode.notify.telegram import Telegram
-from flightmode.notify.web import Web
 from tests.contract.notify_servers import NtfyServer, Provider, PushoverServer, TelegramServer
 from tests.wait import WAIT_S, also_timed
 
-ALARM = Note("Nothing can be saved", "since 14:03", loud=True, question="A1-5-alarm")
+ALARM = Notification("Nothing can be saved", "since 14:03", loud=True, question="A1-5-alarm")
 SECRET = "s3cret-token"
 
 
 @dataclass
 class Side:
     provider: Provider
-    channel: Channel
+    channel: NotificationChannel
 
 
-KINDS: dict[str, tuple[Callable[[], Provider], Callable[[str], Channel]]] = {
+KINDS: dict[str, tuple[Callable[[], Provider], Callable[[str], NotificationChannel]]] = {
     "ntfy": (NtfyServer, lambda url: Ntfy(url, "shop", SECRET)),
     "telegram": (TelegramServer, lambda url: Telegram(SECRET, "77", url)),
     "pushover": (PushoverServer, lambda url: Pushover("user", SECRET, url)),
@@ -51,9 +51,9 @@ async def test_an_alarm_arrives_with_its_words_and_is_answered_from_the_phone(si
     assert "Nothing can be saved" in str(message)
     assert "since 14:03" in str(message)
     asked = [("A1-5-alarm", receipt)]
-    assert list(await side.channel.answers(asked)) == []
+    assert list(await side.channel.fetch_acks(asked)) == []
     side.provider.press("A1-5-alarm")
-    assert list(await side.channel.answers(asked)) == ["A1-5-alarm"]
+    assert list(await side.channel.fetch_acks(asked)) == ["A1-5-alarm"]
 
 
 async def test_each_of_several_alarms_can_be_answered(side: Side) -> None:
@@ -64,7 +64,7 @@ async def test_each_of_several_alarms_can_be_answered(side: Side) -> None:
     found = set[str]()
     async with asyncio.timeout(WAIT_S):
         while len(found) < len(asked):
-            found |= set(await side.channel.answers(asked))
+            found |= set(await side.channel.fetch_acks(asked))
 
 
 async def test_an_answer_is_returned_until_it_can_have_been_written_down(side: Side) -> None:
@@ -72,13 +72,13 @@ async def test_an_answer_is_returned_until_it_can_have_been_written_down(side: S
     receipt = await side.channel.send(ALARM)
     side.provider.press("A1-5-alarm")
     asked = [("A1-5-alarm", receipt)]
-    assert await side.channel.answers(asked)
+    assert await side.channel.fetch_acks(asked)
     await side.channel.close()
-    assert await side.channel.answers(asked)
+    assert await side.channel.fetch_acks(asked)
 
 
 async def test_nothing_is_asked_for_nothing(side: Side) -> None:
-    assert list(await side.channel.answers([])) == []
+    assert list(await side.channel.fetch_acks([])) == []
     assert side.provider.requests == []
 
 
@@ -93,12 +93,8 @@ async def test_a_refusal_says_how_long_to_wait_and_no_secret(side: Side) -> None
     assert len(side.provider.messages) == 1
 
 
-@pytest.mark.parametrize(
-    ("status", "final"), [(401, True), (404, True), (429, False), (503, False)]
-)
-async def test_a_refusal_that_would_come_again_is_told_apart(
-    side: Side, status: int, final: bool
-) -> None:
+@pytest.mark.parametrize(("status", "final"), [(401, True), (404, True), (429, False), (503, False)])
+async def test_a_refusal_that_would_come_again_is_told_apart(side: Side, status: int, final: bool) -> None:
     side.provider.refusals = [web.Response(status=status)]
     with pytest.raises(NotDelivered) as refused:
         await side.channel.send(ALARM)
@@ -122,7 +118,7 @@ async def test_a_lost_answer_is_no_delivery_either(side: Side) -> None:
 
 
 async def test_a_quiet_message_has_no_button_and_wakes_nobody(side: Side) -> None:
-    assert await side.channel.send(Note("The daily digest", "all is well")) == ""
+    assert await side.channel.send(Notification("The daily digest", "all is well")) == ""
     (message,) = side.provider.messages
     assert "actions" not in message
     assert "reply_markup" not in message
@@ -138,10 +134,10 @@ async def test_telegram_reads_all_pages_and_only_its_own_chat() -> None:
         for stranger in range(5):
             provider.press("A1-5-alarm", chat=1000 + stranger)
         provider.press("A1-5-alarm")
-        assert list(await telegram.answers([("A1-5-alarm", "")])) == ["A1-5-alarm"]
+        assert list(await telegram.fetch_acks([("A1-5-alarm", "")])) == ["A1-5-alarm"]
         assert len(provider.thanked) == 1
         provider.updates.pop()
-        assert list(await telegram.answers([("A1-5-alarm", "")])) == []
+        assert list(await telegram.fetch_acks([("A1-5-alarm", "")])) == []
         assert sum("callback_query" in each for each in provider.updates) == 5
         await telegram.close()
 
@@ -156,11 +152,11 @@ async def test_apprise_delivers_to_any_other_address() -> None:
 
     provider.routes = lambda router: router.add_post("/hook", take) and None  # type: ignore[method-assign]
     async with provider.serve() as url:
-        await Others(url.replace("http://", "json://") + "/hook").send(ALARM)
+        await AppriseChannel(url.replace("http://", "json://") + "/hook").send(ALARM)
         assert (got[0]["title"], got[0]["message"]) == (ALARM.title, ALARM.body)
         provider.refusals = [web.Response(status=500)]
         with pytest.raises(NotDelivered, match="could not send to json"):
-            await Others(url.replace("http://", "json://") + "/hook").send(ALARM)
+            await AppriseChannel(url.replace("http://", "json://") + "/hook").send(ALARM)
 
 
 @pytest.mark.parametrize(
@@ -170,11 +166,11 @@ async def test_apprise_delivers_to_any_other_address() -> None:
         ("ntfys://tk_1@push.example.org/shop", Ntfy, "ntfy at https://push.example.org"),
         (" tgram://123:abc/77/ ", Telegram, "Telegram"),
         ("pover://user@token", Pushover, "Pushover"),
-        ("mailto://me:secret@example.org", Others, "mailto"),
+        ("mailto://me:secret@example.org", AppriseChannel, "mailto"),
     ],
 )
 def test_an_address_is_taken_as_apprise_writes_it(address: str, kind: type, label: str) -> None:
-    found = channel(address)
+    found = build_channel(address)
     assert (type(found), found.label) == (kind, label)
 
 
@@ -189,7 +185,7 @@ def test_an_address_is_taken_as_apprise_writes_it(address: str, kind: type, labe
 )
 def test_an_address_that_lacks_something_says_what(address: str, lacks: str) -> None:
     with pytest.raises(AddressWrong, match=lacks) as wrong:
-        channel(address)
+        build_channel(address)
     assert "123:abc" not in str(wrong.value)
 
 
@@ -202,13 +198,13 @@ async def test_a_question_that_is_refused_is_asked_again_later(side: Side) -> No
         side.provider.refusals = [bad]
         if isinstance(side.channel, Ntfy) and bad.status == 200:
             # ntfy's client skips lines that are not messages, so it finds no answer.
-            assert list(await side.channel.answers(asked)) == []
+            assert list(await side.channel.fetch_acks(asked)) == []
             continue
         with pytest.raises(NotDelivered) as refused:
-            await side.channel.answers(asked)
+            await side.channel.fetch_acks(asked)
         assert SECRET not in str(refused.value)
         assert refused.value.wait_s == (9 if bad is busy else 0)
-    assert list(await side.channel.answers(asked)) == ["A1-5-alarm"]
+    assert list(await side.channel.fetch_acks(asked)) == ["A1-5-alarm"]
 
 
 async def test_an_answer_to_something_else_is_none(side: Side) -> None:
@@ -219,7 +215,7 @@ async def test_an_answer_to_something_else_is_none(side: Side) -> None:
     side.provider.press("A9-1-alarm")
     if isinstance(side.provider, PushoverServer):
         side.provider.receipts["another"] = False
-    assert list(await side.channel.answers([("A1-5-alarm", receipt)])) == []
+    assert list(await side.channel.fetch_acks([("A1-5-alarm", receipt)])) == []
 
 
 @also_timed(30)
@@ -250,8 +246,8 @@ async def test_two_people_with_one_bot_both_get_their_answers() -> None:
         jo, anna = (Telegram(SECRET, chat, url) for chat in ("77", "88"))
         provider.press("A1-5-alarm", chat=88)
         for _ in range(2):
-            assert list(await jo.answers([("A1-5-alarm", "")])) == []
-        assert list(await anna.answers([("A1-5-alarm", "")])) == ["A1-5-alarm"]
+            assert list(await jo.fetch_acks([("A1-5-alarm", "")])) == []
+        assert list(await anna.fetch_acks([("A1-5-alarm", "")])) == ["A1-5-alarm"]
         await jo.close()
         await anna.close()
 
@@ -261,7 +257,7 @@ async def test_pushover_stops_one_alarm_from_ringing_and_not_the_other() -> None
     async with provider.serve() as url:
         pushover = Pushover("user", SECRET, url)
         first, second = await pushover.send(ALARM), await pushover.send(ALARM)
-        await pushover.hush(first)
+        await pushover.stop_ringing(first)
         await pushover.close()
     assert provider.ringing == {second}
 
@@ -273,9 +269,9 @@ async def test_pushover_forgets_old_receipts_and_the_new_ones_still_count() -> N
         receipt = await pushover.send(ALARM)
         provider.press("A1-5-alarm")
         asked = [("A0-1-alarm", "forgotten"), ("A1-5-alarm", receipt)]
-        assert list(await pushover.answers(asked)) == ["A1-5-alarm"]
+        assert list(await pushover.fetch_acks(asked)) == ["A1-5-alarm"]
         with pytest.raises(NotDelivered, match="404"):
-            await pushover.answers(asked[:1])
+            await pushover.fetch_acks(asked[:1])
         await pushover.close()
 
 
@@ -290,10 +286,8 @@ async def test_a_channel_without_a_button_gets_the_link() -> None:
     provider.routes = lambda router: router.add_post("/hook", take) and None  # type: ignore[method-assign]
     async with provider.serve() as url:
         note = replace(ALARM, link="https://10.0.0.3:8008/acknowledge/x.y")
-        await Others(url.replace("http://", "json://") + "/hook").send(note)
-    assert got[0]["message"].endswith(
-        "Confirm that you're on it: https://10.0.0.3:8008/acknowledge/x.y"
-    )
+        await AppriseChannel(url.replace("http://", "json://") + "/hook").send(note)
+    assert got[0]["message"].endswith("Confirm that you're on it: https://10.0.0.3:8008/acknowledge/x.y")
 
 
 async def test_pushover_that_can_t_be_reached_is_asked_for_one_receipt_only(
@@ -302,13 +296,13 @@ async def test_pushover_that_can_t_be_reached_is_asked_for_one_receipt_only(
     """Each request may take ten seconds, and a new alarm waits for them."""
     asked = []
 
-    async def silent(_: Web, *request: str, **__: object) -> bytes:
+    async def silent(_: ProviderHttpClient, *request: str, **__: object) -> bytes:
         asked.append(request)
         raise NotDelivered("Pushover can't be reached")
 
-    monkeypatch.setattr(Web, "ask", silent)
+    monkeypatch.setattr(ProviderHttpClient, "request", silent)
     with pytest.raises(NotDelivered):
-        await Pushover("user", SECRET).answers([("A1", "one"), ("A2", "two")])
+        await Pushover("user", SECRET).fetch_acks([("A1", "one"), ("A2", "two")])
     assert len(asked) == 1
 
 
@@ -326,11 +320,11 @@ async def test_a_long_alarm_fits_twice_into_the_push_of_the_public_ntfy(
 ) -> None:
     sent = []
 
-    async def take(_: Web, *__: str, data: bytes, **___: object) -> bytes:
+    async def take(_: ProviderHttpClient, *__: str, data: bytes, **___: object) -> bytes:
         sent.append(data)
         return b"{}"
 
-    monkeypatch.setattr(Web, "ask", take)
+    monkeypatch.setattr(ProviderHttpClient, "request", take)
     note = replace(ALARM, title="t" * 200, body="A cause.\n" * 250 + "Run: this")
     await Ntfy("https://ntfy.sh", "t" * 56).send(note)
     assert 1000 < len(sent[0]) < 1500
@@ -355,7 +349,7 @@ async def test_a_probe_of_a_webhook_only_connects() -> None:
 
     async with await asyncio.start_server(listen, "127.0.0.1", 0) as server:
         port = server.sockets[0].getsockname()[1]
-        other = Others(f"json://127.0.0.1:{port}/hook")
+        other = AppriseChannel(f"json://127.0.0.1:{port}/hook")
         await other.probe()
         assert await asyncio.wait_for(heard.get(), WAIT_S) == b""
     with pytest.raises(NotDelivered, match=f"no connection to port {port}"):

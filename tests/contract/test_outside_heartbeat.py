@@ -6,21 +6,21 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from flightmode.alert.outside_heartbeat import heartbeat_signals
-from flightmode.api.routes.alerts import readings_of
-from flightmode.model.cluster import ClusterState, Mode
+from flightmode.alert.heartbeat_signals import heartbeat_signals
+from flightmode.api.routes.alerts import build_readings_answer
+from flightmode.health.outside_heartbeat import HeartbeatPing
+from flightmode.health.preflight import run_flight_checks
+from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
+from flightmode.model.cluster_state import ClusterState, CommitMode
 from flightmode.model.status import Status, StatusFinding
-from flightmode.preflight.flight import checks
-from flightmode.preflight.flight_facts import Answers, Expected, facts_from
-from flightmode.preflight.outside_heartbeat import Ping
-from flightmode.steward.alerts.outside_heartbeat import Heartbeat, duty_of
+from flightmode.steward.alerts.outside_heartbeat import OutsideHeartbeat, build_heartbeat_duty
 from flightmode.steward.duty import Duty
-from flightmode.steward.loop import Clocks, Steward
+from flightmode.steward.loop import Steward, StewardClocks
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 
-LED = ClusterState("7", 3, "ams", Mode.SYNC, ("fra",), 1, "bootstrap", 0.0)
+LED = ClusterState("7", 3, "ams", CommitMode.SYNC, ("fra",), 1, "bootstrap", 0.0)
 SERVED = Status("ams", 0.1, True, writes="ams", customers="served", findings=())
 HURT = replace(SERVED, customers="hurt")
 UNKNOWN = replace(SERVED, customers="unknown")
@@ -39,7 +39,7 @@ class Speaker:
     def is_sending(self) -> bool:
         return self.is_it
 
-    async def is_first(self) -> bool:
+    async def is_preferred_sender(self) -> bool:
         return self.is_it
 
 
@@ -57,10 +57,8 @@ async def test_it_comes_from_the_node_that_sends_the_alerts_and_ends_when_none_d
         await MemoryStore(etcd).commit((), (Put(keys.state("main"), codec.dump(LED)),))
 
         def steward(name: str) -> tuple[Steward, Duty]:
-            duty = duty_of(
-                str(outside.make_url(f"/{name}")), speakers[name], 5.0, served, lambda: now[0]
-            )
-            clocks = Clocks(lambda: now[0], lambda: now[0])
+            duty = build_heartbeat_duty(str(outside.make_url(f"/{name}")), speakers[name], 5.0, served, lambda: now[0])
+            clocks = StewardClocks(lambda: now[0], lambda: now[0])
             return Steward(name, "main", MemoryStore(etcd), (duty,), clocks), duty
 
         stewards = [steward(name)[0] for name in speakers]
@@ -70,7 +68,7 @@ async def test_it_comes_from_the_node_that_sends_the_alerts_and_ends_when_none_d
             for _ in range(12):
                 now[0] += 5.0
                 for each in stewards:
-                    await each.look()
+                    await each.run_round()
                     for work in each._work.values():
                         await work.task
             return heard.copy()
@@ -106,16 +104,14 @@ class Service:
         return TestServer(app, host="127.0.0.1")
 
 
-async def pings(
-    service: Service, trouble: Status | None, seconds: range
-) -> list[tuple[float, str]]:
+async def pings(service: Service, trouble: Status | None, seconds: range) -> list[tuple[float, str]]:
     async def status() -> Status | None:
         return trouble if int(service.now_s) in seconds else SERVED
 
     async with service.server() as server:
-        beat = Heartbeat(f"{server.make_url('/c')}?key=s3cret\n", 60, status, lambda: service.now_s)
+        beat = OutsideHeartbeat(f"{server.make_url('/c')}?key=s3cret\n", 60, status, lambda: service.now_s)
         for service.now_s in range(0, 150, 10):
-            await beat.look()
+            await beat.ping_if_due()
     return service.pings
 
 
@@ -144,9 +140,7 @@ async def test_other_trouble_is_silence(trouble: Status | None, is_healthchecks:
     assert found == [(0, "/c"), (130, "/c")]
 
 
-@pytest.mark.parametrize(
-    "status", [UNKNOWN, replace(SERVED, customers=None), replace(SERVED, store_reachable=False)]
-)
+@pytest.mark.parametrize("status", [UNKNOWN, replace(SERVED, customers=None), replace(SERVED, store_reachable=False)])
 async def test_an_upgrade_or_a_lost_etcd_does_not_stop_the_pings(status: Status) -> None:
     assert await pings(Service(), status, range(150)) == [(0, "/c"), (60, "/c"), (120, "/c")]
 
@@ -160,29 +154,27 @@ async def test_an_upgrade_or_a_lost_etcd_does_not_stop_the_pings(status: Status)
         (Service("not found", 404), "HTTP 404"),
     ],
 )
-async def test_preflight_and_an_alert_say_if_pings_do_not_arrive(
-    service: Service, says: str
-) -> None:
+async def test_preflight_and_an_alert_say_if_pings_do_not_arrive(service: Service, says: str) -> None:
     store = MemoryStore(MemoryCluster())
     await store.commit((), (Put(keys.state("main"), codec.dump(LED)),))
     async with service.server() as server:
-        duty = duty_of(f"{server.make_url('/c')}?key=s3cret", None, 60, served, lambda: 0.0)
-        steward = Steward("ams", "main", store, (duty,), Clocks(lambda: 0.0, lambda: 1000.0))
-        await steward.look()
+        duty = build_heartbeat_duty(f"{server.make_url('/c')}?key=s3cret", None, 60, served, lambda: 0.0)
+        steward = Steward("ams", "main", store, (duty,), StewardClocks(lambda: 0.0, lambda: 1000.0))
+        await steward.run_round()
         await steward._work[duty.name].task
-    readings = (await readings_of(store, "main")).model_dump(mode="json")
+    readings = (await build_readings_answer(store, "main")).model_dump(mode="json")
     assert "s3cret" not in str(readings)
 
     def lines(wall_s: float, *, has_address: bool = True) -> list[tuple[bool, str]]:
-        expected = Expected({}, (), has_heartbeat=has_address)
-        facts = facts_from(Answers(SERVED, None, None, readings, None), expected, wall_s, wall_s)
-        return [(each.go, each.evidence) for each in checks(facts) if each.name == "heartbeat"]
+        expected = FlightExpectations({}, (), has_heartbeat=has_address)
+        facts = build_flight_facts(FlightApiAnswers(SERVED, None, None, readings, None), expected, wall_s, wall_s)
+        return [(each.go, each.evidence) for each in run_flight_checks(facts) if each.name == "heartbeat"]
 
     ((go, evidence),) = lines(1010)
     assert (go, says in evidence) == (not says, True)
     assert lines(2000) == [(False, "no node has sent the outside heartbeat recently")]
     assert lines(2000, has_address=False) == []
-    ping = Ping(**readings["heartbeat"])
+    ping = HeartbeatPing(**readings["heartbeat"])
     assert [each.code for each in heartbeat_signals(ping, 1010)] == (["FM964"] if says else [])
     assert list(heartbeat_signals(ping, 2000)) == []
 
@@ -191,9 +183,7 @@ async def test_preflight_and_an_alert_say_if_pings_do_not_arrive(
     ("headers", "kind", "arrives"),
     [({}, "text/html", False), ({"Ping-Body-Limit": "1"}, "text/html", True), ({}, "a/b", True)],
 )
-async def test_a_login_page_is_no_sign_of_a_heartbeat(
-    headers: dict[str, str], kind: str, arrives: bool
-) -> None:
+async def test_a_login_page_is_no_sign_of_a_heartbeat(headers: dict[str, str], kind: str, arrives: bool) -> None:
     async def hear(request: web.Request) -> web.Response:
         if request.path == "/details":
             return web.Response(status=302, headers={"Location": "/elsewhere"})
@@ -202,5 +192,5 @@ async def test_a_login_page_is_no_sign_of_a_heartbeat(
     app = web.Application()
     app.router.add_get("/{path}", hear)
     async with TestServer(app, host="127.0.0.1") as server:
-        outcome = await Heartbeat(str(server.make_url("/details")), 60, served, lambda: 0).look()
+        outcome = await OutsideHeartbeat(str(server.make_url("/details")), 60, served, lambda: 0).ping_if_due()
     assert (outcome == ("", "")) is arrives

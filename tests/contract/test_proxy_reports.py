@@ -12,12 +12,12 @@ from uuid import uuid4
 import pytest
 from ports import free_port
 
-from flightmode.config import parse
-from flightmode.daemon.proxy import Running
-from flightmode.model.traffic import Probed
+from flightmode.config import parse_config
+from flightmode.daemon.proxy import ProxyProcess
+from flightmode.model.proxy_traffic import IdleProbeResult
 from flightmode.pki import client_context
-from flightmode.proxy.reporter import Nodes, Reporter
-from flightmode.proxy.settings import Places
+from flightmode.proxy.settings import ProxyPaths
+from flightmode.proxy.traffic_reporter import NodeReportClient, TrafficReporter
 from tests.contract.test_api_over_https import ask, tls, url
 from tests.integration.proxy.frames import (
     HOST,
@@ -43,9 +43,9 @@ def script(wire: Wire, _: Sham) -> None:
     while (message := wire.next())[0] == "Q" and not message[1].startswith(b"UPDATE"):
         if message[1].startswith(b"SELECT broken"):
             error = b"SERROR\0VERROR\0CXX001\0Minvalid page\0Da customer's row\0\0"
-            wire.send(frame(b"E", error), READY_IDLE)
+            wire.send_write(frame(b"E", error), READY_IDLE)
         elif not message[1].startswith(b"SELECT hangs"):
-            wire.send(frame(b"C", b"SELECT 0\0"), READY_IDLE)
+            wire.send_write(frame(b"C", b"SELECT 0\0"), READY_IDLE)
 
 
 @pytest.fixture
@@ -57,10 +57,10 @@ def here() -> Iterator[InProcess]:
 def test_the_errors_of_the_server_and_of_the_proxy_are_counted(here: InProcess) -> None:
     with client(here.port) as app:
         for sql in ("SELECT 1", "SELECT broken", "UPDATE t SET a = 1", "SELECT 1"):
-            app.ask(query(sql))
+            app.read(query(sql))
         here.elect(None)
         here.reload(times={"hold_for_s": 0.01})
-        app.ask(query("SELECT 1"))
+        app.read(query("SELECT 1"))
     assert (here.pool().succeeded, here.errors()) == (2, {"XX001": 1, "08007": 1, "57P03": 1})
     assert "customer" not in here.proxy.stats()
 
@@ -68,9 +68,9 @@ def test_the_errors_of_the_server_and_of_the_proxy_are_counted(here: InProcess) 
 def test_statements_and_waits_have_an_age(here: InProcess) -> None:
     here.reload(databases={"*": {"pool_size": 1}}, times=PATIENT_LOGINS)
     with client(here.port) as first, client(here.port) as second:
-        first.send(query("SELECT hangs"))
+        first.send_write(query("SELECT hangs"))
         until_blocking(lambda: here.pool().queue.oldest_statement_s, "the statement has an age")
-        second.send(query("SELECT 1"))
+        second.send_write(query("SELECT 1"))
         until_blocking(lambda: here.pool().queue.oldest_wait_s, "the wait has an age")
         assert (here.pool().queue.waiting, here.pool().queue.stalled) == (1, 0)
     until_blocking(lambda: '"clients":0' in here.proxy.stats(), "both have left")
@@ -102,16 +102,16 @@ async def reports(url: str, tls: Path) -> list[dict[str, Any]]:
 async def test_a_running_proxy_reports_past_a_hung_node_and_says_when_it_leaves(
     here: InProcess, url: str, tls: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("flightmode.proxy.reporter._WITHIN_S", 600.0)
-    monkeypatch.setattr("flightmode.proxy.reporter._LAST_WITHIN_S", 600.0)
+    monkeypatch.setattr("flightmode.proxy.traffic_reporter._WITHIN_S", 600.0)
+    monkeypatch.setattr("flightmode.proxy.traffic_reporter._LAST_WITHIN_S", 600.0)
     with client(here.port) as app:
-        app.ask(query("SELECT 1"))
-        app.ask(query("SELECT broken"))
+        app.read(query("SELECT 1"))
+        app.read(query("SELECT broken"))
     with socket.create_server((HOST, 0)) as hung:
         ports = {"fra": hung.getsockname()[1], "ams": url.rpartition(":")[2], "wit": free_port()}
-        config = parse(toml(here.port, ports))
-        places = Places(tls / "app", "client", tmp_path, tmp_path)
-        running = Running(here.proxy, lambda: config, places, config)
+        config = parse_config(toml(here.port, ports))
+        places = ProxyPaths(tls / "app", "client", tmp_path, tmp_path)
+        running = ProxyProcess(here.proxy, lambda: config, places, config)
         serving = asyncio.create_task(running.serve())
         try:
             (first,) = await until(lambda: reports(url, tls), "the first report")
@@ -120,7 +120,7 @@ async def test_a_running_proxy_reports_past_a_hung_node_and_says_when_it_leaves(
             serving.cancel()
             with suppress(asyncio.CancelledError):
                 await serving
-            await running.end()
+            await running.shut_down()
     (pool,) = first["pools"]
     assert (pool["succeeded"], pool["failures"][0]["message"]) == (1, "invalid page")
     (last,) = await reports(url, tls)
@@ -135,9 +135,9 @@ async def test_an_idle_proxy_reports_that_its_probe_fails(
         monkeypatch.setattr(f"flightmode.proxy.{module}.EVERY_S", 0.05)
     ports = {"ams": url.rpartition(":")[2], "fra": free_port(), "wit": free_port()}
     with in_process(server_port=free_port()) as here:
-        config = parse(toml(here.port, ports))
-        places = Places(tls / "app", "client", tmp_path, tmp_path)
-        running = Running(here.proxy, lambda: config, places, config)
+        config = parse_config(toml(here.port, ports))
+        places = ProxyPaths(tls / "app", "client", tmp_path, tmp_path)
+        running = ProxyProcess(here.proxy, lambda: config, places, config)
         serving = asyncio.create_task(running.serve())
         try:
             (report,) = await until(
@@ -148,7 +148,7 @@ async def test_an_idle_proxy_reports_that_its_probe_fails(
             serving.cancel()
             with suppress(asyncio.CancelledError):
                 await serving
-            await running.end()
+            await running.shut_down()
     assert "refused" in report["probed"]["why"]
 
 
@@ -163,14 +163,15 @@ def toml(proxy_port: int, api_ports: dict[str, object]) -> str:
     return "\n".join(lines)
 
 
-async def test_the_sums_of_only_some_threads_are_not_reported(
-    here: InProcess, url: str, tls: Path
-) -> None:
-    nodes, probed = Nodes(lambda: [url], tls / "app", "client"), Probed(20.0, "timed out")
+async def test_the_sums_of_only_some_threads_are_not_reported(here: InProcess, url: str, tls: Path) -> None:
+    nodes, probed = (
+        NodeReportClient(lambda: [url], tls / "app", "client"),
+        IdleProbeResult(20.0, "timed out"),
+    )
     try:
-        await Reporter(here.proxy.stats, 2, nodes, lambda _: probed, lambda: 5.0).report()
+        await TrafficReporter(here.proxy.stats, 2, nodes, lambda _: probed, lambda: 5.0).send_report()
         assert await reports(url, tls) == []
-        await Reporter(here.proxy.stats, 1, nodes, lambda _: probed, lambda: 5.0).report()
+        await TrafficReporter(here.proxy.stats, 1, nodes, lambda _: probed, lambda: 5.0).send_report()
     finally:
         await nodes.close()
     (report,) = await reports(url, tls)

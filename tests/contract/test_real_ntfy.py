@@ -14,20 +14,20 @@ import pytest
 from ports import free_port
 
 from chaos.ntfy_server import RealNtfy, real_ntfy
-from flightmode.alert.book import Book, noted
-from flightmode.alert.due import Plan
-from flightmode.alert.signal import Level, Signal
+from flightmode.alert.alert_book import AlertBook, apply_signals
+from flightmode.alert.due_messages import EscalationPlan
+from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.errors import NotDelivered
+from flightmode.notify.http_client import ProviderHttpClient, ProviderReply
 from flightmode.notify.ntfy import Ntfy
-from flightmode.notify.port import Note
-from flightmode.notify.web import Reply, Web
-from flightmode.steward.alerts.deliver import Delivery
+from flightmode.notify.port import Notification
+from flightmode.steward.alerts.deliver import AlertDelivery
 from tests.unit.notify.ntfy_model import DAILY_LIMIT, TOO_LONG, TOO_MANY, NtfyModel
 from tests.wait import until
 
 pytestmark = pytest.mark.slow
 
-ALARM = Note("Nothing can be saved", "since 14:03", loud=True, question="A1-5-alarm")
+ALARM = Notification("Nothing can be saved", "since 14:03", loud=True, question="A1-5-alarm")
 END = "\nRun: flightmode status\nTo acknowledge without a button: flightmode ack A1"
 
 
@@ -46,9 +46,7 @@ class Lab:
 
     async def start_private(self) -> str:
         """Start a server on which only the user jo may use the topic shop.  Return jo's token."""
-        server = await self.start(
-            auth_file=str(self._room / "users.db"), auth_default_access="deny-all"
-        )
+        server = await self.start(auth_file=str(self._room / "users.db"), auth_default_access="deny-all")
         await server.command("user", "add", "jo", password="pä:ss")
         await server.command("access", "jo", "shop", "read-write")
         (token,) = re.findall(r"tk_\w+", await server.command("token", "add", "-e", "2d", "jo"))
@@ -69,17 +67,17 @@ async def lab(tmp_path: Path) -> AsyncIterator[Lab]:
 async def test_an_alarm_arrives_and_its_button_answers_it(lab: Lab) -> None:
     server, shop, asked = await lab.start(), lab.channel("shop"), [(ALARM.question, "")]
     await shop.send(ALARM)
-    await shop.send(Note("The daily digest", "all is well"))
-    await shop.try_button()
+    await shop.send(Notification("The daily digest", "all is well"))
+    await shop.probe_ack_button()
     alarm, quiet = await server.messages("shop")
     assert (alarm["title"], alarm["message"], alarm["priority"]) == (ALARM.title, ALARM.body, 5)
     assert (quiet["priority"], quiet.get("actions")) == (3, None)
-    assert await shop.poll([shop.answers_topic]) == frozenset()
+    assert await shop.poll_acks([shop.ack_topic]) == frozenset()
     assert await server.press(alarm) == 200
     for _ in range(2):
-        assert await shop.answers(asked) == [ALARM.question]
-    assert await shop.answers([("A2-5-alarm", "")]) == []
-    assert await lab.channel("another").answers(asked) == []
+        assert await shop.fetch_acks(asked) == [ALARM.question]
+    assert await shop.fetch_acks([("A2-5-alarm", "")]) == []
+    assert await lab.channel("another").fetch_acks(asked) == []
 
 
 async def test_long_texts_in_any_alphabet_arrive_with_their_command(lab: Lab) -> None:
@@ -106,17 +104,17 @@ async def test_on_a_private_server_a_reader_can_only_acknowledge(lab: Lab) -> No
     assert [each["actions"][0].get("headers") for each in (alarm, by_password)] == [None, None]
     assert await server.press(alarm) == 403
     with pytest.raises(NotDelivered, match=r"let the button write .* HTTP 403"):
-        await shop.try_button()
+        await shop.probe_ack_button()
     with pytest.raises(NotDelivered, match=r"let Flightmode read .* HTTP 403"):
-        await shop.answers(asked)
+        await shop.fetch_acks(asked)
     await server.command("access", "everyone", "shop-answers", "write-only")
     await server.command("access", "jo", "shop-answers", "read-only")
-    await shop.try_button()
+    await shop.probe_ack_button()
     assert await server.press(alarm) == 200
-    assert await shop.answers(asked) == [ALARM.question]
+    assert await shop.fetch_acks(asked) == [ALARM.question]
     with pytest.raises(NotDelivered, match="HTTP 403"):
-        await shop.poll(["shop-answers", "other-answers"])
-    assert await shop.token_ends_wall_s() == pytest.approx(time() + 2 * 86400, abs=600)
+        await shop.poll_acks(["shop-answers", "other-answers"])
+    assert await shop.fetch_token_expiry() == pytest.approx(time() + 2 * 86400, abs=600)
 
 
 async def test_the_button_of_the_previous_release_is_still_heard(lab: Lab) -> None:
@@ -130,21 +128,21 @@ async def test_the_button_of_the_previous_release_is_still_heard(lab: Lab) -> No
         "body": ALARM.question,
     }
     assert await lab.server.press({"actions": [button]}) == 200
-    assert await lab.channel("shop", token).answers([(ALARM.question, "")]) == [ALARM.question]
+    assert await lab.channel("shop", token).fetch_acks([(ALARM.question, "")]) == [ALARM.question]
 
 
 async def test_one_request_fetches_the_answers_of_two_people(lab: Lab) -> None:
     server, names, now_s = await lab.start(), {"jo": "Jo", "anna": "Anna"}, time()
     channels = {each: (lab.channel(each),) for each in names}
-    delivery = Delivery("shop", Plan(tuple(names), 30), names, channels, UTC, (8, 0))
-    signals = [Signal("FM602", each, Level.ALARM, "Trouble.", each, "x") for each in "ab"]
-    books = [noted(Book(), signals, now_s)]
+    delivery = AlertDelivery("shop", EscalationPlan(tuple(names), 30), names, channels, UTC, (8, 0))
+    signals = [AlertSignal("FM602", each, AlertLevel.ALARM, "Trouble.", each, "x") for each in "ab"]
+    books = [apply_signals(AlertBook(), signals, now_s)]
 
     async def round_at(wall_s: float) -> None:
-        async def save(book: Book) -> None:
+        async def save(book: AlertBook) -> None:
             books.append(book)
 
-        await delivery.send(books[-1], lambda: wall_s, save)
+        await delivery.send_due_messages(books[-1], lambda: wall_s, save)
 
     await round_at(now_s)
     await round_at(now_s + 31)
@@ -173,7 +171,7 @@ async def test_the_daily_limit_is_told_from_the_limit_of_requests(lab: Lab) -> N
 
 # ------------------------------------------------------------------------- the model
 
-Exchange = Callable[..., Awaitable[Reply]]
+Exchange = Callable[..., Awaitable[ProviderReply]]
 
 
 async def code_of(exchange: Exchange, length: int | None) -> int:
@@ -182,9 +180,7 @@ async def code_of(exchange: Exchange, length: int | None) -> int:
     if length is None:
         reply = await exchange("GET", "/a,b/json", **options)
     else:
-        reply = await exchange(
-            "POST", "/", data=json.dumps({"topic": "c", "message": "x" * length})
-        )
+        reply = await exchange("POST", "/", data=json.dumps({"topic": "c", "message": "x" * length}))
     return 0 if reply.status == 200 else int(json.loads(reply.body)["code"])
 
 
@@ -192,8 +188,8 @@ async def test_the_model_answers_as_the_server_does(lab: Lab) -> None:
     """Polls and messages share the requests, only messages count for the day, refusals count."""
     server = await lab.start(visitor_message_daily_limit=20, visitor_request_limit_replenish="1h")
     model, script = NtfyModel(daily=20), [4095, 4096, *[1, None] * 35]
-    async with Web("ntfy", server.url) as web:
-        real = [await code_of(web._exchange, each) for each in script]
+    async with ProviderHttpClient("ntfy", server.url) as web:
+        real = [await code_of(web._send_request, each) for each in script]
     assert real == [await code_of(model.exchange, each) for each in script]
     assert set(real) == {0, TOO_LONG, DAILY_LIMIT, TOO_MANY}
 
@@ -202,11 +198,11 @@ async def test_the_model_answers_as_the_server_does(lab: Lab) -> None:
 async def test_the_model_has_the_server_s_default_rate(lab: Lab) -> None:
     """Refused requests don't delay the next free one."""
     server, model = await lab.start(), NtfyModel()
-    async with Web("ntfy", server.url) as web:
+    async with ProviderHttpClient("ntfy", server.url) as web:
         began_s = monotonic()
-        codes = [await code_of(web._exchange, None) for _ in range(model.burst + 1)]
+        codes = [await code_of(web._send_request, None) for _ in range(model.burst + 1)]
         assert codes == [0] * model.burst + [TOO_MANY]
-        await until(lambda: code_of(web._exchange, None), "a request is free", equals=0)
+        await until(lambda: code_of(web._send_request, None), "a request is free", equals=0)
         assert monotonic() - began_s == pytest.approx(model.replenish_s, abs=0.7)
 
 
@@ -217,4 +213,4 @@ async def test_a_probe_tries_the_credentials_and_publishes_nothing(lab: Lab) -> 
         await lab.channel("shop", "tk_" + "a" * 29).probe()
     await lab.server.command("access", "jo", "shop-answers", "read-only")
     await (shop := lab.channel("shop", token)).probe()
-    assert await shop.poll(["shop", "shop-answers"]) == frozenset()
+    assert await shop.poll_acks(["shop", "shop-answers"]) == frozenset()

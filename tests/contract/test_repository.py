@@ -16,24 +16,18 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
-from flightmode.daemon.proof_duty import StorageProof
-from flightmode.errors import (
-    ArchiveError,
-    ArchiveRefused,
-    ArchiveTaken,
-    ArchiveUnreachable,
-    StoredDiffers,
-)
-from flightmode.model.archive import BackupKind, Branch, Cause, Gap, Lineage, Segment
+from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.daemon.service_proof_duty import StorageProof
+from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveTaken, ArchiveUnreachable, StoredFileDiffers
+from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, BackupKind, Lineage, LineageBranch, WalSegment
+from flightmode.model.backup_protection import StorageProtection
 from flightmode.model.lsn import Lsn
-from flightmode.model.protection import Protection
-from flightmode.model.server import Role
-from flightmode.model.timeline import History, Switch, file_name
-from flightmode.postgres.wal.retention import Archiving
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch, history_file_name
+from flightmode.postgres.wal.retention import LocalWal
 from flightmode.repository import lineage_file
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.port import Archive
+from flightmode.repository.port import BackupArchive
 from flightmode.repository.settings import KEY, PASSPHRASE, ArchiveConfig
 from flightmode.repository.upload import upload
 from simulator.memory.repository import MemoryArchive, MemoryRepository
@@ -54,15 +48,15 @@ class Scene:
 
     machine: Machine
     primary: Node
-    archive: Archive
+    archive: BackupArchive
     config: ArchiveConfig
     memory: MemoryRepository | None
 
-    async def other(self) -> Archive:
+    async def other(self) -> BackupArchive:
         """Return the same repository, as another cluster with the same name would use it."""
-        node = self.machine.node("lhr")
+        node = self.machine.resolve_node("lhr")
         await node.server.initdb()
-        await node.start(Role.PRIMARY)
+        await node.start(PostgresRole.PRIMARY)
         if self.memory is not None:
             return MemoryArchive(self.memory, "2", node.config.data_dir, time.time)
         theirs = replace(
@@ -102,9 +96,9 @@ class Scene:
     async def back_up(self, kind: BackupKind) -> str:
         """Store a segment, take a backup after it, and return the name of that segment."""
         name = await self.switched()
-        await self.archive.push(self.primary.config.data_dir / "pg_wal" / name)
+        await self.archive.push_segment(self.primary.config.data_dir / "pg_wal" / name)
         if self.memory is not None:
-            written = await Archiving(self.primary.config).written()
+            written = await LocalWal(self.primary.config).read_wal_position()
             assert written is not None
             self.memory.segment_bytes = written.segment_bytes
             data_dir, at = self.primary.config.data_dir, written.position
@@ -143,7 +137,7 @@ def sftp() -> Iterator[SftpServer]:
 async def scene(request: pytest.FixtureRequest) -> AsyncIterator[Scene]:
     need("15")
     async with Machine("15") as machine:
-        place = Backup(kind=Kind.DIRECTORY, path=str(machine.base / "repository"))
+        place = Backup(kind=BackupStorageKind.DIRECTORY, path=str(machine.base / "repository"))
         (machine.base / "repository").mkdir()
         machine._own(machine.base / "repository")
         if request.param == "s3":
@@ -169,7 +163,7 @@ async def scene(request: pytest.FixtureRequest) -> AsyncIterator[Scene]:
             gid=primary.config.gid,
         )
         memory = MemoryRepository() if request.param == "memory" else None
-        archive: Archive = PgBackRest(config)
+        archive: BackupArchive = PgBackRest(config)
         if memory is not None:
             archive = MemoryArchive(memory, "1", primary.config.data_dir, time.time)
         yield Scene(machine, primary, archive, config, memory)
@@ -186,33 +180,33 @@ async def test_a_node_proves_the_storage_with_its_own_secrets(scene: Scene) -> N
     await prove(scene.config)
     await scene.archive.prepare()
     await prove(scene.config)
-    assert await PgBackRest(scene.config).stanzas() == ["main"]
+    assert await PgBackRest(scene.config).list_stanzas() == ["main"]
     with pytest.raises(ArchiveRefused, match="a different passphrase"):
         await prove(replace(scene.config, secrets={**scene.config.secrets, PASSPHRASE: "lost"}))
-    if scene.config.place.kind is Kind.DIRECTORY:
+    if scene.config.place.kind is BackupStorageKind.DIRECTORY:
         (scene.machine.base / "repository").chmod(0o500)
         with pytest.raises(ArchiveRefused, match="Permission denied"):
             await prove(scene.config)
 
 
 async def test_an_empty_repository_has_nothing_and_says_so(scene: Scene) -> None:
-    assert (await scene.archive.contents()).backups == ()
-    assert await scene.archive.segments() == {}
-    assert await scene.archive.lineage() is None
+    assert (await scene.archive.read_contents()).usable_backups == ()
+    assert await scene.archive.list_segments() == {}
+    assert await scene.archive.read_lineage() is None
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("scene", ["directory", "s3", "sftp"], indirect=True)
 async def test_pgbackrest_reads_what_was_written_without_it(scene: Scene) -> None:
-    lineage = Lineage((Branch(History(1)),))
+    lineage = Lineage((LineageBranch(TimelineHistory(1)),))
     for text in ("an earlier record", lineage_file.dump(lineage)):
         await upload(scene.config, "lineage/main/00000001.json", text.encode(), 60)
-    assert await scene.archive.lineage() == lineage
+    assert await scene.archive.read_lineage() == lineage
 
 
 async def test_the_storage_is_tried_out_and_nothing_is_left_there(scene: Scene) -> None:
-    assert (await scene.archive.try_out()).deletes
-    if scene.config.place.kind is Kind.DIRECTORY:
+    assert (await scene.archive.check_read_write()).deletes
+    if scene.config.place.kind is BackupStorageKind.DIRECTORY:
         assert list((scene.machine.base / "repository").iterdir()) == []
     await scene.archive.prepare()
 
@@ -226,10 +220,10 @@ async def test_whether_a_bucket_keeps_versions_is_asked(scene: Scene) -> None:
     """
     with ObjectStorage() as storage:
         archive = PgBackRest(replace(scene.config, place=storage.section()))
-        assert (await archive.try_out()).protection == Protection(keeps_versions=False)
+        assert (await archive.check_read_write()).protection == StorageProtection(keeps_versions=False)
         storage.keep_versions(True)
         try:
-            assert (await archive.try_protection(None)).keeps_versions is True
+            assert (await archive.check_delete_protection(None)).keeps_versions is True
         finally:
             storage.keep_versions(False)
 
@@ -253,62 +247,68 @@ async def test_a_stored_segment_can_be_fetched_also_while_the_server_is_down(sce
     await scene.archive.prepare()
     name = await scene.switched()
     path = scene.primary.config.data_dir / "pg_wal" / name
-    await scene.archive.push(path)
+    await scene.archive.push_segment(path)
     await scene.primary.stop()
-    room, checksum = scene.room("fetched"), (await scene.archive.segments())[name].checksum
-    await scene.archive.fetch(name, room / name, checksum)
+    room, checksum = scene.room("fetched"), (await scene.archive.list_segments())[name].checksum
+    await scene.archive.fetch_segment(name, room / name, checksum)
     assert (room / name).read_bytes() == path.read_bytes()
     with pytest.raises(ArchiveError):
-        await scene.archive.fetch(f"{name[:-1]}F", room / "never stored")
+        await scene.archive.fetch_segment(f"{name[:-1]}F", room / "never stored")
     with pytest.raises(ArchiveError, match="does not match its checksum"):
-        await scene.archive.fetch(name, room / "other", "0" * 40)
+        await scene.archive.fetch_segment(name, room / "other", "0" * 40)
     assert [each.name for each in room.iterdir()] == [name]
     if scene.memory is not None:
         scene.memory.corrupt[name] = b"damaged"
-    elif scene.config.place.kind is Kind.DIRECTORY:
+    elif scene.config.place.kind is BackupStorageKind.DIRECTORY:
         _flip(scene.stored(f"archive/main/*/*/{name}-*"), 1000)
     else:
         return
-    assert (await scene.archive.segments())[name].checksum == checksum, "no listing shows damage"
+    assert (await scene.archive.list_segments())[name].checksum == checksum, "no listing shows damage"
     with pytest.raises(ArchiveError):
-        await scene.archive.fetch(name, room / "damaged", checksum)
+        await scene.archive.fetch_segment(name, room / "damaged", checksum)
 
 
 async def test_another_content_under_a_known_name_is_refused(scene: Scene) -> None:
     await scene.archive.prepare()
     name = await scene.switched()
     path = scene.primary.config.data_dir / "pg_wal" / name
-    await scene.archive.push(path)
-    before = await scene.archive.segments()
-    with pytest.raises(StoredDiffers):
-        await scene.archive.push(scene.file(name, path.read_bytes()[:-1] + b"x"))
-    assert await scene.archive.segments() == before
+    await scene.archive.push_segment(path)
+    before = await scene.archive.list_segments()
+    with pytest.raises(StoredFileDiffers):
+        await scene.archive.push_segment(scene.file(name, path.read_bytes()[:-1] + b"x"))
+    assert await scene.archive.list_segments() == before
 
 
 async def test_histories_and_the_newest_lineage_are_read_back(scene: Scene) -> None:
     await scene.archive.prepare()
-    await scene.archive.push(scene.primary.config.data_dir / "pg_wal" / await scene.switched())
+    await scene.archive.push_segment(scene.primary.config.data_dir / "pg_wal" / await scene.switched())
     text = "1\t0/5000000\tno recovery target specified\n"
-    await scene.archive.push(scene.file(file_name(3), text.encode()))
-    assert await scene.archive.history(3) == text
-    assert (await scene.archive.segments())[file_name(3)].checksum is None
+    await scene.archive.push_segment(scene.file(history_file_name(3), text.encode()))
+    assert await scene.archive.read_timeline_history(3) == text
+    assert (await scene.archive.list_segments())[history_file_name(3)].checksum is None
     with pytest.raises(ArchiveError):
-        await scene.archive.history(2)
+        await scene.archive.read_timeline_history(2)
     other = text.replace("5", "6")
-    await scene.archive.push(scene.file(file_name(3), other.encode()))
-    assert await scene.archive.history(3) == other, "only segments are safe from being replaced"
+    await scene.archive.push_segment(scene.file(history_file_name(3), other.encode()))
+    assert await scene.archive.read_timeline_history(3) == other, "only segments are safe from being replaced"
 
-    first, fork = Lineage((Branch(History(1)),)), Lsn.parse("0/5000000")
-    gap = Gap(Lsn(1 << 24), Lsn(2 << 24), 7.25, Cause.DAMAGED, 8.5)
-    second = Lineage((*first.branches, Branch(History(3, (Switch(1, fork),)), 9.5, gaps=(gap,))), 3)
-    await scene.archive.record(replace(second, highest=9))
-    await scene.archive.record(second)
-    await scene.archive.record(first)
-    assert await scene.archive.lineage() == second, "a replaced leader can't undo the newer record"
-    if scene.config.place.kind is Kind.DIRECTORY and scene.memory is None:
+    first, fork = Lineage((LineageBranch(TimelineHistory(1)),)), Lsn.parse("0/5000000")
+    gap = ArchiveGap(Lsn(1 << 24), Lsn(2 << 24), 7.25, ArchiveGapCause.DAMAGED, 8.5)
+    second = Lineage(
+        (
+            *first.branches,
+            LineageBranch(TimelineHistory(3, (TimelineSwitch(1, fork),)), 9.5, gaps=(gap,)),
+        ),
+        3,
+    )
+    await scene.archive.store_lineage(replace(second, highest=9))
+    await scene.archive.store_lineage(second)
+    await scene.archive.store_lineage(first)
+    assert await scene.archive.read_lineage() == second, "a replaced leader can't undo the newer record"
+    if scene.config.place.kind is BackupStorageKind.DIRECTORY and scene.memory is None:
         # The model has no damaged records, because they count as missing ones.
         _flip(scene.stored("lineage/main/00000003.json"), -5)
-        assert await scene.archive.lineage() == first
+        assert await scene.archive.read_lineage() == first
 
 
 async def test_a_backup_is_restored_into_an_empty_directory(scene: Scene) -> None:
@@ -316,15 +316,15 @@ async def test_a_backup_is_restored_into_an_empty_directory(scene: Scene) -> Non
     await scene.archive.prepare()
     await scene.archive.back_up(BackupKind.INCREMENTAL)
     await scene.archive.back_up(BackupKind.INCREMENTAL)
-    before = await scene.archive.size()
-    await scene.archive.push(scene.primary.config.data_dir / "pg_wal" / await scene.switched())
-    assert await scene.archive.size() > before > 0
-    first, second = (await scene.archive.contents()).backups
+    before = await scene.archive.total_bytes()
+    await scene.archive.push_segment(scene.primary.config.data_dir / "pg_wal" / await scene.switched())
+    assert await scene.archive.total_bytes() > before > 0
+    first, second = (await scene.archive.read_contents()).usable_backups
     assert (first.kind, second.kind) == (BackupKind.FULL, BackupKind.INCREMENTAL)
-    assert second.full == first.label
+    assert second.full_backup_label == first.label
     assert before_s - 1 <= first.ended_wall_s <= second.ended_wall_s <= time.time() + 1
     with pytest.raises(ArchiveError):
-        await scene.archive.expire([first.label])
+        await scene.archive.expire_backups([first.label])
     into = scene.room("restored")
     with pytest.raises(ArchiveError):
         await scene.archive.restore(into, "20200101-000000F")
@@ -332,20 +332,18 @@ async def test_a_backup_is_restored_into_an_empty_directory(scene: Scene) -> Non
     assert (into / "PG_VERSION").read_text().strip() == "15"
 
 
-@pytest.mark.parametrize(
-    "scene", ["memory", pytest.param("directory", marks=pytest.mark.slow)], indirect=True
-)
+@pytest.mark.parametrize("scene", ["memory", pytest.param("directory", marks=pytest.mark.slow)], indirect=True)
 async def test_a_backup_that_lacks_a_file_is_listed_and_fails_to_restore(scene: Scene) -> None:
     """pgBackRest tries for half a minute before it gives up."""
     await scene.archive.prepare()
     await scene.archive.back_up(BackupKind.FULL)
     await scene.archive.back_up(BackupKind.INCREMENTAL)
-    first, second = (await scene.archive.contents()).backups
+    first, second = (await scene.archive.read_contents()).usable_backups
     if scene.memory is not None:
         scene.memory.unreadable.add(first.label)
     else:
         scene.stored(f"backup/main/{first.label}/bundle/1").unlink()
-    assert (await scene.archive.contents()).backups == (first, second), "no listing shows damage"
+    assert (await scene.archive.read_contents()).usable_backups == (first, second), "no listing shows damage"
     with pytest.raises(ArchiveError):
         await scene.archive.restore(scene.room("damaged"), second.label)
 
@@ -363,21 +361,26 @@ async def test_a_damaged_backup_is_flagged_and_only_named_backups_expire(scene: 
     else:
         scene.memory.damaged = True
     between = await scene.back_up(BackupKind.FULL)
-    await scene.archive.push(scene.file(file_name(2), b"1\t0/1000000\tswitch\n"))
+    await scene.archive.push_segment(scene.file(history_file_name(2), b"1\t0/1000000\tswitch\n"))
     # A later timeline may begin at a lower LSN.  pgBackRest only compares names.
     content = (scene.primary.config.data_dir / "pg_wal" / await scene.switched()).read_bytes()
-    later = Segment(2, 1).name(len(content))
-    await scene.archive.push(scene.file(later, content))
-    assert set(await scene.archive.segments()) == {unneeded, between, later, file_name(2)}
+    later = WalSegment(2, 1).file_name(len(content))
+    await scene.archive.push_segment(scene.file(later, content))
+    assert set(await scene.archive.list_segments()) == {
+        unneeded,
+        between,
+        later,
+        history_file_name(2),
+    }
 
-    await scene.archive.expire([])
-    contents = await scene.archive.contents()
+    await scene.archive.expire_backups([])
+    contents = await scene.archive.read_contents()
     good, damaged = contents.complete
-    assert (good.damaged, damaged.damaged, contents.backups) == (False, True, (good,))
-    assert set(await scene.archive.segments()) == {between, later, file_name(2)}
-    await scene.archive.expire([good.label])
-    assert (await scene.archive.contents()).complete == (damaged,)
-    assert set(await scene.archive.segments()) == {later, file_name(2)}
+    assert (good.damaged, damaged.damaged, contents.usable_backups) == (False, True, (good,))
+    assert set(await scene.archive.list_segments()) == {between, later, history_file_name(2)}
+    await scene.archive.expire_backups([good.label])
+    assert (await scene.archive.read_contents()).complete == (damaged,)
+    assert set(await scene.archive.list_segments()) == {later, history_file_name(2)}
 
 
 @pytest.mark.parametrize("scene", ["directory"], indirect=True)
@@ -387,22 +390,22 @@ async def test_a_backup_waits_for_a_spread_checkpoint_until_it_is_hurried(scene:
 
     Each changed page takes a tenth of a second, so these would take minutes.
     """
-    server = Archiving(scene.primary.config)
+    server = LocalWal(scene.primary.config)
     await scene.archive.prepare()
     await scene.primary.sql("CREATE TABLE changed (id int) WITH (fillfactor = 10)")
     await scene.primary.sql("INSERT INTO changed SELECT generate_series(1, 30000)")
     await scene.primary.sql("ALTER ROLE postgres SET statement_timeout = 1")
-    written = await server.written()
+    written = await server.read_wal_position()
     assert written is not None
     assert written.checkpoint_s == 300
     async with asyncio.TaskGroup() as group:
         group.create_task(scene.archive.back_up(BackupKind.FULL, 600))
-        await until(server.backup_waits, "the backup to wait", 60)
+        await until(server.is_backup_waiting, "the backup to wait", 60)
         # Until the checkpointer has begun, it would merge both requests into one fast checkpoint.
         spread = "checkpoint starting: force wait"
         await until(scene.primary.log.read_text, spread, holds=lambda log: spread in log)
         await server.checkpoint()
-    assert len((await scene.archive.contents()).backups) == 1
+    assert len((await scene.archive.read_contents()).usable_backups) == 1
 
 
 async def test_another_cluster_of_the_same_name_is_refused(scene: Scene) -> None:
@@ -415,23 +418,21 @@ async def test_another_cluster_of_the_same_name_is_refused(scene: Scene) -> None
 
 @pytest.mark.slow
 @pytest.mark.parametrize("scene", ["s3"], indirect=True)
-async def test_a_storage_that_hangs_and_one_that_refuses_are_told_apart(
-    scene: Scene, storage: ObjectStorage
-) -> None:
+async def test_a_storage_that_hangs_and_one_that_refuses_are_told_apart(scene: Scene, storage: ObjectStorage) -> None:
     await scene.archive.prepare()
     path = scene.primary.config.data_dir / "pg_wal" / await scene.switched()
     storage.freeze()
     try:
         with pytest.raises(ArchiveUnreachable, match="within 2 s"):
-            await PgBackRest(scene.config, answer_s=2).push(path)
+            await PgBackRest(scene.config, answer_s=2).push_segment(path)
     finally:
         storage.thaw()
     wrong_key = {**scene.config.secrets, KEY: "open"}
     with pytest.raises(ArchiveRefused, match="SignatureDoesNotMatch"):
-        await PgBackRest(replace(scene.config, secrets=wrong_key)).push(path)
+        await PgBackRest(replace(scene.config, secrets=wrong_key)).push_segment(path)
     other_words = {**scene.config.secrets, PASSPHRASE: "lost"}
     with pytest.raises(ArchiveRefused, match="a different passphrase"):
-        await PgBackRest(replace(scene.config, secrets=other_words)).contents()
+        await PgBackRest(replace(scene.config, secrets=other_words)).read_contents()
     no_bucket = scene.config.place.model_copy(update={"bucket": "nowhere"})
     with pytest.raises(ArchiveRefused, match="NoSuchBucket"):
         await PgBackRest(replace(scene.config, place=no_bucket)).prepare()
@@ -443,7 +444,12 @@ async def test_a_pgbackrest_without_sftp_is_told_apart_from_a_server_that_is_awa
     scene: Scene,
 ) -> None:
     """Debian 12's pgBackRest lacks SFTP.  `flightmode check` shows this message."""
-    where = {"kind": Kind.SFTP, "host": "localhost", "user": "u", "host_fingerprint": "0" * 64}
+    where = {
+        "kind": BackupStorageKind.SFTP,
+        "host": "localhost",
+        "user": "u",
+        "host_fingerprint": "0" * 64,
+    }
     place = scene.config.place.model_copy(update=where)
     with pytest.raises(ArchiveError, match="support SFTP: upgrade the database nodes to Debian"):
-        await PgBackRest(replace(scene.config, place=place)).contents()
+        await PgBackRest(replace(scene.config, place=place)).read_contents()

@@ -10,9 +10,9 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from flightmode.alert.book import Book
-from flightmode.alert.from_status import signals_of
-from flightmode.alert.offline import OfflineBook
+from flightmode.alert.alert_book import AlertBook
+from flightmode.alert.offline_merge import OfflineBook
+from flightmode.alert.status_signals import signals_from_status
 from flightmode.api.routes import status as api
 from flightmode.model.status import Status, StatusFinding, StatusNode, StatusTerm
 from flightmode.steward.alerts.status_client import ApiStatusClient
@@ -40,10 +40,7 @@ async def status_from(**bodies: object) -> Status | None:
 
 async def believed(**age_s: float | None) -> str | None:
     found = await status_from(
-        **{
-            name: None if age is None else {"node": name, "age_s": age, "findings": []}
-            for name, age in age_s.items()
-        }
+        **{name: None if age is None else {"node": name, "age_s": age, "findings": []} for name, age in age_s.items()}
     )
     return None if found is None else found.node
 
@@ -59,14 +56,14 @@ async def test_the_answer_of_a_released_version_is_read(commit: str, findings: o
     assert found is not None
     assert (found.writes, found.store_reachable, found.findings) == ("ams", True, findings)
     assert [each.name for each in found.nodes if each.heard] == ["ams", "fra", "wit"]
-    assert signals_of(found) == ()
+    assert signals_from_status(found) == ()
 
 
 async def test_keys_and_levels_of_a_newer_version_stop_no_alert() -> None:
     finding = {"code": "FM000", "level": "worse", "what": "it is new", "since_wall_s": 1.0}
     found = await status_from(ams={**released("67b7881a"), "new": [], "findings": [finding]})
     assert found is not None
-    assert [(each.code, each.cause) for each in signals_of(found)] == [("FM000", "it is new")]
+    assert [(each.code, each.cause) for each in signals_from_status(found)] == [("FM000", "it is new")]
 
 
 @pytest.mark.parametrize("own", [released("eba9a44"), {}, {"age_s": 0.1, "findings": "none"}])
@@ -85,7 +82,7 @@ async def test_a_node_that_says_too_little_is_passed_over(own: dict[str, Any]) -
         (StatusTerm, api.StateStatus),
     ],
 )
-def test_the_api_has_each_key_that_the_rules_read(read: type, answered: type[api.Answer]) -> None:
+def test_the_api_has_each_key_that_the_rules_read(read: type, answered: type[api.ApiAnswer]) -> None:
     """A misspelled field would silently keep its default."""
     assert {each.name for each in fields(read)} <= answered.model_fields.keys()
 
@@ -118,16 +115,14 @@ async def test_a_node_speaks_if_its_steward_can(health: dict[str, object], speak
     app.router.add_get("/health", answer)
     async with TestServer(app) as server:
         url = str(server.make_url("")).rstrip("/")
-        looking = ApiStatusClient(
-            "ams", {"ams": url, "fra": url + "1"}, ssl.create_default_context()
-        )
+        looking = ApiStatusClient("ams", {"ams": url, "fra": url + "1"}, ssl.create_default_context())
         assert await looking.is_sending("ams") is speaks
         assert not await looking.is_sending("fra")
 
 
 async def test_what_people_were_told_is_asked_of_each_node_that_has_it() -> None:
     """A node of an older version has no alert book to give.  Neither has one that is down."""
-    said = OfflineBook("ams", 7.0, Book(next_id=3))
+    said = OfflineBook("ams", 7.0, AlertBook(next_id=3))
 
     async def copy(_: web.Request) -> web.Response:
         return web.Response(body=codec.dump(said), content_type="application/json")
@@ -142,7 +137,7 @@ async def test_what_people_were_told_is_asked_of_each_node_that_has_it() -> None
         url = str(server.make_url("")).rstrip("/")
         urls = {name: f"{url}/{name}" for name in ("ams", "fra", "wit")}
         looking = ApiStatusClient("wit", urls, ssl.create_default_context())
-        assert await looking.told(["ams", "fra", "wit"]) == [said]
+        assert await looking.fetch_alert_books(["ams", "fra", "wit"]) == [said]
 
 
 async def test_the_changes_of_the_primary_are_a_list() -> None:

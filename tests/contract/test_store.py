@@ -11,7 +11,7 @@ import pytest_asyncio
 
 from flightmode.errors import StoreUnknown
 from flightmode.store.etcd import EtcdStore
-from flightmode.store.port import MAX_OPS, Change, Compare, Delete, Put, Store
+from flightmode.store.port import MAX_OPS, Compare, Delete, Put, Store, StoreChange
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
 from tests.wait import WAIT_S
@@ -37,9 +37,7 @@ class World:
             store = MemoryStore(self._backend)
         else:
             etcd = self._backend
-            store = EtcdStore(
-                etcd.endpoints(), etcd.client_tls(), clock=time.monotonic, deadline_s=PATIENCE_S
-            )
+            store = EtcdStore(etcd.endpoints(), etcd.client_tls(), clock=time.monotonic, deadline_s=PATIENCE_S)
         self.clients.append(store)
         return store
 
@@ -68,9 +66,7 @@ def etcd() -> Iterator[EtcdCluster]:
         asyncio.run(cluster.close())
 
 
-@pytest.fixture(
-    params=["memory", pytest.param("etcd", marks=pytest.mark.skipif(not ETCD, reason="no etcd"))]
-)
+@pytest.fixture(params=["memory", pytest.param("etcd", marks=pytest.mark.skipif(not ETCD, reason="no etcd"))])
 def backend(request: pytest.FixtureRequest) -> MemoryCluster | EtcdCluster:
     if request.param == "memory":
         return MemoryCluster()
@@ -86,9 +82,9 @@ async def world(backend: MemoryCluster | EtcdCluster) -> AsyncIterator[World]:
         await client.close()
 
 
-async def take(stream: AsyncIterator[tuple[Change, ...]], count: int) -> list[Change]:
+async def take(stream: AsyncIterator[tuple[StoreChange, ...]], count: int) -> list[StoreChange]:
     """Wait for the next `count` changes, and return them."""
-    found: list[Change] = []
+    found: list[StoreChange] = []
     async with asyncio.timeout(WAIT_S):
         while len(found) < count:
             found += await anext(stream)
@@ -126,9 +122,7 @@ async def test_a_client_reads_what_another_one_wrote(world: World) -> None:
     assert snapshot.revision == revision
 
 
-@pytest.mark.parametrize(
-    "name", ["ä/ö", "日本/語", "🛫", "a b\n\t\"'\\", "\x01\x7f", "ÿ", "\U0010ffff"]
-)
+@pytest.mark.parametrize("name", ["ä/ö", "日本/語", "🛫", "a b\n\t\"'\\", "\x01\x7f", "ÿ", "\U0010ffff"])
 async def test_unicode_keys_and_their_prefixes_work(world: World, name: str) -> None:
     store = world.client()
     await world.set(store, name, name.encode())
@@ -151,7 +145,7 @@ async def test_values_are_any_bytes_up_to_a_megabyte(world: World, value: bytes)
     start = await world.set(store, "k", value)
     assert (await store.read(world.prefix)).entries[world.key("k")].value == value
     (change,) = await take(store.watch(world.prefix, start), 1)
-    assert change == Change(world.key("k"), value, start)
+    assert change == StoreChange(world.key("k"), value, start)
 
 
 # ------------------------------------------------------------------- writing
@@ -277,11 +271,11 @@ async def test_a_watch_tells_past_and_coming_changes_in_order(world: World) -> N
     second = await world.set(store, "b", b"2")
     stream = store.watch(world.prefix, first)
     assert await take(stream, 2) == [
-        Change(world.key("a"), b"1", first),
-        Change(world.key("b"), b"2", second),
+        StoreChange(world.key("a"), b"1", first),
+        StoreChange(world.key("b"), b"2", second),
     ]
     deleted = (await other.commit((), (Delete(world.key("a")),))).revision
-    assert await take(stream, 1) == [Change(world.key("a"), None, deleted)]
+    assert await take(stream, 1) == [StoreChange(world.key("a"), None, deleted)]
 
 
 async def test_a_watch_ignores_keys_outside_of_its_prefix(world: World) -> None:
@@ -289,9 +283,7 @@ async def test_a_watch_ignores_keys_outside_of_its_prefix(world: World) -> None:
     start = await world.set(store, "b")
     for name in ("a/1", "b0", "b/1", "c"):
         last = await world.set(store, name)
-    assert await take(store.watch(world.key("b/"), start), 1) == [
-        Change(world.key("b/1"), b"x", last - 1)
-    ]
+    assert await take(store.watch(world.key("b/"), start), 1) == [StoreChange(world.key("b/1"), b"x", last - 1)]
 
 
 async def test_a_watch_tells_one_transactions_changes_together(world: World) -> None:
@@ -311,7 +303,7 @@ async def test_a_watch_from_the_next_revision_tells_only_what_is_new(world: Worl
     waiting = asyncio.ensure_future(anext(stream))
     new = await world.set(store, "k", b"new")
     async with asyncio.timeout(WAIT_S):
-        assert await waiting == (Change(world.key("k"), b"new", new),)
+        assert await waiting == (StoreChange(world.key("k"), b"new", new),)
 
 
 async def test_watches_from_every_revision_replay_the_rest_of_the_history(world: World) -> None:
@@ -334,7 +326,7 @@ async def test_a_watch_that_a_compaction_passed_by_says_read_again_and_goes_on(
     found = await take(stream, 3)
     assert [change.mod_revision for change in found] == revisions[3:]
     later = await world.set(store, "k", b"later")
-    assert await take(stream, 1) == [Change(world.key("k"), b"later", later)]
+    assert await take(stream, 1) == [StoreChange(world.key("k"), b"later", later)]
 
 
 async def test_a_compaction_behind_a_watch_does_not_disturb_it(world: World) -> None:
@@ -344,7 +336,7 @@ async def test_a_compaction_behind_a_watch_does_not_disturb_it(world: World) -> 
     await take(stream, 3)
     await world.compact(revisions[2])
     later = await world.set(store, "k", b"later")
-    assert await take(stream, 1) == [Change(world.key("k"), b"later", later)]
+    assert await take(stream, 1) == [StoreChange(world.key("k"), b"later", later)]
 
 
 async def test_several_watches_of_one_client_each_tell_everything(world: World) -> None:

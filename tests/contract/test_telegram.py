@@ -6,13 +6,13 @@ import pytest
 from aiohttp import web
 
 from flightmode.errors import NotDelivered
-from flightmode.notify.addresses import channel
-from flightmode.notify.port import Note
-from flightmode.notify.several_targets import SeveralTargets
+from flightmode.notify.build_channels import build_channel
+from flightmode.notify.multi_target_channel import MultiTargetChannel
+from flightmode.notify.port import Notification
 from flightmode.notify.telegram import Telegram
 from tests.contract.notify_servers import NtfyServer, TelegramServer
 
-ALARM = Note("Nothing can be saved", "since 14:03", loud=True, question="A1-5-alarm")
+ALARM = Notification("Nothing can be saved", "since 14:03", loud=True, question="A1-5-alarm")
 ASKED = [(ALARM.question, "")]
 
 
@@ -29,10 +29,10 @@ async def test_two_clusters_on_one_bot_get_their_own_presses_and_change_nothing(
         bot.chatter(3)
         press_last(bot)
         for _ in range(2):
-            assert list(await shop.answers(ASKED)) == []
-        assert list(await blog.answers(ASKED)) == [ALARM.question]
+            assert list(await shop.fetch_acks(ASKED)) == []
+        assert list(await blog.fetch_acks(ASKED)) == [ALARM.question]
         bot.press(ALARM.question)
-        assert list(await shop.answers(ASKED)) == [ALARM.question], "an older release's button"
+        assert list(await shop.fetch_acks(ASKED)) == [ALARM.question], "an older release's button"
         await shop.close()
         await blog.close()
     assert len(bot.updates) == 5
@@ -43,13 +43,13 @@ async def test_a_bot_whose_presses_go_elsewhere_is_named_and_the_link_arrives_wh
     bot = TelegramServer()
     async with bot.serve() as url:
         telegram = Telegram("t", "77", url)
-        assert await telegram.button_problem() == ""
+        assert await telegram.find_button_problem() == ""
         bot.allowed_updates = ["message"]
-        assert "ignore presses" in await telegram.button_problem()
+        assert "ignore presses" in await telegram.find_button_problem()
         bot.webhook = "https://shop.example/hook"
-        assert "has a webhook" in await telegram.button_problem()
+        assert "has a webhook" in await telegram.find_button_problem()
         with pytest.raises(NotDelivered, match="has a webhook") as conflict:
-            await telegram.answers(ASKED)
+            await telegram.fetch_acks(ASKED)
         assert conflict.value.refused
         await telegram.send(replace(ALARM, body="🔥" * 3000, link="https://10.0.0.3:8008/x.y"))
         await telegram.close()
@@ -61,20 +61,20 @@ async def test_a_bot_whose_presses_go_elsewhere_is_named_and_the_link_arrives_wh
 async def test_each_target_gets_the_alarm_and_any_of_them_can_answer() -> None:
     bot = TelegramServer(refusals=[web.Response(status=400)])
     async with bot.serve() as url:
-        chats = SeveralTargets([Telegram("t", chat, url) for chat in ("1", "88:5", "@shop")])
+        chats = MultiTargetChannel([Telegram("t", chat, url) for chat in ("1", "88:5", "@shop")])
         asked = [(ALARM.question, await chats.send(ALARM))]
         sent = [(each["chat_id"], each.get("message_thread_id")) for each in bot.messages]
         assert sent == [("88", "5"), ("@shop", None)]
-        assert list(await chats.answers(asked)) == []
+        assert list(await chats.fetch_acks(asked)) == []
         press_last(bot)
-        assert list(await chats.answers(asked)) == [ALARM.question]
+        assert list(await chats.fetch_acks(asked)) == [ALARM.question]
         await chats.close()
 
 
 async def test_each_topic_of_ntfy_gets_the_alarm_and_all_answer_on_the_first() -> None:
     server = NtfyServer()
     async with server.serve() as url:
-        both = channel(url.replace("http://", "ntfy://jo:secret@") + "/shop/night")
+        both = build_channel(url.replace("http://", "ntfy://jo:secret@") + "/shop/night")
         await both.send(ALARM)
         await both.close()
     assert [each["topic"] for each in server.messages] == ["shop", "night"]

@@ -1,8 +1,8 @@
 """When keys and tokens of external services expire, according to ntfy or to flightmode.toml."""
 
-from flightmode.config import parse
-from flightmode.notify.tokens import tokens_of
-from flightmode.preflight.flight import Token
+from flightmode.config import parse_config
+from flightmode.health.preflight import ExpiringToken
+from flightmode.notify.token_expiry import list_expiring_tokens
 from tests.contract.notify_servers import NtfyServer
 from tests.unit.config.test_parsing import GOOD
 
@@ -14,9 +14,9 @@ DAY_S = 1_811_721_600.0
 """The start of 2027-05-31."""
 
 
-async def found(toml: str, *addresses: str) -> tuple[Token, ...]:
+async def found(toml: str, *addresses: str) -> tuple[ExpiringToken, ...]:
     people = f"\n{toml}" if "[people.jo]" in toml else f'\n{toml}\n[people.jo]\nname = "Jo"\n'
-    return await tokens_of(parse(GOOD + people), {"jo": addresses})
+    return await list_expiring_tokens(parse_config(GOOD + people), {"jo": addresses})
 
 
 async def test_who_has_no_token_that_could_end_is_asked_for_nothing() -> None:
@@ -30,7 +30,7 @@ async def test_ntfy_says_when_its_token_ends() -> None:
     async with ntfy.serve() as url:
         host = url.removeprefix("http://")
         told = await found("", f"ntfy://tk_a@{host}/shop", f"ntfy://tk_b@{host}/shop")
-        assert told == (Token(JO, ENDS_S), Token(JO, None))
+        assert told == (ExpiringToken(JO, ENDS_S), ExpiringToken(JO, None))
         (refused,) = await found("", f"ntfy://tk_old@{host}/shop")
     assert "HTTP 401" in refused.problem
     assert "people.jo.token_ends is not set" in refused.problem
@@ -38,6 +38,6 @@ async def test_ntfy_says_when_its_token_ends() -> None:
 
 async def test_what_the_owner_wrote_down_counts() -> None:
     person = '[people.jo]\nname = "Jo"\ntoken_ends = "2027-05-31"\n'
-    assert await found(person, "slack://a/b/c") == (Token(JO, DAY_S),)
-    assert await found(S3 + 'key_ends = "never"\n') == (Token(KEY, None),)
-    assert await found(S3) == (Token(KEY, None, "backup.key_ends is not set"),)
+    assert await found(person, "slack://a/b/c") == (ExpiringToken(JO, DAY_S),)
+    assert await found(S3 + 'key_ends = "never"\n') == (ExpiringToken(KEY, None),)
+    assert await found(S3) == (ExpiringToken(KEY, None, "backup.key_ends is not set"),)

@@ -12,17 +12,17 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from yarl import URL
 
-from flightmode.api.routes.traffic import SitesBody
-from flightmode.api.state.evidence import Inbox
-from flightmode.config import parse
-from flightmode.daemon.api import expected_of
-from flightmode.model.customers import SITES_PATH
-from flightmode.steward.duty import Where
-from flightmode.steward.monitors.websites import Websites
-from flightmode.steward.web_request import Page, ask, is_same_site
+from flightmode.api.routes.traffic_reports import SitesBody
+from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.config import parse_config
+from flightmode.daemon.api import expected_reporters
+from flightmode.model.customer_verdict import SITES_PATH
+from flightmode.steward.duty import DutyPlacement
+from flightmode.steward.monitors.websites import WebsiteMonitor
+from flightmode.steward.website_probe import MonitoredPage, is_same_site, probe_page
 from tests.contract.test_dependencies import closed_port
 from tests.unit.config.test_parsing import GOOD
-from tests.unit.preflight.test_customers import status
+from tests.unit.health.test_customers import status
 
 
 @dataclass
@@ -48,9 +48,7 @@ class Site:
                 return web.Response(body=page, content_type="text/html")
             case "/missing":
                 return web.Response(status=404)
-        return web.Response(
-            status=500 if self.fails() else 200, text="Café &amp; co", charset="latin-1"
-        )
+        return web.Response(status=500 if self.fails() else 200, text="Café &amp; co", charset="latin-1")
 
 
 @pytest.fixture
@@ -82,7 +80,7 @@ async def test_a_page_is_judged_as_a_customer_gets_it(
 ) -> None:
     url = site.url + path.replace("PORT", str(URL(site.url).port))
     async with aiohttp.ClientSession() as session:
-        found = await ask(session, Page(url, contains=contains))
+        found = await probe_page(session, MonitoredPage(url, contains=contains))
     assert (found.is_healthy, found.evidence) == (is_healthy, evidence)
 
 
@@ -100,19 +98,19 @@ def test_a_redirect_is_followed_only_within_the_site(then: str, is_same: bool) -
 
 
 async def test_secrets_of_the_url_reach_only_its_server(site: Site) -> None:
-    def secret(url: str) -> Page:
-        return Page(url.replace("//", "//jo:s3cret@", 1))
+    def secret(url: str) -> MonitoredPage:
+        return MonitoredPage(url.replace("//", "//jo:s3cret@", 1))
 
     other, app = Site(), web.Application()
     app.router.add_get("/", other.answer)
     async with aiohttp.ClientSession() as session, TestServer(app, host="127.0.0.1") as server:
-        assert (await ask(session, secret(f"{site.url}?to={site.url}"))).is_healthy
-        assert (await ask(session, secret(f"{site.url}?to={server.make_url('/')}"))).is_healthy
+        assert (await probe_page(session, secret(f"{site.url}?to={site.url}"))).is_healthy
+        assert (await probe_page(session, secret(f"{site.url}?to={server.make_url('/')}"))).is_healthy
         assert (len(site.logins), all(site.logins), other.logins) == (3, True, [None])
         with closed_port() as closed:
             urls = (closed, site.url.replace("http", "https"), "http://127.0.0.1:x/")
-            found = [await ask(session, secret(f"{url}?key=s3cret")) for url in urls]
-        found.append(await ask(session, secret(f"{site.url}hang"), 0.01))
+            found = [await probe_page(session, secret(f"{url}?key=s3cret")) for url in urls]
+        found.append(await probe_page(session, secret(f"{site.url}hang"), 0.01))
     assert [each.evidence for each in found] == [
         "the connection failed: Connection refused",
         "the TLS handshake failed",
@@ -124,24 +122,24 @@ async def test_secrets_of_the_url_reach_only_its_server(site: Site) -> None:
 async def hurt_at(site: Site, fails: Callable[[float], bool], seconds: int) -> list[int]:
     """Run three stewards and one node's verdict in virtual time.  Return when it was "hurt"."""
     now, hurt = [0], []
-    config = parse(f'{GOOD}\n[websites.shop]\nurl = "{site.url}"\n')
-    inbox = Inbox(lambda: now[0], expected_of(config))
+    config = parse_config(f'{GOOD}\n[websites.shop]\nurl = "{site.url}"\n')
+    inbox = ReportInbox(lambda: now[0], expected_reporters(config))
     site.fails = lambda: fails(now[0])
 
-    def steward(node: str) -> Websites:
+    def steward(node: str) -> WebsiteMonitor:
         async def tell(path: str, body: Mapping[str, Any]) -> None:
             assert path == SITES_PATH
-            inbox.hear_sites(node, SitesBody.model_validate(body).sites)
+            inbox.record_site_checks(node, SitesBody.model_validate(body).sites)
 
-        return Websites({"shop": Page(site.url)}, tell, lambda: now[0])
+        return WebsiteMonitor({"shop": MonitoredPage(site.url)}, tell, lambda: now[0])
 
-    duties = [steward(node).duty() for node in ("ams", "fra", "wit")]
+    duties = [steward(node).build_duty() for node in ("ams", "fra", "wit")]
     for now[0] in range(0, seconds, 5):
         for duty in duties:
-            assert duty.where is Where.EVERYWHERE
+            assert duty.where is DutyPlacement.EVERYWHERE
             assert duty.alone is not None
             await duty.alone()
-        found = status(inbox.evidence())
+        found = status(inbox.current_evidence())
         assert found.customers in ("served", "hurt")
         hurt += [now[0]] if found.customers == "hurt" else []
     return hurt

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from flightmode.model import cache
-from flightmode.parts.cache.provision.bundle import password
+from flightmode.parts.cache.provision.credentials import account_password
 from tests.hosts.machines import Founder
 
 _UNIT = "cache-load"
@@ -44,7 +44,7 @@ def use_cache(me: Founder, machine: str) -> Iterator[list[str]]:
     """One client stays, and others come and go.  Afterwards the list has their errors."""
     words = ["systemd-run", "--quiet", "--collect", f"--unit={_UNIT}"]
     words += [f"--property=Standard{each}=append:{_LOG}" for each in ("Output", "Error")]
-    words += ["/usr/bin/python3", "-c", _PROGRAM, password(me.home, cache.APP), _STOP]
+    words += ["/usr/bin/python3", "-c", _PROGRAM, account_password(me.home, cache.APP), _STOP]
     me.hosts.ssh(machine, f"rm -f {_STOP} {_LOG}; {shlex.join(words)}")
     errors: list[str] = []
     yield errors

@@ -14,12 +14,18 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from flightmode.demo.load.ledger import Gap, Outcome, Verdict, check, write_gap
-from flightmode.demo.load.proxied import Application, Seen, seen
+from flightmode.demo.load.lost_commit_check import (
+    CommitOutcome,
+    LedgerVerdict,
+    WriteGap,
+    check_ledger,
+    longest_write_gap,
+)
+from flightmode.demo.load.proxied_workload import ClientErrorSummary, ProxiedWorkload, summarize_errors
 from flightmode.errors import FlightmodeError
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.node_addresses import Glance
-from flightmode.operations.status import status_of
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.node_addresses import QuickConfig
+from flightmode.operations.status import fetch_full_status
 from hosts.commands import HostsFailed
 from hosts.image import SUITE, image, image_with_packages
 from hosts.installation import installation
@@ -63,9 +69,7 @@ class Founder:
     def toml(self) -> Path:
         return self.home / "flightmode.toml"
 
-    def types(
-        self, *words: str, within_s: float = 480.0, environment: Mapping[str, str] | None = None
-    ) -> Ran:
+    def types(self, *words: str, within_s: float = 480.0, environment: Mapping[str, str] | None = None) -> Ran:
         """Run `flightmode …`, and print its output into the test's log.
 
         It gets its own session, as a person's command does.  The kernel shares the CPU by session,
@@ -89,9 +93,7 @@ class Founder:
             print(f"$ flightmode {' '.join(words)}\n{(late.stdout or b'').decode()}-> not ended")
             raise
         took_s = time.monotonic() - began_s
-        print(
-            f"$ flightmode {' '.join(words)}\n{done.stdout}-> {done.returncode} in {took_s:.1f} s"
-        )
+        print(f"$ flightmode {' '.join(words)}\n{done.stdout}-> {done.returncode} in {took_s:.1f} s")
         return Ran(done.returncode, done.stdout, took_s)
 
     def does(self, verb: str, *words: str, within_s: float = 480.0) -> Ran:
@@ -132,9 +134,9 @@ class Founder:
         """
 
         async def ask() -> dict[str, Any]:
-            here = Glance(self.toml)
-            async with by_operator(here, here.tls(None, None)) as cluster:
-                return await status_of(here, cluster)
+            here = QuickConfig(self.toml)
+            async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
+                return await fetch_full_status(here, cluster)
 
         # The caller's thread may have an event loop already.
         with ThreadPoolExecutor(1) as thread:
@@ -200,7 +202,7 @@ class Founder:
     @contextmanager
     def tunnel(self, machine: str = APP) -> Iterator[str]:
         """Open an SSH tunnel to that machine's proxy, and yield the conninfo for it."""
-        socket = self.hosts.scratch / ".s.PGSQL.6432"
+        socket = self.hosts.scratch_dir / ".s.PGSQL.6432"
         argv = ["ssh", "-N", "-i", str(self.hosts.key), "-o", "StrictHostKeyChecking=no"]
         argv += ["-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR"]
         argv += ["-L", f"{socket}:127.0.0.1:6432"]
@@ -251,18 +253,17 @@ def founder(
     if release and suite == SUITE:
         layers = (release_layer(installed, layers[0]), *layers)
     disks = {
-        name: Disk((image(suite=suite),)) if name in bare else Disk(layers, syncs=False)
-        for name in (*MACHINES, *more)
+        name: Disk((image(suite=suite),)) if name in bare else Disk(layers, syncs=False) for name in (*MACHINES, *more)
     }
     with booted(disks) as hosts:
-        yield Founder(hosts, hosts.scratch / "cluster", installed.environment())
+        yield Founder(hosts, hosts.scratch_dir / "cluster", installed.environment())
 
 
 @contextmanager
 def bare_founder() -> Iterator[Founder]:
     """Boot bare hosts, and use the checkout's `flightmode`.  `provision` must build everything."""
     with booted(dict.fromkeys(MACHINES, Disk((image(),)))) as hosts:
-        yield Founder(hosts, hosts.scratch / "cluster")
+        yield Founder(hosts, hosts.scratch_dir / "cluster")
 
 
 @contextmanager
@@ -278,15 +279,15 @@ def booted(disks: Mapping[str, Disk]) -> Iterator[Hosts]:
 
 
 @asynccontextmanager
-async def writing(conninfo: str, writers: int = 8) -> AsyncIterator[Application]:
+async def writing(conninfo: str, writers: int = 8) -> AsyncIterator[ProxiedWorkload]:
     """Run an application whose clients write until the block ends."""
-    async with Application(conninfo, writers=writers, idle=4, newcomers=1) as application:
-        await application.prepare()
+    async with ProxiedWorkload(conninfo, writers=writers, idle=4, newcomers=1) as application:
+        await application.create_tables()
         application.start()
         yield application
 
 
-async def acknowledged(application: Application, count: int, within_s: float = 60.0) -> float:
+async def acknowledged(application: ProxiedWorkload, count: int, within_s: float = 60.0) -> float:
     """Wait for `count` more acknowledged commits, and return how long that took."""
     began_s, before = time.monotonic(), commits(application)
     await until(
@@ -298,18 +299,18 @@ async def acknowledged(application: Application, count: int, within_s: float = 6
     return time.monotonic() - began_s
 
 
-def commits(application: Application) -> int:
+def commits(application: ProxiedWorkload) -> int:
     """Count the acknowledged commits.  Rejected and unanswered transactions don't count."""
-    return sum(each.outcome is Outcome.ACKNOWLEDGED for each in application.history)
+    return sum(each.outcome is CommitOutcome.ACKNOWLEDGED for each in application.history)
 
 
 @dataclass(frozen=True)
 class Told:
     """The answers that the clients got, compared with the rows in the database."""
 
-    verdict: Verdict
-    errors: Seen
-    pause: Gap
+    verdict: LedgerVerdict
+    errors: ClientErrorSummary
+    pause: WriteGap
     """The longest time in which no client got an acknowledgement."""
     faults: tuple[str, ...] = ()
     """The clients' errors with their times, for a search in the hosts' journals."""
@@ -319,28 +320,28 @@ class Told:
         pause = f"longest pause {self.pause.length_s:.2f} s, from {utc(self.pause.from_s)}"
         return "; ".join((lost, str(self.errors), pause, *self.faults))
 
-    def as_promised(self) -> None:
+    def has_only_allowed_errors(self) -> None:
         """Assert that no acknowledged commit is lost, and that all errors match guarantees.md."""
-        assert self.verdict.sound, self.verdict
-        assert self.errors.as_promised, self.errors
+        assert self.verdict.is_consistent, self.verdict
+        assert self.errors.has_only_allowed_errors, self.errors
 
     def undisturbed(self, pause_s: float) -> None:
         """Assert that no client saw even a retryable error, and no pause exceeded `pause_s`."""
-        assert self.verdict.sound, self.verdict
-        assert self.errors == Seen(0, 0, 0, ()), self.errors
-        assert self.verdict.rejected == self.verdict.unknown == 0, self.verdict
+        assert self.verdict.is_consistent, self.verdict
+        assert self.errors == ClientErrorSummary(0, 0, 0, ()), self.errors
+        assert self.verdict.rejected == self.verdict.unknown_commit_count == 0, self.verdict
         assert self.pause.length_s <= pause_s, str(self)
 
 
-async def told(application: Application) -> Told:
+async def told(application: ProxiedWorkload) -> Told:
     """Stop the application, and check its history against the database."""
     await application.stop()
-    rows, imbalance = await application.rows(), await application.imbalance()
-    verdict = check(application.history, rows, imbalance=imbalance)
+    rows, imbalance = await application.read_ledger_rows(), await application.read_imbalance()
+    verdict = check_ledger(application.history, rows, imbalance=imbalance)
     times = [each.ended_s for each in application.history]
-    pause = write_gap(application.history, fault_s=min(times), until_s=max(times))
+    pause = longest_write_gap(application.history, fault_s=min(times), until_s=max(times))
     faults = [f"{utc(each.at_s)} {each.who}: {each.message}" for each in application.faults]
-    return Told(verdict, seen(application.faults), pause, tuple(faults))
+    return Told(verdict, summarize_errors(application.faults), pause, tuple(faults))
 
 
 def utc(boottime_s: float) -> str:

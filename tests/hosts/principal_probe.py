@@ -73,19 +73,14 @@ def list_reached(asked: dict[str, Any]) -> list[str]:
     host, files = asked["host"], dict(read_files(asked["places"]))
     words = {word for text in files.values() for word in split_words(text)}
     digests = {hashlib.sha256(word).hexdigest(): word for word in words}
-    known = {
-        name: digests[each].decode() for each, name in asked["digests"].items() if each in digests
-    }
-    pairs = {
-        text: path for path, text in reversed(files.items()) if path.endswith((".key", ".pem"))
-    }
+    known = {name: digests[each].decode() for each, name in asked["digests"].items() if each in digests}
+    pairs = {text: path for path, text in reversed(files.items()) if path.endswith((".key", ".pem"))}
     keys = ["", *pairs.values()]
     callers = [(key, "") for key in keys] + [("", known.get("api-token", ""))]
     is_superuser = can_log_in(host="/run/flightmode/postgres", user="postgres")
     reached = {
         "status": any(ask(host, asked["api"], "/status", None, *each) for each in callers),
-        "data": is_superuser
-        or ("app" in known and can_log_in(host=host, user="app", password=known["app"])),
+        "data": is_superuser or ("app" in known and can_log_in(host=host, user="app", password=known["app"])),
         "superuser": is_superuser,
         "backups": bool(known.keys() & {"backup-key", "backup-passphrase"}),
         "DNS": "dns" in known,

@@ -11,10 +11,10 @@ import psycopg
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import pkcs12
 
-from flightmode.model import app, cache
+from flightmode.model import app_paths, cache
 from flightmode.model.node_users import PROXY_USER
-from flightmode.operations.local.cluster_dir import place
-from flightmode.provision.node_users import render_as_agent
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.provision.user_separation import render_as_agent
 from hosts.installation import CHECKOUT
 from tests.hosts import principal_probe
 from tests.hosts.machines import APP, Founder
@@ -40,7 +40,7 @@ def read_table() -> dict[str, set[str]]:
 
 
 def _describe_cluster(me: Founder) -> dict[str, object]:
-    node = place(me.toml).config.nodes[me.primary]
+    node = load_cluster_dir(me.toml).config.nodes[me.primary]
     paths = (me.home / "secrets" / name for name in _SECRETS)
     words = {e.name: principal_probe.split_words(e.read_bytes()) for e in paths if e.exists()}
     secrets = {name: max(each, key=len) for name, each in words.items()}
@@ -87,7 +87,7 @@ def _unpack_deputy(me: Founder, password: str) -> Path:
     key, certificate, _ = pkcs12.load_key_and_certificates(path.read_bytes(), password.encode())
     assert key is not None
     assert certificate is not None
-    room, pem = me.hosts.scratch / "deputy", serialization.Encoding.PEM
+    room, pem = me.hosts.scratch_dir / "deputy", serialization.Encoding.PEM
     room.mkdir(exist_ok=True)
     (room / "client.crt").write_bytes(certificate.public_bytes(pem))
     plain = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
@@ -105,7 +105,7 @@ def try_cells(me: Founder, conninfo: str, deputy_password: str) -> dict[str, set
     commands = {
         "the application's Unix user": (
             node,
-            _render_in_unit(app.PRODUCTION.web_unit, app.USER, probe),
+            _render_in_unit(app_paths.PRODUCTION.web_unit, app_paths.USER, probe),
         ),
         "the proxy on a node": (node, _render_in_unit("flightmode-proxy", PROXY_USER, probe)),
         "SQL's superuser": (node, f"{_PSQL} -c {shlex.quote(copy)}"),
@@ -118,10 +118,7 @@ def try_cells(me: Founder, conninfo: str, deputy_password: str) -> dict[str, set
     return {
         "the role `app`": _try_as_app(conninfo, probe),
         **{who: set(re.findall(r"\w+", text)) for who, text in said.items()},
-        **{
-            who: set(principal_probe.list_reached(asked | {"places": places}))
-            for who, places in outside.items()
-        },
+        **{who: set(principal_probe.list_reached(asked | {"places": places})) for who, places in outside.items()},
     }
 
 
@@ -138,7 +135,7 @@ def check_sandboxes(me: Founder) -> None:
         "user = process.User(os.getuid(), os.getgid()); open(path); "
         "print(asyncio.run(process.run(('/bin/cat', path), {}, user=user)).complaint)"
     )
-    said = me.hosts.ssh(node, render_as_agent(place(me.toml).config, (PYTHON, "-c", child)))
+    said = me.hosts.ssh(node, render_as_agent(load_cluster_dir(me.toml).config, (PYTHON, "-c", child)))
     assert "Permission denied" in said
     _check_link_local(me, node)
     _check_ports(me, node)
@@ -152,16 +149,19 @@ def _can_connect(me: Founder, node: str, user: str, address: str, port: int) -> 
 def _check_link_local(me: Founder, node: str) -> None:
     """The address is the host's own, and its sshd answers there."""
     me.hosts.ssh(node, f"ip address replace {_LINK_LOCAL}/32 dev lo")
-    found = {user: _can_connect(me, node, user, _LINK_LOCAL, 22) for user in ("root", app.USER)}
+    found = {user: _can_connect(me, node, user, _LINK_LOCAL, 22) for user in ("root", app_paths.USER)}
     me.hosts.ssh(node, f"ip address del {_LINK_LOCAL}/32 dev lo")
-    assert found == {"root": True, app.USER: False}
+    assert found == {"root": True, app_paths.USER: False}
 
 
 def _check_ports(me: Founder, node: str) -> None:
     """The application takes the port of a stopped Sentinel.  It answers nobody, and loses it."""
-    port, state = place(me.toml).config.cache.sentinel_port, "systemctl is-active squatter || true"
+    port, state = (
+        load_cluster_dir(me.toml).config.cache.sentinel_port,
+        "systemctl is-active squatter || true",
+    )
     serve = f"/usr/bin/python3 -m http.server --directory /var/empty {port}"
-    start = f"systemd-run --collect --unit=squatter --slice={app.PRODUCTION.slice} --uid={app.USER}"
+    start = f"systemd-run --collect --unit=squatter --slice={app_paths.PRODUCTION.slice} --uid={app_paths.USER}"
     me.hosts.ssh(node, f"systemctl stop {cache.SENTINEL} && {start} {serve}")
 
     ask = f"exec 3<>/dev/tcp/127.0.0.1/{port} && printf 'GET / HTTP/1.0\\r\\n\\r\\n' >&3 && cat <&3"
@@ -177,5 +177,5 @@ def _check_ports(me: Founder, node: str) -> None:
 def check_order_key(me: Founder) -> None:
     """Each database node has one key and accepts no unsigned order.  The witness has no key."""
     count = "cat /etc/flightmode/secrets/order-key 2>/dev/null | wc -l"
-    for name in place(me.toml).config.nodes:
+    for name in load_cluster_dir(me.toml).config.nodes:
         assert int(me.hosts.ssh(name, count)) == (0 if name == "wit" else 1)

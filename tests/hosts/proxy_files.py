@@ -2,10 +2,10 @@
 
 import shlex
 
-from flightmode.config.derive import list_database_nodes
+from flightmode.config.derived_values import list_database_nodes
 from flightmode.model.node_users import PROXY_USER
-from flightmode.operations.local.cluster_dir import place
-from flightmode.provision.desired import PROXY
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.provision.desired_state import PROXY
 from flightmode.provision.service_check import PYTHON
 from tests.hosts.machines import Founder
 from tests.wait import until_blocking
@@ -29,7 +29,7 @@ def check_host_files(me: Founder, node: str) -> None:
     It changes flightmode.toml, so call it at the end of a story.
     """
     line = shlex.quote(f'"app" "{me.password()}"')
-    nodes = list_database_nodes(place(me.toml).config)
+    nodes = list_database_nodes(load_cluster_dir(me.toml).config)
     for name in me.hosts.machines:
         owner = "postgres" if name in nodes else "flightmode"
         write = f"umask 077; echo {line} > {_USERS}; chown {owner} {_USERS}"

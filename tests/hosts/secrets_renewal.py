@@ -18,20 +18,20 @@ from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
 import pytest
 
-from flightmode.config.databases import logins, owner_of, secret_of
-from flightmode.config.derive import api_url
-from flightmode.config.site import domain_of, entry_machines, site_of
+from flightmode.config.databases import app_login_roles, database_owner, password_file_name
+from flightmode.config.derived_values import api_url
+from flightmode.config.entry_site import entry_machines, normalize_domain, site_of
 from flightmode.errors import FlightmodeError
-from flightmode.heartbeat.datagram import Beat, encode
-from flightmode.heartbeat.last_heard import Channel
+from flightmode.heartbeat.datagram import HeartbeatMessage, encode_heartbeat
+from flightmode.heartbeat.last_heard import HeartbeatChannel
 from flightmode.model import cache
-from flightmode.model.staging_site import build_authorization
-from flightmode.operations.clients.ssh import etcd_through
-from flightmode.operations.databases import default_database
-from flightmode.operations.local.cluster_dir import place
-from flightmode.parts.cache.provision.bundle import derive_password
+from flightmode.model.staging_site import authorization_header
+from flightmode.operations.clients.ssh import tunnel_to_etcd
+from flightmode.operations.database_access import default_database
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.parts.cache.provision.credentials import derive_password
 from flightmode.postgres.system.password_files import OWN
-from flightmode.provision.secret_list import RENEWAL_RECORD
+from flightmode.provision.secret_catalog import RENEWAL_RECORD
 from flightmode.provision.service_check import PYTHON
 from tests.hosts.machines import Founder
 from tests.wait import until_blocking
@@ -84,8 +84,8 @@ def renew_secrets(me: Founder) -> Stolen:
     """Run the command.  If it waits for clients that it does not run, their passwords stay."""
     home = shutil.copytree(me.home, me.home.with_name("stolen"))
     _run_sql(me, "CREATE TABLE public.stolen AS SELECT 1 AS id")
-    config = place(me.toml).config
-    _run_sql(me, f"ALTER TABLE public.stolen OWNER TO {owner_of(config, default_database(config))}")
+    config = load_cluster_dir(me.toml).config
+    _run_sql(me, f"ALTER TABLE public.stolen OWNER TO {database_owner(config, default_database(config))}")
     stolen = Stolen(home, datetime.now(UTC))
     _run_sql(me, "DROP TABLE public.stolen")
     assert "new certificates" in me.does("secrets", "renew", "--plan").out
@@ -115,7 +115,7 @@ def check_old_secrets(me: Founder, stolen: Stolen) -> None:
         assert answers == dict.fromkeys(answers, home == me.home)
     _check_etcd(me, stolen)
     assert "nothing to do" in me.does("provision").out
-    if place(me.toml).config.backup.kind is not None:
+    if load_cluster_dir(me.toml).config.backup.kind is not None:
         _check_older_backups(me, stolen)
     # A node says so if it has never heard a fence, as with a key that the fence has not read.
     until_blocking(me.status, "all fences are heard", 60, holds=_hears_all_fences)
@@ -126,7 +126,7 @@ def _hears_all_fences(status: object) -> bool:
 
 
 def _run_sql(me: Founder, statement: str) -> str:
-    words = shlex.join([default_database(place(me.toml).config), "-c", statement])
+    words = shlex.join([default_database(load_cluster_dir(me.toml).config), "-c", statement])
     return me.hosts.ssh(me.primary, f"{_PSQL} {words}")
 
 
@@ -146,7 +146,7 @@ def _get(url: str, context: ssl.SSLContext, headers: dict[str, str]) -> bool:
 
 
 def _try_api(me: Founder, home: Path) -> dict[str, bool]:
-    config, found = place(me.toml).config, {}
+    config, found = load_cluster_dir(me.toml).config, {}
     for name, node in config.nodes.items():
         url = f"{api_url(config, name)}/deeds"
         context = ssl.create_default_context(cafile=me.home / "ca/ca.crt")
@@ -164,7 +164,7 @@ def _check_etcd(me: Founder, stolen: Stolen) -> None:
     shutil.copy(me.home / "operator/ca.crt", stolen.home / "operator/ca.crt")
 
     async def list_members(home: Path) -> int:
-        async with etcd_through(place(home / "flightmode.toml"), [me.primary]) as store:
+        async with tunnel_to_etcd(load_cluster_dir(home / "flightmode.toml"), [me.primary]) as store:
             return len(await store.members.list())
 
     with ThreadPoolExecutor(1) as thread:
@@ -175,11 +175,11 @@ def _check_etcd(me: Founder, stolen: Stolen) -> None:
 
 def _try_roles(me: Founder, home: Path) -> dict[str, bool]:
     """Our roles log in from the standby, and the owners as the primary's own proxy would."""
-    config, primary = place(me.toml).config, me.primary
+    config, primary = load_cluster_dir(me.toml).config, me.primary
     standby = next(n for n, x in config.nodes.items() if x.kind == "database" and n != primary)
     node = config.nodes[primary]
     server = f"host={node.host} port={node.postgres_port} dbname=postgres sslmode=require"
-    files = {**OWN, **{role: secret_of(role) for role in logins(config)}}
+    files = {**OWN, **{role: password_file_name(role) for role in app_login_roles(config)}}
     found = {}
     for role, name in files.items():
         conninfo = f"{server} user={role}" + " replication=true" * (name == "replication")
@@ -192,9 +192,15 @@ def _try_roles(me: Founder, home: Path) -> dict[str, bool]:
 
 
 def _try_heartbeat_key(me: Founder, home: Path) -> dict[str, bool]:
-    beat = encode(Beat("", Channel.AGENT_TCP, 0.0, 1), _read(home, "heartbeat").encode()) + b"\n"
+    beat = (
+        encode_heartbeat(
+            HeartbeatMessage("", HeartbeatChannel.AGENT_TCP, 0.0, 1),
+            _read(home, "heartbeat").encode(),
+        )
+        + b"\n"
+    )
     primary, found = me.primary, {}
-    for name, node in place(me.toml).config.nodes.items():
+    for name, node in load_cluster_dir(me.toml).config.nodes.items():
         if name != primary:
             words = (node.host, str(node.heartbeat_port), base64.b64encode(beat).decode())
             said = me.hosts.ssh(primary, shlex.join([PYTHON, "-c", _BEAT, *words]))
@@ -203,7 +209,7 @@ def _try_heartbeat_key(me: Founder, home: Path) -> dict[str, bool]:
 
 
 def _try_cache(me: Founder, home: Path) -> dict[str, bool]:
-    config = place(me.toml).config
+    config = load_cluster_dir(me.toml).config
     if config.cache.memory_mb is None:
         return {}
     tls, found = f"{cache.DIRECTORY}/tls", {}
@@ -222,22 +228,22 @@ def _try_cache(me: Founder, home: Path) -> dict[str, bool]:
 
 
 def _try_staging_site(me: Founder, home: Path) -> dict[str, bool]:
-    here = place(me.toml)
+    here = load_cluster_dir(me.toml)
     site = site_of(here.config)
     if site is None or not here.config.app.staging.domain:
         return {}
     context = ssl.create_default_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     headers = {
-        "Host": domain_of(here.config.app.staging.domain),
-        "Authorization": build_authorization(_read(home, "staging-site")),
+        "Host": normalize_domain(here.config.app.staging.domain),
+        "Authorization": authorization_header(_read(home, "staging-site")),
     }
     urls = {x: f"https://{here.host_of(x)}:{site.https_port}/" for x in entry_machines(here.config)}
     return {f"staging site at {x}": _get(url, context, headers) for x, url in urls.items()}
 
 
 def _try_passphrase(me: Founder, home: Path) -> dict[str, bool]:
-    if place(me.toml).config.backup.kind is None:
+    if load_cluster_dir(me.toml).config.backup.kind is None:
         return {}
     primary, passphrase = me.primary, _read(home, "backup-passphrase")
     said = me.hosts.ssh(primary, shlex.join([PYTHON, "-c", _OPEN_BACKUPS, primary, passphrase]))
@@ -248,7 +254,7 @@ def _try_passphrase(me: Founder, home: Path) -> dict[str, bool]:
 def _check_older_backups(me: Founder, stolen: Stolen) -> None:
     """The table was dropped before the renewal, so only the older backups have it."""
     restore = f"flightmode restore --at {stolen.moment.isoformat()} --table public.stolen"
-    database = default_database(place(me.toml).config)
+    database = default_database(load_cluster_dir(me.toml).config)
     print(me.hosts.ssh(me.primary, f"{restore} --database {database}", within_s=600.0))
     assert _run_sql(me, "TABLE public.stolen").strip() == "1"
     _run_sql(me, "DROP TABLE public.stolen")

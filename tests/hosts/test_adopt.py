@@ -139,9 +139,7 @@ async def test_a_server_with_rows_becomes_a_cluster_with_one_restart() -> None:
         finally:
             customer.leaving = True
             await shopping
-        print(
-            f"{len(customer.bought)} orders; nothing could be bought for {customer.longest_s:.1f} s"
-        )
+        print(f"{len(customer.bought)} orders; nothing could be bought for {customer.longest_s:.1f} s")
         assert me.primary == "ams"
         with connected(me, "ams") as shop:
             assert shop.execute("SHOW work_mem").fetchone() == ("7MB",)

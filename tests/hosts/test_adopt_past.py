@@ -11,7 +11,7 @@ from functools import partial
 import psycopg
 import pytest
 
-from flightmode.pki import Authority
+from flightmode.pki import CertificateAuthority
 from tests.hosts.machines import Founder, founder, missing
 from tests.hosts.test_adopt import DEBIAN_S_SERVER, Customer
 from tests.hosts.test_adopt_cut_off import OURS_CAN_T_START
@@ -62,13 +62,13 @@ def write(me: Founder, path: str, text: str, owner: str = "postgres") -> None:
 def a_server_with_a_past(me: Founder) -> None:
     me.hosts.ssh("ams", MADE, within_s=300)
     me.hosts.ssh("ams", f"printf %s {shlex.quote(CONF)} >> {ETC}/postgresql.conf")
-    theirs = Authority.create("theirs")
-    theirs.issue_client("shop").save(me.hosts.scratch / "shop", "client")
+    theirs = CertificateAuthority.create("theirs")
+    theirs.issue_client("shop").save(me.hosts.scratch_dir / "shop", "client")
     write(me, f"{ETC}/clients.crt", theirs.pem.decode())
     for name, path in FILES.items():
         # A certificate from a third CA, which none of our servers knows.
-        Authority.create("nobody").issue_client("x").save(me.hosts.scratch / "x", "client")
-        text = (me.hosts.scratch / "x" / name).read_text()
+        CertificateAuthority.create("nobody").issue_client("x").save(me.hosts.scratch_dir / "x", "client")
+        text = (me.hosts.scratch_dir / "x" / name).read_text()
         write(me, f"/var/lib/postgresql/{path}", text)
     me.hosts.ssh("ams", "systemctl daemon-reload; systemctl start postgresql@15-shop")
     for each in ("; ".join(ROLE[:2]), ROLE[2]):
@@ -79,7 +79,7 @@ def a_server_with_a_past(me: Founder) -> None:
 
 def shop(me: Founder) -> psycopg.Connection[tuple[object, ...]]:
     """Connect as the application does: with its certificate and password, on the old port."""
-    own = me.hosts.scratch / "shop"
+    own = me.hosts.scratch_dir / "shop"
     return psycopg.connect(
         host=me.hosts.machines["ams"].address,
         port=5433,

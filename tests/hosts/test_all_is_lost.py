@@ -6,8 +6,8 @@ from collections.abc import Sequence
 import pytest
 
 from chaos.storage import BUCKET
-from flightmode.demo.load.ledger import check
-from flightmode.demo.load.proxied import Application
+from flightmode.demo.load.lost_commit_check import check_ledger
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from tests.hosts.machines import MACHINES, Founder, acknowledged, founder, missing, told, writing
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.wait import until_blocking
@@ -64,7 +64,7 @@ async def test_a_new_cluster_has_every_row_that_was_stored() -> None:
         with me.tunnel() as conninfo:
             async with writing(conninfo) as application:
                 await acknowledged(application, 500)
-                (await told(application)).as_promised()
+                (await told(application)).has_only_allowed_errors()
         stored(me, time.time())
         for name in MACHINES:
             me.hosts.replace(name)
@@ -76,8 +76,8 @@ async def test_a_new_cluster_has_every_row_that_was_stored() -> None:
         stored(me, time.time())
         assert "stores its own as main--" in " ".join(me.does("backup", "list").out.split())
         with me.tunnel() as conninfo:
-            async with Application(conninfo) as reader:
-                rows, imbalance = await reader.rows(), await reader.imbalance()
-        verdict = check(application.history, rows, imbalance=imbalance)
-        assert verdict.sound, verdict
+            async with ProxiedWorkload(conninfo) as reader:
+                rows, imbalance = await reader.read_ledger_rows(), await reader.read_imbalance()
+        verdict = check_ledger(application.history, rows, imbalance=imbalance)
+        assert verdict.is_consistent, verdict
         print(f"{len(rows)} rows are back after {began.took_s:.0f} s")

@@ -10,17 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from flightmode.provision.automatic_updates import AFTER_APT, APT, NEEDRESTART
-from tests.hosts.machines import (
-    APP,
-    MACHINES,
-    NODES,
-    Founder,
-    acknowledged,
-    founder,
-    missing,
-    told,
-    writing,
-)
+from tests.hosts.machines import APP, MACHINES, NODES, Founder, acknowledged, founder, missing, told, writing
 
 pytestmark = [
     pytest.mark.hosts,
@@ -156,7 +146,7 @@ async def test_an_update_of_libc_at_night_restarts_nothing_and_ufw_keeps_the_use
                 await acknowledged(application, 50)
                 end = await told(application)
         print(end)
-        end.as_promised()
+        end.has_only_allowed_errors()
         me.until(lambda status: status.get("updates_due") == [], "no restart to be due", 200.0)
         without_our_file_the_primary_restarts(me)
         me.does("destroy", "--name", "main")

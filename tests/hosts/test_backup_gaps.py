@@ -4,15 +4,11 @@ import time
 
 import pytest
 
-from flightmode.demo.cluster.names import DATABASES
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.cluster.host_names import DATABASES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.repository.settings import PASSPHRASE
 from tests.integration.live_cluster import live, needs_servers, unborn
-from tests.integration.test_backup_bad_days import (
-    NO_DISKS,
-    off_with_an_older_copy,
-    with_small_disks,
-)
+from tests.integration.test_backup_bad_days import NO_DISKS, off_with_an_older_copy, with_small_disks
 from tests.integration.test_backups import backed_up, by_superuser, listed, set_writable
 
 pytestmark = [
@@ -41,7 +37,7 @@ async def test_a_storage_that_stays_away_fills_no_disk_and_the_gap_is_closed() -
         ((segment,),) = await here.sql(leader, "SELECT pg_walfile_name(pg_current_wal_lsn() + 1)")
         for _ in range(20):
             await by_superuser(here, leader, MUCH, "CHECKPOINT")
-            await by_superuser(here, (await here.whole()).standby, "CHECKPOINT")
+            await by_superuser(here, (await here.whole()).standby_name, "CHECKPOINT")
             wal = [here.home(node) / "data" / "pg_wal" / segment for node in DATABASES]
             if not any(each.exists() for each in wal):
                 break

@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from flightmode.model.member import OPERATOR
-from flightmode.pki import Authority, applications
+from flightmode.pki import CertificateAuthority, app_certificates
 from tests.hosts.machines import APP, NODES, Founder, founder, missing
 from tests.hosts.test_cut_off import begun
 from tests.wait import until_blocking
@@ -26,14 +26,17 @@ LIVE_S = 120.0
 def short_lived(me: Founder) -> float:
     """Replace the certificates with ones that last `LIVE_S`. Return their end, in Unix time."""
     home, days = me.home, LIVE_S / 86400
-    cluster, apps = Authority.load(home / "ca"), applications.authority_of_apps(home)
+    cluster, apps = (
+        CertificateAuthority.load(home / "ca"),
+        app_certificates.load_or_create_apps_ca(home),
+    )
     for name in NODES:
         host = me.hosts.machines[name].address
         cluster.issue_node(name, [host], days).save(home / "nodes" / name / "tls", "node")
     tls = home / "apps" / APP / "tls"
-    applications.save(apps, cluster, APP, tls)
+    app_certificates.issue_and_save_certificate(apps, cluster, APP, tls)
     leaf = apps.issue_client(APP, days)
-    replace(leaf, authority=cluster.trusted).save(tls, "client")
+    replace(leaf, authority=cluster.trusted_ca_pem).save(tls, "client")
     cluster.issue_client(OPERATOR, days).save(home / "operator", "client")
     return time.time() + LIVE_S
 

@@ -11,22 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.demo.load.proxied import Application
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from hosts.image import image_with_packages
 from hosts.installation import installation
 from hosts.machine import Disk
 from hosts.pgdg import pgdg
 from hosts.release_layer import release_layer
-from tests.hosts.machines import (
-    MACHINES,
-    Founder,
-    acknowledged,
-    booted,
-    commits,
-    missing,
-    told,
-    writing,
-)
+from tests.hosts.machines import MACHINES, Founder, acknowledged, booted, commits, missing, told, writing
 from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage, stored
 from tests.hosts.test_major_upgrade import noting, restores
 from tests.hosts.test_postgres_18 import sql
@@ -110,7 +101,7 @@ def rebuilds(me: Founder) -> None:
     is_warned(me, set())
 
 
-def moves(me: Founder, application: Application, failures: list[Exception]) -> None:
+def moves(me: Founder, application: ProxiedWorkload, failures: list[Exception]) -> None:
     """Each pgBackRest restores a backup of the other one."""
     primary = me.primary
     (standby,) = {"ams", "fra"} - {primary}
@@ -132,7 +123,7 @@ def moves(me: Founder, application: Application, failures: list[Exception]) -> N
 async def test_all_nodes_move_to_debian_13_and_changed_collations_are_named() -> None:
     failures = list[Exception]()
     with booted(disks()) as hosts, pgdg(hosts), ObjectStorage(hosts.entrance, STORAGE) as storage:
-        me = Founder(hosts, hosts.scratch / "cluster", installation().environment())
+        me = Founder(hosts, hosts.scratch_dir / "cluster", installation().environment())
         for name in ("ams", "fra", "osl"):
             hosts.ssh(name, LOCALE)
         me.begins()
@@ -152,7 +143,7 @@ async def test_all_nodes_move_to_debian_13_and_changed_collations_are_named() ->
                 end = await told(application)
         print(end)
         with noting(failures):
-            end.as_promised()
+            end.has_only_allowed_errors()
         if failures:
             raise ExceptionGroup("parts of the story have failed", failures)
         assert re.search(r"(?s)Version: 3\.5\..* 2\.55\..* 3\.13\.", hosts.ssh("par", VERSIONS))

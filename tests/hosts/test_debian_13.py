@@ -30,4 +30,4 @@ async def test_a_cluster_on_debian_13_gets_over_the_death_of_its_primary() -> No
                 await asyncio.to_thread(me.hosts.boot, first)
                 await asyncio.to_thread(me.until_whole)
                 end = await told(application)
-        end.as_promised()
+        end.has_only_allowed_errors()

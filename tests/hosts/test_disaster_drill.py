@@ -150,7 +150,7 @@ def cleans_up_after_trouble(me: Founder, spares: list[str]) -> None:
 
 def test_a_drill_rebuilds_the_cluster_and_changes_neither_production_nor_its_backups() -> None:
     with founder(more=SPARES) as me, ObjectStorage(me.hosts.entrance, STORAGE) as storage:
-        copies = me.hosts.scratch / "state"
+        copies = me.hosts.scratch_dir / "state"
         me = replace(me, environment={**(me.environment or {}), "XDG_STATE_HOME": str(copies)})
         spares = [me.hosts.machines[name].address for name in SPARES]
         makes_production(me, storage)

@@ -12,7 +12,7 @@ from shlex import quote
 
 import pytest
 
-from flightmode.model.fault import END_BY_HAND, NODE_RUNNER, socket_of
+from flightmode.model.drill_fault import END_BY_HAND, NODE_RUNNER, fault_runner_socket
 from hosts.commands import HostsFailed
 from tests.hosts.machines import NODES, Founder, missing
 from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage
@@ -42,7 +42,7 @@ print(link.makefile().readline())
 
 def orders(me: Founder, node: str, user: str, **request: object) -> object:
     """Send one request to the node's runner as that user, and return the answer."""
-    words = " ".join(map(quote, (ASKS, socket_of(NODE_RUNNER), json.dumps(request))))
+    words = " ".join(map(quote, (ASKS, fault_runner_socket(NODE_RUNNER), json.dumps(request))))
     return json.loads(me.hosts.ssh(node, f"runuser -u {user} -- /usr/bin/python3 -c {words}"))
 
 
@@ -117,9 +117,7 @@ def a_killed_command_changes_nothing(me: Founder) -> None:
         finally:
             command.kill()
         assert command.wait() == -signal.SIGKILL
-        last = until_blocking(
-            lambda: (me.asks("drill") or {}).get("last", {}).get("host"), "the verdict", 300
-        )
+        last = until_blocking(lambda: (me.asks("drill") or {}).get("last", {}).get("host"), "the verdict", 300)
     assert (last["verdict"], last["figures"]["rows_lost"]) == ("passed", 0), last
     assert me.primary != target
     journal = me.hosts.ssh(target, "journalctl --identifier=systemd --output=cat")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import StoreUnknown
-from flightmode.provision.rollout.etcd_members import announce, get_votes, listed, number_of
+from flightmode.provision.rollout.etcd_members import add_member, find_member_id, list_members, promote_learners
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
 from hosts.pgdg import unpacked
@@ -37,7 +37,7 @@ async def test_every_mix_of_members_keeps_the_keys_and_takes_writes_under_each_l
         config, written = config_of(etcd), set[str]()
 
         async def is_removed(name: str) -> bool:
-            number = number_of(await listed(store.members), name)
+            number = find_member_id(await list_members(store.members), name)
             if number is not None:
                 with suppress(StoreUnknown):  # The list shows the outcome.
                     await store.members.remove(number)
@@ -49,9 +49,9 @@ async def test_every_mix_of_members_keeps_the_keys_and_takes_writes_under_each_l
                 await until(lambda name=name: is_removed(name), f"{name} is removed")
                 etcd.kill(i)
                 etcd.data_dir(i).rename(tmp_path / name)
-                await announce(store.members, config, name)
+                await add_member(store.members, config, name)
                 etcd.join(i, [each for each in range(3) if each != i])
-                await get_votes(store.members, config, [name], within_s=WAIT_S)
+                await promote_learners(store.members, config, [name], within_s=WAIT_S)
                 await until(lambda: versions(etcd), equals=["3.5"] * (i + 1) + ["3.4"] * (2 - i))
                 for leader in range(3):
                     await etcd.move_leader(leader)

@@ -12,9 +12,9 @@ from typing import Protocol
 import pytest
 
 from flightmode.postgres.settings import CONF, HBA, OPEN
-from flightmode.provision.adopt_cutover import changing_over, guarding
-from flightmode.provision.desired import AGENT, FENCE, UNITS
-from flightmode.provision.step import Step
+from flightmode.provision.adopt_cutover import cutover_steps, start_guard_step
+from flightmode.provision.desired_state import AGENT, FENCE, UNITS
+from flightmode.provision.step import ProvisionStep
 from hosts.commands import HostsFailed
 from hosts.image import image_with_packages
 from hosts.lab import Hosts
@@ -59,13 +59,13 @@ class Machine(Protocol):
     def ssh(self, name: str, command: str, *, within_s: float = 120.0) -> str: ...
 
 
-def steps() -> list[Step]:
+def steps() -> list[ProvisionStep]:
     """Return the guard and the cutover, the two steps that need no installed Flightmode."""
     host = want(HOST, ADOPTING)
-    return [guarding(host, DEBIAN_S), changing_over(ADOPTING, host, DEBIAN_S)[-1]]
+    return [start_guard_step(host, DEBIAN_S), cutover_steps(ADOPTING, host, DEBIAN_S)[-1]]
 
 
-def does(hosts: Machine, step: Step) -> None:
+def does(hosts: Machine, step: ProvisionStep) -> None:
     text = shlex.quote(step.stdin.decode())
     hosts.ssh(HOST, f"printf %s {text} | sh -c {shlex.quote(step.command)}", within_s=200)
 

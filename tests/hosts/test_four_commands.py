@@ -9,9 +9,9 @@ import pytest
 import tomlkit
 from web_site import DOMAIN
 
-from flightmode.config.edit import with_node_exchanged
+from flightmode.config.edit import replace_node
 from flightmode.config.schema import NodeSettings
-from flightmode.pki.files import write_private
+from flightmode.pki.private_files import write_private
 from hosts.installation import CHECKOUT
 from tests.hosts.machines import NODES, missing
 from tests.hosts.shop_lab import make_wheels_layer
@@ -113,8 +113,8 @@ def move_ams(site: Shop) -> None:
     write_private(users, f'"app" "{me.password()}"\n"newcomer" "word"\n')
     me.edits("\n[proxy]\n", '\n[proxy]\nusers_file = "users"\n')
     me.does("provision")
-    to, osl = me.hosts.scratch / "new.toml", NodeSettings(host=site.address("osl"))
-    to.write_text(with_node_exchanged(me.toml.read_text(), "ams", "osl", osl))
+    to, osl = me.hosts.scratch_dir / "new.toml", NodeSettings(host=site.address("osl"))
+    to.write_text(replace_node(me.toml.read_text(), "ams", "osl", osl))
     me.does("move", "--to", str(to), within_s=900.0)
     assert me.hosts.ssh("osl", "cat /etc/flightmode/users") == users.read_text()
     entries = {site.address("osl"), site.address("fra")}

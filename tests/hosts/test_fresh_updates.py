@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.machine.updates import UPGRADE, security_updates
+from flightmode.machine.updates import UPGRADE, count_security_updates
 from tests.hosts.machines import APP, MACHINES, founder, missing
 
 pytestmark = [
@@ -22,7 +22,7 @@ def test_fresh_nodes_get_their_updates_and_serving_ones_are_not_rebooted() -> No
             me.hosts.ssh(name, ASK_FOR_REBOOT)
         assert "reboot" in me.does("provision", "--updates").out
         status = me.status()
-        assert security_updates(me.hosts.ssh("wit", f"apt-get -s {' '.join(UPGRADE)}")) == 0
+        assert count_security_updates(me.hosts.ssh("wit", f"apt-get -s {' '.join(UPGRADE)}")) == 0
         me.hosts.ssh("wit", "test ! -e /run/reboot-required")
         me.hosts.ssh(APP, "test -e /run/reboot-required")
         for name in MACHINES:

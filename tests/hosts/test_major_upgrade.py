@@ -10,21 +10,12 @@ from typing import Any
 
 import pytest
 
-from flightmode.demo.load.proxied import Application
-from flightmode.operations.backups.parse_time import written
-from flightmode.provision.units import PROGRAM
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
+from flightmode.operations.backups.parse_time import format_utc
+from flightmode.provision.systemd_units import PROGRAM
 from hosts.commands import HostsFailed
 from hosts.pgdg import pgdg
-from tests.hosts.machines import (
-    Founder,
-    Ran,
-    acknowledged,
-    commits,
-    founder,
-    missing,
-    told,
-    writing,
-)
+from tests.hosts.machines import Founder, Ran, acknowledged, commits, founder, missing, told, writing
 from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage
 from tests.hosts.test_postgres_18 import DATABASES, sql
 from tests.integration.object_storage import ObjectStorage
@@ -85,9 +76,7 @@ async def loses_power(me: Founder, when: Callable[[Record], object]) -> Ran:
         lambda: asyncio.to_thread(record),
         "the moment of the power cut",
         400.0,
-        holds=lambda found: (
-            running.done() or (found.get("id") not in (None, before) and when(found))
-        ),
+        holds=lambda found: running.done() or (found.get("id") not in (None, before) and when(found)),
     )
     assert not running.done(), running.result().out
     await asyncio.to_thread(me.hosts.machines[primary].kill)
@@ -96,7 +85,7 @@ async def loses_power(me: Founder, when: Callable[[Record], object]) -> Ran:
     return await running
 
 
-async def fails_before_the_swap(me: Founder, application: Application) -> None:
+async def fails_before_the_swap(me: Founder, application: ProxiedWorkload) -> None:
     text = me.toml.read_text()
     ran = await loses_power(me, lambda found: found["phase"] == "upgrading")
     assert (ran.status, "FM855" in ran.out) == (75, True)
@@ -106,7 +95,7 @@ async def fails_before_the_swap(me: Founder, application: Application) -> None:
     assert me.toml.read_text() == text
 
 
-async def fails_after_the_swap(me: Founder, application: Application) -> None:
+async def fails_after_the_swap(me: Founder, application: ProxiedWorkload) -> None:
     """The command may lose a race with the failover.  Then a second run finishes."""
     ran = await loses_power(me, lambda found: found["swapped_wall_s"])
     assert ran.status == 0 or "FM856" in ran.out
@@ -131,7 +120,7 @@ def everything_names_18(me: Founder) -> None:
 
 def restores(me: Founder, node: str, wall_s: float) -> list[int]:
     """Restore that moment.  Return the copy's major, and the number of rows in its ledger."""
-    restore = f"{PROGRAM} restore --json --at {shlex.quote(written(wall_s))}"
+    restore = f"{PROGRAM} restore --json --at {shlex.quote(format_utc(wall_s))}"
     psql = json.loads(me.hosts.ssh(node, restore, within_s=300))["psql"][:-1]
     asks = [*psql, "ledger", "-XqAt", "-c", MAJOR, "-c", "SELECT count(*) FROM ledger"]
     found = me.hosts.ssh(node, f"runuser -u postgres -- {shlex.join(asks)}")
@@ -163,7 +152,7 @@ async def test_an_upgrade_survives_two_power_cuts_and_the_time_before_it_is_rest
                 end = await told(application)
         print(end)
         with noting(failures):
-            end.as_promised()
+            end.has_only_allowed_errors()
         with noting(failures):
             major, rows = restores(me, me.primary, moment_s)
             print(f"restored {rows} rows of PostgreSQL {major}; expected {least} to {most}")

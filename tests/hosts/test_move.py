@@ -5,9 +5,9 @@ import signal
 
 import pytest
 
-from flightmode.config.edit import with_node_exchanged
+from flightmode.config.edit import replace_node
 from flightmode.config.schema import NodeSettings
-from flightmode.demo.load.proxied import Application
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.model.member import NodeKind
 from tests.hosts.machines import FLIGHTMODE, Founder, acknowledged, founder, missing, told, writing
 from tests.wait import until
@@ -33,15 +33,13 @@ def nodes(me: Founder) -> dict[str, dict[str, object]]:
     return {each["name"]: each for each in status["nodes"]}
 
 
-async def a_third_copy(me: Founder, application: Application) -> None:
+async def a_third_copy(me: Founder, application: ProxiedWorkload) -> None:
     """A third database node replaces the witness."""
     address = me.hosts.machines["ber"].address
     added = await asyncio.to_thread(me.does, "node", "add", f"ber={address}")
     assert "the cluster is healthy" in added.out
     now = nodes(me)
-    assert {name: each["kind"] for name, each in now.items()} == dict.fromkeys(
-        ("ams", "fra", "ber"), "database"
-    )
+    assert {name: each["kind"] for name, each in now.items()} == dict.fromkeys(("ams", "fra", "ber"), "database")
     assert sum(bool(each["streaming"]) for each in now.values()) == 2
     assert me.hosts.ssh("wit", _LEFT) == ""
     assert not (me.home / "nodes" / "wit").exists()
@@ -56,11 +54,11 @@ def elsewhere(me: Founder) -> str:
         ("fra", "vie", NodeKind.WITNESS),
     ):
         settings = NodeSettings(kind=kind, host=me.hosts.machines[name].address)
-        text = with_node_exchanged(text, out, name, settings)
+        text = replace_node(text, out, name, settings)
     return text
 
 
-async def cut_off_in_the_middle(me: Founder, application: Application, to: str) -> None:
+async def cut_off_in_the_middle(me: Founder, application: ProxiedWorkload, to: str) -> None:
     """Ctrl-C interrupts the first replacement, and `provision` then refuses to run."""
     argv = [*FLIGHTMODE, "move", "--to", to, "--config", str(me.toml)]
     process = await asyncio.create_subprocess_exec(*argv, env=me.environment, cwd="/")
@@ -78,7 +76,7 @@ async def cut_off_in_the_middle(me: Founder, application: Application, to: str) 
     await acknowledged(application, 20)
 
 
-async def the_incoming_node_is_lost(me: Founder, application: Application) -> None:
+async def the_incoming_node_is_lost(me: Founder, application: ProxiedWorkload) -> None:
     """The new machine dies before it has joined, and another one replaces it."""
     await asyncio.to_thread(me.hosts.machines["osl"].kill)
     stuck = await asyncio.to_thread(me.types, "node", "finish", "--config", str(me.toml))
@@ -105,13 +103,13 @@ async def test_a_cluster_moves_while_its_clients_stay() -> None:
                 await cut_off_in_the_middle(me, application, str(to))
                 await the_incoming_node_is_lost(me, application)
                 rom = NodeSettings(host=me.hosts.machines["rom"].address)
-                to.write_text(with_node_exchanged(to.read_text(), "osl", "rom", rom))
+                to.write_text(replace_node(to.read_text(), "osl", "rom", rom))
                 moved = await asyncio.to_thread(me.does, "move", "--to", str(to), within_s=900.0)
                 assert "the cluster is healthy" in moved.out
                 await acknowledged(application, 50)
                 end = await told(application)
         print(f"{end}; the rest took {moved.took_s:.0f} s")
-        end.as_promised()
+        end.has_only_allowed_errors()
         assert {name: each["kind"] for name, each in nodes(me).items()} == {
             "ber": "database",
             "rom": "database",

@@ -40,9 +40,7 @@ def ask_queue(me: Founder, *commands: str) -> list[str]:
         f"AUTH {url.partition('//queue:')[2].partition('@')[0]}",
         f"SELECT {url.rpartition('/')[2]}",
     )
-    return me.hosts.ssh(APP, shlex.join(["python3", "-c", ASK, *login, *commands])).split("\n")[
-        2:-1
-    ]
+    return me.hosts.ssh(APP, shlex.join(["python3", "-c", ASK, *login, *commands])).split("\n")[2:-1]
 
 
 def show_file(me: Founder, name: str, path: str) -> str:
@@ -55,7 +53,7 @@ def test_the_files_reach_each_machine_that_needs_them_and_a_queue_stays() -> Non
             me.hosts.ssh(name, f"echo {me.hosts.entrance} {STORAGE} >> /etc/hosts")
         me.begins()
         backs_up(me, storage)
-        users = me.hosts.scratch / "users"
+        users = me.hosts.scratch_dir / "users"
         write_private(users, f'"app" "{me.password()}"\n')
         me.edits("\n[backup]\n", '\n[backup]\nca_file = "certs/storage.pem"\n')
         me.edits("\n[proxy]\n", f'\n[proxy]\nusers_file = "{users}"\n')
@@ -69,9 +67,7 @@ def test_the_files_reach_each_machine_that_needs_them_and_a_queue_stays() -> Non
         (me.home / "certs").mkdir()
         write_private(me.home / "certs/storage.pem", authority)
         me.does("provision")
-        assert [show_file(me, name, CA) for name in (*NODES, APP)] == ["600 postgres"] * 2 + [
-            ""
-        ] * 2
+        assert [show_file(me, name, CA) for name in (*NODES, APP)] == ["600 postgres"] * 2 + [""] * 2
         copies = [show_file(me, name, "/etc/flightmode/files/*") for name in ("ams", APP)]
         assert copies == ["", "600 flightmode"]
         me.make_database()
@@ -97,7 +93,7 @@ def test_the_files_reach_each_machine_that_needs_them_and_a_queue_stays() -> Non
         assert ask_queue(me, "LLEN celery") == [":100"]
         stored(me, time.time())
 
-        state = {"XDG_STATE_HOME": str(me.hosts.scratch / "state")}
+        state = {"XDG_STATE_HOME": str(me.hosts.scratch_dir / "state")}
         spares = [me.hosts.machines[name].address for name in SPARES]
         drilling = replace(me, environment={**(me.environment or {}), **state})
         drilling.does("drill", "disaster", "--on", *spares, "--yes")

@@ -30,4 +30,4 @@ async def test_one_command_makes_a_cluster_that_gets_over_the_death_of_its_prima
                 await acknowledged(application, 50)
                 await asyncio.to_thread(me.until_another_leads, first)
                 end = await told(application)
-        end.as_promised()
+        end.has_only_allowed_errors()

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from flightmode.demo.load.proxied import Application
-from flightmode.operations.checks.health import lacks
-from flightmode.pki import keys_of
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
+from flightmode.operations.checks.health import list_health_problems
+from flightmode.pki import extract_public_keys
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
 
 pytestmark = [
@@ -28,7 +28,7 @@ AUTHORITY = "/etc/flightmode/tls/ca.crt"
 
 def trusted(me: Founder, name: str) -> frozenset[bytes]:
     """Return the public keys of the certificate authorities that the machine trusts."""
-    return keys_of(me.hosts.ssh(name, f"cat {AUTHORITY}").encode())
+    return extract_public_keys(me.hosts.ssh(name, f"cat {AUTHORITY}").encode())
 
 
 async def trusted_by_each(me: Founder) -> dict[str, frozenset[bytes]]:
@@ -36,8 +36,8 @@ async def trusted_by_each(me: Founder) -> dict[str, frozenset[bytes]]:
     return {name: await asyncio.to_thread(trusted, me, name) for name in (*NODES, APP)}
 
 
-async def another_laptop_takes_nothing(me: Founder, application: Application) -> None:
-    other = replace(me, home=me.hosts.scratch / "another")
+async def another_laptop_takes_nothing(me: Founder, application: ProxiedWorkload) -> None:
+    other = replace(me, home=me.hosts.scratch_dir / "another")
     before = await trusted_by_each(me)
     await asyncio.to_thread(other.begins)
     ran = await asyncio.to_thread(other.types, "provision", "--config", str(other.toml))
@@ -56,7 +56,7 @@ def regains(me: Founder, node: str) -> None:
         archive.extractall(me.home.parent, filter="data")
 
 
-async def who_lost_the_directory_comes_back_in(me: Founder, application: Application) -> None:
+async def who_lost_the_directory_comes_back_in(me: Founder, application: ProxiedWorkload) -> None:
     """Follow docs/how-to/lost-directory.md."""
     first = await asyncio.to_thread(lambda: me.primary)
     lost = await asyncio.to_thread(trusted, me, "ams")
@@ -103,9 +103,7 @@ async def test_the_directory_is_lost_with_a_node(lost: str, comes: str) -> None:
                 await asyncio.to_thread(me.hosts.machines[lost].kill)
                 await asyncio.to_thread(until_lost, me, lost)
                 await asyncio.to_thread(regains, me, "fra")
-                refused = await asyncio.to_thread(
-                    me.types, "certs", "renew", "--config", str(me.toml)
-                )
+                refused = await asyncio.to_thread(me.types, "certs", "renew", "--config", str(me.toml))
                 assert f"flightmode certs renew --without {lost}" in refused.out
                 assert trusted(me, "fra") == before
                 await asyncio.to_thread(me.does, "certs", "renew", "--without", lost)
@@ -118,7 +116,7 @@ async def test_the_directory_is_lost_with_a_node(lost: str, comes: str) -> None:
                 await acknowledged(application, 20)
                 found = await told(application)
         print(found)
-        found.as_promised()
+        found.has_only_allowed_errors()
         me.until_whole()
         (now,) = {trusted(me, name) for name in {*NODES, APP} - {lost} | {comes}}
         assert not now & before
@@ -130,7 +128,7 @@ def until_lost(me: Founder, name: str) -> None:
 
     def is_so(status: dict[str, Any]) -> bool:
         heard = {node["name"] for node in status["nodes"] if node["heard"]}
-        return name not in heard and not lacks(status, [name])
+        return name not in heard and not list_health_problems(status, [name])
 
     me.until(is_so, f"the others to go on without {name}", 60.0)
 
@@ -165,6 +163,6 @@ async def test_a_node_that_was_left_out_comes_back_after_all() -> None:
                 await acknowledged(application, 20)
                 found = await told(application)
         print(found)
-        found.as_promised()
+        found.has_only_allowed_errors()
         (now,) = {trusted(me, name) for name in (*NODES, APP)}
         assert not now & before

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from tests.integration.live_cluster import Live, live, needs_servers
 from tests.integration.test_backups import backed_up, listed
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.demo.load.proxied import Application
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from tests.hosts.machines import NODES, Founder, acknowledged, founder, missing, told, writing
 from tests.hosts.tutorial import blocks
 
@@ -34,7 +34,7 @@ def types(me: Founder, line: str, name: str) -> str:
     return " ".join(me.does(*words).out.split())
 
 
-async def two_are_lost(me: Founder, lost: str, application: Application) -> str:
+async def two_are_lost(me: Founder, lost: str, application: ProxiedWorkload) -> str:
     """Destroy the database node `lost` and the witness, and replace both as the page says."""
     on_the_last, for_each = typed()
     (left,) = (name for name in NODES if name not in (lost, "wit"))
@@ -70,5 +70,5 @@ async def test_two_machines_are_replaced_after_etcd_has_gone_on_without_them() -
                 steps.append(await two_are_lost(me, first, application))
                 end = await told(application)
         print("; ".join((*steps, str(end))))
-        assert end.verdict.sound, end.verdict
+        assert end.verdict.is_consistent, end.verdict
         assert "nothing to do" in me.does("provision").out

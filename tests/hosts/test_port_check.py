@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
-from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.config import parse_config
+from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.errors import HostUnfit
 from flightmode.operations.checks.ports import check_ports
-from flightmode.provision.desired import TOML
-from flightmode.provision.firewall import firewall
-from flightmode.provision.port_check import RoundTrip
-from flightmode.remote.port import Ran
+from flightmode.provision.desired_state import TOML
+from flightmode.provision.nftables import render_node_firewall
+from flightmode.provision.port_check import PortRoundTrip
+from flightmode.remote.port import RemoteCommandResult
 from hosts import providers
 from hosts.commands import run
 from tests.unit.provision.test_plan import want
@@ -23,7 +23,7 @@ from tests.unit.provision.test_plan import want
 pytestmark = [
     pytest.mark.hosts,
     pytest.mark.slow,
-    pytest.mark.skipif(NamespaceLab.missing() is not None, reason="needs network namespaces"),
+    pytest.mark.skipif(NamespaceLab.unavailable_reason() is not None, reason="needs network namespaces"),
 ]
 
 NAMES = ("ams", "fra", "wit", "web")
@@ -36,12 +36,12 @@ class Shell:
     namespace: str
     home: Path
 
-    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
         line = f"PATH={self.home}:$PATH; {command.replace(TOML, str(self.home / 'toml'))}"
         argv = ("nsenter", f"--net=/run/netns/{self.namespace}", "sh", "-c", line)
         child = await asyncio.create_subprocess_exec(*argv, stdout=asyncio.subprocess.PIPE)
         out, _ = await child.communicate()
-        return Ran(await child.wait(), out.decode(), "")
+        return RemoteCommandResult(await child.wait(), out.decode(), "")
 
     def blocks(self, rule: str, hook: str = "input") -> None:
         chain = f"chain {hook} {{ type filter hook {hook} priority 0; {rule}; }}"
@@ -64,8 +64,8 @@ class Net:
         app = f'[provision.apps.web]\nhost = "{self.at["web"]}"\n'
         return f'[cluster]\nname = "main"\n{nodes}kind = "witness"\n{app}'
 
-    async def check(self) -> tuple[RoundTrip, ...]:
-        config, self.said = parse(self.text, name="it"), []
+    async def check(self) -> tuple[PortRoundTrip, ...]:
+        config, self.said = parse_config(self.text, name="it"), []
         hosts = [want(name, config) for name in NAMES]
         return await check_ports(config, hosts, self.shells, lambda e: self.said.append(str(e)))
 
@@ -78,10 +78,7 @@ class Net:
 @pytest.fixture
 async def net(tmp_path: Path) -> AsyncIterator[Net]:
     async with NamespaceLab(NAMES) as lab:
-        shells = {
-            name: Shell(f"{lab.scratch.name.split('-')[1]}-{name}", tmp_path / name)
-            for name in NAMES
-        }
+        shells = {name: Shell(f"{lab.scratch_dir.name.split('-')[1]}-{name}", tmp_path / name) for name in NAMES}
         for each in shells.values():
             each.home.mkdir()
         yield Net({name: each.address for name, each in lab.hosts.items()}, shells)
@@ -126,10 +123,10 @@ async def test_ufw_does_not_refuse_but_a_provider_in_front_of_it_does(net: Net) 
 
 
 async def test_our_own_firewall_does_not_refuse_a_new_machine(net: Net) -> None:
-    before = parse(net.text.replace(f'"{net.at["wit"]}"', '"192.0.2.1"'), name="before")
+    before = parse_config(net.text.replace(f'"{net.at["wit"]}"', '"192.0.2.1"'), name="before")
     for name in ("ams", "fra"):
         (net.shells[name].home / "toml").touch()
-        providers.nft(net.shells[name].namespace, firewall(before, name))
+        providers.nft(net.shells[name].namespace, render_node_firewall(before, name))
     await net.check()
     assert all(each.startswith("the round trip") for each in net.said[1:])
     assert "6 (provision has yet to open the firewall)" in net.said[0]

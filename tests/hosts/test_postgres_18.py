@@ -116,7 +116,7 @@ async def test_a_cluster_with_18_and_extensions_is_backed_up_and_fails_over() ->
                 await asyncio.to_thread(me.hosts.machines[first].kill)
                 await acknowledged(application, 50)
                 await asyncio.to_thread(me.until_another_leads, first)
-                (await told(application)).as_promised()
+                (await told(application)).has_only_allowed_errors()
         assert sql(me, me.primary, NEAREST) == "4"
         me.hosts.replace(first)
         finds_pgdg(first)

@@ -117,9 +117,7 @@ def check_parts(site: Shop) -> None:
     me.does("backup", "now")
     me.does("backup", "rehearse")
     runs = f"SELECT count(*) FROM flightmode.runs WHERE exit_status = 0 AND began > {since}"
-    until_blocking(
-        lambda: site.sql(runs, "flightmode_jobs") != ["0"], "the job reaches the cache", GENEROUS_S
-    )
+    until_blocking(lambda: site.sql(runs, "flightmode_jobs") != ["0"], "the job reaches the cache", GENEROUS_S)
     me.does("incident")
     for name in ENTRIES:
         console = 'psql "host=/run/flightmode/console port=6432 user=root dbname=flightmode"'
@@ -139,9 +137,7 @@ def check_principals(me: Founder, password: str, *, is_status_public: bool) -> N
 async def renew_under_load(me: Founder) -> None:
     stolen: list[Stolen] = []
     with me.tunnel("ams") as conninfo, use_cache(me, "fra") as errors:
-        found = await under_load(
-            conninfo, "secrets renew", lambda: stolen.append(renew_secrets(me))
-        )
+        found = await under_load(conninfo, "secrets renew", lambda: stolen.append(renew_secrets(me)))
     with use_cache(me, "fra") as later_errors:
         await asyncio.to_thread(check_old_secrets, me, *stolen)
     found.undisturbed(PAUSE_S)

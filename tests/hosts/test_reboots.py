@@ -7,7 +7,7 @@ from itertools import combinations
 import psycopg
 import pytest
 
-from flightmode.demo.load.proxied import Application
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
 
 pytestmark = [
@@ -28,7 +28,7 @@ async def reboot(me: Founder, *names: str) -> float:
     return await asyncio.to_thread(me.until_whole, 180.0)
 
 
-async def two_reboot(me: Founder, pair: Sequence[str], application: Application) -> str:
+async def two_reboot(me: Founder, pair: Sequence[str], application: ProxiedWorkload) -> str:
     whole_s = await reboot(me, *pair)
     again_s = await acknowledged(application, 20)
     return f"{' and '.join(pair)}: whole {whole_s:.1f} s after the boot, {again_s:.1f} s for 20"
@@ -60,5 +60,5 @@ async def test_any_two_nodes_and_the_applications_machine_reboot_and_nothing_is_
                     steps.append(await two_reboot(me, pair, application))
                 end = await told(application)
         print("; ".join((*steps, str(end))))
-        end.as_promised()
+        end.has_only_allowed_errors()
         assert "nothing to do" in me.does("provision").out, "a reboot makes nothing old"

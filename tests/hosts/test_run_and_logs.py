@@ -18,14 +18,14 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model import app
-from flightmode.model.app import PRODUCTION
+from flightmode.model import app_paths
+from flightmode.model.app_paths import PRODUCTION
 from flightmode.model.processes import CURRENT, RELEASES
-from flightmode.operations.local.cluster_dir import place
-from flightmode.parts.app.operations import scripts
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.parts.app.operations import deploy_scripts
+from flightmode.parts.app.operations.deploy_rules import DeployRecord
 from flightmode.parts.app.operations.one_off_scripts import LEASE_S
-from flightmode.parts.app.operations.rule import Record
-from flightmode.parts.app.provision.units import RUN_SCRIPT, app_units
+from flightmode.parts.app.provision.units import RUN_SCRIPT, render_app_units
 from flightmode.store import codec
 from hosts.image import SUITE, image_with_packages
 from hosts.installation import installation
@@ -63,14 +63,14 @@ stop_s = 2
 count = "while :; do echo $((++n)) $(cat /proc/sys/kernel/random/uuid); sleep 0.2; done"
 """
 SET_UP = f"""set -e
-useradd --system --home-dir {app.HOME} --create-home {app.USER}
-mkdir -p {app.RELEASES}/aa/.venv/bin {app.RELEASES}/bb/.venv/bin
-ln -s /usr/bin/python3 {app.RELEASES}/bb/.venv/bin/python
-ln -s {app.RELEASES}/bb {app.CURRENT}
-chmod 755 {app.RUN}
-chmod 600 {app.ENVIRONMENT}
+useradd --system --home-dir {app_paths.HOME} --create-home {app_paths.USER}
+mkdir -p {app_paths.RELEASES}/aa/.venv/bin {app_paths.RELEASES}/bb/.venv/bin
+ln -s /usr/bin/python3 {app_paths.RELEASES}/bb/.venv/bin/python
+ln -s {app_paths.RELEASES}/bb {app_paths.CURRENT}
+chmod 755 {app_paths.RUN}
+chmod 600 {app_paths.ENVIRONMENT}
 systemctl daemon-reload
-systemctl enable --now {app.WEB_UNIT} {app.worker_unit("count")}
+systemctl enable --now {app_paths.WEB_UNIT} {app_paths.worker_unit("count")}
 """
 SUDO_USER = """set -e
 apt-get -q update && apt-get -qy install sudo
@@ -89,7 +89,7 @@ LINK_RELEASE = f"""set -e
 ln -s {RELEASES}/* {CURRENT}
 ln -s {CURRENT}/bin/flightmode /usr/local/bin/
 """
-UNITS = f"{app.WEB_UNIT} {app.worker_unit('count')}"
+UNITS = f"{app_paths.WEB_UNIT} {app_paths.worker_unit('count')}"
 NO_COMMAND = "! systemctl list-units --all | grep -E 'flightmode-(run|lease)-'"
 
 
@@ -132,7 +132,7 @@ class Laptop:
 
 def write_toml(hosts: Hosts, user: str) -> Path:
     addresses = {name: each.address for name, each in hosts.machines.items()}
-    toml = hosts.scratch / f"{user}.toml"
+    toml = hosts.scratch_dir / f"{user}.toml"
     toml.write_text(TOML.format(**addresses, key=hosts.key, user=user))
     return toml
 
@@ -147,10 +147,10 @@ def hosts() -> Iterator[Hosts]:
     }
     with booted(disks) as made:
         toml = write_toml(made, "root")
-        units = app_units(place(toml).config)
+        units = render_app_units(load_cluster_dir(toml).config)
         files = {f"/etc/systemd/system/{name}": text for name, text in units.items()}
-        files |= {app.RUN: RUN_SCRIPT, app.ENVIRONMENT: "PORT=8000\nSECRET=hunter2\n"}
-        files |= {app.RECORD: codec.dump(Record(1, ("aa", "bb"))).decode()}
+        files |= {app_paths.RUN: RUN_SCRIPT, app_paths.ENVIRONMENT: "PORT=8000\nSECRET=hunter2\n"}
+        files |= {app_paths.RECORD: codec.dump(DeployRecord(1, ("aa", "bb"))).decode()}
         files |= {"/etc/flightmode/flightmode.toml": toml.read_text()}
         for name in made.machines:
             for path, text in files.items():
@@ -182,8 +182,8 @@ def test_a_piped_command_runs_as_the_application(way: tuple[Laptop, tuple[str, .
     { echo "$(id -un) $PWD $SECRET $(command -v python)"; printf '[%s]' "$@"; } >&2
     touch /var/lib/escaped 2>/dev/null || grep -q '^SigIgn.*0000$' /proc/self/status && exit 203"""
     ran = laptop.type(*run, "sh", "-c", script, "sh", *words, given=data)
-    release = f"{app.RELEASES}/bb"
-    said = f"{app.USER} {release} hunter2 {release}/.venv/bin/python\n"
+    release = f"{app_paths.RELEASES}/bb"
+    said = f"{app_paths.USER} {release} hunter2 {release}/.venv/bin/python\n"
     assert ran.stderr.decode() == said + "".join(f"[{each}]" for each in words)
     assert (ran.returncode, ran.stdout == data) == (203, True)
 
@@ -266,44 +266,47 @@ def test_the_command_ends_when_the_network_falls_silent(laptop: Laptop) -> None:
 
 
 def test_a_long_command_keeps_its_lease_and_its_release(laptop: Laptop) -> None:
-    hosts, script = laptop.hosts, f"cd /; echo up; sleep {LEASE_S + 5}; ls {app.RELEASES}"
+    hosts, script = laptop.hosts, f"cd /; echo up; sleep {LEASE_S + 5}; ls {app_paths.RELEASES}"
     with laptop.start("run", "--machine", "fra", "--", "env", "-i", "sh", "-c", script) as long:
         assert long.stdout is not None
         assert long.stdout.readline() == b"up\n"
-        hosts.ssh("fra", f"ln -sfn {app.RELEASES}/aa {app.CURRENT}; systemctl stop {UNITS}")
+        hosts.ssh("fra", f"ln -sfn {app_paths.RELEASES}/aa {app_paths.CURRENT}; systemctl stop {UNITS}")
         try:
-            hosts.ssh("fra", scripts.prune(PRODUCTION, ["aa"]))
+            hosts.ssh("fra", deploy_scripts.prune_releases(PRODUCTION, ["aa"]))
             assert (long.stdout.read(), long.wait(WAIT_S)) == (b"aa\nbb\n", 0)
         finally:
-            hosts.ssh("fra", f"ln -sfn {app.RELEASES}/bb {app.CURRENT}; systemctl start {UNITS}")
+            hosts.ssh(
+                "fra",
+                f"ln -sfn {app_paths.RELEASES}/bb {app_paths.CURRENT}; systemctl start {UNITS}",
+            )
 
 
 def test_a_sandbox_that_can_t_start_is_our_failure(laptop: Laptop) -> None:
-    laptop.hosts.ssh("fra", f"mv {app.ENVIRONMENT} /root/")
+    laptop.hosts.ssh("fra", f"mv {app_paths.ENVIRONMENT} /root/")
     try:
         ran = laptop.type("run", "--machine", "fra", "--", "true")
     finally:
-        laptop.hosts.ssh("fra", f"mv /root/environment {app.ENVIRONMENT}")
+        laptop.hosts.ssh("fra", f"mv /root/environment {app_paths.ENVIRONMENT}")
     assert (ran.returncode, b"FM842" in ran.stderr) == (125, True), ran.stderr
 
 
 def test_a_staging_command_has_nothing_of_production(laptop: Laptop) -> None:
-    site = app.STAGING
+    site = app_paths.STAGING
     laptop.hosts.ssh(
         "fra",
         f"""set -e
         useradd --system --home-dir {site.home} --create-home {site.user}
-        mkdir -p {site.directory} {site.releases}/cc
-        ln -s {site.releases}/cc {site.current}
-        cp {app.RUN} {site.run}
-        echo SECRET=other > {site.environment}
-        echo {shlex.quote(codec.dump(Record(1, ("cc",))).decode())} > {site.record}""",
+        mkdir -p {site.directory} {site.releases_dir}/cc
+        ln -s {site.releases_dir}/cc {site.current_link}
+        cp {app_paths.RUN} {site.run_script}
+        echo SECRET=other > {site.environment_file}
+        echo {shlex.quote(codec.dump(DeployRecord(1, ("cc",))).decode())} > {site.deploy_record_file}""",
     )
     assert laptop.toml is not None
     laptop.toml.write_text(laptop.toml.read_text() + STAGING_TABLES)
-    script = f'echo "$(id -un) $PWD $SECRET"; ls {app.RELEASES} 2>/dev/null || exit 3'
+    script = f'echo "$(id -un) $PWD $SECRET"; ls {app_paths.RELEASES} 2>/dev/null || exit 3'
     ran = laptop.type("run", "--staging", "--", "sh", "-c", script)
-    said = f"{site.user} {site.releases}/cc other\n"
+    said = f"{site.user} {site.releases_dir}/cc other\n"
     assert (ran.returncode, ran.stdout.decode()) == (3, said), ran.stderr
 
 
@@ -329,7 +332,7 @@ def test_logs_are_merged_from_a_time_on(hosts: Hosts) -> None:
 
 def test_postgres_log_is_read_in_each_machine_s_zone(laptop: Laptop) -> None:
     assert laptop.toml is not None
-    log = place(laptop.toml).locations("ams").postgres_log
+    log = load_cluster_dir(laptop.toml).node_locations("ams").postgres_log
     for name in ("fra", "ams"):
         write = f"mkdir -p {log.parent}; date '+%F %T.%3N %Z [1] LOG: {name}' > {log}"
         laptop.hosts.ssh(name, write)
@@ -340,7 +343,7 @@ def test_postgres_log_is_read_in_each_machine_s_zone(laptop: Laptop) -> None:
 
 @pytest.mark.parametrize("name", ["fra", "ams"])
 def test_following_loses_and_repeats_nothing_across_boots(laptop: Laptop, name: str) -> None:
-    hosts, unit, shown = laptop.hosts, app.worker_unit("count"), list[str]()
+    hosts, unit, shown = laptop.hosts, app_paths.worker_unit("count"), list[str]()
     with laptop.start("logs", "--worker", "count", "--follow", "--since", "1h", "--json") as logs:
 
         def read_until(text: str) -> None:

@@ -20,17 +20,7 @@ from hosts.logs import keep_logs
 from hosts.machine import Disk
 from hosts.providers import Gateway, Memory
 from hosts.release_layer import release_layer
-from tests.hosts.machines import (
-    APP,
-    MACHINES,
-    NODES,
-    Founder,
-    acknowledged,
-    founder,
-    missing,
-    told,
-    writing,
-)
+from tests.hosts.machines import APP, MACHINES, NODES, Founder, acknowledged, founder, missing, told, writing
 from tests.hosts.test_all_is_lost import backs_up, knows_storage, stored
 from tests.hosts.test_staging import lets_in
 from tests.integration.object_storage import ObjectStorage
@@ -63,14 +53,13 @@ def small_hosts() -> Iterator[tuple[Founder, dict[str, Gateway], dict[str, Memor
         machines = hosts.machines
         gateways = {name: providers.behind_nat(machines[name]) for name in ("ams", "wit", APP)}
         memory = {
-            name: stack.enter_context(providers.limited(machines[name], size_mb))
-            for name, size_mb in SIZES_MB.items()
+            name: stack.enter_context(providers.limited(machines[name], size_mb)) for name, size_mb in SIZES_MB.items()
         }
         try:
             hosts.boot()
             for name, size_mb in SIZES_MB.items():
                 hosts.ssh(name, providers.reports_memory(size_mb))
-            me = Founder(hosts, hosts.scratch / "cluster", installed.environment())
+            me = Founder(hosts, hosts.scratch_dir / "cluster", installed.environment())
             yield me, gateways, memory
         except BaseException as failure:
             failure.add_note(f"the hosts' logs are in {keep_logs(machines.values())}")
@@ -119,9 +108,7 @@ def what_is_wrong_is_named(me: Founder, gateways: Mapping[str, Gateway]) -> None
     assert "fra has 460 MB of memory, and a database node needs" in refusal(me)
     me.hosts.ssh("fra", providers.reports_memory(SIZES_MB["fra"]))
     gateways["wit"].close(f"ip saddr {at['fra']} udp dport 8009")
-    own = (
-        "table ip own { chain input { type filter hook input priority 0; tcp dport 5432 drop; }; }"
-    )
+    own = "table ip own { chain input { type filter hook input priority 0; tcp dport 5432 drop; }; }"
     providers.nft(me.hosts.machines["fra"].namespace, own)
     said = refusal(me)
     assert said.count("can't reach") == 3
@@ -151,7 +138,7 @@ async def survives_a_power_cut(me: Founder) -> None:
             first = me.primary
             await asyncio.to_thread(me.hosts.machines[first].kill)
             await acknowledged(application, 50)
-            (await told(application)).as_promised()
+            (await told(application)).has_only_allowed_errors()
     me.hosts.boot(first)
     me.until_whole(180)
 
@@ -174,7 +161,7 @@ async def backs_up_and_rehearses(me: Founder, memory: Mapping[str, Memory]) -> N
             await asyncio.to_thread(me.hosts.ssh, me.primary, f'{PSQL} -c "{ROWS}"')
             for verb in ("now", "rehearse"):
                 await asyncio.to_thread(me.does, "backup", verb)
-            (await told(application)).as_promised()
+            (await told(application)).has_only_allowed_errors()
     # The next application numbers its rows from 0 again.
     me.hosts.ssh(me.primary, f"{PSQL} -d ledger -c 'DROP TABLE ledger, account'")
     size = me.hosts.ssh(me.primary, f"{PSQL} -c \"SELECT pg_database_size('postgres') >> 20\"")

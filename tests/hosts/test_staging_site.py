@@ -11,10 +11,10 @@ import pytest
 import tomlkit
 import web_site
 
-from flightmode.model.app import PRODUCTION, STAGING
-from flightmode.model.staging_site import SECRET, build_authorization
+from flightmode.model.app_paths import PRODUCTION, STAGING
+from flightmode.model.staging_site import SECRET, authorization_header
 from flightmode.parts.app.provision.staging_site_units import FIREWALL_UNIT
-from flightmode.pki.files import write_private
+from flightmode.pki.private_files import write_private
 from hosts.installation import CHECKOUT
 from tests.hosts import staging_project
 from tests.hosts.machines import NODES, missing
@@ -51,14 +51,14 @@ workers.mail = "sleep infinity"
 static."/static/" = "assets"
 environment = {{ DB_PORT = "{{database.port}}", SITE = "https://{web_site.DOMAIN}" }}
 """
-OF_PRODUCTION = f"cat {PRODUCTION.record}; systemctl show -p MainPID {PRODUCTION.web_unit}"
+OF_PRODUCTION = f"cat {PRODUCTION.deploy_record_file}; systemctl show -p MainPID {PRODUCTION.web_unit}"
 
 
 def list_places(site: Shop) -> list[str]:
     """Return what production's application can reach on fra."""
     local = [f"127.0.0.1:{port}" for port in (6432, 6379, 8443)]
     nodes = [f"{site.address(name)}:{port}" for name in ENTRIES for port in (5432, 6380, 26379)]
-    files = ["/run/flightmode-proxy/.s.PGSQL.6432", PRODUCTION.home, PRODUCTION.releases]
+    files = ["/run/flightmode-proxy/.s.PGSQL.6432", PRODUCTION.home, PRODUCTION.releases_dir]
     return [*local, "127.0.0.1:8000", *nodes, f"{site.address('wit')}:26379", *files]
 
 
@@ -85,9 +85,7 @@ def set_up(site: Shop, storage: ObjectStorage) -> None:
     me.edits("\n[proxy]\n", '\n[proxy]\nsocket_dir = "/run/flightmode-proxy"\n')
     entry = {"domains": [web_site.DOMAIN], "acme_directory": site.pebble.directory}
     more = tomlkit.dumps({"entry": {**entry, "dns": site.knot.settings}})
-    me.toml.write_text(
-        me.toml.read_text() + APP + more + table.replace("staging.example.org", NAME)
-    )
+    me.toml.write_text(me.toml.read_text() + APP + more + table.replace("staging.example.org", NAME))
     secrets = {"dns": site.knot.secret, "entry-ca": site.pebble.roots}
     secrets |= {"app.env": "PAYMENTS=live\nMAIL=live\n", "staging.env": "PAYMENTS=test\n"}
     for name, text in secrets.items():
@@ -106,7 +104,7 @@ def make_copy(site: Shop) -> None:
 
 def log_in(site: Shop) -> dict[str, str]:
     password = (site.me.home / "secrets" / SECRET).read_text().strip()
-    return {"Host": NAME, "Authorization": build_authorization(password)}
+    return {"Host": NAME, "Authorization": authorization_header(password)}
 
 
 def read_report(site: Shop, machine: str = "ams", *, of_staging: bool = True) -> Any:
@@ -170,7 +168,7 @@ def check_new_copy(site: Shop) -> None:
     me.edits("\n[app.staging]\n", '\n[app.staging]\nworkers = ["mail"]\njobs = ["tick"]\n')
     me.does("deploy", "--staging")
     assert read_report(site)["rows"] == ["scrubbed", "two"]
-    me.hosts.ssh("fra", f"systemctl is-active {STAGING.name_worker('mail')}")
+    me.hosts.ssh("fra", f"systemctl is-active {STAGING.worker_unit_name('mail')}")
     me.hosts.until_true("fra", f"test -e {STAGING.home}/ticked", within_s=GENEROUS_S)
 
 
@@ -178,9 +176,7 @@ def check_removal(site: Shop) -> None:
     me = site.me
     me.toml.write_text(me.toml.read_text().partition("\n[app.staging]")[0])
     me.does("provision")
-    places = (
-        f"{STAGING.root} {STAGING.home} {STAGING.directory} /etc/systemd/system/{STAGING.slice}"
-    )
+    places = f"{STAGING.root} {STAGING.home} {STAGING.directory} /etc/systemd/system/{STAGING.slice}"
     left = f"ls -d {places} /etc/systemd/system/{STAGING.prefix}-* 2>/dev/null"
     left += f"; getent passwd {STAGING.user}; nft list tables | grep staging_site; true"
     assert me.hosts.ssh("fra", left) == ""

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from flightmode.provision.desired import AGENT, STAND_IN, UNITS
-from flightmode.provision.restart_commands import NOT_YET, restart_agent
-from flightmode.provision.units import agent_unit, stand_in_unit
+from flightmode.provision.desired_state import AGENT, STAND_IN, UNITS
+from flightmode.provision.restart_commands import NOT_YET, restart_agent_command
+from flightmode.provision.systemd_units import agent_unit, stand_in_unit
 from hosts.lab import Hosts
 from tests.hosts.machines import missing
 from tests.unit.provision.test_plan import CONFIG
@@ -66,10 +66,8 @@ def stood_in(hosts: Hosts) -> int:
     return said.count("Deactivated successfully")
 
 
-@pytest.mark.parametrize("command", [restart_agent(), f"systemctl restart {AGENT}"])
-def test_a_restart_has_somebody_stand_in_until_the_new_agent_is_there(
-    hosts: Hosts, command: str
-) -> None:
+@pytest.mark.parametrize("command", [restart_agent_command(), f"systemctl restart {AGENT}"])
+def test_a_restart_has_somebody_stand_in_until_the_new_agent_is_there(hosts: Hosts, command: str) -> None:
     before, pid = stood_in(hosts), f"systemctl show --property=MainPID --value {AGENT}"
     old = hosts.ssh(HOST, pid)
     hosts.ssh(HOST, command)
@@ -90,9 +88,9 @@ def test_nobody_stands_in_after_a_stop_or_a_crash(hosts: Hosts) -> None:
 def test_a_busy_machine_keeps_its_agent_and_says_why(hosts: Hosts) -> None:
     pid = f"systemctl show --property=MainPID --value {AGENT}"
     old = hosts.ssh(HOST, pid)
-    command = f"touch {BUSY}; sh -c {shlex.quote(restart_agent())} 2>&1; echo status $?"
+    command = f"touch {BUSY}; sh -c {shlex.quote(restart_agent_command())} 2>&1; echo status $?"
     said = hosts.ssh(HOST, command).split("\n")
     assert said[:2] == ["it takes 2.0 s for a look", f"status {NOT_YET}"]
     assert hosts.ssh(HOST, pid) == old
-    hosts.ssh(HOST, f"rm {BUSY}; sh -c {shlex.quote(restart_agent())}")
+    hosts.ssh(HOST, f"rm {BUSY}; sh -c {shlex.quote(restart_agent_command())}")
     assert hosts.ssh(HOST, pid) != old

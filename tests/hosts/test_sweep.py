@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.demo.lab.namespaces import namespaces_of
-from flightmode.demo.lab.run_record import records
-from flightmode.demo.lab.sweep import sweep
+from flightmode.demo.lab.namespace_lab import namespaces_of
+from flightmode.demo.lab.run_record import list_records
+from flightmode.demo.lab.sweep import remove_dead_runs
 from hosts.lab import KIND, Hosts, remove
 from tests.hosts.machines import missing
 
@@ -32,14 +32,14 @@ with Hosts(["ams"]) as hosts:
 def test_hosts_whose_maker_was_killed_are_removed_with_their_disks() -> None:
     maker = subprocess.Popen([sys.executable, "-c", ABANDONED])
     assert maker.wait(timeout=100) == -signal.SIGKILL
-    (left,) = [record for record in records() if record.owner[0] == maker.pid]
-    assert (left.scratch / "ams" / "root").is_mount()
+    (left,) = [record for record in list_records() if record.owner[0] == maker.pid]
+    assert (left.scratch_dir / "ams" / "root").is_mount()
 
-    assert left in sweep(kinds={KIND: remove})
+    assert left in remove_dead_runs(kinds={KIND: remove})
 
-    assert left not in records()
+    assert left not in list_records()
     assert namespaces_of(left.run_id) == []
-    assert not left.scratch.exists()
+    assert not left.scratch_dir.exists()
     with open("/proc/self/mountinfo") as mounts:
         assert left.run_id not in mounts.read()
     nft = subprocess.run(["nft", "list", "tables"], capture_output=True, text=True, check=True)
@@ -57,7 +57,7 @@ def test_each_host_has_its_cgroups_for_itself_and_they_go_with_it() -> None:
     """In a shared cgroup, systemd would take another host's processes for those of its units."""
     with Hosts(["ams", "fra"]) as hosts:
         hosts.boot()
-        run_id = hosts.scratch.name.split("-")[1]
+        run_id = hosts.scratch_dir.name.split("-")[1]
         for name, machine in hosts.machines.items():
             for line in Path(f"/proc/{machine.init}/cgroup").read_text().splitlines():
                 hierarchy, controllers, path = line.split(":", 2)

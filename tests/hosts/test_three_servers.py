@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from chaos.storage import BUCKET
-from flightmode.demo.load.proxied import Application
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.repository.settings import KEY, KEY_ID
 from tests.contract.notify_servers import NtfyServer
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
@@ -49,13 +49,11 @@ def they_become_a_cluster(me: Founder, page: Page, storage: ObjectStorage, ntfy:
     endpoint = f"{STORAGE}:{storage.port}"
     page.describes({"my-backups": BUCKET, "s3.eu-central-1.amazonaws.com": endpoint})
     page.in_shell(
-        "(umask 077; echo YOUR-KEY-ID > cluster/secrets/backup-key-id; "
-        "echo YOUR-KEY > cluster/secrets/backup-key)",
+        "(umask 077; echo YOUR-KEY-ID > cluster/secrets/backup-key-id; echo YOUR-KEY > cluster/secrets/backup-key)",
         {"YOUR-KEY-ID": SECRETS[KEY_ID], "YOUR-KEY": SECRETS[KEY]},
     )
     page.types(
-        "flightmode people add owner --address ntfy://YOUR-SECRET-WORD "
-        "--config cluster/flightmode.toml",
+        "flightmode people add owner --address ntfy://YOUR-SECRET-WORD --config cluster/flightmode.toml",
         {"ntfy://YOUR-SECRET-WORD": f"ntfy://{ntfy.removeprefix('http://')}/owner"},
     )
     planned = page.types("flightmode provision --plan --config cluster/flightmode.toml")
@@ -66,10 +64,7 @@ def they_become_a_cluster(me: Founder, page: Page, storage: ObjectStorage, ntfy:
     assert "the cluster is healthy" in made.out
     assert "nothing to do" in me.does("provision").out
     assert "nothing had to restart" in page.types("flightmode config apply").out
-    page.on_primary(
-        "runuser -u postgres -- psql -h /run/flightmode/postgres -c "
-        "'CREATE DATABASE shop OWNER app'"
-    )
+    page.on_primary("runuser -u postgres -- psql -h /run/flightmode/postgres -c 'CREATE DATABASE shop OWNER app'")
     page.on_app("apt-get install -y postgresql-client-15")
     assert "CREATE TABLE" in page.on_app(
         "PGPASSWORD=$(cat /etc/flightmode/secrets/app) psql -h 127.0.0.1 -p 6432 -U app shop "
@@ -102,7 +97,7 @@ async def an_alarm_reaches_the_phone(page: Page, phone: NtfyServer) -> None:
     assert "everybody can be reached" in testing.result().out
 
 
-async def the_primary_loses_its_power(me: Founder, page: Page, application: Application) -> str:
+async def the_primary_loses_its_power(me: Founder, page: Page, application: ProxiedWorkload) -> str:
     first = me.primary
     began_s = time.monotonic()
     await asyncio.to_thread(me.hosts.machines[first].kill)
@@ -117,7 +112,7 @@ async def the_primary_loses_its_power(me: Founder, page: Page, application: Appl
     return f"writes again {gap_s:.1f} s after the power loss, whole {back_s:.1f} s after the boot"
 
 
-async def somebody_reboots_the_primary(me: Founder, application: Application) -> None:
+async def somebody_reboots_the_primary(me: Founder, application: ProxiedWorkload) -> None:
     second = me.primary
     await asyncio.to_thread(me.hosts.machines[second].shut_down)
     await acknowledged(application, 20)
@@ -125,9 +120,7 @@ async def somebody_reboots_the_primary(me: Founder, application: Application) ->
     await asyncio.to_thread(me.until_whole)
 
 
-async def the_standby_burns_down(
-    me: Founder, page: Page, application: Application, storage: ObjectStorage
-) -> str:
+async def the_standby_burns_down(me: Founder, page: Page, application: ProxiedWorkload, storage: ObjectStorage) -> str:
     """Replace the standby with a bare machine at the same address, and renew all certificates."""
     lost = standby(me)
     alive = await asyncio.to_thread(me.types, "node", "replace", lost, "--config", str(me.toml))
@@ -150,7 +143,7 @@ async def the_standby_burns_down(
     return f"replaced in {replaced.took_s:.0f} s"
 
 
-async def it_comes_back_with_an_old_disk(me: Founder, application: Application) -> None:
+async def it_comes_back_with_an_old_disk(me: Founder, application: ProxiedWorkload) -> None:
     """Bring back a standby that was removed from etcd while it was down.
 
     Its old etcd data is useless, and `node replace --force` moves it aside.
@@ -180,7 +173,7 @@ async def silence_of(me: Founder, lost: str) -> None:
     await asyncio.to_thread(me.until, silent, f"silence of {lost}", 60)
 
 
-async def all_lose_their_power_at_once(me: Founder, application: Application) -> str:
+async def all_lose_their_power_at_once(me: Founder, application: ProxiedWorkload) -> str:
     """Cut the power of all nodes, boot them, and wait until the cluster recovers by itself."""
     for name in NODES:
         await asyncio.to_thread(me.hosts.machines[name].kill)
@@ -192,9 +185,7 @@ async def all_lose_their_power_at_once(me: Founder, application: Application) ->
 
 def it_is_taken_down(me: Founder, page: Page) -> None:
     """Destroy the cluster.  All data directories, old ones too, must remain and be listed."""
-    assert (
-        page.answers("flightmode destroy --config cluster/flightmode.toml", "another").status == 1
-    )
+    assert page.answers("flightmode destroy --config cluster/flightmode.toml", "another").status == 1
     older = "/var/lib/flightmode/postgres.old-20260102T030405"
     for name in ("ams", "fra"):
         me.hosts.ssh(name, f"mkdir {older} && echo 15 > {older}/PG_VERSION")
@@ -209,9 +200,7 @@ def it_is_taken_down(me: Founder, page: Page) -> None:
         assert older in kept
         (aside,) = (path for path in kept if "/postgres.of-" in path)
         me.hosts.ssh(name, f"test -s {aside}/global/pg_control && test -s {older}/PG_VERSION")
-        named = [
-            words[-1] for line in done.out.splitlines() if (words := line.split())[:1] == [name]
-        ]
+        named = [words[-1] for line in done.out.splitlines() if (words := line.split())[:1] == [name]]
         assert sorted(path for path in named if path.startswith("/")) == sorted(kept)
 
 
@@ -235,7 +224,7 @@ async def test_the_life_of_a_cluster_of_three_servers() -> None:
                 steps.append(await all_lose_their_power_at_once(me, application))
                 end = await told(application)
         print("; ".join((*steps, str(end))))
-        end.as_promised()
+        end.has_only_allowed_errors()
         assert me.hosts.machines[APP].running
         it_is_taken_down(me, page)
         assert page.left == [], "the page has more commands"

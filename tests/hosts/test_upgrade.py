@@ -14,19 +14,9 @@ import psycopg
 import pytest
 
 from chaos.storage import BUCKET
-from flightmode.model.origins import ORIGINS
-from flightmode.pki import applications, write_private
-from tests.hosts.machines import (
-    APP,
-    MACHINES,
-    Founder,
-    Told,
-    acknowledged,
-    founder,
-    missing,
-    told,
-    writing,
-)
+from flightmode.model.replication_origins import ORIGINS
+from flightmode.pki import app_certificates, write_private
+from tests.hosts.machines import APP, MACHINES, Founder, Told, acknowledged, founder, missing, told, writing
 from tests.hosts.released import RELEASED, environment_of
 from tests.hosts.test_all_is_lost import STORAGE, knows_storage, stored
 from tests.integration.object_storage import SECRETS, ObjectStorage
@@ -77,7 +67,7 @@ def everything_runs_the_new_release(me: Founder, old: str) -> None:
     running = {name: releases_on(me, name) for name in MACHINES}
     assert running == {name: {(each, new) for each in PROGRAMS[name]} for name in MACHINES}
     until_blocking(lambda: not_current(me), "every process is current", equals=set())
-    assert not applications.reaches_etcd(me.home, APP)
+    assert not app_certificates.has_etcd_access(me.home, APP)
     assert me.hosts.ssh("wit", "ls /etc/flightmode/secrets").split() == ["heartbeat"]
 
 

@@ -18,7 +18,7 @@ from web_customers import Customers, Orders, failures, summary
 from web_site import DOMAIN
 
 from flightmode.model.entry_overview import EntryOverview
-from flightmode.parts.entry.rules.health import health_of
+from flightmode.parts.entry.rules.address_health import health_by_address
 from tests.hosts.machines import NODES, missing
 from tests.hosts.web_lab import (
     ENTRIES,
@@ -63,12 +63,8 @@ def the_site_moves_in(site: Shop) -> None:
     (site.me.home.parent / "fullchain.pem").write_bytes(old.certificate)
     (site.me.home.parent / "privkey.pem").write_bytes(old.key)
     site.describes(certificate="own")
-    site.in_shell(
-        "(umask 077; echo YOUR-TOKEN > cluster/secrets/dns)", {"YOUR-TOKEN": site.knot.secret}
-    )
-    site.in_shell(
-        "(umask 077; cat fullchain.pem privkey.pem > cluster/secrets/entry-certificate)", {}
-    )
+    site.in_shell("(umask 077; echo YOUR-TOKEN > cluster/secrets/dns)", {"YOUR-TOKEN": site.knot.secret})
+    site.in_shell("(umask 077; cat fullchain.pem privkey.pem > cluster/secrets/entry-certificate)", {})
     # The lab's authority is in `entry-ca`.
     assert "no public authority" not in site.types("flightmode check", exits=None).out
     site.types("flightmode provision")
@@ -118,7 +114,7 @@ def the_primary_gets_the_duty_dns(site: Shop) -> str:
 
     def all_probe(seen: EntryOverview) -> bool:
         fresh = [each for each in seen.probes if each.wall_s > since_wall_s]
-        return all(len(each.passing()) == 3 for each in health_of(seen.site, fresh).values())
+        return all(len(each.nodes_seeing_success()) == 3 for each in health_by_address(seen.site, fresh).values())
 
     site.until(all_probe, "all nodes see both entries", GENEROUS_S)
     assert site.overview().dns.node == primary
@@ -140,9 +136,7 @@ def it_loses_its_power(site: Shop, customers: Customers, lost: str) -> str:
     hit = {each.customer for each in requests if each.address == dead and each.failure}
     assert 0 < len(hit) < CUSTOMERS
     assert failures(spared) == {}
-    again_s = max(
-        min(r.ended_s for r in spared if r.customer == customer) - cut_s for customer in hit
-    )
+    again_s = max(min(r.ended_s for r in spared if r.customer == customer) - cut_s for customer in hit)
     assert again_s < TTL_S + 60
     return (
         f"power loss of the entry, application, primary and DNS writer (load {load:.1f}):\n"

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from flightmode.config import parse
-from flightmode.model import app, workers
-from flightmode.parts.app.provision.worker_part import REMOVAL
-from flightmode.parts.app.rules.crashes import parse_exits
-from flightmode.provision.parts import wanted
+from flightmode.config import parse_config
+from flightmode.model import app_paths, app_report
+from flightmode.parts.app.provision.worker_monitoring import REMOVAL
+from flightmode.parts.app.rules.worker_crashes import parse_exits
+from flightmode.provision.desired_with_parts import build_desired_host
 from hosts.image import image_with_packages
 from hosts.lab import Hosts
 from hosts.machine import Disk
@@ -33,19 +33,25 @@ send-mail = "trap 'exit 1' TERM; while :; do sleep 0.1; done"
 quick = "true"
 beat = "trap '' TERM; echo 1 > $CELERY_BEAT_SCHEDULE; exec sleep 7777"
 """
-BEAT, MAIL = app.worker_unit("beat"), app.worker_unit("send-mail")
+BEAT, MAIL = app_paths.worker_unit("beat"), app_paths.worker_unit("send-mail")
 RUNS = "pgrep -xf 'sleep 7777'"
-ROOM = f"/run/{workers.RUNTIME}/flightmode-worker-"
+ROOM = f"/run/{app_report.RUNTIME}/flightmode-worker-"
 
 
 @pytest.fixture(scope="module")
 def hosts() -> Iterator[Hosts]:
     """The hooks come after the workers have started, as in an upgrade."""
-    host = wanted(parse(TEXT + APP), "web", BUNDLE)
+    host = build_desired_host(parse_config(TEXT + APP), "web", BUNDLE)
     with booted({"a": Disk((image_with_packages(),), syncs=False)}) as lab:
-        lab.ssh("a", f"useradd -r {app.USER}; install -d -o {app.USER} -m 700 {app.HOME}")
-        lab.ssh("a", f"mkdir -p {app.RELEASES}/r {workers.LEASES}; ln -s releases/r {app.CURRENT}")
-        early = [each for each in host.files if each.path == app.RUN]
+        lab.ssh(
+            "a",
+            f"useradd -r {app_paths.USER}; install -d -o {app_paths.USER} -m 700 {app_paths.HOME}",
+        )
+        lab.ssh(
+            "a",
+            f"mkdir -p {app_paths.RELEASES}/r {app_report.LEASES}; ln -s releases/r {app_paths.CURRENT}",
+        )
+        early = [each for each in host.files if each.path == app_paths.RUN]
         late = [each for each in host.files if "proxy" not in each.path]
         for files in ((*host.app_files, *early), late):
             for file in files:
@@ -60,7 +66,7 @@ def hosts() -> Iterator[Hosts]:
 def grant_lease(hosts: Hosts, for_s: int) -> None:
     ends = f"$(($(cut -d . -f 1 /proc/uptime) + {for_s}))"
     line = f'"{ends} elsewhere"'
-    hosts.ssh("a", f"cd {workers.LEASES}; echo {line} > draft; mv draft beat")
+    hosts.ssh("a", f"cd {app_report.LEASES}; echo {line} > draft; mv draft beat")
 
 
 def list_exits(hosts: Hosts, name: str) -> list[str]:
@@ -75,15 +81,13 @@ def test_each_exit_is_recorded_but_no_restart_that_was_asked_for(hosts: Hosts) -
     hosts.until_true("a", f"systemctl is-active {MAIL}", within_s=30)
     hosts.ssh("a", f"systemctl restart {MAIL}")
     assert list_exits(hosts, "send-mail") == []
-    hosts.ssh("a", f"systemctl start {app.worker_unit('quick')}")
+    hosts.ssh("a", f"systemctl start {app_paths.worker_unit('quick')}")
     hosts.until_true("a", f"[ $(wc -l < {ROOM}quick/exits) -ge 3 ]", within_s=30)
-    hosts.ssh("a", f"systemctl stop {app.worker_unit('quick')}")
+    hosts.ssh("a", f"systemctl stop {app_paths.worker_unit('quick')}")
 
 
 @pytest.mark.parametrize("fault", ["lease", "KILL", "STOP"])
-def test_a_worker_that_ignores_sigterm_ends_with_its_lease_or_its_guard(
-    hosts: Hosts, fault: str
-) -> None:
+def test_a_worker_that_ignores_sigterm_ends_with_its_lease_or_its_guard(hosts: Hosts, fault: str) -> None:
     grant_lease(hosts, -1)
     hosts.ssh("a", f"systemctl restart {BEAT}")
     hosts.until_true("a", f"systemctl status {BEAT} | grep 'lease: elsewhere'", within_s=30)
@@ -94,7 +98,7 @@ def test_a_worker_that_ignores_sigterm_ends_with_its_lease_or_its_guard(
     if fault == "lease":
         grant_lease(hosts, -1)
     else:
-        guard = hosts.ssh("a", f"pgrep -P 1 -f '^/bin/sh {workers.SCRIPT} once'").strip()
+        guard = hosts.ssh("a", f"pgrep -P 1 -f '^/bin/sh {app_report.SCRIPT} once'").strip()
         hosts.ssh("a", f"kill -{fault} {guard}")
     hosts.until_true("a", f"[ ! -e /proc/{pid} ]", within_s=30)
     hosts.until_true("a", f"systemctl is-active {BEAT}", within_s=30)
@@ -102,8 +106,8 @@ def test_a_worker_that_ignores_sigterm_ends_with_its_lease_or_its_guard(
 
 
 def test_the_timer_scans_the_home_without_the_secrets_and_can_be_removed(hosts: Hosts) -> None:
-    result = f"/run/{workers.SCAN_RUNTIME}/{workers.SCAN}"
-    hosts.ssh("a", f"echo 1 > {app.HOME}/a.jpg; systemctl start flightmode-files.timer")
+    result = f"/run/{app_report.SCAN_RUNTIME}/{app_report.SCAN}"
+    hosts.ssh("a", f"echo 1 > {app_paths.HOME}/a.jpg; systemctl start flightmode-files.timer")
     hosts.until_true("a", f"test -e {result}", within_s=60)
     assert json.loads(hosts.ssh("a", f"cat {result}"))["count"] == 1
     shown = "systemctl show --value -p EnvironmentFiles -p ReadWritePaths flightmode-files"

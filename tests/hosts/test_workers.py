@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.model.app import HOME, USER
+from flightmode.model.app_paths import HOME, USER
 from tests.hosts.machines import Founder, founder, missing
 from tests.hosts.shop_lab import make_wheels_layer
 from tests.wait import until_blocking
@@ -88,7 +88,7 @@ def test_a_crash_is_no_go_and_a_worker_that_runs_once_moves() -> None:
         me.begins()
         me.toml.write_text(me.toml.read_text() + APP)
         me.does("provision")
-        project = me.hosts.scratch / "project"
+        project = me.hosts.scratch_dir / "project"
         commit_project(project, BEAT)
         me.does("deploy", str(project))
         holder = wait_for_holder(me)

@@ -22,11 +22,11 @@ from web_site import DOMAIN
 from chaos.knot import Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
 from flightmode.model.entry_overview import EntryOverview
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.node_addresses import Glance
-from flightmode.parts.entry.operations.nodes import overview
-from flightmode.pki import Authority
-from flightmode.pki.files import write_private
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.node_addresses import QuickConfig
+from flightmode.parts.entry.operations.node_requests import fetch_overview
+from flightmode.pki import CertificateAuthority
+from flightmode.pki.private_files import write_private
 from hosts.image import CACHE, image_with_packages, made_once
 from hosts.installation import installation
 from hosts.machine import Disk
@@ -87,7 +87,7 @@ class Shop:
     me: Founder
     knot: Knot
     pebble: Pebble
-    seller: Authority
+    seller: CertificateAuthority
     """It has issued the old server's certificate."""
     page: Path
     left: set[str]
@@ -135,9 +135,7 @@ class Shop:
             machine["host"] = self.address(name)
         page["entry"]["dns"] |= {**self.knot.settings, "ttl_s": TTL_S}
         self.me.toml.write_text(f"{self.me.toml.read_text()}\n{tomlkit.dumps(page)}")
-        write_private(
-            self.me.home / "secrets" / "entry-ca", self.pebble.roots + self.seller.pem.decode()
-        )
+        write_private(self.me.home / "secrets" / "entry-ca", self.pebble.roots + self.seller.pem.decode())
 
     def deploys(self) -> None:
         """Create the site's table, and start the page's gunicorn as a service on both machines."""
@@ -159,9 +157,9 @@ class Shop:
         """Ask the nodes what `flightmode entry` asks them, without starting a new Python."""
 
         async def ask() -> EntryOverview:
-            here = Glance(self.me.toml)
-            async with by_operator(here, here.tls(None, None)) as cluster:
-                return await overview(cluster)
+            here = QuickConfig(self.me.toml)
+            async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
+                return await fetch_overview(cluster)
 
         return asyncio.run(ask())
 
@@ -204,21 +202,19 @@ def new_shop() -> Iterator[Shop]:
 
 
 @contextmanager
-def lab(
-    page: Path, machines: Sequence[str], layer: Path, records: Sequence[str], lifetime_s: int
-) -> Iterator[Shop]:
+def lab(page: Path, machines: Sequence[str], layer: Path, records: Sequence[str], lifetime_s: int) -> Iterator[Shop]:
     """Boot hosts with that layer, and start the DNS provider and the authority beside them."""
     installed, image = installation(), image_with_packages()
     layers = (layer, release_layer(installed, image), image)
     with ExitStack() as stack:
         hosts = stack.enter_context(booted(dict.fromkeys(machines, Disk(layers, syncs=False))))
-        room, here = hosts.scratch, hosts.entrance
+        room, here = hosts.scratch_dir, hosts.entrance
         knot = stack.enter_context(real_knot(room, free_port(), address=here, records=records))
         pebble = stack.enter_context(
             real_pebble(room / "pebble", dns=(here, knot.port), address=here, lifetime_s=lifetime_s)
         )
         me = Founder(hosts, room / "cluster", installed.environment())
-        yield Shop(me, knot, pebble, Authority.create("seller"), page, set(commands(page)))
+        yield Shop(me, knot, pebble, CertificateAuthority.create("seller"), page, set(commands(page)))
 
 
 def _libraries() -> Path:

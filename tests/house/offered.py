@@ -14,7 +14,7 @@ from pydantic import BaseModel
 from flightmode.api.endpoints import ENDPOINTS
 from flightmode.api.routes import metrics
 from flightmode.cli.main import app
-from flightmode.config.describe import plain_type
+from flightmode.config.describe_fields import unwrap_annotation
 from flightmode.config.schema import Config
 from flightmode.proxy import metrics as of_proxy
 from tests.house.reference import known_errors
@@ -50,16 +50,16 @@ def _keys(model: type[BaseModel], prefix: str) -> Iterator[str]:
     for name, field in model.model_fields.items():
         path = f"{prefix}{field.alias or name}"
         yield f"key {path}"
-        yield from _inside(plain_type(field.annotation), path, _keys)
+        yield from _inside(unwrap_annotation(field.annotation), path, _keys)
 
 
 def _inside(kind: Any, path: str, of: Any) -> Iterator[str]:
     if isinstance(kind, type) and issubclass(kind, BaseModel):
         yield from of(kind, f"{path}.")
     elif get_origin(kind) in (dict, Mapping):
-        yield from _inside(plain_type(get_args(kind)[1]), f"{path}.*", of)
+        yield from _inside(unwrap_annotation(get_args(kind)[1]), f"{path}.*", of)
     elif get_origin(kind) is tuple:
-        yield from _inside(plain_type(get_args(kind)[0]), f"{path}[]", of)
+        yield from _inside(unwrap_annotation(get_args(kind)[0]), f"{path}[]", of)
 
 
 def _routes() -> Iterator[str]:
@@ -76,12 +76,12 @@ def _routes() -> Iterator[str]:
 def _fields(model: type[BaseModel], prefix: str) -> Iterator[str]:
     for name, field in model.model_fields.items():
         yield f"{prefix}{name}"
-        yield from _inside(plain_type(field.annotation), f"{prefix}{name}", _fields)
+        yield from _inside(unwrap_annotation(field.annotation), f"{prefix}{name}", _fields)
 
 
 def _metrics() -> Iterator[str]:
     line = re.compile(r"^- `(\w+)`(?: \(([^)]*)\))?:", re.MULTILINE)
-    for name, brackets in line.findall(metrics.reference() + of_proxy.reference()):
+    for name, brackets in line.findall(metrics.render_metrics_docs() + of_proxy.render_metrics_docs()):
         labels = re.sub(r"^(gauge|counter|histogram)(; )?", "", brackets)
         yield f"metric {name} {{{labels}}}"
 

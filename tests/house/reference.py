@@ -17,8 +17,8 @@ import flightmode
 from flightmode.api.routes import metrics
 from flightmode.cli import options
 from flightmode.cli.main import app
-from flightmode.config import reference as configuration
-from flightmode.errors import FlightmodeError, every_error
+from flightmode.config import reference_docs as configuration
+from flightmode.errors import FlightmodeError, all_error_classes
 from flightmode.proxy import metrics as of_proxy
 from tests.house import api_reference as api
 from tests.house import secrets_table
@@ -30,8 +30,7 @@ _EXITS: Final = {
     1: "No: the cluster failed or refused to do it, or no node accepts writes. "
     "With `status --strict`: the cluster is not healthy. With `replay`: the decisions differ.",
     2: "The command line has an unknown verb, option or value.",
-    3: "Done in part: `undo`, `restore --table`, `import`, `first-aid` or `upgrade --postgres` "
-    "says what is missing.",
+    3: "Done in part: `undo`, `restore --table`, `import`, `first-aid` or `upgrade --postgres` says what is missing.",
     125: "`flightmode run` itself has failed, with any error or a wrong command line. "
     "Otherwise it exits with the status of your command.",
     129: "The terminal was closed during a restore (SIGHUP). The unfinished copy is deleted.",
@@ -44,8 +43,8 @@ _EXITS: Final = {
 def pages() -> dict[str, str]:
     """File name -> content, below docs/reference/."""
     return {
-        "configuration.md": configuration.reference(),
-        "metrics.md": metrics.reference() + of_proxy.reference(),
+        "configuration.md": configuration.render_reference_page(),
+        "metrics.md": metrics.render_metrics_docs() + of_proxy.render_metrics_docs(),
         "errors.md": errors(),
         "exit-codes.md": exit_codes(),
         "cli.md": commands(),
@@ -61,7 +60,7 @@ def known_errors() -> list[type[FlightmodeError]]:
     for module in pkgutil.walk_packages(flightmode.__path__, "flightmode."):
         if not module.name.endswith("__main__"):
             importlib.import_module(module.name)
-    ours = (each for each in every_error() if each.__module__.startswith("flightmode."))
+    ours = (each for each in all_error_classes() if each.__module__.startswith("flightmode."))
     # A pure base class is never raised or reported, and has no code of its own.
     return [each for each in ours if "code" in vars(each) or not each.__subclasses__()]
 
@@ -69,8 +68,7 @@ def known_errors() -> list[type[FlightmodeError]]:
 def errors() -> str:
     """docs/reference/errors.md."""
     rows = [
-        f"- `{each.code}`{' (again)' if each.retry else ''}: {_meaning(each)} `{each.hint}`"
-        for each in known_errors()
+        f"- `{each.code}`{' (again)' if each.retry else ''}: {_meaning(each)} `{each.hint}`" for each in known_errors()
     ]
     return "\n".join(
         [
@@ -147,8 +145,7 @@ _SYSEXITS: Final = {
 
 
 _SHARED: Final = frozenset(
-    get_args(each)[1].help
-    for each in (options.ConfigPath, options.NodeName, options.AsJson, options.TlsDirectory)
+    get_args(each)[1].help for each in (options.ConfigPath, options.NodeName, options.AsJson, options.TlsDirectory)
 )
 
 

@@ -1,9 +1,9 @@
-"""Generates the table of secrets in SECURITY.md from `provision/secret_list.py`."""
+"""Generates the table of secrets in SECURITY.md from `provision/secret_catalog.py`."""
 
 from pathlib import Path
 from typing import Final
 
-from flightmode.provision.secret_list import ALL_SECRETS, Secret
+from flightmode.provision.secret_catalog import ALL_SECRETS, SecretKind
 
 PAGE: Final = Path(__file__).parents[2] / "SECURITY.md"
 _BEGIN: Final = "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->\n"
@@ -18,7 +18,7 @@ def fill_page() -> str:
     return f"{before}{_BEGIN}{head}|\n{rows}\n{rest[rest.index(_END) :]}"
 
 
-def _render_row(secret: Secret) -> str:
+def _render_row(secret: SecretKind) -> str:
     files = ", ".join(f"`{each}`" for each in (*secret.names, *secret.paths))
     renewal = secret.by_hand or "`flightmode secrets renew`"
     cells = (secret.title, files, ", ".join(secret.holders), secret.opens, renewal)

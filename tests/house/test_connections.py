@@ -27,11 +27,7 @@ def list_files(having: str) -> set[str]:
 
 
 def test_only_the_login_module_opens_connections() -> None:
-    opening = {
-        each
-        for each in list_files(r"\bconnect|Pool")
-        if list_openings((PRODUCT / each).read_text())
-    }
+    opening = {each for each in list_files(r"\bconnect|Pool") if list_openings((PRODUCT / each).read_text())}
     assert opening == {"postgres/sql/login.py"}
 
 
@@ -39,7 +35,7 @@ def test_only_the_users_logins_go_without_pinned_settings() -> None:
     assert list_files(r"\bconnect_as_client\b") == {
         "postgres/sql/login.py",
         "parts/imports/postgres/connections.py",
-        "demo/dropped_table.py",
+        "demo/restore_dropped_table.py",
         "demo/load/connection.py",
     }
 

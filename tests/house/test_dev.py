@@ -15,9 +15,7 @@ def ask(question: str, *words: str, path: str = os.environ["PATH"]) -> int:
     return call(question, *words, path=path).returncode
 
 
-def call(
-    question: str, *words: str, path: str = os.environ["PATH"]
-) -> subprocess.CompletedProcess[str]:
+def call(question: str, *words: str, path: str = os.environ["PATH"]) -> subprocess.CompletedProcess[str]:
     bash = shutil.which("bash")
     assert bash is not None
     cut = f"source <(sed -n '/^{question}()/,/^}}/p' '{DEV}'); {question} \"$@\""
@@ -62,9 +60,5 @@ def test_a_sudo_that_refuses_is_not_gone_through(tmp_path: Path, status: int, wo
 )
 def test_a_run_installs_only_what_its_tests_need(words: str, tier: str, installs: set[str]) -> None:
     assert call("tier_of", *words.split()).stdout.strip() == tier
-    needed = {
-        each
-        for each in ("extended", "stories")
-        if ask("needs_tier", each, tier, *words.split()) == 0
-    }
+    needed = {each for each in ("extended", "stories") if ask("needs_tier", each, tier, *words.split()) == 0}
     assert needed == installs

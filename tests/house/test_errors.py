@@ -97,11 +97,7 @@ def test_every_hint_that_stands_in_the_sources_is_a_command() -> None:
     sources = sorted((ROOT / "flightmode").rglob("*.py"))
     told = [(path, line, text) for path in sources for line, text in hints_in(path)]
     assert len(told) > 100
-    wrong = [
-        f"{path.relative_to(ROOT)}:{line}: {text}"
-        for path, line, text in told
-        if not is_a_command(text)
-    ]
+    wrong = [f"{path.relative_to(ROOT)}:{line}: {text}" for path, line, text in told if not is_a_command(text)]
     assert wrong == []
 
 

@@ -35,9 +35,7 @@ def run_dev_test(tmp_path: Path, words: str, euid: int) -> list[str]:
     """Return what `./dev test` would install and run, in its order."""
     text = (ROOT / "dev").read_text().replace("$EUID", str(euid))
     names = "verb_test|tier_of|needs_tier|again_as_root"
-    functions = "\n".join(
-        re.findall(rf"^(?:{names})\(\) {{.*?^}}$", text, re.MULTILINE | re.DOTALL)
-    )
+    functions = "\n".join(re.findall(rf"^(?:{names})\(\) {{.*?^}}$", text, re.MULTILINE | re.DOTALL))
     script = f"""set -euo pipefail
 ROOT={tmp_path}
 need_all() {{ :; }}
@@ -51,9 +49,7 @@ as_tester() {{ echo "$*"; }}
 {functions}
 verb_test {words}
 """
-    done = subprocess.run(
-        ["bash", "-c", script], capture_output=True, text=True, env={"PATH": os.environ["PATH"]}
-    )
+    done = subprocess.run(["bash", "-c", script], capture_output=True, text=True, env={"PATH": os.environ["PATH"]})
     assert done.stderr == ""
     return done.stdout.splitlines()
 

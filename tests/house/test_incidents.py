@@ -12,11 +12,7 @@ ROWS = {
     for number, tests in ROW.findall((ROOT / "docs/development/known-failures.md").read_text())
 }
 DEFINED = re.compile(r"^def (test_\w+)", re.MULTILINE)
-WRITTEN = {
-    name
-    for path in (ROOT / "tests/simulation").glob("test_*.py")
-    for name in DEFINED.findall(path.read_text())
-}
+WRITTEN = {name for path in (ROOT / "tests/simulation").glob("test_*.py") for name in DEFINED.findall(path.read_text())}
 
 
 @pytest.mark.parametrize("number", sorted(ROWS))

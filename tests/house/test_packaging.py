@@ -14,9 +14,7 @@ BY_NAME = re.compile(
 )
 
 
-@pytest.mark.parametrize(
-    "command", ["pip install", "pip install -U", "pipx install", "uv tool install", "uvx"]
-)
+@pytest.mark.parametrize("command", ["pip install", "pip install -U", "pipx install", "uv tool install", "uvx"])
 def test_an_install_by_name_is_found(command: str) -> None:
     assert BY_NAME.search(f"`{command} {NAME}`")
     assert BY_NAME.search(f"{command} '{NAME}[dev]'")

@@ -1,4 +1,4 @@
-"""No message can say "1 things": a number in front of a noun goes through `counted`."""
+"""No message can say "1 things": a number in front of a noun goes through `format_count`."""
 
 import ast
 import re
@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.plural import counted
+from flightmode.model.plural import format_count
 
 PACKAGE = Path(__file__).parents[2] / "flightmode"
 NOUNS = re.compile(
@@ -28,15 +28,13 @@ def uncounted(source: str) -> list[str]:
     ]
 
 
-@pytest.mark.parametrize(
-    ("count", "said"), [(0, "0 days"), (1, "1 day"), (1.2, "1 day"), (1.6, "2 days")]
-)
+@pytest.mark.parametrize(("count", "said"), [(0, "0 days"), (1, "1 day"), (1.2, "1 day"), (1.6, "2 days")])
 def test_the_noun_agrees_with_the_number_that_is_shown(count: float, said: str) -> None:
-    assert counted(count, "day") == said
+    assert format_count(count, "day") == said
 
 
 def test_a_plural_may_be_irregular() -> None:
-    assert [counted(n, "witness", "witnesses") for n in (1, 2)] == ["1 witness", "2 witnesses"]
+    assert [format_count(n, "witness", "witnesses") for n in (1, 2)] == ["1 witness", "2 witnesses"]
 
 
 def test_a_planted_plural_is_found() -> None:

@@ -12,8 +12,8 @@ import typer
 
 from flightmode.cli.main import app
 from flightmode.errors import FlightmodeError, NodeProblem, NodeWarning, RequestWrong
-from flightmode.operations.explain import page, spelled_out
-from flightmode.preflight.shortfalls import Shortfall
+from flightmode.health.finding_codes import Shortfall
+from flightmode.operations.explain import expand_links, read_runbook_page
 
 RUNBOOK = Path(__file__).parents[2] / "docs" / "runbook"
 PAGES = sorted(RUNBOOK.glob("*.md"))
@@ -46,10 +46,10 @@ def test_each_command_of_a_page_exists_with_its_options(path: Path) -> None:
 
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: path.stem)
 def test_in_a_terminal_each_link_says_where_it_leads(path: Path) -> None:
-    text = spelled_out(path.read_text())
+    text = expand_links(path.read_text())
     assert "](" not in text
     for name in re.findall(r"`flightmode explain ([a-z][\w-]+)`", text):
-        assert page(name) == (RUNBOOK / f"{name}.md").read_text()
+        assert read_runbook_page(name) == (RUNBOOK / f"{name}.md").read_text()
 
 
 def test_each_code_of_the_reference_is_explained_by_a_program_that_has_just_started() -> None:
@@ -63,7 +63,7 @@ def test_each_code_of_the_reference_is_explained_by_a_program_that_has_just_star
 
 
 def test_a_page_is_found_as_people_type_its_name() -> None:
-    assert page("fm602") == page("FM602") == (RUNBOOK / "FM602.md").read_text()
-    assert page("FM102").startswith("# FM102\n")
+    assert read_runbook_page("fm602") == read_runbook_page("FM602") == (RUNBOOK / "FM602.md").read_text()
+    assert read_runbook_page("FM102").startswith("# FM102\n")
     with pytest.raises(RequestWrong, match="FM602"):
-        page("FM9")
+        read_runbook_page("FM9")

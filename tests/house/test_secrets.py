@@ -1,4 +1,4 @@
-"""Every secret is in `provision/secret_list.py`, and only its holders get it."""
+"""Every secret is in `provision/secret_catalog.py`, and only its holders get it."""
 
 import re
 from collections.abc import Iterator
@@ -9,18 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.operations.local.cluster_dir import place
-from flightmode.provision.desired import Role
-from flightmode.provision.secret_list import ALL_SECRETS, NOT_SECRET, Holder, find_secret
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.provision.desired_state import HostRole
+from flightmode.provision.secret_catalog import ALL_SECRETS, NOT_SECRET, SecretHolder, find_secret
 from tests.house import secrets_table
 from tests.house.test_shape import ROOT
 from tests.unit.operations.credentials.full_directory import list_hosts, make_full_directory
 
 _NAME = r"""((?:[a-z_]+\.)?[A-Z][A-Z_]+\b|"[\w.-]+")"""
-_USES = re.compile(
-    r"""(?:secrets(?:_dir|")? / |read_secret\([^,()]+, |make_secrets\([^,()]+, \(|secrets/\{)"""
-    + _NAME
-)
+_USES = re.compile(r"""(?:secrets(?:_dir|")? / |read_secret\([^,()]+, |make_secrets\([^,()]+, \(|secrets/\{)""" + _NAME)
 """The ways in which the code names a file of secrets/."""
 
 
@@ -60,12 +57,12 @@ def test_every_private_file_of_a_directory_is_listed(toml: Path) -> None:
 
 
 def test_a_machine_gets_only_the_secrets_that_it_holds(toml: Path) -> None:
-    holders = {Role.DATABASE: Holder.DATABASE, Role.WITNESS: Holder.WITNESS}
+    holders = {HostRole.DATABASE: SecretHolder.DATABASE, HostRole.WITNESS: SecretHolder.WITNESS}
     values = {x.name: x.read_bytes().strip() for x in (toml.parent / "secrets").iterdir()}
-    for host in list_hosts(place(toml)):
-        mine = {holders.get(host.role, Holder.APPLICATION)}
-        mine |= {Holder.ENTRY} if host.has_entry else set()
-        mine |= {Holder.APPLICATION} if host.app_files else set()
+    for host in list_hosts(load_cluster_dir(toml)):
+        mine = {holders.get(host.role, SecretHolder.APPLICATION)}
+        mine |= {SecretHolder.ENTRY} if host.has_entry else set()
+        mine |= {SecretHolder.APPLICATION} if host.app_files else set()
         content = b"\n".join(file.content for file in (*host.files, *host.app_files))
         names = {name for name, value in values.items() if value and value in content}
         names |= {Path(x.path).name for x in host.files if fnmatchcase(x.path, "*/secrets/*")}
@@ -77,6 +74,4 @@ def test_a_machine_gets_only_the_secrets_that_it_holds(toml: Path) -> None:
 
 
 def test_the_table_of_the_security_page_is_fresh() -> None:
-    assert secrets_table.PAGE.read_text() == secrets_table.fill_page(), (
-        "run: python -m tests.house.reference"
-    )
+    assert secrets_table.PAGE.read_text() == secrets_table.fill_page(), "run: python -m tests.house.reference"

@@ -118,9 +118,7 @@ def test_rust_files_with_the_tests_inside_them_are_rarely_long() -> None:
     assert sum(length > FILE_LINES for length in lengths) <= len(lengths) // 6
 
 
-@pytest.mark.parametrize(
-    "sources", sorted(ROOT.glob("rust/*/src")), ids=lambda path: path.parent.name
-)
+@pytest.mark.parametrize("sources", sorted(ROOT.glob("rust/*/src")), ids=lambda path: path.parent.name)
 def test_rust_modules_need_only_what_is_below_them(sources: Path) -> None:
     """A module is a file plus its folder.  The files of one module may use each other."""
     needs: dict[str, set[str]] = defaultdict(set)
@@ -130,15 +128,11 @@ def test_rust_modules_need_only_what_is_below_them(sources: Path) -> None:
         needs[module] |= set(re.findall(r"\bcrate::(\w+)", code)) - {module}
     entries = {"lib", "main"}
     # This raises CycleError, which names the cycle, if there is one.
-    TopologicalSorter(
-        {name: below for name, below in needs.items() if name not in entries}
-    ).prepare()
+    TopologicalSorter({name: below for name, below in needs.items() if name not in entries}).prepare()
 
 
 def test_no_package_or_module_has_a_name_without_a_meaning() -> None:
-    named = [
-        path for path in tracked("flightmode") if VAGUE_NAMES & set(path.with_suffix("").parts)
-    ]
+    named = [path for path in tracked("flightmode") if VAGUE_NAMES & set(path.with_suffix("").parts)]
     assert named == []
 
 
@@ -171,9 +165,7 @@ def with_packages(modules: set[str]) -> set[str]:
 def test_every_module_of_the_wheel_is_reached_from_an_entry_point() -> None:
     """Code that only tests use belongs in simulator/, chaos/ or tests/, which users don't get."""
     graph = grimp.build_graph("flightmode", cache_dir=None)
-    entries = {module for module in graph.modules if module.endswith(".__main__")} | set(
-        ENTRY_POINTS
-    )
+    entries = {module for module in graph.modules if module.endswith(".__main__")} | set(ENTRY_POINTS)
     entries |= {verb.module for verb in VERBS.values()}
     assert entries <= graph.modules, "an entry point is missing"
     reached = with_packages(entries)

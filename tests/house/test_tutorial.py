@@ -7,10 +7,9 @@ from pathlib import Path
 import pytest
 import web_site
 
-from flightmode.config import parse
-from flightmode.config.reference import sample
-from tests.hosts import shop_lab, test_web_traffic, web_lab
-from tests.hosts import test_three_servers as story
+from flightmode.config import parse_config
+from flightmode.config.reference_docs import render_sample_config
+from tests.hosts import shop_lab, test_three_servers, test_web_traffic, web_lab
 from tests.hosts.tutorial import PAGE, commands, settings
 
 TYPED = ("types", "answers", "on_primary", "on_app", "in_shell")
@@ -19,14 +18,14 @@ TYPED = ("types", "answers", "on_primary", "on_app", "in_shell")
 def made_by_init() -> str:
     hosts = {"ams": "10.0.0.1", "fra": "10.0.0.2", "par": "10.0.0.3"}
     nodes = {name: {"kind": "database", "host": host} for name, host in hosts.items()}
-    return sample({"cluster": {"name": "main"}, "nodes": nodes})
+    return render_sample_config({"cluster": {"name": "main"}, "nodes": nodes})
 
 
 def typed_by_the_story() -> list[str]:
     """Return the command lines that the story passes to the methods of `page`."""
     calls = [
         node
-        for node in ast.walk(ast.parse(inspect.getsource(story)))
+        for node in ast.walk(ast.parse(inspect.getsource(test_three_servers)))
         if isinstance(node, ast.Call)
         and isinstance(node.func, ast.Attribute)
         and isinstance(node.func.value, ast.Name)
@@ -35,7 +34,7 @@ def typed_by_the_story() -> list[str]:
     # The story also passes these methods as arguments: `asyncio.to_thread(page.types, LINE)`.
     handed = [
         node
-        for node in ast.walk(ast.parse(inspect.getsource(story)))
+        for node in ast.walk(ast.parse(inspect.getsource(test_three_servers)))
         if isinstance(node, ast.Call)
         and node.args
         and isinstance(node.args[0], ast.Attribute)
@@ -43,11 +42,7 @@ def typed_by_the_story() -> list[str]:
         and node.args[0].value.id == "page"
         and node.args[0].attr in TYPED
     ]
-    lines = [
-        node.args[0]
-        for node in calls
-        if isinstance(node.func, ast.Attribute) and node.func.attr in TYPED
-    ]
+    lines = [node.args[0] for node in calls if isinstance(node.func, ast.Attribute) and node.func.attr in TYPED]
     lines += [node.args[1] for node in handed]
     return [str(ast.literal_eval(line)) for line in lines]
 
@@ -62,13 +57,13 @@ def test_the_story_types_every_command_of_the_page_and_no_other_as_its() -> None
 def test_what_goes_to_the_end_of_flightmode_toml_can_be_pasted_there(page: Path) -> None:
     """The settings are appended to the file that `flightmode init` writes."""
     (text,) = (each for each in settings(page.read_text()) if not each.startswith("[backup]"))
-    assert parse(f"{made_by_init()}\n{text}").provision.apps["web"].host == "10.0.0.9"
+    assert parse_config(f"{made_by_init()}\n{text}").provision.apps["web"].host == "10.0.0.9"
 
 
 def test_the_backup_settings_can_be_pasted_below_the_line_that_init_writes() -> None:
     _, text = settings(PAGE.read_text())
     pasted = made_by_init().replace("\n[backup]\n", f"\n{text}")
-    assert parse(pasted).backup.bucket == "my-backups"
+    assert parse_config(pasted).backup.bucket == "my-backups"
 
 
 def test_commands_are_found_in_blocks_and_in_sentences() -> None:
@@ -94,7 +89,7 @@ def test_the_story_of_web_traffic_names_every_command_of_its_page() -> None:
 def test_the_settings_of_a_site_can_be_pasted_to_the_end_of_flightmode_toml(page: Path) -> None:
     (text,) = web_site.blocks("toml", page)
     with_public_hosts = made_by_init().replace("10.0.0.", "203.0.113.")
-    assert parse(f"{with_public_hosts}\n{text}").entry.domains == (web_site.DOMAIN,)
+    assert parse_config(f"{with_public_hosts}\n{text}").entry.domains == (web_site.DOMAIN,)
 
 
 def test_the_shop_s_tutorial_counts_its_commands() -> None:

@@ -17,9 +17,7 @@ PATTERNS = {
     "a clause that begins with `who` and has no noun": re.compile(
         r"(?:^|[.;:|] )[Ww]ho(?:ever)? (?!gets alerts)[a-z]+s? [^?|]*?[.|]"
     ),
-    "`so long` or `so many` in front": re.compile(
-        r"(?:^|[.;:|…] )(?:[Aa]nd )?[Ss]o (?:long|many|often|much|far)\b"
-    ),
+    "`so long` or `so many` in front": re.compile(r"(?:^|[.;:|…] )(?:[Aa]nd )?[Ss]o (?:long|many|often|much|far)\b"),
     "a private word where the field has one": re.compile(
         r"\b(?:is|are|be|was) whole\b|\banew\b|\bmended\b|\bcomes? anew\b"
     ),
@@ -44,16 +42,12 @@ COMMENT_PATTERNS = PATTERNS | {
         r"^(?:Of|Unless|None:) |^The same(?:[,.:;]| (?:of|for|with|without|in|by|about|on)\b)"
         r"|^Also (?:an?|the|one|those|what|every|when|where|while|if|after|of|for|by)\b"
     ),
-    "it names only the errors: first say what the function does": re.compile(
-        r"^Raises \w+(?:, \w+)*\.$"
-    ),
+    "it names only the errors: first say what the function does": re.compile(r"^Raises \w+(?:, \w+)*\.$"),
     "it says only that something speaks: name what is returned": re.compile(
         r"^What (?:it|(?:the|an?|this) \w+) (?:says|said|tells)\."
     ),
     "`whoever`: name the caller, the client or the node": re.compile(r"\b[Ww]hoever\b"),
-    "`of before` or `of now`: say previous or current": re.compile(
-        r"(?<!as )\bof (?:before|now)\b"
-    ),
+    "`of before` or `of now`: say previous or current": re.compile(r"(?<!as )\bof (?:before|now)\b"),
     "`so long` or `so many`: name the parameter or the figure": re.compile(
         r"\b(?:[Ff]or|[Aa]fter|[Ww]ithin|[Ii]n|most|least) so (?:long|many|much|often)\b"
         r"(?![^.;:]* that\b| as\b)"
@@ -152,11 +146,7 @@ def riddles_in(source: str, read: Reader) -> list[str]:
 def riddles_in_files(read: Reader, *patterns: str) -> list[str]:
     paths = tracked(*patterns)
     assert paths
-    return [
-        f"{path.relative_to(ROOT)}:{riddle}"
-        for path in paths
-        for riddle in riddles_in(path.read_text(), read)
-    ]
+    return [f"{path.relative_to(ROOT)}:{riddle}" for path in paths for riddle in riddles_in(path.read_text(), read)]
 
 
 @pytest.mark.parametrize("sentence", [*PLANTED, *PLANTED_COMMENTS])

@@ -16,16 +16,16 @@ from pathlib import Path
 
 from uv import find_uv_bin
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.errors import BuildFailed
-from flightmode.parts.app.operations import rule
-from flightmode.parts.app.operations.commit import pack
+from flightmode.parts.app.operations import deploy_rules
+from flightmode.parts.app.operations.commit import pack_release
 from flightmode.parts.app.operations.install_scripts import get_locked_uv
-from flightmode.parts.app.operations.machines import Machines
-from flightmode.parts.app.operations.rollout import Rollout
+from flightmode.parts.app.operations.machines import DeployMachines
+from flightmode.parts.app.operations.rollout import DeployRollout
 from flightmode.parts.app.provision.units import RUN_SCRIPT
-from flightmode.provision.release.binaries import Kind
-from flightmode.provision.release.lock import read_own_lock
+from flightmode.provision.release.binaries import HostPlatform
+from flightmode.provision.release.package_lock import read_own_lock
 from hosts.commands import run
 from hosts.image import CACHE, made_once
 from hosts.python_mirror import QuietHandler
@@ -55,14 +55,10 @@ _PACKAGES = {
     ("caps", "1.0"): "Requires-Dist: hats>=2\n",
     ("modern", "1.0"): "Requires-Python: >=3.12\n",
 }
-_LIST = (
-    "import importlib.metadata as m; print(*(f'{d.name}=={d.version}' for d in m.distributions()))"
-)
+_LIST = "import importlib.metadata as m; print(*(f'{d.name}=={d.version}' for d in m.distributions()))"
 
 
-def write_wheel(
-    directory: Path, name: str, files: Mapping[str, bytes], version: str = "0.10", more: str = ""
-) -> Path:
+def write_wheel(directory: Path, name: str, files: Mapping[str, bytes], version: str = "0.10", more: str = "") -> Path:
     info, path = f"{name}-{version}.dist-info", directory / f"{name}-{version}-py3-none-any.whl"
     metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n{more}"
     whole = {**files, f"{info}/METADATA": metadata.encode()}
@@ -125,14 +121,16 @@ class BuildBed:
 
     async def build(self, settings: str = "", directory: str = ".") -> str:
         """Build the newest commit, and return the release's name.  Raises what a deploy would."""
-        config = parse(WITHOUT_ENTRY.replace('migrate = "migrate"', settings), name="it")
-        packed = pack(self.shop / directory, "HEAD", config.app)
-        machines = Machines(config, {"ams": self.machine}, self.news.append)
-        async with machines.locked():
-            rollout = Rollout(machines, None, packed.archive)  # type: ignore[arg-type]
-            if problem := await rollout._build("ams", packed.release):
-                failure = rule.Failure(do=rule.Do.BUILD, machine="ams", problem=problem)
-                error = rollout._error(failure, packed.release)
+        config = parse_config(WITHOUT_ENTRY.replace('migrate = "migrate"', settings), name="it")
+        packed = pack_release(self.shop / directory, "HEAD", config.app)
+        machines = DeployMachines(config, {"ams": self.machine}, self.news.append)
+        async with machines.hold_lock():
+            rollout = DeployRollout(machines, None, packed.archive)  # type: ignore[arg-type]
+            if problem := await rollout._build_release("ams", packed.release):
+                failure = deploy_rules.DeployFailure(
+                    do=deploy_rules.DeployStepKind.BUILD, machine="ams", problem=problem
+                )
+                error = rollout._build_error(failure, packed.release)
                 assert isinstance(error, BuildFailed)
                 raise error
         return packed.release
@@ -190,8 +188,8 @@ def place_uv(machine: Scratch) -> None:
 
 def list_pins(tool: str) -> list[str]:
     """Return the locked versions that this installer has on Debian 12."""
-    kind = Kind("12", "x86_64", "3.11")
-    return [f"{e.name}=={e.version}" for e in read_own_lock().installers[tool] if e.is_for(kind)]
+    kind = HostPlatform("12", "x86_64", "3.11")
+    return [f"{e.name}=={e.version}" for e in read_own_lock().installers[tool] if e.is_needed_on(kind)]
 
 
 def fetch_tool_wheels() -> Path:

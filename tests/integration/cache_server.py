@@ -11,13 +11,13 @@ from ports import free_port
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from flightmode.config import parse
-from flightmode.daemon.cache import Local
-from flightmode.model import cache as names
-from flightmode.parts.cache.provision.bundle import files_of_cache, password
-from flightmode.pki import Authority
-from flightmode.provision.desired import Bundle
-from flightmode.provision.parts import wanted
+from flightmode.config import parse_config
+from flightmode.daemon.cache import LocalCacheNode
+from flightmode.model import cache
+from flightmode.parts.cache.provision.credentials import account_password, read_cache_credentials
+from flightmode.pki import CertificateAuthority
+from flightmode.provision.desired_state import HostBundle
+from flightmode.provision.desired_with_parts import build_desired_host
 from tests.wait import WAIT_S, until_blocking
 
 _TOML = """[cluster]
@@ -42,27 +42,29 @@ class CacheServer:
     process: subprocess.Popen[bytes]
 
     @property
-    def local(self) -> Local:
-        return Local(self.home)
+    def local(self) -> LocalCacheNode:
+        return LocalCacheNode(self.home)
 
-    def build_url(self, database: int = 0, account: str = names.APP) -> str:
-        return f"unix://{account}:{password(self.home, account)}@{self.home}/s?db={database}"
+    def build_url(self, database: int = 0, account: str = cache.APP) -> str:
+        return f"unix://{account}:{account_password(self.home, account)}@{self.home}/s?db={database}"
 
-    def connect(self, database: int = 0, account: str = names.APP) -> redis.Redis:
+    def connect(self, database: int = 0, account: str = cache.APP) -> redis.Redis:
         return redis.Redis.from_url(self.build_url(database, account), retry=Retry(NoBackoff(), 0))
 
 
 @contextmanager
 def run_cache_server(home: Path, settings: str = "") -> Iterator[CacheServer]:
     """Run the server.  `settings` are more lines of [cache]."""
-    config = parse(f"{_TOML}server_port = {free_port()}\n{settings}")
-    Authority.create("main").save(home / "ca")
+    config = parse_config(f"{_TOML}server_port = {free_port()}\n{settings}")
+    CertificateAuthority.create("main").save(home / "ca")
     (home / "tls").mkdir()
-    for file in wanted(config, "ams", Bundle({}, cache=files_of_cache(config, home, "ams"))).files:
-        if file.path.startswith(names.DIRECTORY):
-            text = file.content.decode().replace(names.DIRECTORY, str(home))
-            Path(file.path.replace(names.DIRECTORY, str(home))).write_text(text)
-    argv = ["redis-server", str(home / names.SERVER_CONF), "--unixsocket", f"{home}/s"]
+    for file in build_desired_host(
+        config, "ams", HostBundle({}, cache=read_cache_credentials(config, home, "ams"))
+    ).files:
+        if file.path.startswith(cache.DIRECTORY):
+            text = file.content.decode().replace(cache.DIRECTORY, str(home))
+            Path(file.path.replace(cache.DIRECTORY, str(home))).write_text(text)
+    argv = ["redis-server", str(home / cache.SERVER_CONF), "--unixsocket", f"{home}/s"]
     process = subprocess.Popen(argv, cwd=home, stdout=subprocess.DEVNULL)
     try:
         server = CacheServer(home, process)

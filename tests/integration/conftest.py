@@ -29,9 +29,7 @@ async def here(shared: Shared, request: pytest.FixtureRequest) -> AsyncIterator[
         yield cluster
 
 
-@pytest.fixture(
-    params=[pytest.param(each, marks=[] if each == "15" else pytest.mark.slow) for each in FLAVOURS]
-)
+@pytest.fixture(params=[pytest.param(each, marks=[] if each == "15" else pytest.mark.slow) for each in FLAVOURS])
 async def machine(request: pytest.FixtureRequest) -> AsyncIterator[Machine]:
     """Yield a `Machine` for PostgreSQL servers, once for each installed version."""
     need(request.param)

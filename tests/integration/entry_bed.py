@@ -15,11 +15,11 @@ import aiohttp
 from aiohttp import web
 
 from chaos.entries import DOMAIN, HAPROXY, Entries, Entry, loopback_site, real_entries
-from flightmode.daemon.entry import prepare
-from flightmode.model.entry import REPORT_PATH, EntryReport, Orders, Wishes, is_covered
-from flightmode.parts.entry.controller.controller import Controller
-from flightmode.parts.entry.controller.state_dir import StateDir
-from flightmode.pki import Authority, server_context
+from flightmode.daemon.entry import prepare_haproxy_config
+from flightmode.model.entry import REPORT_PATH, EntryOrders, EntryReport, EntryRequests, is_covered_by_certificate
+from flightmode.parts.entry.controller.controller import EntryController
+from flightmode.parts.entry.controller.state_dir import EntryStateDir
+from flightmode.pki import CertificateAuthority, server_context
 from flightmode.store import codec
 from tests.wait import until
 
@@ -53,7 +53,7 @@ class App:
 
     async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
         host = request.url.host or "*"
-        is_allowed = "*" not in host and is_covered(host, self._entry.settings.site.domains)
+        is_allowed = "*" not in host and is_covered_by_certificate(host, self._entry.settings.site.domains)
         if not is_allowed or request.headers.get("X-Forwarded-Proto") != "https":
             return web.Response(status=400)
         if request.raw_path == self._entry.settings.site.health_path:
@@ -85,12 +85,14 @@ class Node:
     """Takes reports and gives orders, as a node's API does."""
 
     def __init__(self) -> None:
-        self.orders: Orders | None = None
+        self.orders: EntryOrders | None = None
         self.reports: dict[str, EntryReport] = {}
         self.is_silent = False
 
     @asynccontextmanager
-    async def serving(self, room: Path, cluster: Authority, apps: Authority) -> AsyncIterator[str]:
+    async def serving(
+        self, room: Path, cluster: CertificateAuthority, apps: CertificateAuthority
+    ) -> AsyncIterator[str]:
         """Serve with mutual TLS, and yield the base URL."""
         cluster.issue_node("node", ()).save(room, "node")
         (room / "apps.crt").write_bytes(apps.pem)
@@ -103,10 +105,10 @@ class Node:
         finally:
             await runner.cleanup()
 
-    def wish(self, wishes: Wishes) -> int:
+    def wish(self, wishes: EntryRequests) -> int:
         """Give new orders, and return their revision."""
         revision = self.orders.revision + 1 if self.orders else 1
-        self.orders = Orders(revision, revision, wishes)
+        self.orders = EntryOrders(revision, revision, wishes)
         return revision
 
     async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
@@ -148,23 +150,23 @@ class Bed:
     def url(self, machine: str, path: str) -> str:
         return f"https://{self.entries[machine].address}:{self.entries.site.https_port}{path}"
 
-    async def ask(self, machine: str, path: str = "/", method: str = "GET", **more: Any) -> Answer:
+    async def request_json(self, machine: str, path: str = "/", method: str = "GET", **more: Any) -> Answer:
         """Send a request to that machine's entry, on a connection that stays open."""
         more["headers"] = {"Host": DOMAIN, **more.get("headers", {})}
         more |= {"ssl": self.trust, "server_hostname": DOMAIN}
         async with self.session.request(method, self.url(machine, path), **more) as reply:
             return Answer(reply.status, reply.headers, await reply.read())
 
-    async def order(self, machine: str, wishes: Wishes, **more: Any) -> EntryReport:
+    async def order_machines(self, machine: str, wishes: EntryRequests, **more: Any) -> EntryReport:
         """Give one controller new orders, and return its next report."""
         self._revision += 1
-        self.controllers[machine].take(Orders(self._revision, self._revision, wishes, **more))
-        return await self.controllers[machine].step()
+        self.controllers[machine].accept_orders(EntryOrders(self._revision, self._revision, wishes, **more))
+        return await self.controllers[machine].reconcile_once()
 
     async def until_up(self, machine: str, *apps: str) -> None:
         """Wait until exactly these applications are up for that machine's entry."""
         await until(
-            self.controllers[machine].step,
+            self.controllers[machine].reconcile_once,
             f"{apps} are up",
             holds=lambda report: tuple(e.machine for e in report.apps if e.is_up) == apps,
         )
@@ -175,15 +177,13 @@ class Bed:
         self.entries[machine].ship(replace(settings, site=replace(settings.site, **changed)))
 
 
-def controller_of(entry: Entry, now_s: Callable[[], float] = time.monotonic) -> Controller:
-    state = StateDir(Path(entry.settings.state_dir), HAPROXY)
-    return Controller(entry.directory, entry.settings, state, now_s, time.time)
+def controller_of(entry: Entry, now_s: Callable[[], float] = time.monotonic) -> EntryController:
+    state = EntryStateDir(Path(entry.settings.state_dir), HAPROXY)
+    return EntryController(entry.directory, entry.settings, state, now_s, time.time)
 
 
 @asynccontextmanager
-async def bed_of(
-    room: Path, count: int, options: dict[str, Any] | None = None, **site: Any
-) -> AsyncIterator[Bed]:
+async def bed_of(room: Path, count: int, options: dict[str, Any] | None = None, **site: Any) -> AsyncIterator[Bed]:
     """Start applications and HAProxies.  `options` go to `real_entries`."""
     async with AsyncExitStack() as stack:
         real = real_entries(room, loopback_site(count, **site), start=False, **(options or {}))
@@ -193,6 +193,6 @@ async def bed_of(
         for entry in reversed(list(entries)):
             await bed.apps[entry.name].start()
             stack.push_async_callback(bed.apps[entry.name].stop)
-            assert await prepare(entry.directory, HAPROXY) == []
+            assert await prepare_haproxy_config(entry.directory, HAPROXY) == []
             await asyncio.to_thread(entry.start_haproxy)
         yield bed

@@ -25,7 +25,7 @@ import aiohttp
 import trustme
 from ports import free_port
 
-from flightmode.demo.lab.cpu_priority import prefer
+from flightmode.demo.lab.cpu_priority import raise_cpu_priority
 from tests.failure_logs import keep_logs
 from tests.wait import until
 
@@ -72,9 +72,7 @@ class EtcdCluster:
         """A fresh context with a client certificate; None without TLS."""
         return self.tls_of(self.ca) if self.tls else None
 
-    def tls_of(
-        self, issuer: trustme.CA | None, *, trust: trustme.CA | None = None
-    ) -> ssl.SSLContext:
+    def tls_of(self, issuer: trustme.CA | None, *, trust: trustme.CA | None = None) -> ssl.SSLContext:
         """Build a context that trusts `trust`, by default the cluster's CA.
 
         It presents a certificate from `issuer`, or none if that is None.
@@ -162,7 +160,7 @@ class EtcdCluster:
                 start_new_session=True,
             )
         # Give it the CPU priority that etcd has in other test clusters.
-        prefer(self._processes[i].pid)
+        raise_cpu_priority(self._processes[i].pid)
 
     def data_dir(self, i: int) -> Path:
         return self._home / f"m{i}"
@@ -257,9 +255,7 @@ class EtcdCluster:
 
     # ------------------------------------------------------------- etcd's view
 
-    async def call(
-        self, i: int, path: str, body: dict[str, Any], timeout_s: float = 2.0
-    ) -> dict[str, Any] | None:
+    async def call(self, i: int, path: str, body: dict[str, Any], timeout_s: float = 2.0) -> dict[str, Any] | None:
         """Call member `i` without the product's client.  Return None on any failure."""
         url, timeout = f"{self.endpoint(i)}/v3/{path}", aiohttp.ClientTimeout(total=timeout_s)
         try:
@@ -380,9 +376,7 @@ class Link:
         self._pipes.add(task)
         task.add_done_callback(self._pipes.discard)
 
-    async def _pipe(
-        self, source: asyncio.StreamReader, sink: asyncio.StreamWriter, open_: asyncio.Event
-    ) -> None:
+    async def _pipe(self, source: asyncio.StreamReader, sink: asyncio.StreamWriter, open_: asyncio.Event) -> None:
         try:
             with suppress(OSError):  # A broken connection is held back like data.
                 while data := await source.read(65536):

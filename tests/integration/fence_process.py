@@ -117,9 +117,7 @@ class FenceProcess:
 
     def _spawn(self, argv: list[str]) -> None:
         with (self.home / "fence.log").open("ab") as log:
-            started = subprocess.Popen(
-                argv, env=self._environment, stderr=log, stdin=subprocess.DEVNULL
-            )
+            started = subprocess.Popen(argv, env=self._environment, stderr=log, stdin=subprocess.DEVNULL)
         self._processes.append(started)
 
     async def _answers(self) -> bool:

@@ -17,17 +17,17 @@ import trustme
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from flightmode.alert.requests import COPY
+from flightmode.alert.user_requests import COPY
 from flightmode.config import etcd_endpoints
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import DEPUTY, NODES
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.cluster.host_names import DEPUTY, NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.errors import FlightmodeError
-from flightmode.operations.backups.parse_time import ahead
-from flightmode.operations.flight import preflight
-from flightmode.operations.local.cluster_dir import place
+from flightmode.health.machine_load import HOUR_S, HourlyPeak, MachineReadings
+from flightmode.operations.backups.parse_time import parse_future_time
+from flightmode.operations.flight import run_preflight_checks
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import client_context
-from flightmode.preflight.machine_load import HOUR_S, Hour, Readings
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Delete, Put, Store
@@ -98,7 +98,7 @@ class Bed:
 
     async def no_goes(self) -> list[dict[str, Any]]:
         """The checks that `flightmode preflight` would fail, asked from this process."""
-        found = await preflight(place(self.live.toml), ahead("1 day"))
+        found = await run_preflight_checks(load_cluster_dir(self.live.toml), parse_future_time("1 day"))
         return [asdict(each) for each in found if not each.go]
 
     async def goes(self, within_s: float = 180.0) -> None:
@@ -112,7 +112,7 @@ class Bed:
             await self.live.cluster.start_steward(name)
 
     async def stop_steward(self, name: str) -> None:
-        steward = self.live.cluster.process(name, "steward")
+        steward = self.live.cluster.find_process(name, "steward")
         if steward.returncode is None:
             steward.terminate()
             await steward.wait()
@@ -122,12 +122,11 @@ class Bed:
         usage, now_s = shutil.disk_usage(self.live.cluster.directory), time.time()
         grows = 0.0 if full_in_h is None else usage.free / full_in_h
         hours = tuple(
-            Hour(now_s - hour * HOUR_S, 0.4, GIB, int(usage.used - hour * grows))
-            for hour in range(HOURS, 0, -1)
+            HourlyPeak(now_s - hour * HOUR_S, 0.4, GIB, int(usage.used - hour * grows)) for hour in range(HOURS, 0, -1)
         )
         size = usage.used + usage.free
-        found = Readings(name, now_s, 2, 4 * GIB, size, hours=hours, connections_max=97)
-        await self.store.commit((), (Put(keys.reading("demo", name), codec.dump(found)),))
+        found = MachineReadings(name, now_s, 2, 4 * GIB, size, hours=hours, connections_max=97)
+        await self.store.commit((), (Put(keys.load_reading("demo", name), codec.dump(found)),))
 
     async def grow_old(self) -> None:
         """Make the cluster look two days old, and delete the alerts from its start."""
@@ -136,7 +135,7 @@ class Bed:
             copy = self.live.cluster.directory / name / "state" / "steward" / COPY
             copy.unlink(missing_ok=True)
             await self.remember(name)
-        await self.store.commit((), (Delete(keys.report("demo", "alerts")),))
+        await self.store.commit((), (Delete(keys.duty_report("demo", "alerts")),))
         for name in NODES:
             await self.live.cluster.start_steward(name)
 
@@ -185,7 +184,7 @@ async def flight_bed(
                 more=f"[dependencies.shop]\nurl = {json.dumps(shop)}\n",
             )
             async with cluster:
-                live = Live(cluster, lab, cluster.operator_toml())
+                live = Live(cluster, lab, cluster.write_operator_toml())
                 prepare(cluster)
                 await cluster.start()
                 await cluster.make_database()

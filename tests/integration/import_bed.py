@@ -14,9 +14,9 @@ import psycopg
 import tomlkit
 from postgres_servers import Server, give, room
 
-from flightmode.operations.local.cluster_dir import place, text_of
-from flightmode.pki import Authority, write_private
-from flightmode.provision.desired import ETC
+from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
+from flightmode.pki import CertificateAuthority, write_private
+from flightmode.provision.desired_state import ETC
 from flightmode.provision.service_check import PYTHON
 from tests.integration.ssh_server import ssh_server
 
@@ -58,14 +58,11 @@ class Managed:
 
     def leftovers(self) -> list[tuple[Any, ...]]:
         """The slots and publications."""
-        return self.sql(
-            "SELECT slot_name FROM pg_replication_slots UNION ALL "
-            "SELECT pubname FROM pg_publication"
-        )
+        return self.sql("SELECT slot_name FROM pg_replication_slots UNION ALL SELECT pubname FROM pg_publication")
 
 
 def _certificate(tls: Path) -> None:
-    Authority.create("source").issue_node("source", ["127.0.0.1"]).save(tls, "node")
+    CertificateAuthority.create("source").issue_node("source", ["127.0.0.1"]).save(tls, "node")
     for path in (tls, *tls.iterdir()):
         give(path)
 
@@ -102,10 +99,10 @@ async def over_ssh(path: Path) -> AsyncIterator[None]:
     def rewritten(line: str) -> str:
         return line.replace(PYTHON, reads_all + sys.executable).replace(ETC, str(home))
 
-    hosts = [each.host for each in place(path).config.nodes.values()]
+    hosts = [each.host for each in load_cluster_dir(path).config.nodes.values()]
     children = list[asyncio.subprocess.Process]()
     async with ssh_server(home / "key", rewritten, hosts, children) as port:
-        toml = tomlkit.parse(text_of(path))
+        toml = tomlkit.parse(read_config_text(path))
         toml["provision"] = {"ssh_port": port, "ssh_key": str(home / "key")}
         toml["databases"] = {"shop": {}}
         write_private(path, tomlkit.dumps(toml))

@@ -23,17 +23,17 @@ import psycopg
 import pytest
 from rich.console import Console
 
-from flightmode.cli.show import status_view
-from flightmode.config.derive import api_url
-from flightmode.demo.cluster.cluster import DemoCluster, Picture
-from flightmode.demo.cluster.names import NODES
+from flightmode.cli.output import render_status
+from flightmode.config.derived_values import api_url
+from flightmode.demo.cluster.cluster import DemoCluster, DemoClusterState
+from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.port import Lab
-from flightmode.demo.load.direct import Workload
-from flightmode.demo.load.ledger import Outcome, Verdict, check
+from flightmode.demo.load.direct_workload import DirectWorkload
+from flightmode.demo.load.lost_commit_check import CommitOutcome, LedgerVerdict, check_ledger
 from flightmode.errors import FlightmodeError
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.node_addresses import Glance
-from flightmode.operations.status import status_of
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.node_addresses import QuickConfig
+from flightmode.operations.status import fetch_full_status
 from flightmode.pki import client_context
 from tests.integration.postgres_server import FLAVOURS, Flavour
 from tests.integration.server_dirs import with_logs
@@ -104,19 +104,19 @@ class Live:
     lab: Lab
     toml: Path
 
-    async def whole(self) -> Picture:
+    async def whole(self) -> DemoClusterState:
         what = "the cluster to be whole"
-        return await self.cluster.until(lambda picture: picture.whole, what, _WHOLE_S)
+        return await self.cluster.wait_until(lambda picture: picture.is_healthy, what, _WHOLE_S)
 
-    async def picture(self) -> Picture:
-        return await self.cluster.until(lambda _: True, "the store to answer")
+    async def picture(self) -> DemoClusterState:
+        return await self.cluster.wait_until(lambda _: True, "the store to answer")
 
     def home(self, node: str) -> Path:
         return self.cluster.directory / node
 
     def pid(self, node: str, what: str) -> int:
         """Return the pid of the `agent`, `fence` or `etcd` that was last started on that node."""
-        return self.cluster.process(node, what).pid
+        return self.cluster.find_process(node, what).pid
 
     # ---------------------------------------------------------------- a person
 
@@ -156,9 +156,7 @@ class Live:
         The wait asks the API from this process, because each command would cost a start of Python.
         """
         await until(lambda: self.status(node), what, holds=holds, not_yet=FlightmodeError)
-        ran = await self._confirm(
-            lambda ran: ran.out and holds(ran.json), what, node, exits, "--json"
-        )
+        ran = await self._confirm(lambda ran: ran.out and holds(ran.json), what, node, exits, "--json")
         return ran.json
 
     async def _confirm(
@@ -182,9 +180,9 @@ class Live:
 
     async def status(self, node: str | None = None) -> Any:
         """What `flightmode status --json` would show, asked from this process."""
-        here = Glance(self.toml)
-        async with by_operator(here, here.tls(None, node), node) as cluster:
-            return await status_of(here, cluster)
+        here = QuickConfig(self.toml)
+        async with operator_client(here, here.find_operator_cert(None, node), node) as cluster:
+            return await fetch_full_status(here, cluster)
 
     async def printed(self) -> str:
         """What `flightmode status` would print, as one line, asked from this process."""
@@ -217,9 +215,7 @@ class Live:
         # The port of a new agent is open while its API still loads.
         timeout = aiohttp.ClientTimeout(total=30.0)
         async with (
-            aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(ssl=tls), timeout=timeout
-            ) as session,
+            aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls), timeout=timeout) as session,
             session.request(method, url, json=body, headers=dict(headers)) as answer,
         ):
             return Answered(answer.status, await answer.text())
@@ -235,20 +231,20 @@ class Live:
     # ---------------------------------------------------------------- clients
 
     @asynccontextmanager
-    async def writers(self) -> AsyncIterator[Workload]:
+    async def writers(self) -> AsyncIterator[DirectWorkload]:
         """Run clients that write to a new ledger until the block ends."""
         leader = (await self.whole()).state.leader
         await self.sql(leader, _TABLES)
-        nodes = {name: self.cluster.conninfo(name) for name in self.cluster.policy.databases}
-        async with Workload(nodes, clients=CLIENTS) as workload:
-            await workload.prepare()
+        nodes = {name: self.cluster.conninfo(name) for name in self.cluster.policy.database_nodes}
+        async with DirectWorkload(nodes, clients=CLIENTS) as workload:
+            await workload.create_tables()
             workload.start()
             # Some clients already write while the others are still logging in.
             await until(lambda: len(writing(workload)) == CLIENTS, "every client to write")
             yield workload
 
     @asynccontextmanager
-    async def clients(self) -> AsyncIterator[Workload]:
+    async def clients(self) -> AsyncIterator[DirectWorkload]:
         """Run writing clients.
 
         At the end they must still get answers, and their ledger must be sound.
@@ -258,7 +254,7 @@ class Live:
             await acknowledged(workload)
             await workload.stop()
             verdict = await verdict_of(workload)
-            assert verdict.sound, verdict
+            assert verdict.is_consistent, verdict
 
     def log(self, node: str, what: str = "agent") -> str:
         return (self.home(node) / f"{what}.log").read_text()
@@ -266,7 +262,7 @@ class Live:
 
 def _printed(status: Any) -> str:
     text = StringIO()
-    Console(file=text, width=200).print(status_view(status))
+    Console(file=text, width=200).print(render_status(status))
     return _one_line(text.getvalue())
 
 
@@ -313,31 +309,31 @@ class Shared:
         await self._open.aclose()
 
 
-async def verdict_of(workload: Workload) -> Verdict:
+async def verdict_of(workload: DirectWorkload) -> LedgerVerdict:
     """Compare the answers that the clients got with the rows that the database has now."""
-    rows, imbalance = await workload.rows(), await workload.imbalance()
-    return check(workload.history, rows, imbalance=imbalance)
+    rows, imbalance = await workload.read_ledger_rows(), await workload.read_imbalance()
+    return check_ledger(workload.history, rows, imbalance=imbalance)
 
 
-async def acknowledged(workload: Workload, count: int = CLIENTS, within_s: float = 60.0) -> None:
+async def acknowledged(workload: DirectWorkload, count: int = CLIENTS, within_s: float = 60.0) -> None:
     """Wait until `count` more commits are acknowledged."""
     seen = len(workload.history)
 
     def news() -> int:
-        return sum(each.outcome is Outcome.ACKNOWLEDGED for each in workload.history[seen:])
+        return sum(each.outcome is CommitOutcome.ACKNOWLEDGED for each in workload.history[seen:])
 
     await until(lambda: news() >= count, f"{count} acknowledged commits", within_s)
 
 
-def writing(workload: Workload) -> set[int]:
+def writing(workload: DirectWorkload) -> set[int]:
     """Return the clients that have had at least one commit acknowledged."""
-    return {each.row.client for each in workload.history if each.outcome is Outcome.ACKNOWLEDGED}
+    return {each.row.client for each in workload.history if each.outcome is CommitOutcome.ACKNOWLEDGED}
 
 
-def errors_since(workload: Workload, number: int) -> list[str]:
+def errors_since(workload: DirectWorkload, number: int) -> list[str]:
     """Return the errors of the unacknowledged transactions, from index `number` on."""
     news = workload.history[number:]
-    return [each.error for each in news if each.outcome is not Outcome.ACKNOWLEDGED]
+    return [each.error for each in news if each.outcome is not CommitOutcome.ACKNOWLEDGED]
 
 
 async def command(*argv: str, within_s: float = 60.0) -> Ran:
@@ -347,9 +343,7 @@ async def command(*argv: str, within_s: float = 60.0) -> Ran:
     in ours it would compete with all other tests and miss its deadlines.
     """
     program = (sys.executable, "-m", "flightmode.cli.main")
-    process = await asyncio.create_subprocess_exec(
-        *program, *argv, stdout=-1, stderr=-1, start_new_session=True
-    )
+    process = await asyncio.create_subprocess_exec(*program, *argv, stdout=-1, stderr=-1, start_new_session=True)
     try:
         async with asyncio.timeout(within_s):
             out, err = await process.communicate()
@@ -385,7 +379,7 @@ async def unborn(
             backups=backups,
         ) as cluster,
     ):
-        yield Live(cluster, lab, cluster.operator_toml())
+        yield Live(cluster, lab, cluster.write_operator_toml())
 
 
 @asynccontextmanager

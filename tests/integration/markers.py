@@ -4,7 +4,7 @@ import re
 from functools import cache
 from pathlib import Path
 
-from flightmode.postgres.limits.session import session
+from flightmode.postgres.limits.session import open_short_session
 from flightmode.postgres.settings import MONITOR, REWIND, SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.temporary_role import run_statement
 
@@ -90,7 +90,7 @@ def _list_called_names() -> str:
 
 async def plant(config: PostgresConfig, database: str, objects: str = OBJECTS) -> None:
     """Give the database to `app`, which fills it and chooses its settings."""
-    async with session(config, database) as link:
+    async with open_short_session(config, database) as link:
         await run_statement(link, "SET lock_timeout = 0; SET statement_timeout = 0")
         await run_statement(link, f"ALTER DATABASE {database} OWNER TO app; SET ROLE app")
         shadows = _SHADOWS % _list_called_names()

@@ -8,19 +8,19 @@ from dataclasses import dataclass
 from typing import Any
 
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
-from flightmode.model.archive import BackupKind, expected
+from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.model.backup_archive import BackupKind, expected_segments
 from flightmode.model.transaction import TransactionId
-from flightmode.model.undo import chosen_states
-from flightmode.operations.backups.restore import Restoring
-from flightmode.operations.local.progress import ignore
-from flightmode.parts.undo.changes.ranking import Question
-from flightmode.parts.undo.operations.changes import Answer, Wal
-from flightmode.parts.undo.operations.undo import Undo, Undoing
-from flightmode.postgres.restore.server import Scratch
-from flightmode.postgres.sql.raw_names import entering
-from flightmode.postgres.system.run import run
-from flightmode.postgres.wal.retention import Archiving
+from flightmode.model.undo import row_states_to_undo
+from flightmode.operations.backups.restore import NodeRestore
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.parts.undo.changes.ranking import ChangesQuery
+from flightmode.parts.undo.operations.changes import ChangesResult, PrimaryWal
+from flightmode.parts.undo.operations.undo import UndoOperation, UndoResult
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.sql.raw_names import build_dbname_argument
+from flightmode.postgres.system.run_program import run_as_postgres
+from flightmode.postgres.wal.retention import LocalWal
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 from tests.integration.postgres_server import Machine, Node
@@ -31,18 +31,23 @@ class Shop:
     """A primary, and what the commands need on its machine."""
 
     node: Node
-    restoring: Restoring
+    restoring: NodeRestore
 
     async def psql(self, *commands: str, database: str = "postgres") -> str:
         """Run each command as one transaction, and return what they print."""
         config = self.node.config
-        how = (entering(config, database), "-XqAt", "-vON_ERROR_STOP=1", "-cSET NAMES 'UTF8'")
+        how = (
+            build_dbname_argument(config, database),
+            "-XqAt",
+            "-vON_ERROR_STOP=1",
+            "-cSET NAMES 'UTF8'",
+        )
         each = (f"-c{command}" for command in commands)
-        return (await run(config, (str(config.bin_dir / "psql"), *how, *each))).strip()
+        return (await run_as_postgres(config, (str(config.bin_dir / "psql"), *how, *each))).strip()
 
-    async def changes(self, since_s: float, **asked: Any) -> Answer:
-        wal = await Wal.open(self.node.config, self.restoring)
-        return await wal.answer(Question(since_s, **asked))
+    async def changes(self, since_s: float, **asked: Any) -> ChangesResult:
+        wal = await PrimaryWal.open(self.node.config, self.restoring)
+        return await wal.list_changes(ChangesQuery(since_s, **asked))
 
     async def mistake(self, command: str, database: str = "postgres") -> str:
         """Run a transaction, and return the ID under which `changes` lists it."""
@@ -53,12 +58,12 @@ class Shop:
 
     async def undo(
         self, transaction: object, *, merge: bool = False, overwrite: bool = False, yes: bool = True
-    ) -> Undo:
-        async def decide(_: Undo) -> bool:
+    ) -> UndoResult:
+        async def decide(_: UndoResult) -> bool:
             return yes
 
-        chosen = chosen_states(merge=merge, overwrite=overwrite)
-        undoing = Undoing(self.node.config, self.restoring, chosen, decide)
+        chosen = row_states_to_undo(merge=merge, overwrite=overwrite)
+        undoing = UndoOperation(self.node.config, self.restoring, chosen, decide)
         return await undoing.undo(TransactionId.parse(str(transaction)))
 
 
@@ -68,7 +73,7 @@ def shop_on(node: Node, repository_of: Node | None = None) -> Shop:
     archive = PgBackRest(
         ArchiveConfig(
             stanza="main",
-            place=Backup(kind=Kind.DIRECTORY, path=str(path)),
+            place=Backup(kind=BackupStorageKind.DIRECTORY, path=str(path)),
             secrets={PASSPHRASE: "open"},
             secrets_dir=config.secrets_dir,
             home=room / "backup",
@@ -79,19 +84,19 @@ def shop_on(node: Node, repository_of: Node | None = None) -> Shop:
             gid=config.gid,
         )
     )
-    scratch = Scratch(config, room / "restored")
-    return Shop(node, Restoring(archive, Archiving(config), scratch, ignore))
+    scratch = ScratchServer(config, room / "restored")
+    return Shop(node, NodeRestore(archive, LocalWal(config), scratch, ignore_progress))
 
 
 async def store_wal(shop: Shop, stored: set[str]) -> None:
     """Archive the finished segments, as the steward does."""
     server = shop.restoring.server
-    written = await server.written()
+    written = await server.read_wal_position()
     assert written is not None
     size = written.segment_bytes
-    for each in expected(written.history, 1, written.position // size, size):
-        if (name := each.name(size)) not in stored and (server.wal / name).exists():
-            await shop.restoring.archive.push(server.wal / name)
+    for each in expected_segments(written.history, 1, written.position // size, size):
+        if (name := each.file_name(size)) not in stored and (server.wal / name).exists():
+            await shop.restoring.archive.push_segment(server.wal / name)
             stored.add(name)
 
 

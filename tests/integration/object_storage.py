@@ -20,7 +20,7 @@ from ports import free_port
 
 from chaos.storage import BUCKET, WEED, server_argv, serves, write_identity
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.repository.settings import KEY, KEY_ID
 
 SECRETS: Final = {KEY_ID: "AKIDFLIGHTMODE", KEY: "sesame"}
@@ -49,7 +49,7 @@ class ObjectStorage:
     def section(self, path: str = "/flightmode") -> Backup:
         """Return the `[backup]` section that points to this storage."""
         return Backup(
-            kind=Kind.S3,
+            kind=BackupStorageKind.S3,
             path=path,
             bucket=BUCKET,
             endpoint=f"{self._name}:{self.port}",

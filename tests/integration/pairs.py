@@ -8,8 +8,8 @@ from typing import Any, Protocol
 
 import psycopg
 
-from flightmode.fence.port import StartRequest
-from flightmode.model.server import FenceView, Role, Server
+from flightmode.fence.port import FenceStartRequest
+from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresView
 from flightmode.postgres.port import Postgres
 from simulator.conditions import Weather
 from simulator.history import History
@@ -34,13 +34,13 @@ class Pair(Protocol):
 
     def hand(self, name: str) -> Postgres: ...
 
-    async def launch(self, name: str, role: Role, following: str | None) -> None:
+    async def launch(self, name: str, role: PostgresRole, following: str | None) -> None:
         """Configure and start a server. Don't wait until it answers."""
 
     async def end(self, name: str, *, orderly: bool) -> None:
         """Stop a server, fast if `orderly` and else immediately. Wait until it is gone."""
 
-    async def observe(self, name: str) -> Server: ...
+    async def observe(self, name: str) -> PostgresView: ...
 
     async def commit(self, name: str, row: int) -> str:
         """Insert a row, and return "acknowledged" or "broken". It may never return."""
@@ -66,23 +66,23 @@ class Stage:
         """Start ams as the primary, and fra as its standby."""
         await self.pair.empty("ams")
         await self.pair.hand("fra").clone("ams")
-        await self.start("fra", Role.STANDBY, "ams")
+        await self.start("fra", PostgresRole.STANDBY, "ams")
         await self.streams("fra", "ams")
 
-    async def start(self, name: str, role: Role, following: str | None = None) -> None:
+    async def start(self, name: str, role: PostgresRole, following: str | None = None) -> None:
         await self.pair.launch(name, role, following)
         await self.until(name, lambda seen: seen.run == role.value)
 
     async def streams(self, name: str, of: str) -> None:
         await self.until(name, lambda seen: bool(seen.receiver and seen.receiver.streaming))
 
-        def told(seen: Server) -> bool:
-            row = seen.replica(name)
+        def told(seen: PostgresView) -> bool:
+            row = seen.find_replica(name)
             return row is not None and row.streaming and row.flushed >= seen.position
 
         await self.until(of, told)
 
-    async def until(self, name: str, holds: Callable[[Server], bool]) -> Server:
+    async def until(self, name: str, holds: Callable[[PostgresView], bool]) -> PostgresView:
         return await until(lambda: self.pair.observe(name), f"{name} is as expected", holds=holds)
 
     async def wait_for_fra(self) -> None:
@@ -121,7 +121,7 @@ class RealPair:
 
     def _node(self, name: str) -> Node:
         if name not in self._nodes:
-            self._nodes[name] = self._machine.node(name)
+            self._nodes[name] = self._machine.resolve_node(name)
         return self._nodes[name]
 
     def hand(self, name: str) -> Postgres:
@@ -131,13 +131,13 @@ class RealPair:
         self._nodes[name] = await self._machine.primary(name)
         await self._nodes[name].sql("CREATE TABLE rows (i int PRIMARY KEY)")
 
-    async def launch(self, name: str, role: Role, following: str | None) -> None:
+    async def launch(self, name: str, role: PostgresRole, following: str | None) -> None:
         await self._node(name).launch(role, None if following is None else self._node(following))
 
     async def end(self, name: str, *, orderly: bool) -> None:
         await self._node(name).stop(signal.SIGINT if orderly else signal.SIGQUIT)
 
-    async def observe(self, name: str) -> Server:
+    async def observe(self, name: str) -> PostgresView:
         return await self._node(name).observe()
 
     async def commit(self, name: str, row: int) -> str:
@@ -189,23 +189,21 @@ class SimPair:
 
     async def empty(self, name: str) -> None:
         await self._hands[name].initdb()
-        await Stage(self).start(name, Role.PRIMARY)
-        await self._hands[name].prepare(tuple(each for each in NODES if each != name))
+        await Stage(self).start(name, PostgresRole.PRIMARY)
+        await self._hands[name].prepare_primary(tuple(each for each in NODES if each != name))
 
-    async def launch(self, name: str, role: Role, following: str | None) -> None:
-        command = await self._hands[name].configure(role, following=following, admit=True)
-        self._server(name).start(StartRequest(command, role, 1, None))
+    async def launch(self, name: str, role: PostgresRole, following: str | None) -> None:
+        command = await self._hands[name].write_start_config(role, following=following, admit=True)
+        self._server(name).start(FenceStartRequest(command, role, 1, None))
 
     async def end(self, name: str, *, orderly: bool) -> None:
         self._server(name).signal("fast" if orderly else "immediate")
         await until(self._server(name).empty, f"{name} has ended")
 
-    async def observe(self, name: str) -> Server:
+    async def observe(self, name: str) -> PostgresView:
         server = self._server(name)
         running = server.postmaster() is not None
-        return await self._hands[name].observe(
-            FenceView(True, running=running, tree_empty=server.empty())
-        )
+        return await self._hands[name].observe(FenceView(True, running=running, tree_empty=server.empty()))
 
     async def commit(self, name: str, row: int) -> str:
         told: asyncio.Future[str] = asyncio.get_running_loop().create_future()

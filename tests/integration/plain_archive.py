@@ -3,20 +3,17 @@
 import time
 from pathlib import Path
 
-from flightmode.model.archive import Backup, BackupKind, Contents, StoredFile
+from flightmode.model.backup_archive import BackupKind, BaseBackup, RepositoryContents, StoredFile
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.restore.queries import enter
+from flightmode.postgres.restore.queries import connect_as_superuser
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.sql.connection import fetch
+from flightmode.postgres.sql.connection import fetch_rows
 from flightmode.postgres.system import files
-from flightmode.postgres.system.run import run
+from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import ArchiveConfig
 
-_COPY = (
-    'tar -C "$1" --exclude=./pg_wal/* --exclude=./pg_replslot/* --exclude=postmaster.pid -c . '
-    '| tar -C "$2" -x'
-)
+_COPY = 'tar -C "$1" --exclude=./pg_wal/* --exclude=./pg_replslot/* --exclude=postmaster.pid -c . | tar -C "$2" -x'
 
 
 class PlainArchive(PgBackRest):
@@ -24,39 +21,39 @@ class PlainArchive(PgBackRest):
 
     def __init__(self, config: ArchiveConfig, server: PostgresConfig) -> None:
         super().__init__(config)
-        self._server, self._backups = server, tuple[Backup, ...]()
+        self._server, self._backups = server, tuple[BaseBackup, ...]()
         self._base, self._wal = config.home / "base", config.home / "wal"
 
     async def prepare(self) -> None:
         for each in (self._base, self._wal):
-            files.fresh_directory(self._server, each)
+            files.create_empty_directory(self._server, each)
 
     async def back_up(self, kind: BackupKind, spread_s: float | None = None) -> None:
         server, began_s = self._server, time.time()
-        async with await enter(server, "postgres") as link:
-            ((start,),) = await fetch(link, "SELECT pg_backup_start('', true)::text", within_s=None)
-            await run(server, ("sh", "-fc", _COPY, "sh", str(server.data_dir), str(self._base)))
+        async with await connect_as_superuser(server, "postgres") as link:
+            ((start,),) = await fetch_rows(link, "SELECT pg_backup_start('', true)::text", within_s=None)
+            await run_as_postgres(server, ("sh", "-fc", _COPY, "sh", str(server.data_dir), str(self._base)))
             ends = "SELECT lsn::text, labelfile FROM pg_backup_stop(false)"
-            ((stop, label),) = await fetch(link, ends, within_s=None)
-        files.write(server, self._base / "backup_label", label)
-        files.write(server, self._base / "recovery.signal", "")
+            ((stop, label),) = await fetch_rows(link, ends, within_s=None)
+        files.write_durably(server, self._base / "backup_label", label)
+        files.write_durably(server, self._base / "recovery.signal", "")
         span = (Lsn.parse(start), Lsn.parse(stop))
-        self._backups = (Backup("plain", kind, began_s, time.time(), *span, 1, 1),)
+        self._backups = (BaseBackup("plain", kind, began_s, time.time(), *span, 1, 1),)
 
-    async def contents(self) -> Contents:
-        return Contents("1", self._backups, next(self._wal.iterdir()).stat().st_size)
+    async def read_contents(self) -> RepositoryContents:
+        return RepositoryContents("1", self._backups, next(self._wal.iterdir()).stat().st_size)
 
-    async def lineage(self) -> None:
+    async def read_lineage(self) -> None:
         return None
 
-    async def segments(self, folder: str = "") -> dict[str, StoredFile]:
+    async def list_segments(self, folder: str = "") -> dict[str, StoredFile]:
         return {each.name: StoredFile(0.0, "unchecked") for each in self._wal.glob(f"{folder}*")}
 
-    async def push(self, path: Path) -> None:
-        await run(self._server, ("cp", str(path), str(self._wal)))
+    async def push_segment(self, path: Path) -> None:
+        await run_as_postgres(self._server, ("cp", str(path), str(self._wal)))
 
-    async def fetch(self, name: str, into: Path, checksum: str | None = None) -> None:
-        await run(self._server, ("cp", str(self._wal / name), str(into)))
+    async def fetch_segment(self, name: str, into: Path, checksum: str | None = None) -> None:
+        await run_as_postgres(self._server, ("cp", str(self._wal / name), str(into)))
 
     async def restore(self, into: Path, backup: str, *, over: bool = False) -> None:
-        await run(self._server, ("cp", "-aT", str(self._base), str(into)))
+        await run_as_postgres(self._server, ("cp", "-aT", str(self._base), str(into)))

@@ -4,7 +4,7 @@
         ams = await machine.primary("ams")
         fra = await machine.standby("fra", of=ams)
 
-The test does the fence's job: it runs the command that `configure` returns, as the user `postgres`
+The test does the fence's job: it runs the command that `write_start_config` returns, as the user `postgres`
 if we are root. It finds a server's processes by their working directory, the data directory.
 
 While a `Machine` is open, the product's short timeouts are lengthened. A test that needs one of
@@ -32,15 +32,15 @@ from psycopg.conninfo import make_conninfo
 from scratch import scratch_dir
 
 from chaos.programs import bin_dir
-from flightmode.demo.lab.kill import kill_until_none, remove
-from flightmode.model.server import FenceView, Role, Run, Server
-from flightmode.pki import Authority, make_secrets
+from flightmode.demo.lab.kill_processes import kill_until_none, remove_dir_and_shm
+from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView
+from flightmode.pki import CertificateAuthority, create_missing_secrets
 from flightmode.postgres import settings
 from flightmode.postgres.port import StartCommand
 from flightmode.postgres.server import PostgresServer
-from flightmode.postgres.settings import Peer, PostgresConfig
+from flightmode.postgres.settings import PostgresConfig, PostgresPeer
 from flightmode.postgres.sql import connection as connections
-from flightmode.postgres.system.nonblocking_writes import Writing
+from flightmode.postgres.system.nonblocking_writes import NonblockingWriter
 from tests.failure_logs import keep_logs
 from tests.integration.fence_process import postgres_user
 from tests.wait import WAIT_S, until
@@ -103,9 +103,13 @@ def _lengthen_timeouts(patch: pytest.MonkeyPatch) -> None:
     """
     for name in _SHORT_TIMEOUTS:
         patch.setattr(f"flightmode.postgres.{name}", WAIT_S)
-    connect, write = connections._open, Writing.at_once
-    patch.setattr(connections, "_open", lambda config, _, name: connect(config, WAIT_S, name))
-    patch.setattr(Writing, "at_once", lambda self, what, work, *_: write(self, what, work, WAIT_S))
+    connect, write = connections._connect_as_superuser, NonblockingWriter.write_with_timeout
+    patch.setattr(connections, "_connect_as_superuser", lambda config, _, name: connect(config, WAIT_S, name))
+    patch.setattr(
+        NonblockingWriter,
+        "write_with_timeout",
+        lambda self, what, work, *_: write(self, what, work, WAIT_S),
+    )
     patient = {"connect_timeout": WAIT_S}
     patch.setattr(settings, "make_conninfo", lambda **words: make_conninfo(**(words | patient)))
 
@@ -124,9 +128,9 @@ class Machine:
         self._own(self.base)
         self._ports = {name: free_port() for name in MEMBERS}
         self.nodes: dict[str, Node] = {}
-        make_secrets(self.base / "secrets")
+        create_missing_secrets(self.base / "secrets")
         if self.flavour.tls:
-            authority = Authority.create("test")
+            authority = CertificateAuthority.create("test")
             for name in MEMBERS:
                 authority.issue_node(name, [HOST]).save(self.base / name / "tls", "node")
         for path in self.base.rglob("*"):
@@ -150,7 +154,7 @@ class Machine:
         for node in self.nodes.values():
             await node.end()
         self._logs.close()
-        remove(self.base)
+        remove_dir_and_shm(self.base)
 
     @contextmanager
     def real_timeouts(self) -> Iterator[None]:
@@ -163,7 +167,7 @@ class Machine:
 
     def config(self, name: str) -> PostgresConfig:
         home = self.base / name
-        peers = tuple(Peer(each, HOST, self._ports[each]) for each in MEMBERS if each != name)
+        peers = tuple(PostgresPeer(each, HOST, self._ports[each]) for each in MEMBERS if each != name)
         how = "hostssl" if self.flavour.tls else "host"
         return PostgresConfig(
             name=name,
@@ -184,7 +188,7 @@ class Machine:
             pg_major=self.flavour.major,
         )
 
-    def node(self, name: str, **changed: Any) -> "Node":
+    def resolve_node(self, name: str, **changed: Any) -> "Node":
         """Add a node without starting it. `changed` overrides fields of its configuration."""
         config = replace(self.config(name), **changed)
         home = config.data_dir.parent
@@ -195,22 +199,20 @@ class Machine:
 
     async def primary(self, name: str = "ams", **changed: Any) -> "Node":
         """Start and prepare a new primary, with a slot for each peer."""
-        node = self.node(name, **changed)
+        node = self.resolve_node(name, **changed)
         await self.unpack(node.config.data_dir)
-        await node.start(Role.PRIMARY)
-        await node.server.prepare(tuple(peer.name for peer in node.config.peers))
+        await node.start(PostgresRole.PRIMARY)
+        await node.server.prepare_primary(tuple(peer.name for peer in node.config.peers))
         return node
 
     async def standby(self, name: str, of: "Node", **changed: Any) -> "Node":
         """Clone a server, start the clone, and wait until both report that it streams."""
-        node = self.node(name, **changed)
+        node = self.resolve_node(name, **changed)
         await node.server.clone(of.config.name)
-        await node.start(Role.STANDBY, of)
+        await node.start(PostgresRole.STANDBY, of)
         await node.until("it streams", lambda seen: bool(seen.receiver and seen.receiver.streaming))
         # A receiver reports `streaming` once it is connected, before it has asked for any WAL.
-        await of.until(
-            f"{name} streams", lambda seen: (row := seen.replica(name)) and row.streaming
-        )
+        await of.until(f"{name} streams", lambda seen: (row := seen.replica(name)) and row.streaming)
         return node
 
     async def unpack(self, into: Path) -> None:
@@ -251,12 +253,10 @@ class Node:
     def log(self) -> Path:
         return self.config.log
 
-    async def launch(
-        self, role: Role, following: "Node | None" = None, *, admit: bool = True
-    ) -> None:
+    async def launch(self, role: PostgresRole, following: "Node | None" = None, *, admit: bool = True) -> None:
         """Configure and start the server. Don't wait until it answers."""
         to = following.config.name if following else None
-        command = await self.server.configure(role, following=to, admit=admit)
+        command = await self.server.write_start_config(role, following=to, admit=admit)
         self.argv = command.argv
         self.process = self._spawn(command)
 
@@ -276,9 +276,7 @@ class Node:
                 start_new_session=True,
             )
 
-    async def start(
-        self, role: Role, following: "Node | None" = None, *, admit: bool = True
-    ) -> Server:
+    async def start(self, role: PostgresRole, following: "Node | None" = None, *, admit: bool = True) -> PostgresView:
         """Start, and wait until it answers in that role."""
         await self.launch(role, following, admit=admit)
         return await self.until(f"it is a {role.value}", lambda seen: seen.run == role.value)
@@ -323,28 +321,28 @@ class Node:
         running = self.process is not None and self.process.poll() is None
         return FenceView(True, running=running, tree_empty=not running and not self.living())
 
-    async def look(self) -> Server:
+    async def look(self) -> PostgresView:
         """Observe the server once, as an agent does. It may not answer."""
         return await self.server.observe(self.view())
 
-    async def observe(self, hand: PostgresServer | None = None) -> Server:
+    async def observe(self, hand: PostgresServer | None = None) -> PostgresView:
         """Observe until the server answers or refuses. `hand` replaces the node's own `server`."""
 
-        async def answered() -> Server | None:
+        async def answered() -> PostgresView | None:
             seen = await (hand or self.server).observe(self.view())
-            missed = seen.run in (Run.STARTING, Run.SILENT) and not seen.last_words
+            missed = seen.run in (PostgresRunState.STARTING, PostgresRunState.SILENT) and not seen.last_words
             return None if missed else seen
 
         found = await until(answered, f"{self.config.name} answers")
-        assert isinstance(found, Server)
+        assert isinstance(found, PostgresView)
         return found
 
-    async def left(self) -> Server:
+    async def left(self) -> PostgresView:
         """Observe the server, without the free disk space, which other programs change."""
         return replace(await self.observe(), disk_free=1.0)
 
-    async def until(self, what: str, holds: Any, within_s: float = WAIT_S) -> Server:
-        async def look() -> Server | None:
+    async def until(self, what: str, holds: Any, within_s: float = WAIT_S) -> PostgresView:
+        async def look() -> PostgresView | None:
             seen = await self.look()
             return seen if holds(seen) else None
 
@@ -353,10 +351,10 @@ class Node:
         except AssertionError as late:
             said = self.log.read_text()[-1500:] if self.log.exists() else "nothing"
             raise AssertionError(f"{late}\n{await self.look()}\nthe server said:\n{said}") from None
-        assert isinstance(found, Server)
+        assert isinstance(found, PostgresView)
         return found
 
-    async def stop(self, how: signal.Signals = signal.SIGINT, within_s: float = WAIT_S) -> Server:
+    async def stop(self, how: signal.Signals = signal.SIGINT, within_s: float = WAIT_S) -> PostgresView:
         """Signal the postmaster (fast by default), and wait until nothing is left."""
         assert self.process is not None
         os.kill(self.pid, how)

@@ -6,17 +6,17 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
-from flightmode.model.archive import expected
+from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.model.backup_archive import expected_segments
 from flightmode.model.lsn import NOWHERE
-from flightmode.model.server import Role, Run
-from flightmode.model.timeline import file_name
-from flightmode.operations.backups.restore import Restoring, Wanted
-from flightmode.operations.local.progress import ignore
-from flightmode.postgres.restore.queries import ask
-from flightmode.postgres.restore.server import Scratch
+from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.timeline import history_file_name
+from flightmode.operations.backups.restore import NodeRestore, RestoreTarget
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.postgres.restore.queries import query_catalogs
+from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.wal.retention import Archiving
+from flightmode.postgres.wal.retention import LocalWal
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 from tests.integration.plain_archive import PlainArchive
@@ -35,7 +35,7 @@ class Bench:
     primary: Node
     archive: PgBackRest
     config: ArchiveConfig
-    restoring: Restoring
+    restoring: NodeRestore
     """A restore on a machine that reaches no server and no etcd."""
 
     @property
@@ -50,16 +50,16 @@ class Bench:
 
     async def store(self, *, finish: bool = True) -> str:
         """Store the current timeline's finished segments, and return the name of the last."""
-        server = Archiving(self.primary.config)
+        server = LocalWal(self.primary.config)
         if finish:
             await server.end_segment()
-        written, stored = await server.written(), await self.archive.segments()
+        written, stored = await server.read_wal_position(), await self.archive.list_segments()
         assert written is not None
         history, size = written.history, written.segment_bytes
-        names = [each.name(size) for each in expected(history, 1, written.position // size, size)]
-        for name in (*names, file_name(history.timeline)):
+        names = [each.file_name(size) for each in expected_segments(history, 1, written.position // size, size)]
+        for name in (*names, history_file_name(history.timeline)):
             if name not in stored and (server.wal / name).exists():
-                await self.archive.push(server.wal / name)
+                await self.archive.push_segment(server.wal / name)
         return names[-1]
 
     def stored(self, name: str) -> Path:
@@ -70,18 +70,18 @@ class Bench:
     async def fail_over(self) -> None:
         """Begin the next timeline, as a promoted standby does."""
         await self.primary.stop()
-        await self.primary.start(Role.STANDBY)
+        await self.primary.start(PostgresRole.STANDBY)
         await self.primary.server.promote()
-        await self.primary.until("it is promoted", lambda seen: seen.run is Run.PRIMARY)
+        await self.primary.until("it is promoted", lambda seen: seen.run is PostgresRunState.PRIMARY)
 
     async def batches(self, wall_s: float | None = None) -> list[int]:
         """Restore a moment, and return its batches.  The copy keeps running."""
-        await self.restoring.bring_back(Wanted(wall_s))
+        await self.restoring.restore_tables(RestoreTarget(wall_s))
         return await batches_in(self.copy)
 
 
 async def batches_in(server: PostgresConfig) -> list[int]:
-    found = await ask(server, "postgres", _BATCHES)
+    found = await query_catalogs(server, "postgres", _BATCHES)
     assert all(rows == ROWS for _, rows in found)
     return [batch for batch, _ in found]
 
@@ -96,7 +96,7 @@ async def bench_of(flavour: str = "15") -> AsyncIterator[Bench]:
         room = own.data_dir.parent
         config = ArchiveConfig(
             stanza="main",
-            place=Backup(kind=Kind.DIRECTORY, path=str(room / "repository")),
+            place=Backup(kind=BackupStorageKind.DIRECTORY, path=str(room / "repository")),
             secrets={PASSPHRASE: "open"},
             secrets_dir=own.secrets_dir,
             home=room / "backup",
@@ -107,14 +107,18 @@ async def bench_of(flavour: str = "15") -> AsyncIterator[Bench]:
             gid=own.gid,
             pg_major=own.pg_major,
         )
-        await Archiving(own).hold(NOWHERE)
+        await LocalWal(own).retain_wal(NOWHERE)
         await primary.sql("CREATE TABLE orders (batch int, id int)")
         archive = PgBackRest(config) if flavour == "15" else PlainArchive(config, own)
-        scratch = Scratch(own, room / "restored")
-        nobody = Archiving(replace(own, socket_dir=room))
+        scratch = ScratchServer(own, room / "restored")
+        nobody = LocalWal(replace(own, socket_dir=room))
         try:
             yield Bench(
-                machine, primary, archive, config, Restoring(archive, nobody, scratch, ignore)
+                machine,
+                primary,
+                archive,
+                config,
+                NodeRestore(archive, nobody, scratch, ignore_progress),
             )
         finally:
             await scratch.remove()

@@ -24,5 +24,5 @@ def room(prefix: str) -> Iterator[Path]:
 async def with_logs(lab: AnyLab) -> AsyncIterator[AnyLab]:
     """Enter the lab of a whole cluster."""
     async with lab:
-        with keep_logs(lab.scratch):
+        with keep_logs(lab.scratch_dir):
             yield lab

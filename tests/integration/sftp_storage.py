@@ -20,7 +20,7 @@ from typing import Final, Self
 from ports import free_port
 
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.repository.settings import SSH_KEY
 
 _SERVES_S: Final = 20.0
@@ -75,7 +75,7 @@ class SftpServer:
         """Return the `[backup]` section that points to this server."""
         public = (self.home / "host.pub").read_text().split()[1]
         return Backup(
-            kind=Kind.SFTP,
+            kind=BackupStorageKind.SFTP,
             path=str(self.home / "files" / path),
             host="127.0.0.1",
             port=self.port,

@@ -35,9 +35,7 @@ async def ssh_server(
         else:
             feed, reads = os.openpty()
             shown, writes, argv = os.dup(feed), os.dup(reads), ["--ctty", *argv]
-        child = await asyncio.create_subprocess_exec(
-            "setsid", *argv, stdin=reads, stdout=writes, stderr=writes
-        )
+        child = await asyncio.create_subprocess_exec("setsid", *argv, stdin=reads, stdout=writes, stderr=writes)
         if children is not None:
             children.append(child)
         os.close(reads)

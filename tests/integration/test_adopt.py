@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import DataUnreadable, NotAdoptable
-from flightmode.operations.local.cluster_dir import place
-from flightmode.postgres.adopt.obstacles import inspect
-from flightmode.postgres.adopt.old_config import config_of, rules_in
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.postgres.adopt.obstacles import inspect_for_adoption
+from flightmode.postgres.adopt.old_config import find_debian_conf, parse_hba_rules
 from tests.integration.server_dirs import room
 from tests.unit.commands import flightmode
 
@@ -59,12 +59,12 @@ def append(path: Path, text: str) -> None:
 
 def refusal(data_dir: Path) -> str:
     with pytest.raises(NotAdoptable) as caught:
-        inspect(data_dir)
+        inspect_for_adoption(data_dir)
     return f"{caught.value.message} | {caught.value.hint_text}"
 
 
 def test_a_cleanly_stopped_cluster_can_be_taken_over(data_dir: Path) -> None:
-    found = inspect(data_dir)
+    found = inspect_for_adoption(data_dir)
     assert found.data.pg_major == 15
     assert len(found.data.system_identifier) > 15
     assert found.brings.parameters == {}, "its postgresql.conf stays where it is"
@@ -73,7 +73,7 @@ def test_a_cleanly_stopped_cluster_can_be_taken_over(data_dir: Path) -> None:
 
 def test_nothing_is_changed_by_looking(data_dir: Path) -> None:
     before = {p: (p.stat().st_mtime_ns, p.stat().st_size) for p in data_dir.rglob("*")}
-    inspect(data_dir)
+    inspect_for_adoption(data_dir)
     assert {p: (p.stat().st_mtime_ns, p.stat().st_size) for p in data_dir.rglob("*")} == before
 
 
@@ -87,7 +87,7 @@ def test_settings_outside_the_directory_are_brought_along(data_dir: Path, tmp_pa
         "archive_command = 'sudo cp %p /srv/%f'\nrestore_command = 'sudo cp /srv/%f %p'\n"
     )
     (tmp_path / "pg_hba.conf").write_text("host app app 10.0.0.0/8 scram-sha-256\n")
-    found = inspect(data_dir, config_file=outside)
+    found = inspect_for_adoption(data_dir, config_file=outside)
     wanted = {
         "shared_buffers": "8192",
         "max_connections": "77",
@@ -116,13 +116,11 @@ def test_debian_is_asked_which_cluster_has_this_directory(data_dir: Path, tmp_pa
         (home / "postgresql.conf").write_text(f"data_directory = '{where}'\n")
     (tmp_path / "15" / "main" / "postgresql.conf").write_text("data_directory =\n")
     shop = tmp_path / "15" / "shop" / "postgresql.conf"
-    assert config_of(data_dir, BIN, 15, tmp_path) == shop
-    assert config_of(data_dir, BIN, 15, tmp_path / "nothing") is None
+    assert find_debian_conf(data_dir, BIN, 15, tmp_path) == shop
+    assert find_debian_conf(data_dir, BIN, 15, tmp_path / "nothing") is None
 
 
-def test_settings_of_extensions_and_of_included_files_come_along(
-    data_dir: Path, tmp_path: Path
-) -> None:
+def test_settings_of_extensions_and_of_included_files_come_along(data_dir: Path, tmp_path: Path) -> None:
     conf, more = tmp_path / "postgresql.conf", tmp_path / "more"
     (more / "conf.d").mkdir(parents=True)
     conf.write_text(
@@ -135,7 +133,7 @@ def test_settings_of_extensions_and_of_included_files_come_along(
     (more / "conf.d" / "a.conf").write_text("jit = off\n#work_mem = 1MB\n")
     (more / "conf.d" / ".b.conf").write_text("temp_buffers = 10MB\n")
     (tmp_path / "environment").write_text("# of wal-g\nAWS_KEY = 'it''s secret'\nREGION=fra\n")
-    found = inspect(data_dir, config_file=conf).brings
+    found = inspect_for_adoption(data_dir, config_file=conf).brings
     known = {name: value for name, value in found.parameters.items() if name != "ssl_crl_file"}
     assert known == {
         "pgaudit.log": "write, ddl",
@@ -220,7 +218,7 @@ def test_a_setting_that_would_win_over_ours_is_refused(data_dir: Path, name: str
 
 def test_settings_that_follow_the_cluster_do_not_matter(data_dir: Path) -> None:
     append(data_dir / "postgresql.auto.conf", "primary_conninfo = 'host=x'\nwork_mem = '8MB'\n")
-    assert inspect(data_dir)
+    assert inspect_for_adoption(data_dir)
 
 
 @pytest.mark.parametrize("version", ["9.6", "13", "19"])
@@ -231,16 +229,16 @@ def test_an_unknown_version_is_refused(data_dir: Path, version: str) -> None:
 
 def test_what_is_no_data_directory_is_said(tmp_path: Path) -> None:
     with pytest.raises(DataUnreadable, match="PG_VERSION"):
-        inspect(tmp_path)
+        inspect_for_adoption(tmp_path)
 
 
 def test_missing_checksums_are_told(data_dir: Path) -> None:
     run("pg_checksums", "--disable", "-D", data_dir)
-    assert any("no data checksums" in note for note in inspect(data_dir).notes)
+    assert any("no data checksums" in note for note in inspect_for_adoption(data_dir).notes)
 
 
 def test_plain_rules_of_access_are_carried_over_and_the_others_named() -> None:
-    rules, left_out = rules_in(
+    rules, left_out = parse_hba_rules(
         "# comment\n"
         "local all postgres peer\n"
         "local replication all peer\n"
@@ -254,13 +252,11 @@ def test_plain_rules_of_access_are_carried_over_and_the_others_named() -> None:
     assert len(left_out) == 4
 
 
-def test_init_takes_a_data_directory_over(
-    data_dir: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_init_takes_a_data_directory_over(data_dir: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     append(data_dir / "pg_hba.conf", "hostssl app app 10.0.0.0/8 scram-sha-256\n")
     ran = flightmode(capsys, "init", tmp_path / "c", "--adopt", data_dir, "--json")
     assert ran.status == 0
-    config = place(tmp_path / "c" / "flightmode.toml").config
+    config = load_cluster_dir(tmp_path / "c" / "flightmode.toml").config
     assert config.postgres.data_dir == data_dir
     assert "10.0.0.0/8" in {rule.address for rule in config.postgres.hba}
     assert any("never start it again" in step for step in ran.json["next"])
@@ -275,9 +271,7 @@ def test_init_refuses_what_cannot_be_run_safely_and_leaves_nothing(
     assert not (tmp_path / "c").exists()
 
 
-def test_a_server_that_runs_says_who_would_stay_out(
-    data_dir: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_server_that_runs_says_who_would_stay_out(data_dir: Path, capsys: pytest.CaptureFixture[str]) -> None:
     sockets = ("-c", f"unix_socket_directories={data_dir}", "-c", "listen_addresses=")
     asks = ("-h", data_dir, "-U", "postgres", "-d", "template1", "-qc")
     run("pg_ctl", "-D", data_dir, "-w", "-o", " ".join(sockets), "-l", data_dir / "log", "start")
@@ -296,9 +290,7 @@ def test_a_server_that_runs_says_who_would_stay_out(
     assert any("it must have a superuser named postgres" in note for note in told.json["notes"])
 
 
-def test_a_server_that_runs_is_looked_at_and_not_disturbed(
-    data_dir: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_server_that_runs_is_looked_at_and_not_disturbed(data_dir: Path, capsys: pytest.CaptureFixture[str]) -> None:
     sockets = ("-c", f"unix_socket_directories={data_dir}", "-c", "listen_addresses=")
     run("pg_ctl", "-D", data_dir, "-w", "-o", " ".join(sockets), "-l", data_dir / "log", "start")
     try:

@@ -11,8 +11,8 @@ import pytest
 import pytest_asyncio
 
 from chaos.cpu_throttle import Slow
-from flightmode.config.derive import locations_of
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.config.derived_values import locations_of
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.errors import FenceError
 from flightmode.fence.client import FenceClient
 from tests.integration.live_cluster import Live, Shared, needs_servers
@@ -82,7 +82,7 @@ async def test_a_restart_takes_a_third_of_the_permission_at_most(here: Live) -> 
     policy = here.cluster.policy
     full_s = policy.ttl_s * (1 - policy.margin)
     fence = FenceClient(locations_of(here.cluster.config, leader).fence_socket)
-    postmaster, term = here.cluster.postmaster(leader), (await here.picture()).state.term
+    postmaster, term = here.cluster.postmaster_pid(leader), (await here.picture()).state.term
     used_s, cores = [], cores_here()
     with Slow(f"flightmode-slow-{os.getpid()}", cores) as slow:
         for what in ("etcd", "fence", "agent"):
@@ -98,5 +98,5 @@ async def test_a_restart_takes_a_third_of_the_permission_at_most(here: Live) -> 
                 break
     seconds = [round(each, 2) for each in used_s]
     print(f"with {cores:.2f} cores, of {full_s:.1f} s the restarts used {seconds}")
-    assert here.cluster.postmaster(leader) == postmaster
+    assert here.cluster.postmaster_pid(leader) == postmaster
     assert min(used_s) <= full_s / 3

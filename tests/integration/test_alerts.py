@@ -8,9 +8,9 @@ import pytest
 import pytest_asyncio
 
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import DEPUTY, NODES
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.preflight.shortfalls import NobodyServes, PrimaryLost
+from flightmode.demo.cluster.host_names import DEPUTY, NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.health.finding_codes import NobodyServes, PrimaryLost
 from tests.contract.notify_servers import NtfyServer
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
 from tests.integration.server_dirs import with_logs
@@ -48,7 +48,7 @@ async def bed() -> AsyncIterator[Bed]:
             with_logs(LoopbackLab(NODES)) as lab,
             DemoCluster(lab, BIN, timing=TIMING, people=people, alerts=alerts) as made,
         ):
-            live = Live(made, lab, made.operator_toml())
+            live = Live(made, lab, made.write_operator_toml())
             await made.start()
             yield Bed(live, phones)
 
@@ -62,7 +62,7 @@ async def test_the_witness_calls_for_help_when_both_database_hosts_lose_their_po
     assert (ran.status, bed.phones.messages) == (0, [])
     began_s = time.monotonic()
     for name in ("ams", "fra"):
-        await live.lab.power_loss(name)
+        await live.lab.power_off(name)
     await until(lambda: bool(bed.alarms("owner")), "an alarm for the owner", 60)
     assert time.monotonic() - began_s < REACHES_WITHIN_S
     first = bed.alarms("owner")[0]

@@ -22,25 +22,25 @@ from aiohttp import web
 
 from chaos.entries import DOMAIN, HAPROXY, Entries, real_entries
 from flightmode import process
-from flightmode.demo.lab.commands import run
-from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.demo.lab.namespace_lab import NamespaceLab
+from flightmode.demo.lab.run_commands import run
 from flightmode.errors import RehearsalFailed
 from flightmode.model.entry import (
     REPORT_PATH,
-    Drain,
     EntryMachine,
+    EntryOrders,
     EntryReport,
-    Orders,
-    Site,
-    Wishes,
+    EntryRequests,
+    EntrySite,
+    MachineDrain,
 )
-from flightmode.model.floating import Floating
+from flightmode.model.floating_address import FloatingSettings
 from flightmode.parts.entry.floating import hook
-from flightmode.pki import Authority
+from flightmode.pki import CertificateAuthority
 from flightmode.store import codec
 from tests.wait import until
 
-MISSING = NamespaceLab.missing() or (None if shutil.which("bird") else "bird2 is not installed")
+MISSING = NamespaceLab.unavailable_reason() or (None if shutil.which("bird") else "bird2 is not installed")
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.hosts,
@@ -79,7 +79,7 @@ class Network:
 
     lab: NamespaceLab
     room: Path
-    orders: Orders = field(default_factory=lambda: Orders(1, 1))
+    orders: EntryOrders = field(default_factory=lambda: EntryOrders(1, 1))
     reports: dict[str, EntryReport] = field(default_factory=dict)
     running: dict[str, asyncio.subprocess.Process] = field(default_factory=dict)
 
@@ -112,7 +112,7 @@ class Network:
 
     def drain(self, *machines: str) -> None:
         revision = self.orders.revision + 1
-        self.orders = Orders(revision, revision, Wishes(tuple(map(Drain, machines))))
+        self.orders = EntryOrders(revision, revision, EntryRequests(tuple(map(MachineDrain, machines))))
 
     def routes(self) -> set[str]:
         """Return the entries from which the router has a route."""
@@ -147,7 +147,7 @@ class Network:
 
 
 @asynccontextmanager
-async def node(network: Network, cluster: Authority) -> AsyncIterator[str]:
+async def node(network: Network, cluster: CertificateAuthority) -> AsyncIterator[str]:
     address = network.lab.hosts["router"].address.rpartition(".")[0] + ".254"
     cluster.issue_peer("node", [address]).save(network.room / "node", "node")
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -181,31 +181,27 @@ async def boot(network: Network, entries: Entries) -> None:
         name = entry.name
         own = config.replace("192.0.2.254", hosts["router"]).replace("192.0.2.1", hosts[name])
         await network.start_bird(name, own)
-        run([*lab.prefix(name), "ip", "address", "replace", f"{ADDRESS}/32", "dev", "lo"])
+        run([*lab.command_prefix(name), "ip", "address", "replace", f"{ADDRESS}/32", "dev", "lo"])
         entry.ship(replace(entry.settings, listen="", app_host="127.0.0.1"))
         await network.start_app(name)
         run(entry.command("--prepare"))
         await start_haproxy(network, entries, name)
         await network.start(name, "controller", *entry.command())
     roots = entries.public.pem.decode()
-    await network.start(
-        "router", "customer", sys.executable, "-c", CUSTOMER, ADDRESS, DOMAIN, roots
-    )
+    await network.start("router", "customer", sys.executable, "-c", CUSTOMER, ADDRESS, DOMAIN, roots)
 
 
 @pytest.fixture
 async def site(tmp_path: Path) -> AsyncIterator[tuple[Network, Entries]]:
-    cluster = Authority.create("cluster")
+    cluster = CertificateAuthority.create("cluster")
     # The user `bird` must reach its socket.
     with tempfile.TemporaryDirectory(prefix="anycast-") as room:
         os.chmod(room, 0o755)
         async with NamespaceLab((*WEBS, "router")) as lab:
             network, hosts = Network(lab, Path(room)), (lab.hosts[each] for each in WEBS)
             machines = tuple(EntryMachine(e.name, e.address, (e.address,)) for e in hosts)
-            anycast = Floating(ADDRESS, "bird", is_anycast=True)
-            made = Site(
-                (DOMAIN,), machines, health_path="/", has_own_certificate=True, floating=anycast
-            )
+            anycast = FloatingSettings(ADDRESS, "bird", is_anycast=True)
+            made = EntrySite((DOMAIN,), machines, health_path="/", has_own_certificate=True, floating=anycast)
             async with node(network, cluster) as url:
                 with real_entries(tmp_path, made, nodes=[url], cluster=cluster, start=False) as two:
                     await boot(network, two)
@@ -217,7 +213,7 @@ async def as_nobody(network: Network, groups: str) -> str:
     script = Path(hook.__file__).with_name("bird.sh").read_text()
     drop = ["setpriv", "--reuid=nobody", "--regid=nogroup", groups, "--inh-caps=-all"]
     argv = [*drop, "--no-new-privs", "sh", "-c", script, "hook", "announce", ADDRESS]
-    ended = await process.run(argv, {"PATH": "/usr/bin:/bin", **network.environment("web1")})
+    ended = await process.run_program(argv, {"PATH": "/usr/bin:/bin", **network.environment("web1")})
     assert bool(ended.status) == bool(ended.complaint)
     return ended.complaint
 
@@ -249,7 +245,7 @@ async def test_only_entries_that_should_get_customers_have_a_route(
 
     await network.timed("HAProxy is gone", lambda: network.kill("web1 haproxy"), "web2")
     await network.timed("it is back", lambda: start_haproxy(network, entries, "web1"), *WEBS)
-    await network.timed("a silent machine", lambda: network.lab.cut("web1"), "web2")
+    await network.timed("a silent machine", lambda: network.lab.isolate_host("web1"), "web2")
 
     await network.kill("web2 controller", "web2 haproxy")
     assert network.routes() == {"web2"}

@@ -13,8 +13,8 @@ import psycopg
 import pytest
 
 from chaos import disks
-from flightmode.demo.cluster.names import DATABASES, NODES
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.cluster.host_names import DATABASES, NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from tests.integration.live_cluster import SLOW_DETECTION, Live, live, needs_servers, unborn
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.test_backups import backed_up, by_superuser, listed
@@ -39,7 +39,7 @@ HANGS_S = 50.0
 async def with_small_disks(size_mb: int, *names: str) -> AsyncIterator[tuple[Live, disks.Disks]]:
     """Start a cluster with backups.  Each named directory gets a small disk of its own."""
     async with unborn(LoopbackLab, backups=True, timing=SLOW_DETECTION) as here:
-        made = disks.Disks(here.lab.scratch, names, size_mb)
+        made = disks.Disks(here.lab.scratch_dir, names, size_mb)
         try:
             for name in names:
                 made.put_under(name, here.cluster.directory / name)
@@ -49,9 +49,9 @@ async def with_small_disks(size_mb: int, *names: str) -> AsyncIterator[tuple[Liv
             yield here, made
         finally:
             for node in NODES:
-                await here.lab.power_loss(node)
-            disks.thaw_all(here.lab.scratch)
-            disks.unmount_all(here.lab.scratch)
+                await here.lab.power_off(node)
+            disks.thaw_all(here.lab.scratch_dir)
+            disks.unmount_all(here.lab.scratch_dir)
 
 
 async def test_a_storage_that_is_full_is_told_and_what_it_missed_is_stored_later() -> None:
@@ -96,8 +96,8 @@ async def fails_over_while_it_hangs(here: Live, storage: ObjectStorage) -> None:
     await here.sql(old, "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
     await by_superuser(here, old, "SELECT pg_switch_wal()")
     lost_s = time.monotonic()
-    await here.lab.power_loss(old)
-    new = (await here.cluster.until(lambda p: p.state.leader != old, "a new leader")).state
+    await here.lab.power_off(old)
+    new = (await here.cluster.wait_until(lambda p: p.state.leader != old, "a new leader")).state
     await until(lambda: writes(here, new.leader), "the new leader to take writes")
     took_s = time.monotonic() - lost_s
     assert took_s < HANGS_S, f"nobody could write for {took_s:.0f} s"
@@ -145,16 +145,16 @@ async def off_with_an_older_copy(here: Live) -> tuple[str, str]:
     await backed_up(here)
     before = await here.whole()
     old, data = before.state.leader, here.home(before.state.leader) / "data"
-    await here.lab.power_loss(old)
+    await here.lab.power_off(old)
     older = data.with_name("older")
     await asyncio.to_thread(copied, data, older)
-    await here.cluster.until(lambda p: p.state.leader != old, "the other node to lead")
+    await here.cluster.wait_until(lambda p: p.state.leader != old, "the other node to lead")
     await here.cluster.power_on(old)
     new = (await here.whole()).state.leader
     await here.sql(new, "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
-    await here.lab.power_loss(old)
+    await here.lab.power_off(old)
     # Otherwise the cluster would look whole before this node is back.
-    await here.cluster.until(lambda p: not p.whole, "the loss to be seen")
+    await here.cluster.wait_until(lambda p: not p.is_healthy, "the loss to be seen")
     shutil.rmtree(data)
     older.rename(data)
     return old, new

@@ -18,14 +18,14 @@ import pytest
 import pytest_asyncio
 
 from flightmode.config import etcd_endpoints, locations_of
-from flightmode.demo.cluster.names import NODES
-from flightmode.demo.lab.commands import run, run_beside
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.operations.backups.backup import backups_of
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.cluster_dir import place
+from flightmode.demo.cluster.host_names import NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.demo.lab.run_commands import run, run_in_thread
+from flightmode.operations.backups.backup import fetch_backups
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import client_context
-from flightmode.postgres.settings import name_of
+from flightmode.postgres.settings import member_slot_name
 from flightmode.postgres.system import files
 from flightmode.store import keys
 from flightmode.store.etcd import EtcdStore
@@ -66,11 +66,11 @@ def set_writable(live: Live, writable: bool) -> None:
 
 async def listed(live: Live, holds: Any, what: str, within_s: float = 90.0) -> Any:
     """Wait until `holds` accepts the output of `flightmode backup list --json`, and return it."""
-    here = place(live.toml)
+    here = load_cluster_dir(live.toml)
 
     async def asked() -> Any:
-        async with by_operator(here, here.tls(None, None)) as cluster:
-            return await backups_of(cluster)
+        async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
+            return await fetch_backups(cluster)
 
     async def typed() -> Any:
         ran = await live.types("backup", "list", "--json")
@@ -120,7 +120,7 @@ async def test_what_the_old_primary_had_not_stored_is_stored_after_a_failover(
     """
     await backed_up(here)
     whole = await here.whole()
-    old, standby = whole.state.leader, whole.standby
+    old, standby = whole.state.leader, whole.standby_name
     await here.sql(old, "CREATE TABLE orders (id int PRIMARY KEY, words text)")
     set_writable(here, False)
     for number in range(SEGMENTS):
@@ -133,8 +133,8 @@ async def test_what_the_old_primary_had_not_stored_is_stored_after_a_failover(
         await by_superuser(here, old, "SELECT pg_switch_wal()", "CHECKPOINT")
         await by_superuser(here, standby, "CHECKPOINT")
     await listed(here, lambda found: found["problem"], "the storage to refuse WAL")
-    await here.lab.power_loss(old)
-    new = await here.cluster.until(lambda p: p.state.leader != old, "the standby to take over")
+    await here.lab.power_off(old)
+    new = await here.cluster.wait_until(lambda p: p.state.leader != old, "the standby to take over")
     set_writable(here, True)
     leader = new.state.leader
     lost_s = time.time()
@@ -161,13 +161,11 @@ async def test_a_backup_that_a_failover_cuts_off_is_made_by_the_next_leader(here
     await here.sql(leader, f"CREATE TABLE much AS {rows}")
     asked = asyncio.create_task(here.types("backup", "now", "--full", "--json", within_s=200))
     await listed(here, lambda found: found["running"] == "full", "the backup to begin")
-    os.kill(here.cluster.postmaster(leader), signal.SIGKILL)
+    os.kill(here.cluster.postmaster_pid(leader), signal.SIGKILL)
     ran = await asked
     found = await listed(
         here,
-        lambda found: (
-            found["running"] is None and len(found["backups"]) > before and not found["problem"]
-        ),
+        lambda found: found["running"] is None and len(found["backups"]) > before and not found["problem"],
         f"another backup after {ran.err}",
     )
     assert found["backups"][-1]["kind"] == "full"
@@ -199,7 +197,10 @@ async def test_a_standby_restores_a_moment_after_which_no_commit_is_stored(here:
     """The steward is stopped until the restore asks it, or it might archive a probe's commit."""
     await backed_up(here)
     whole = await here.whole()
-    steward, key = here.cluster.process(whole.state.leader, "steward"), keys.wish("demo", "archive")
+    steward, key = (
+        here.cluster.find_process(whole.state.leader, "steward"),
+        keys.duty_request("demo", "archive"),
+    )
     tls = client_context(here.cluster.directory / "operator", "client")
     store = EtcdStore(etcd_endpoints(here.cluster.config), tls, clock=time.monotonic)
     steward.send_signal(signal.SIGSTOP)
@@ -207,7 +208,7 @@ async def test_a_standby_restores_a_moment_after_which_no_commit_is_stored(here:
         before = (await store.read(key)).entries
         await by_superuser(here, whole.state.leader, "CREATE TABLE last AS SELECT 7 AS word")
         now = datetime.now(UTC).isoformat()
-        restoring = asyncio.create_task(restored(here, whole.standby, "--at", now))
+        restoring = asyncio.create_task(restored(here, whole.standby_name, "--at", now))
 
         async def has_asked() -> bool:
             return restoring.done() or (await store.read(key)).entries != before
@@ -218,7 +219,7 @@ async def test_a_standby_restores_a_moment_after_which_no_commit_is_stored(here:
         await store.close()
     psql = (await restoring).json["psql"]
     said = await asyncio.to_thread(run, [*psql, "-XAtc", "TABLE public.last"])
-    await here.done("restore", "--node", whole.standby, "--remove")
+    await here.done("restore", "--node", whole.standby_name, "--remove")
     assert said.strip() == "7"
 
 
@@ -228,8 +229,8 @@ async def test_a_restored_copy_takes_nothing_from_the_cluster_that_goes_on(here:
     leader = (await here.whole()).state.leader
     ran = await restored(here, leader)
     psql = ran.json["psql"]
-    await run_beside([*psql, "-c", "CREATE TABLE public.t AS SELECT generate_series(1, 100000)"])
-    await run_beside([*psql, "-c", "SELECT pg_switch_wal()"])
+    await run_in_thread([*psql, "-c", "CREATE TABLE public.t AS SELECT generate_series(1, 100000)"])
+    await run_in_thread([*psql, "-c", "SELECT pg_switch_wal()"])
     began_s = time.time()
     assert (await here.types("switchover")).status == 0
     next_s = time.time()
@@ -247,15 +248,13 @@ async def test_a_restored_copy_takes_nothing_from_the_cluster_that_goes_on(here:
 
 
 @pytest.mark.parametrize("away", [False, True], ids=["there", "away"])
-async def test_a_standby_whose_wal_is_gone_is_copied_only_if_the_storage_is_away(
-    here: Live, away: bool
-) -> None:
+async def test_a_standby_whose_wal_is_gone_is_copied_only_if_the_storage_is_away(here: Live, away: bool) -> None:
     await backed_up(here)
     whole = await here.whole()
-    leader, standby = whole.state.leader, whole.standby
+    leader, standby = whole.state.leader, whole.standby_name
     data_dir = locations_of(here.cluster.config, standby).data_dir
     (data_dir / "mark").write_text("these are its own")
-    before = files.replaced(data_dir)
+    before = files.list_replaced_data_dirs(data_dir)
     weight = "SELECT i, repeat(md5(i::text), 60) FROM generate_series(1, 30000) AS i"
     await here.sql(leader, f"DROP TABLE IF EXISTS weight, sold; CREATE TABLE weight AS {weight}")
     await here.sql(leader, "CREATE TABLE sold (id int)")
@@ -269,7 +268,7 @@ async def test_a_standby_whose_wal_is_gone_is_copied_only_if_the_storage_is_away
 
     await by_superuser(here, leader, "CHECKPOINT")
     await until(is_of_this_timeline, "the standby to keep its new timeline")
-    await here.lab.power_loss(standby)
+    await here.lab.power_off(standby)
     for number in range(SEGMENTS):
         await here.sql(leader, f"INSERT INTO sold VALUES ({number})")
         await by_superuser(here, leader, "SELECT pg_switch_wal()")
@@ -284,14 +283,14 @@ async def test_a_standby_whose_wal_is_gone_is_copied_only_if_the_storage_is_away
         elsewhere.rename(repository)
     assert await here.sql(standby, "SELECT count(*) FROM sold") == [(SEGMENTS,)]
     assert (data_dir / "mark").exists() is not away, here.log(standby)
-    assert (files.replaced(data_dir) != before) is away
+    assert (files.list_replaced_data_dirs(data_dir) != before) is away
 
 
 async def lose_slot(here: Live, leader: str, standby: str) -> None:
     """Wait until the WAL that the standby lacks is archived, then invalidate the standby's slot."""
     slots = "SELECT 1 FROM pg_replication_slots WHERE "
     held = f"{slots} slot_name = 'archive_hold' AND pg_current_wal_lsn() - restart_lsn < 8000000"
-    lost = f"{slots} slot_name = '{name_of(standby)}' AND wal_status = 'lost'"
+    lost = f"{slots} slot_name = '{member_slot_name(standby)}' AND wal_status = 'lost'"
     await until(lambda: shows(here, leader, held), "all of it to be stored", 60)
     limit = "ALTER SYSTEM SET max_slot_wal_keep_size = '8MB'"
     await by_superuser(here, leader, limit, "SELECT pg_reload_conf()")
@@ -319,13 +318,13 @@ async def test_a_new_cluster_begins_from_the_repository_alone() -> None:
         written_s = time.time()
         await listed(old, lambda found: found["newest_wall_s"] > written_s, "it to be stored")
         for host in NODES:
-            await old.lab.power_loss(host)
+            await old.lab.power_off(host)
         for host in NODES:
             for room in ("data", "etcd", "state"):
                 shutil.rmtree(old.home(host) / room, ignore_errors=True)
-            old.cluster.make_room(host, "etcd")
-            old.cluster.make_room(host, "state")
-        await old.cluster.expect_new_etcd()
+            old.cluster.recreate_directory(host, "etcd")
+            old.cluster.recreate_directory(host, "state")
+        await old.cluster.reconnect_to_new_etcd()
         ran = await old.types("restore", "--as-database", "--node", "ams", within_s=120)
         assert ran.status == 0, ran.err
         for host in NODES:
@@ -335,18 +334,14 @@ async def test_a_new_cluster_begins_from_the_repository_alone() -> None:
         again_s = time.time()
         found = await listed(
             old,
-            lambda found: (
-                (found["newest_wall_s"] or 0) > again_s and found["spans"] and not found["problem"]
-            ),
+            lambda found: (found["newest_wall_s"] or 0) > again_s and found["spans"] and not found["problem"],
             "backups to go on",
         )
         assert len(found["spans"]) == 1, found
         first, own = (each["stanza"] for each in found["ancestry"])
         assert f"backups of {first} up to" in ran.out
         assert f"its own backups as {own}" in ran.out
-        assert f"stores its own as {own}" in " ".join(
-            (await old.done("backup", "list")).out.split()
-        )
+        assert f"stores its own as {own}" in " ".join((await old.done("backup", "list")).out.split())
         await old.whole()
         at = datetime.fromtimestamp(written_s, UTC).isoformat()
         ran = await old.types("restore", "--in-place", "--at", at, "--node", "ams")
@@ -363,7 +358,7 @@ async def test_a_cluster_whose_etcd_survives_gets_its_data_back_and_stays_itself
         written_s = time.time()
         await listed(here, lambda found: found["newest_wall_s"] > written_s, "it to be stored")
         for host in (*state.sync, state.leader):
-            await here.lab.power_loss(host)
+            await here.lab.power_off(host)
             shutil.rmtree(here.home(host) / "data")
         for host in (state.leader, *state.sync):
             await here.cluster.power_on(host)

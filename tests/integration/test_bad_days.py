@@ -25,12 +25,12 @@ from cryptography.hazmat.primitives import hashes, serialization
 
 from chaos import disks
 from chaos.nemeses.store import raise_alarm
-from flightmode.config.derive import locations_of
-from flightmode.demo.cluster.names import DATABASES, NODES
-from flightmode.demo.lab.kill import alive
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.model.cluster import Mode
-from flightmode.pki import Authority
+from flightmode.config.derived_values import locations_of
+from flightmode.demo.cluster.host_names import DATABASES, NODES
+from flightmode.demo.lab.kill_processes import is_alive
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.model.cluster_state import CommitMode
+from flightmode.pki import CertificateAuthority
 from tests.integration.live_cluster import (
     BIN,
     Live,
@@ -113,9 +113,7 @@ async def test_an_agent_does_not_start_with_another_version_of_postgres(here: Li
     for verb in ("check", "agent"):
         ran = await command(verb, "--config", str(wrong), "--node", "fra")
         assert ran.status == 78
-        assert f"expected PostgreSQL 15, but {other} has 'postgres (PostgreSQL) 18" in (
-            ran.out + ran.err
-        )
+        assert f"expected PostgreSQL 15, but {other} has 'postgres (PostgreSQL) 18" in (ran.out + ran.err)
     assert "FM402" in ran.err, "the agent's error"
 
 
@@ -135,7 +133,7 @@ async def test_an_agent_whose_certificate_is_of_the_future_asks_for_the_clock(he
 
 def certificate_of_tomorrow(directory: Path, node: str) -> datetime.datetime:
     """Write a node's TLS files, valid from tomorrow on.  Return when they become valid."""
-    authority = Authority.create("demo")
+    authority = CertificateAuthority.create("demo")
     today = authority.issue_node(node, ["127.0.0.1"])
     like = x509.load_pem_x509_certificate(today.certificate)
     begins = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
@@ -192,23 +190,21 @@ SPOILINGS = {
         lambda data: (data / "global/pg_control").rename(data / "global/hidden") and None,
         lambda data: (data / "global/hidden").rename(data / "global/pg_control") and None,
     ),
-    "open to others": Spoiling(
-        "FM204", lambda data: data.chmod(0o755), lambda data: data.chmod(0o700)
-    ),
+    "open to others": Spoiling("FM204", lambda data: data.chmod(0o755), lambda data: data.chmod(0o700)),
 }
 
 
 @pytest.mark.parametrize("spoiling", SPOILINGS.values(), ids=SPOILINGS.keys())
 async def test_a_standby_does_not_touch_data_that_are(here: Live, spoiling: Spoiling) -> None:
     async with here.clients() as workload:
-        node = (await here.whole()).standby
+        node = (await here.whole()).standby_name
         data = locations_of(here.cluster.config, node).data_dir
         await end_agent(here, node)
         await end_postgres(here, node)
         spoiling.spoil(data)
         before = prints(data)
         await here.cluster.start_agent(node)
-        await here.cluster.until(
+        await here.cluster.wait_until(
             lambda p: (p.members[node].problem or "").startswith(spoiling.code),
             f"{node} to say {spoiling.code}",
         )
@@ -219,7 +215,7 @@ async def test_a_standby_does_not_touch_data_that_are(here: Live, spoiling: Spoi
         assert prints(data) == before, "nothing was changed"
         spoiling.mend(data)
         after = await here.whole()
-        assert after.standby == node
+        assert after.standby_name == node
     shutil.rmtree(data.with_name("foreign"), ignore_errors=True)
 
 
@@ -232,13 +228,13 @@ def prints(data: Path) -> dict[str, tuple[int, int]]:
 
 async def test_a_standby_whose_port_is_taken_says_so_and_comes_back(here: Live) -> None:
     async with here.clients() as workload:
-        node = (await here.whole()).standby
+        node = (await here.whole()).standby_name
         settings = here.cluster.config.nodes[node]
         await end_agent(here, node)
         await end_postgres(here, node)
         with taken(settings.host, settings.postgres_port):
             await here.cluster.start_agent(node)
-            await here.cluster.until(
+            await here.cluster.wait_until(
                 lambda p: str(settings.postgres_port) in (p.members[node].problem or ""),
                 f"{node} to name the port",
             )
@@ -262,12 +258,12 @@ async def test_a_full_disk_of_the_standby_stops_no_client_and_is_told() -> None:
         await here.cluster.make_database()
         async with here.clients() as workload:
             before, began = await here.whole(), len(workload.history)
-            assert before.standby == "fra"
+            assert before.standby_name == "fra"
             disk.fill("fra")
             # Write enough that the standby needs new WAL files.
             more = "CREATE TABLE big AS SELECT repeat('x', 500) FROM generate_series(1, 120000)"
             writing = asyncio.create_task(here.sql("ams", more))
-            solo = await here.cluster.until(lambda p: p.state.mode is Mode.SOLO, "ams alone")
+            solo = await here.cluster.wait_until(lambda p: p.state.mode is CommitMode.SOLO, "ams alone")
             await writing
             await acknowledged(workload, 50)
             await here.tells("only 0% of the disk of fra is free")
@@ -277,13 +273,13 @@ async def test_a_full_disk_of_the_standby_stops_no_client_and_is_told() -> None:
             after = await here.whole()
             assert errors_since(workload, began) == []
         assert (solo.state.term, after.state.term) == (before.state.term,) * 2
-        assert after.standby == "fra"
+        assert after.standby_name == "fra"
 
 
 @asynccontextmanager
 async def on_a_disk(here: Live, node: str) -> AsyncIterator[disks.Disks]:
     """Put the node's directory on its own disk.  etcd's data and the logs stay outside."""
-    scratch, home = here.lab.scratch, here.home(node)
+    scratch, home = here.lab.scratch_dir, here.home(node)
     disk = disks.Disks(scratch, [node])
     disk.put_under(node, home)
     try:
@@ -297,7 +293,7 @@ async def on_a_disk(here: Live, node: str) -> AsyncIterator[disks.Disks]:
         yield disk
     finally:
         for name in NODES:
-            await here.lab.power_loss(name)
+            await here.lab.power_off(name)
         disks.unmount_all(scratch)
 
 
@@ -335,7 +331,7 @@ async def test_nobody_notices_that_etcd_refuses_writes(here: Live) -> None:
 
     async def is_shown_or_cleared() -> bool:
         await acknowledged(workload)
-        return words in await here.printed() or not await here.cluster.etcd.alarmed()
+        return words in await here.printed() or not await here.cluster.etcd_members.list_quota_alarms()
 
     async def told() -> bool:
         await raise_alarm(here.cluster)
@@ -345,7 +341,7 @@ async def test_nobody_notices_that_etcd_refuses_writes(here: Live) -> None:
         # The agent checks every second until it finds no alarm, and then every ten seconds.
         # An alarm raised before that would never last the two seconds that `status` needs.
         renewal = (await here.picture()).state.renewal
-        await here.cluster.until(lambda p: p.state.renewal >= renewal + 3, "three more renewals")
+        await here.cluster.wait_until(lambda p: p.state.renewal >= renewal + 3, "three more renewals")
         return False
 
     async def taken_back() -> bool:
@@ -366,12 +362,12 @@ async def test_without_etcd_and_its_standby_the_primary_is_fenced_in_time_and_co
 ) -> None:
     async with here.clients():
         before = await here.whole()
-        postmaster = here.cluster.postmaster(before.state.leader)
-        await end(here.cluster.process(before.standby, "agent"))
+        postmaster = here.cluster.postmaster_pid(before.state.leader)
+        await end(here.cluster.find_process(before.standby_name, "agent"))
         began_s = time.monotonic()
         for name in NODES:
-            await end(here.cluster.process(name, "etcd"))
-        await until(lambda: not alive(postmaster), "the primary to be fenced", 10)
+            await end(here.cluster.find_process(name, "etcd"))
+        await until(lambda: not is_alive(postmaster), "the primary to be fenced", 10)
         assert time.monotonic() - began_s < here.cluster.policy.ttl_s + 1
         ran = await here.types("status", "--json")
         assert ran.status == 1
@@ -379,14 +375,14 @@ async def test_without_etcd_and_its_standby_the_primary_is_fenced_in_time_and_co
         await until(lambda: time.monotonic() > began_s + 10, "ten seconds to pass")
         for name in NODES:
             await here.cluster.start_etcd(name)
-        await here.cluster.start_agent(before.standby)
+        await here.cluster.start_agent(before.standby_name)
         await here.whole()
 
 
 @pytest.mark.parametrize("etcd", ["with everything", "later"])
 async def test_a_cluster_comes_back_after_a_power_cut_everywhere(here: Live, etcd: str) -> None:
     async with here.clients():
-        await asyncio.gather(*(here.lab.power_loss(name) for name in NODES))
+        await asyncio.gather(*(here.lab.power_off(name) for name in NODES))
         if etcd == "with everything":
             await asyncio.gather(*(here.cluster.power_on(name) for name in NODES))
         else:
@@ -412,14 +408,12 @@ async def test_while_paused_a_dead_primary_stays_down_until_it_is_resumed(here: 
         leader = before.state.leader
         await here.done("pause", "--for", "30m")
         await end_postgres(here, leader)
-        await here.cluster.until(
-            lambda p: (p.members[leader].problem or "").startswith("FM604"), "FM604"
-        )
+        await here.cluster.wait_until(lambda p: (p.members[leader].problem or "").startswith("FM604"), "FM604")
         assert "PAUSED" in (await here.tells("FM604", exits=1)).out
         assert "FM604" in (await here.done("why", "--node", leader)).out
         down = await here.picture()
         assert (down.state.term, down.state.leader) == (before.state.term, leader)
-        assert here.cluster.postmaster_or_none(leader) is None
+        assert here.cluster.find_postmaster_pid(leader) is None
         await here.done("resume")
         await here.whole()
     assert (await here.types("status")).status == 0
@@ -434,7 +428,7 @@ async def test_a_primary_that_dies_again_and_again_is_restarted_in_place(here: L
             await end_postgres(here, before.state.leader)
             if crashes >= guard:
                 break
-            await here.cluster.until(lambda p, b=before: p.state.term > b.state.term, "a new term")
+            await here.cluster.wait_until(lambda p, b=before: p.state.term > b.state.term, "a new term")
         after = await here.whole()
     assert (after.state.term, after.state.leader) == (before.state.term, before.state.leader)
     told = (await here.done("why", "--node", after.state.leader, "--count", "100")).out
@@ -449,10 +443,8 @@ async def test_names_that_somebody_else_sets_are_a_degrade_and_are_told(here: Li
         before = await here.whole()
         leader = before.state.leader
         await as_superuser(here, leader, "ALTER SYSTEM SET synchronous_standby_names = ''")
-        await here.cluster.until(lambda p: p.state.mode is Mode.SOLO, "mode solo")
-        await here.cluster.until(
-            lambda p: (p.members[leader].problem or "").startswith("FM631"), "FM631"
-        )
+        await here.cluster.wait_until(lambda p: p.state.mode is CommitMode.SOLO, "mode solo")
+        await here.cluster.wait_until(lambda p: (p.members[leader].problem or "").startswith("FM631"), "FM631")
         after = await here.whole()
         assert (after.state.term, after.state.leader) == (before.state.term, leader)
     shown = " ".join((await here.done("status")).out.split())
@@ -465,15 +457,15 @@ async def test_a_standby_that_somebody_has_set_otherwise_still_takes_over(here: 
     async with here.clients():
         before = await here.whole()
         wrong = "ALTER SYSTEM SET primary_conninfo = 'host=192.0.2.1'"
-        await as_superuser(here, before.standby, wrong)
+        await as_superuser(here, before.standby_name, wrong)
         await here.tells("removed a manual setting of primary_conninfo")
         await here.whole()
         wrong = "ALTER SYSTEM SET synchronous_standby_names = '*'"
-        await as_superuser(here, before.standby, wrong)
+        await as_superuser(here, before.standby_name, wrong)
         # Use a power loss: after the earlier tests' crashes, PostgreSQL would restart in place.
-        await here.lab.power_loss(before.state.leader)
-        after = await here.cluster.until(lambda p: p.state.term > before.state.term, "a new term")
-        assert after.state.leader == before.standby
+        await here.lab.power_off(before.state.leader)
+        after = await here.cluster.wait_until(lambda p: p.state.term > before.state.term, "a new term")
+        assert after.state.leader == before.standby_name
         await here.cluster.power_on(before.state.leader)
         await here.whole()
 
@@ -499,16 +491,16 @@ async def end(process: asyncio.subprocess.Process) -> None:
 
 
 async def end_agent(here: Live, node: str) -> None:
-    await end(here.cluster.process(node, "agent"))
+    await end(here.cluster.find_process(node, "agent"))
 
 
 async def end_postgres(here: Live, node: str) -> None:
     """Kill the postmaster, and wait for its children: the WAL receiver may still be writing."""
-    pid = here.cluster.postmaster(node)
+    pid = here.cluster.postmaster_pid(node)
     os.kill(pid, signal.SIGSTOP)
     pids = [pid, *(child.pid for child in psutil.Process(pid).children())]
     os.kill(pid, signal.SIGKILL)
-    await until(lambda: not any(map(alive, pids)), "all processes of PostgreSQL to be gone")
+    await until(lambda: not any(map(is_alive, pids)), "all processes of PostgreSQL to be gone")
 
 
 async def until_well(here: Live, node: str) -> None:

@@ -9,19 +9,12 @@ import pytest
 
 from flightmode.config.app import Application
 from flightmode.errors import BuildFailed, LockStale
-from flightmode.model.app import PRODUCTION
-from flightmode.parts.app.operations import scripts
+from flightmode.model.app_paths import PRODUCTION
+from flightmode.parts.app.operations import deploy_scripts
 from flightmode.parts.app.operations.commit import check_project
 from flightmode.parts.app.operations.install_scripts import get_locked_uv
 from hosts.python_mirror import serve_pythons
-from tests.integration.build_bed import (
-    AS_USER,
-    BuildBed,
-    fetch_tool_wheels,
-    list_pins,
-    open_bed,
-    write_wheel,
-)
+from tests.integration.build_bed import AS_USER, BuildBed, fetch_tool_wheels, list_pins, open_bed, write_wheel
 from tests.unit.operations.app.projects import commit, git
 from tests.unit.parts.app.project.samples import SAMPLES, STANDARD
 
@@ -140,8 +133,7 @@ async def test_a_member_of_a_workspace_gets_its_lock_python_and_front_end(bed: B
     script = "mkdir -p ../backend/site && node -p 6*7 > ../backend/site/index.html"
     bed.commit(
         {
-            "pyproject.toml": '[dependency-groups]\ndev = ["boxes"]\n'
-            '[tool.uv.workspace]\nmembers = ["back*"]\n',
+            "pyproject.toml": '[dependency-groups]\ndev = ["boxes"]\n[tool.uv.workspace]\nmembers = ["back*"]\n',
             ".env": "A=1",
             "backend/pyproject.toml": STANDARD,
             "frontend/package.json": json.dumps({"scripts": {"build": script}}),
@@ -181,10 +173,10 @@ async def test_a_python_is_fetched_when_needed_and_kept_while_it_is_used(bed: Bu
     bed.commit({".python-version": ">=3.9", "requirements.txt": "hats"})
     debian = await bed.build()
     assert bed.run_in(debian, "realpath .venv/bin/python").startswith("/usr/bin/")
-    assert bed.machine.sh(scripts.prune(PRODUCTION, [debian])).status == 0
+    assert bed.machine.sh(deploy_scripts.prune_releases(PRODUCTION, [debian])).status == 0
     assert bed.run_in(needed, VERSION) == "3.12"
     (bed.machine.root / "current").unlink()
-    assert bed.machine.sh(scripts.prune(PRODUCTION, [debian])).status == 0
+    assert bed.machine.sh(deploy_scripts.prune_releases(PRODUCTION, [debian])).status == 0
     assert not home.exists()
 
 

@@ -16,9 +16,9 @@ import pytest
 
 from flightmode.config.status_page import StatusPage
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.files import give_away
-from flightmode.demo.cluster.names import NODES
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.cluster.config_files import chown_to_node_user
+from flightmode.demo.cluster.host_names import NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from tests.integration.live_cluster import BIN, SLOW_DETECTION, Live, command
 from tests.integration.object_storage import ObjectStorage
 from tests.integration.server_dirs import with_logs
@@ -50,10 +50,10 @@ async def made() -> AsyncIterator[tuple[Live, StatusPage]]:
         ):
             for name in ("", *NODES):
                 give_key(cluster.directory / name / "secrets")
-                give_away(cluster.directory / name / "secrets")
+                chown_to_node_user(cluster.directory / name / "secrets")
             await cluster.start()
             await cluster.make_database()
-            yield Live(cluster, lab, cluster.operator_toml()), section
+            yield Live(cluster, lab, cluster.write_operator_toml()), section
 
 
 def files_in(path: Path) -> dict[str, str]:
@@ -128,12 +128,12 @@ async def test_the_page_outlives_etcd_and_the_bundle_has_no_values(
         assert found is not None
         return found[1], int(found[2])
 
-    standby = (await live.whole()).standby
+    standby = (await live.whole()).standby_name
     for name in NODES:
-        cluster.process(name, "etcd").kill()
+        cluster.find_process(name, "etcd").kill()
     killed_s = time.time()
     later = await until(state, "a push without etcd", 180, holds=lambda e: e[1] > killed_s + 5)
     assert later[0] == "served"
     # Without etcd and without its standby, the primary must stop.
-    await live.lab.power_loss(standby)
+    await live.lab.power_off(standby)
     await until(state, "the page tells of the outage", 180, holds=lambda e: e[0] == "stopped")

@@ -15,18 +15,23 @@ import redis.asyncio as redis
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
-from flightmode.config import parse
-from flightmode.daemon.cache import Local
-from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.config import parse_config
+from flightmode.daemon.cache import LocalCacheNode
+from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.model import cache as names
-from flightmode.model.cache import CacheSeen
+from flightmode.model.cache import CacheObservation
 from flightmode.operations.credentials.new_authority import forget_old_authorities
-from flightmode.parts.cache.client import Client
-from flightmode.parts.cache.provision.bundle import cache_url, files_of_cache, issue_cache, password
+from flightmode.parts.cache.client import CacheAdminClient
+from flightmode.parts.cache.provision.credentials import (
+    account_password,
+    cache_url,
+    issue_cache_certificates,
+    read_cache_credentials,
+)
 from flightmode.parts.cache.provision.units import RULES
-from flightmode.pki import BEFORE, Authority, write_private, write_public
-from flightmode.provision.desired import Bundle
-from flightmode.provision.parts import wanted
+from flightmode.pki import BEFORE, CertificateAuthority, write_private, write_public
+from flightmode.provision.desired_state import HostBundle
+from flightmode.provision.desired_with_parts import build_desired_host
 from tests.wait import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.hosts, pytest.mark.timeout(300)]
@@ -57,8 +62,8 @@ class Machines:
         self.host = {name: lab.hosts[name].address for name in NODES}
         nodes = "".join(f'[nodes.{name}]\nhost = "{self.host[name]}"\n' for name in NODES)
         text = f'[cluster]\nname = "main"\n{nodes}kind = "witness"\n[cache]\nmemory_mb = 32\n'
-        self.config = parse(text)
-        Authority.create("main").save(home / "ca")
+        self.config = parse_config(text)
+        CertificateAuthority.create("main").save(home / "ca")
         for name in NODES:
             self.install(name)
         self.servers: dict[str, asyncio.subprocess.Process] = {}
@@ -67,15 +72,15 @@ class Machines:
     def path(self, name: str, text: str) -> str:
         """Move the cache's directories into that machine's scratch directory."""
         for each in (names.DIRECTORY, names.STATE_DIR, names.RUN_DIR):
-            text = text.replace(each, f"{self.lab.scratch}/{name}/{each.split('/')[1]}")
+            text = text.replace(each, f"{self.lab.scratch_dir}/{name}/{each.split('/')[1]}")
         return text
 
     def install(self, name: str, but: str = "") -> None:
         """Write the files that have changed, except the one with the name `but`."""
-        bundle = Bundle({}, cache=files_of_cache(self.config, self.home, name))
+        bundle = HostBundle({}, cache=read_cache_credentials(self.config, self.home, name))
         for each in ("etc/tls", "var", "run", "run-proxy"):
-            (self.lab.scratch / name / each).mkdir(parents=True, exist_ok=True)
-        for file in wanted(self.config, name, bundle).files:
+            (self.lab.scratch_dir / name / each).mkdir(parents=True, exist_ok=True)
+        for file in build_desired_host(self.config, name, bundle).files:
             if file.path.startswith(names.DIRECTORY):
                 path, text = (
                     Path(self.path(name, file.path)),
@@ -89,9 +94,7 @@ class Machines:
 
     async def verb(self, name: str, verb: str) -> asyncio.subprocess.Process:
         directory = self.path(name, names.DIRECTORY)
-        return await self.spawn(
-            name, sys.executable, "-m", "flightmode.daemon.cache", verb, directory
-        )
+        return await self.spawn(name, sys.executable, "-m", "flightmode.daemon.cache", verb, directory)
 
     async def boot(self, name: str) -> None:
         assert await (await self.spawn(name, "nft", "-f", self.path(name, RULES))).wait() == 0
@@ -106,7 +109,7 @@ class Machines:
 
     async def proxy(self, name: str) -> None:
         await self.spawn(name, "haproxy", "-f", self.path(name, f"{names.DIRECTORY}/proxy.cfg"))
-        await self.spawn(name, sys.executable, "-c", RELAY, f"{self.lab.scratch}/{name}.sock")
+        await self.spawn(name, sys.executable, "-c", RELAY, f"{self.lab.scratch_dir}/{name}.sock")
 
     async def reload_proxy(self, name: str) -> int:
         rooms = (self.path(name, each) for each in (names.DIRECTORY, names.PROXY_RUN_DIR))
@@ -147,21 +150,21 @@ class Machines:
     def application(self, name: str) -> redis.Redis:
         secret = redis.connection.parse_url(cache_url(self.config, self.home))["password"]
         return redis.Redis(
-            unix_socket_path=f"{self.lab.scratch}/{name}.sock",
+            unix_socket_path=f"{self.lab.scratch_dir}/{name}.sock",
             password=secret,
             socket_timeout=None,
             retry=Retry(NoBackoff(), 0),
         )
 
-    def client(self, account: str = names.WATCHER) -> Client:
-        return Local(Path(self.path("ams", names.DIRECTORY))).client(account)
+    def client(self, account: str = names.WATCHER) -> CacheAdminClient:
+        return LocalCacheNode(Path(self.path("ams", names.DIRECTORY))).build_client(account)
 
     async def is_whole(self, primary: str) -> None:
-        def holds(seen: CacheSeen) -> bool:
+        def holds(seen: CacheObservation) -> bool:
             names_it = [each.names for each in seen.sentinels] == [self.host[primary]] * 3
             return names_it and seen.primary == self.host[primary] and len(seen.replicas) == 1
 
-        await until(self.client().look, f"{primary} has a replica", holds=holds)
+        await until(self.client().observe_all, f"{primary} has a replica", holds=holds)
 
 
 @dataclass
@@ -203,7 +206,7 @@ class Writer:
 
 @pytest.fixture
 async def machines(tmp_path: Path) -> AsyncIterator[Machines]:
-    if (why := NamespaceLab.missing()) is not None:
+    if (why := NamespaceLab.unavailable_reason()) is not None:
         pytest.skip(why)
     async with NamespaceLab(NODES) as lab:
         made = Machines(lab, tmp_path)
@@ -231,7 +234,7 @@ async def writers(machines: Machines) -> AsyncIterator[dict[str, Writer]]:
 async def test_the_primary_loses_power_and_returns_and_takes_no_write(
     machines: Machines, writers: dict[str, Writer], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    await machines.lab.power_loss("ams")
+    await machines.lab.power_off("ams")
     lost_s = time.monotonic()
     await writers["fra"].writes()
     await machines.lab.power_on("ams")
@@ -270,7 +273,7 @@ async def test_a_primary_that_is_cut_off_with_its_application_loses_its_clients(
     machines: Machines, writers: dict[str, Writer], capsys: pytest.CaptureFixture[str]
 ) -> None:
     await accounts_have_only_their_rights(machines)
-    await machines.lab.cut("ams")
+    await machines.lab.isolate_host("ams")
     cut_s = time.monotonic()
     taken_over_s = await writers["fra"].writes()
     last_s = writers["ams"].acknowledged[-1][0]
@@ -282,7 +285,7 @@ async def test_a_primary_that_is_cut_off_with_its_application_loses_its_clients(
     knock = await machines.spawn("ams", "sh", "-c", f"{first}; ! echo $said | grep NOAUTH")
     assert await knock.wait() == 0
 
-    await machines.lab.heal("ams")
+    await machines.lab.reconnect_host("ams")
     await machines.is_whole("fra")
     await writers["ams"].writes()
     assert [await each.lost(taken_over_s) for each in writers.values()] == [set(), set()]
@@ -299,13 +302,13 @@ async def test_new_authorities_and_passwords_close_no_connection(machines: Machi
 
     for folder in (home / "ca", home / "ca/apps"):
         write_public(folder / BEFORE, (folder / "ca.crt").read_text())
-        Authority.create(f"new {folder.name}").save(folder)
+        CertificateAuthority.create(f"new {folder.name}").save(folder)
     write_private(home / "secrets/cache.both", f"{(home / 'secrets/cache').read_text()}new")
-    issue_cache(machines.config, home)
+    issue_cache_certificates(machines.config, home)
     await machines.renew_in_turn(but="peer.pem")
     write_private(home / "secrets/cache", "new")
     for name in before:
-        files = files_of_cache(machines.config, home, name)
+        files = read_cache_credentials(machines.config, home, name)
         path = Path(machines.path(name, f"{names.DIRECTORY}/tls/peer.pem"))
         write_private(path, files["tls/peer.pem"])
         assert await machines.reload_proxy(name) == 0
@@ -325,13 +328,13 @@ async def test_new_authorities_and_passwords_close_no_connection(machines: Machi
         async with machines.application(name) as new:
             assert await new.set(name, 1)
         with pytest.raises(OSError):  # noqa: PT011
-            await replace(client, tls=stolen.tls).ask(machines.host[name], port, "PING")
+            await replace(client, tls=stolen.tls).send_commands(machines.host[name], port, "PING")
     # The replica, the Sentinels and the evictor can log in again.
     kills = (f"CLIENT KILL TYPE {each}" for each in ("normal", "replica"))
-    await client.ask(machines.host["ams"], port, *kills)
+    await client.send_commands(machines.host["ams"], port, *kills)
 
     async def has_everybody() -> bool:
-        (said,) = await client.ask(machines.host["ams"], port, "CLIENT LIST")
+        (said,) = await client.send_commands(machines.host["ams"], port, "CLIENT LIST")
         return all(each in said for each in ("flags=S", "cmd=eval", "user=sentinel"))
 
     await until(has_everybody, "all are back")
@@ -343,9 +346,9 @@ async def test_new_authorities_and_passwords_close_no_connection(machines: Machi
 
 async def accounts_have_only_their_rights(machines: Machines) -> None:
     host, cache = machines.host["ams"], machines.client().cache
-    secret = password(machines.home, names.APP)
-    application = Client(cache, machines.client().tls, secret, names.APP)
-    await application.ask(host, cache.server_port, "PUBLISH news 1", "PUBLISH _news 1")
+    secret = account_password(machines.home, names.APP)
+    application = CacheAdminClient(cache, machines.client().tls, secret, names.APP)
+    await application.send_commands(host, cache.server_port, "PUBLISH news 1", "PUBLISH _news 1")
     for client, port, command in (
         (application, cache.server_port, "REPLICAOF NO ONE"),
         (application, cache.server_port, "PUBLISH __sentinel__:hello x"),
@@ -354,4 +357,4 @@ async def accounts_have_only_their_rights(machines: Machines) -> None:
         (machines.client(), cache.sentinel_port, "SENTINEL FAILOVER cache"),
     ):
         with pytest.raises(ConnectionError, match="NOPERM"):
-            await client.ask(host, port, command)
+            await client.send_commands(host, port, command)

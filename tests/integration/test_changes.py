@@ -9,8 +9,8 @@ import pytest
 from flightmode.errors import NoSuchTransaction, RequestWrong
 from flightmode.model.lsn import Lsn
 from flightmode.model.transaction import TransactionId
-from flightmode.parts.undo.changes import scan
-from flightmode.parts.undo.operations.changes import Answer, Wal
+from flightmode.parts.undo.changes import wal_scan
+from flightmode.parts.undo.operations.changes import ChangesResult, PrimaryWal
 from tests.integration.mistakes import shop_on, store_wal
 from tests.integration.postgres_server import Machine, need
 from tests.integration.test_postgres_replication import promoted
@@ -28,12 +28,10 @@ CREATE TABLE notes (n int); INSERT INTO notes VALUES (1)
 """
 
 
-def lines(answer: Answer) -> list[list[str]]:
+def lines(answer: ChangesResult) -> list[list[str]]:
     return [
         [
-            f"{each.loss} {each.name}"
-            if each.loss
-            else f"{each.name} +{each.inserted} ~{each.updated} -{each.deleted}"
+            f"{each.loss} {each.name}" if each.loss else f"{each.name} +{each.inserted} ~{each.updated} -{each.deleted}"
             for each in transaction.changes
         ]
         for transaction in answer.transactions
@@ -83,7 +81,7 @@ async def test_rows_are_counted_and_tables_are_named_also_after_they_are_gone(
     with pytest.raises(RequestWrong, match="there is no table 'order'"):
         await shop.changes(since_s, table="order")
     drop = (await shop.changes(since_s)).transactions[-1].id
-    read = await (await Wal.open(shop.node.config, shop.restoring)).find(drop)
+    read = await (await PrimaryWal.open(shop.node.config, shop.restoring)).find_transaction(drop)
     assert read.events[0].lsn < read.committed.edits[0].lsn, "it was marked invalid earlier"
     since_s = time.time()
     await shop.psql("CREATE TABLE wide (a int, b int, c int)", "CREATE TABLE next (d int, e int)")
@@ -103,7 +101,7 @@ async def test_old_wal_comes_from_the_backups_and_a_missing_segment_is_reported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     need("15")
-    monkeypatch.setattr(scan, "_BATCH_BYTES", 1)
+    monkeypatch.setattr(wal_scan, "_BATCH_BYTES", 1)
     monkeypatch.setattr("flightmode.parts.undo.operations.changes._LEAD_S", 0.0)
     async with Machine("15") as machine:
         shop = shop_on(await machine.primary())
@@ -125,11 +123,11 @@ async def test_old_wal_comes_from_the_backups_and_a_missing_segment_is_reported(
         assert (lines(answer), answer.unread) == ([["public.orders +7000 ~0 -1"]], [])
         (found,) = answer.transactions
         assert found.whole
-        wal = await Wal.open(config, shop.restoring)
-        assert sum(rows for _, _, rows in (await wal.find(found.id)).committed.rows()) == 7001
+        wal = await PrimaryWal.open(config, shop.restoring)
+        assert sum(rows for _, _, rows in (await wal.find_transaction(found.id)).committed.list_row_counts()) == 7001
         for wrong in (TransactionId(2, found.id.lsn), TransactionId(1, Lsn(found.id.lsn - 8))):
             with pytest.raises(NoSuchTransaction, match="check the ID"):
-                await wal.find(wrong)
+                await wal.find_transaction(wrong)
 
         (server.wal / names[1]).unlink()
         answer = await shop.changes(since_s - 600)
@@ -137,7 +135,7 @@ async def test_old_wal_comes_from_the_backups_and_a_missing_segment_is_reported(
         assert lines(answer)[-1] == ["public.orders +0 ~0 -1"]
         assert not answer.transactions[-1].whole
         with pytest.raises(NoSuchTransaction, match="can't be read to its beginning"):
-            await (await Wal.open(config, shop.restoring)).find(found.id)
+            await (await PrimaryWal.open(config, shop.restoring)).find_transaction(found.id)
 
 
 @pytest.mark.slow
@@ -170,7 +168,7 @@ async def test_it_misses_nothing_silently(machine: Machine) -> None:
     shop = shop_on(await machine.primary())
     server = shop.restoring.server
     await shop.psql(TABLES, "CREATE UNLOGGED TABLE cache (id serial)", "VACUUM FULL pg_class")
-    await server.hold(Lsn(0))
+    await server.retain_wal(Lsn(0))
     since_s = time.time()
     await shop.psql("DELETE FROM notes", "DROP TABLE orders")
     for _ in range(2):

@@ -14,14 +14,14 @@ from chaos.checkers import judge
 from chaos.disks import Disks, thaw_all, unmount_all
 from chaos.history import History, Way, load
 from chaos.lab import KIND, tear_down
-from flightmode.demo.lab.namespaces import NamespaceLab
-from flightmode.demo.lab.sweep import dead_runs, sweep
+from flightmode.demo.lab.namespace_lab import NamespaceLab
+from flightmode.demo.lab.sweep import dead_runs, remove_dead_runs
 from flightmode.errors import RehearsalFailed
 from tests.integration.live_cluster import needs_servers
 from tests.wait import WAIT_S, until_blocking
 
 ROOT = Path(__file__).parents[2]
-MISSING = NamespaceLab.missing() or disks.missing()
+MISSING = NamespaceLab.unavailable_reason() or disks.missing()
 KINDS = {KIND: tear_down}
 
 pytestmark = [
@@ -45,9 +45,7 @@ def test_a_cluster_under_faults_keeps_every_promise(tmp_path: Path) -> None:
     assert ran.returncode == 0, ran.stdout[-4000:] + ran.stderr[-4000:]
     history = load(tmp_path)
     assert judge(history) == []
-    assert {fault.nemesis for round_ in history.rounds for fault in round_.faults} == set(
-        kinds.split(",")
-    )
+    assert {fault.nemesis for round_ in history.rounds for fault in round_.faults} == set(kinds.split(","))
     assert acknowledged_by(history) == set(Way), "on every way somebody was told that it is done"
     again = subprocess.run(chaos("check", str(tmp_path)), cwd=ROOT, check=False)
     assert again.returncode == 0
@@ -82,17 +80,15 @@ def test_a_killed_run_with_a_stalled_disk_is_swept(tmp_path: Path) -> None:
                 assert run.poll() is None, log.read_text()
                 return log.read_text()
 
-            until_blocking(
-                printed, "a disk stalls", 90, holds=lambda it: "round 1: disk-stall" in it
-            )
+            until_blocking(printed, "a disk stalls", 90, holds=lambda it: "round 1: disk-stall" in it)
         finally:
             os.kill(run.pid, signal.SIGKILL)
             run.wait()
             mine = [record for record in dead_runs(kinds=KINDS) if record.owner[0] == run.pid]
-            sweep(kinds=KINDS)
+            remove_dead_runs(kinds=KINDS)
     assert len(mine) == 1
-    assert not mine[0].scratch.exists()
-    assert str(mine[0].scratch) not in Path("/proc/mounts").read_text()
+    assert not mine[0].scratch_dir.exists()
+    assert str(mine[0].scratch_dir) not in Path("/proc/mounts").read_text()
 
 
 # ------------------------------------------------------------------ the disks

@@ -14,14 +14,14 @@ import asyncssh
 import pytest
 import pytest_asyncio
 
-from flightmode.api.routes.requests import standing_of, write_down
+from flightmode.api.routes.operator_requests import read_request_progress, store_request
 from flightmode.config import etcd_endpoints
-from flightmode.demo.cluster.names import NODES
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.model.cluster import Outcome, Request, RequestKind
-from flightmode.operations.local.cluster_dir import place
+from flightmode.demo.cluster.host_names import NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.model.cluster_state import ClusterRequest, RequestKind, RequestOutcome
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import client_context
-from flightmode.postgres.adopt.obstacles import inspect
+from flightmode.postgres.adopt.obstacles import inspect_for_adoption
 from flightmode.store.etcd import EtcdStore
 from tests.integration import live_cluster
 from tests.integration.live_cluster import SLOW_DETECTION, TIMING, Live
@@ -42,9 +42,7 @@ pytestmark = [
 PATIENT = {**SLOW_DETECTION, "standby_silent_s": 4.0}
 """`reinit` copies only after the leader has dropped the standby, which takes `standby_silent_s`."""
 
-detects_failures = pytest.mark.parametrize(
-    "unborn", [TIMING], indirect=True, ids=["fast detection"]
-)
+detects_failures = pytest.mark.parametrize("unborn", [TIMING], indirect=True, ids=["fast detection"])
 
 
 async def misses(person: Live, leader: str, words: str) -> None:
@@ -61,13 +59,13 @@ async def refuses_an_unsigned_failover(person: Live) -> None:
     """Write the order straight to etcd, as a member without the key could."""
     tls = client_context(person.cluster.directory / "operator", "client")
     store = EtcdStore(etcd_endpoints(person.cluster.config), tls, clock=time.monotonic)
-    order = Request("unsigned", RequestKind.FAILOVER, "fra", "operator", time.time() + 120)
+    order = ClusterRequest("unsigned", RequestKind.FAILOVER, "fra", "operator", time.time() + 120)
 
-    async def read_outcome() -> Outcome | None:
-        return (await standing_of(store, "demo", order.id)).outcome
+    async def read_outcome() -> RequestOutcome | None:
+        return (await read_request_progress(store, "demo", order.id)).outcome
 
     try:
-        await write_down(store, "demo", order, time.time())
+        await store_request(store, "demo", order, time.time())
         outcome = await until(read_outcome)
     finally:
         await store.close()
@@ -101,21 +99,21 @@ async def test_every_verb_does_what_it_says(person: Live) -> None:
     switched = await person.done("switchover", "--to", "fra")
     assert "fra leads term 2" in switched.out
     assert " s  " in switched.err, "it tells what happens"
-    await person.cluster.until(lambda picture: picture.whole, "ams to follow")
+    await person.cluster.wait_until(lambda picture: picture.is_healthy, "ams to follow")
     status = (await person.done("status", "--json")).json
     assert (status["writes"], status["state"]["sync"]) == ("fra", ["ams"])
     assert status["state"]["reason"] == "switchover asked for by operator"
 
-    before = person.cluster.postmaster("ams")
+    before = person.cluster.postmaster_pid("ams")
     await person.done("restart", "ams")
-    assert person.cluster.postmaster("ams") != before
+    assert person.cluster.postmaster_pid("ams") != before
     await person.done("reload")
 
-    await person.cluster.until(lambda picture: picture.whole, "ams to be in sync again")
+    await person.cluster.wait_until(lambda picture: picture.is_healthy, "ams to be in sync again")
     await person.done("reinit", "ams", "--yes")
     kept = [each.name for each in (person.cluster.directory / "ams").iterdir()]
     assert len([name for name in kept if name.startswith("data")]) == 2, "the old one is kept"
-    await person.cluster.until(lambda picture: picture.whole, "ams to be in sync again")
+    await person.cluster.wait_until(lambda picture: picture.is_healthy, "ams to be in sync again")
     refused = await person.types("failover", "--accept-data-loss", "--yes")
     assert (refused.status, "error FM524" in refused.err) == (1, True)
 
@@ -132,9 +130,9 @@ async def test_every_verb_does_what_it_says(person: Live) -> None:
 
 @detects_failures
 async def test_a_person_may_accept_a_loss_that_the_machine_must_not(person: Live) -> None:
-    await person.lab.power_loss("fra")
-    await person.cluster.until(lambda picture: picture.state.mode == "solo", "ams to go solo")
-    await person.lab.power_loss("ams")
+    await person.lab.power_off("fra")
+    await person.cluster.wait_until(lambda picture: picture.state.mode == "solo", "ams to go solo")
+    await person.lab.power_off("ams")
     await person.cluster.power_on("fra")
 
     # A failover is refused while the leader may be alive.
@@ -153,7 +151,7 @@ async def test_a_person_may_accept_a_loss_that_the_machine_must_not(person: Live
 async def test_in_a_pause_a_person_can_replace_a_primary_whose_host_is_gone(person: Live) -> None:
     """Only the leader can end a pause early.  The standby has every commit."""
     await person.done("pause", "--for", "2h")
-    await person.lab.power_loss("ams")
+    await person.lab.power_off("ams")
     await misses(person, "ams", " is silent")
     forced = await person.done("failover", "--accept-data-loss", "--yes")
     assert "fra has every acknowledged commit: nothing is lost" in " ".join(forced.err.split())
@@ -179,15 +177,13 @@ async def test_a_database_that_others_made_is_taken_over_with_its_rows(unborn: L
     local = (f"--host={sockets}", "--username=postgres", "--no-psqlrc", "--tuples-only")
     as_postgres("psql", *local, f"--command={sql}")
     as_postgres("pg_ctl", "stop", "--wait", "-D", data)
-    assert inspect(data, bin_dir=BIN).data.shut_down_cleanly
+    assert inspect_for_adoption(data, bin_dir=BIN).data.is_cleanly_shut_down
 
     await unborn.cluster.start()
-    picture = await unborn.cluster.until(lambda picture: picture.whole, "both nodes to serve")
+    picture = await unborn.cluster.wait_until(lambda picture: picture.is_healthy, "both nodes to serve")
     assert picture.state.leader == "ams"
     standby = unborn.cluster.directory / "fra" / "run"
-    count = as_postgres(
-        "psql", f"--host={standby}", *local[1:], "--command=SELECT count(*) FROM heirloom"
-    )
+    count = as_postgres("psql", f"--host={standby}", *local[1:], "--command=SELECT count(*) FROM heirloom")
     assert int(count) == 1000
 
 
@@ -197,9 +193,7 @@ class Door(asyncssh.SSHServer):
     def begin_auth(self, username: str) -> bool:
         return False
 
-    def connection_requested(
-        self, dest_host: str, dest_port: int, orig_host: str, orig_port: int
-    ) -> bool:
+    def connection_requested(self, dest_host: str, dest_port: int, orig_host: str, orig_port: int) -> bool:
         return True
 
 
@@ -210,7 +204,7 @@ async def test_a_node_whose_address_was_edited_is_refused_before_anything_is_cha
     key = asyncssh.generate_private_key("ssh-ed25519")
     async with asyncssh.listen("0.0.0.0", 0, server_factory=Door, server_host_keys=[key]) as door:
         right = f"{person.toml.read_text()}\n[provision]\nssh_port = {door.get_port()}\n"
-        fra = place(person.toml).config.nodes["fra"].host
+        fra = load_cluster_dir(person.toml).config.nodes["fra"].host
         moved = right.replace(f'"{fra}"', '"127.99.0.2"')
         assert moved != right
         verbs = (

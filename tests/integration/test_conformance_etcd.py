@@ -54,9 +54,7 @@ class RealMembers:
         self.prefix = f"/t{next(_prefixes)}/"
         self._etcd = etcd
         self._clients = [
-            EtcdStore(
-                etcd.endpoints(i), etcd.client_tls(), clock=time.monotonic, deadline_s=_DEADLINE_S
-            )
+            EtcdStore(etcd.endpoints(i), etcd.client_tls(), clock=time.monotonic, deadline_s=_DEADLINE_S)
             for i in range(len(NODES))
         ]
 

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
-from flightmode.model.server import Role, Run, Server
+from flightmode.model.postgres_state import PostgresRole, PostgresRunState, PostgresView
 from simulator.conditions import Weather, fair
 from tests.integration.pairs import Pair, RealPair, Script, Stage, Trace, simulated
 from tests.integration.postgres_server import Machine, installed
@@ -45,7 +45,7 @@ async def a_crash_makes_visible_what_waited(pair: Pair) -> Trace:
     trace += [await stage.add(2), await stage.shows("ams", [1])]
     await pair.end("ams", orderly=False)
     trace.append(await stage.told(2))
-    await stage.start("ams", Role.PRIMARY)
+    await stage.start("ams", PostgresRole.PRIMARY)
     return [*trace, await stage.shows("ams", [1, 2])]
 
 
@@ -69,9 +69,9 @@ async def a_primary_that_went_too_far_is_rewound(pair: Pair) -> Trace:
     trace += [await stage.add(2), await _promote(stage)]
     await pair.end("ams", orderly=False)
     trace.append(await stage.told(2))
-    await pair.hand("fra").prepare(("ams",))
+    await pair.hand("fra").prepare_primary(("ams",))
     await pair.hand("ams").rewind("fra")
-    await stage.start("ams", Role.STANDBY, "fra")
+    await stage.start("ams", PostgresRole.STANDBY, "fra")
     await stage.streams("ams", "fra")
     trace += [await stage.add(3, to="fra"), await stage.shows("ams", [1, 3])]
     return [*trace, _history(await pair.observe("ams"))]
@@ -90,8 +90,8 @@ async def a_clean_stop_leaves_nothing_behind(pair: Pair) -> Trace:
     trace.append(f"{stopped.data.control_state}, was primary: {stopped.data.was_primary}")
     await _detach(stage)
     trace.append(await _promote(stage))
-    await pair.hand("fra").prepare(("ams",))
-    await stage.start("ams", Role.STANDBY, "fra")
+    await pair.hand("fra").prepare_primary(("ams",))
+    await stage.start("ams", PostgresRole.STANDBY, "fra")
     await stage.streams("ams", "fra")
     return [*trace, await stage.add(2, to="fra"), await stage.shows("ams", [1, 2])]
 
@@ -103,10 +103,10 @@ async def _detach(stage: Stage) -> None:
 
 async def _promote(stage: Stage) -> str:
     await stage.pair.hand("fra").promote()
-    return "fra: " + _history(await stage.until("fra", lambda seen: seen.run is Run.PRIMARY))
+    return "fra: " + _history(await stage.until("fra", lambda seen: seen.run is PostgresRunState.PRIMARY))
 
 
-def _history(seen: Server) -> str:
+def _history(seen: PostgresView) -> str:
     assert seen.history is not None
     return f"timeline {seen.history.timeline} of {[s.timeline for s in seen.history.ancestors]}"
 

@@ -9,26 +9,26 @@ from typing import Any
 
 import pytest
 
-from flightmode.api.routes.backups import BackupWish, ask_for_backup, backups_of
-from flightmode.cli.show import backups_view
+from flightmode.api.routes.backups import BackupWish, build_backups_answer, request_backup
+from flightmode.cli.output import render_backup_status
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
-from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY
-from flightmode.model.pages import PAGES_DUTY
-from flightmode.operations.backups.restore import Restoring, Wanted
-from flightmode.operations.local.progress import ignore
+from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY
+from flightmode.model.damaged_pages import PAGES_DUTY
+from flightmode.operations.backups.restore import NodeRestore, RestoreTarget
+from flightmode.operations.local.progress import ignore_progress
 from flightmode.postgres.health.page_checksums import PageChecksums
-from flightmode.postgres.restore.server import Scratch
-from flightmode.postgres.wal.retention import Archiving
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.wal.retention import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
-from flightmode.steward.backups.archive_wal import KeepArchive
-from flightmode.steward.backups.base_backup import BackUp
-from flightmode.steward.backups.retain_wal import HoldWal
-from flightmode.steward.duty import Duty, Where
-from flightmode.steward.loop import Clocks, Steward
-from flightmode.steward.monitors.pages import CheckPages
+from flightmode.steward.backups.archive_wal import WalArchiveDuty
+from flightmode.steward.backups.base_backup import BaseBackupDuty
+from flightmode.steward.backups.retain_wal import RetainWalDuty
+from flightmode.steward.duty import Duty, DutyPlacement
+from flightmode.steward.loop import Steward, StewardClocks
+from flightmode.steward.monitors.damaged_pages import PageCheckDuty
 from simulator.memory.store import MemoryStore
 from tests.integration.postgres_server import Machine, Node, need
 from tests.unit.steward.count_only import CountOnly
@@ -46,10 +46,10 @@ class Leader:
     table: Path
     store: MemoryStore
     steward: Steward
-    restoring: Restoring
+    restoring: NodeRestore
     world: World
     archive: PgBackRest
-    scratch: Scratch
+    scratch: ScratchServer
 
     def flip_a_bit(self) -> None:
         """Damage a row on the disk.  A second call repairs it."""
@@ -61,12 +61,12 @@ class Leader:
 
     async def look(self) -> dict[str, Any]:
         """Let the steward begin its duties, and return the answer of GET /backups."""
-        await self.steward.look()
-        return (await backups_of(self.store, "main", time.time())).model_dump(mode="json")
+        await self.steward.run_round()
+        return (await build_backups_answer(self.store, "main", time.time())).model_dump(mode="json")
 
     async def back_up(self, *, full: bool = True) -> dict[str, Any]:
         """Do what `flightmode backup now` does."""
-        asked = await ask_for_backup(self.store, "main", BackupWish(full=full), "operator")
+        asked = await request_backup(self.store, "main", BackupWish(full=full), "operator")
 
         async def ended() -> bool:
             return bool((await self.look())["wish"] == asked.id)
@@ -81,8 +81,8 @@ class Leader:
 
     async def restored_rows(self, wall_s: float | None) -> int:
         """Restore the table, while the steward stores the WAL that the restore waits for."""
-        wanted = Wanted(wall_s, ("orders",), into="restored")
-        restore = asyncio.create_task(self.restoring.bring_back(wanted))
+        wanted = RestoreTarget(wall_s, ("orders",), into="restored")
+        restore = asyncio.create_task(self.restoring.restore_tables(wanted))
 
         async def ended() -> bool:
             await self.look()
@@ -110,7 +110,7 @@ async def leader() -> AsyncIterator[Leader]:
         archive = PgBackRest(
             ArchiveConfig(
                 stanza="main",
-                place=Backup(kind=Kind.DIRECTORY, path=str(room / "repo")),
+                place=Backup(kind=BackupStorageKind.DIRECTORY, path=str(room / "repo")),
                 secrets={PASSPHRASE: "open"},
                 secrets_dir=config.secrets_dir,
                 home=room / "backup",
@@ -121,24 +121,27 @@ async def leader() -> AsyncIterator[Leader]:
                 gid=config.gid,
             )
         )
-        world, server = World(), Archiving(config)
+        world, server = World(), LocalWal(config)
         await world.leads("ams", 1)
         plan = CountOnly(7 * DAY, DAY, keep_full=2)
         reader = SegmentReader(config, room / "read")
         store = MemoryStore(world.cluster)
-        pages = CheckPages("main", store, PageChecksums(config), archive.damaged_files)
+        pages = PageCheckDuty("main", store, PageChecksums(config), archive.list_damaged_files)
         duties = (
-            Duty(PAGES_DUTY, Where.EVERYWHERE, 2.0, pages.work),
-            Duty("hold", Where.EVERYWHERE, 0.5, HoldWal(server).work),
-            Duty(ARCHIVE_DUTY, Where.LEADER, 0.5, KeepArchive(server, archive, reader).work),
-            Duty(BACKUP_DUTY, Where.LEADER, 0.5, BackUp(server, archive, plan).work),
+            Duty(PAGES_DUTY, DutyPlacement.EVERYWHERE, 2.0, pages.work),
+            Duty("hold", DutyPlacement.EVERYWHERE, 0.5, RetainWalDuty(server).work),
+            Duty(
+                ARCHIVE_DUTY,
+                DutyPlacement.LEADER,
+                0.5,
+                WalArchiveDuty(server, archive, reader).work,
+            ),
+            Duty(BACKUP_DUTY, DutyPlacement.LEADER, 0.5, BaseBackupDuty(server, archive, plan).work),
         )
-        scratch = Scratch(config, room / "restored")
-        steward = Steward("ams", "main", store, duties, Clocks(time.monotonic, time.time))
-        restoring = Restoring(archive, server, scratch, ignore)
-        yield Leader(
-            primary, config.data_dir / table, store, steward, restoring, world, archive, scratch
-        )
+        scratch = ScratchServer(config, room / "restored")
+        steward = Steward("ams", "main", store, duties, StewardClocks(time.monotonic, time.time))
+        restoring = NodeRestore(archive, server, scratch, ignore_progress)
+        yield Leader(primary, config.data_dir / table, store, steward, restoring, world, archive, scratch)
         names = {duty.name for duty in duties}
         await asyncio.gather(*(each for each in asyncio.all_tasks() if each.get_name() in names))
         await scratch.remove()
@@ -166,13 +169,13 @@ async def test_nothing_is_called_restorable_until_a_backup_is_good(leader: Leade
     leader.flip_a_bit()
     found = await leader.back_up()
     assert (found["backups"], found["spans"], found["newest_wall_s"]) == ([], [], None)
-    none, damage = (line.plain for line in backups_view(found))
+    none, damage = (line.plain for line in render_backup_status(found))
     assert none == "backups: none of them can be restored"
     assert "flightmode explain FM977" in damage
     named = "The copy on ams is damaged: table public.orders of database postgres"
     await until(leader.look, "the table's name", holds=lambda found: named in found["damage"])
     path = str(leader.table.relative_to(leader.primary.config.data_dir))
-    assert await leader.archive.damaged_files(found["damaged_backup"]) == [path]
+    assert await leader.archive.list_damaged_files(found["damaged_backup"]) == [path]
 
     leader.flip_a_bit()
     found = await leader.back_up(full=False)

@@ -17,10 +17,10 @@ import pytest_asyncio
 from playwright.async_api import Page, expect
 
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.files import give_away
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.load.proxied import Application
-from flightmode.model.record import FILE
+from flightmode.demo.cluster.config_files import chown_to_node_user
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
+from flightmode.model.history_record import FILE
 from tests.browser import browser
 from tests.dashboard_page import complaints_of, forwarded, greens, show_month
 from tests.integration.flight_bed import Bed, flight_bed
@@ -57,7 +57,7 @@ def _with_a_month(cluster: DemoCluster) -> None:
     end_wall_s = time.time()
     for name in NODES:
         fill_month(cluster.directory / name / "state" / FILE, end_wall_s)
-        give_away(cluster.directory / name / "state")
+        chown_to_node_user(cluster.directory / name / "state")
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -68,14 +68,14 @@ async def opened(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Open
     )
     async with (
         flight_bed(room, (*NODES, APP), counts, _with_a_month) as bed,
-        Application(bed.live.cluster.proxied(), writers=4, idle=2) as clients,
+        ProxiedWorkload(bed.live.cluster.proxy_conninfo(), writers=4, idle=2) as clients,
         forwarded(bed.live.toml) as session,
         browser(f"http://{session.host}") as page,
     ):
-        await clients.prepare()
+        await clients.create_tables()
         clients.start()
         complaints = complaints_of(page)
-        await page.goto(session.new_link())
+        await page.goto(session.new_login_link())
         await page.locator("[data-contact=live]").wait_for()
         yield Open(bed, page, Path(os.environ.get("FLIGHTMODE_SCREENSHOTS", room)))
         assert complaints == []
@@ -87,9 +87,7 @@ async def test_the_page_says_go_when_the_command_does(opened: Open) -> None:
     await backed_up(bed.live)
     pressing = asyncio.create_task(bed.press_all())
     try:
-        await asyncio.gather(
-            bed.live.done("people", "test", "--wait", 100), bed.live.done("backup", "rehearse")
-        )
+        await asyncio.gather(bed.live.done("people", "test", "--wait", 100), bed.live.done("backup", "rehearse"))
     finally:
         pressing.cancel()
     await bed.goes(70)
@@ -122,9 +120,9 @@ async def test_database_nodes_show_the_primarys_queries_without_values(opened: O
 async def test_the_open_page_follows_a_failover_and_tells_its_story(opened: Open) -> None:
     live, page = opened.bed.live, opened.page
     before = await live.whole()
-    old, new = before.state.leader, before.standby
+    old, new = before.state.leader, before.standby_name
     await page.get_by_role("button", name="Hour", exact=True).click()
-    await live.lab.power_loss(old)
+    await live.lab.power_off(old)
     machines = page.locator("#machines .spoken")
     for text in (f"{new}: primary", f"{old}: silent", f"SQL from {APP} to {new}: flows"):
         await machines.filter(has_text=text).wait_for(state="attached")

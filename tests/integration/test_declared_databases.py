@@ -21,18 +21,18 @@ from ports import free_port
 
 from flightmode.daemon import proxy as daemon
 from flightmode.errors import DatabaseNotMade, ExtensionMissing
-from flightmode.operations.clients.psql import Superuser
+from flightmode.operations.clients.psql import SuperuserPsql
 from flightmode.operations.credentials.app_password import PasswordChange
-from flightmode.operations.databases import url_for
-from flightmode.operations.local.cluster_dir import ClusterDir, place
-from flightmode.operations.local.progress import Caution, News, ignore
-from flightmode.operations.rollout.databases import create
+from flightmode.operations.database_access import database_url
+from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
+from flightmode.operations.local.progress import Caution, News, ignore_progress
+from flightmode.operations.rollout.create_databases import create_on_primary
 from flightmode.pki import write_private
-from flightmode.provision import psql, service_check
-from flightmode.provision.bundle import bundle_of
-from flightmode.provision.desired import ETC, Wanted
-from flightmode.proxy.settings import Places
-from flightmode.remote.port import Ran, Remote
+from flightmode.provision import psql_commands, service_check
+from flightmode.provision.desired_state import ETC, DesiredHost
+from flightmode.provision.host_file_bundle import load_host_bundle
+from flightmode.proxy.settings import ProxyPaths
+from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from tests.integration.postgres_server import Machine, Node
 from tests.integration.ssh_server import ssh_server
 from tests.unit.commands import flightmode
@@ -50,14 +50,12 @@ class ThisMachine:
 
     etc: Path
 
-    async def run(
-        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-    ) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         line = command.replace(service_check.PYTHON, sys.executable).replace(ETC, str(self.etc))
         done = await asyncio.to_thread(
             subprocess.run, ["sh", "-c", line], input=stdin, capture_output=True, timeout=within_s
         )
-        return Ran(done.returncode, done.stdout.decode(), done.stderr.decode())
+        return RemoteCommandResult(done.returncode, done.stdout.decode(), done.stderr.decode())
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
         raise AssertionError(f"nothing should write {path}")
@@ -76,11 +74,11 @@ class Bed:
 
     @property
     def here(self) -> ClusterDir:
-        return place(self.home / "flightmode.toml")
+        return load_cluster_dir(self.home / "flightmode.toml")
 
     @property
-    def server(self) -> Superuser:
-        return Superuser(self.here.config, "ams", ThisMachine(self.home))
+    def server(self) -> SuperuserPsql:
+        return SuperuserPsql(self.here.config, "ams", ThisMachine(self.home))
 
     @contextmanager
     def edited(self) -> Iterator[Any]:
@@ -92,10 +90,12 @@ class Bed:
         with self.edited() as toml:
             toml["databases"] = databases
         self.told.clear()
-        return await create(self.here, {"ams": self.server}, "ams", self.told.append)
+        return await create_on_primary(self.here, {"ams": self.server}, "ams", self.told.append)
 
-    async def shell(self, database: str, role: str, script: str) -> Ran:
-        command = psql.shell(self.here.config, "ams", database, role, ["-qAt", "-vON_ERROR_STOP=1"])
+    async def shell(self, database: str, role: str, script: str) -> RemoteCommandResult:
+        command = psql_commands.interactive_psql_command(
+            self.here.config, "ams", database, role, ["-qAt", "-vON_ERROR_STOP=1"]
+        )
         return await ThisMachine(self.home).run(command, stdin=script.encode())
 
 
@@ -213,20 +213,20 @@ class OneProxy(World):
     """Installs the files of the machine `web` for a real proxy, which then reloads."""
 
     bed: Bed | None = None
-    places: Places | None = None
+    places: ProxyPaths | None = None
     reload: Any = None
     served: Counter[str] = field(default_factory=Counter)
 
     def install(self, here: ClusterDir) -> None:
         assert self.places is not None
-        for path, content in bundle_of(here.config, here.path, "web").files.items():
+        for path, content in load_host_bundle(here.config, here.path, "web").files.items():
             (self.places.run_dir.parent / path).parent.mkdir(parents=True, exist_ok=True)
             write_private(self.places.run_dir.parent / path, content)
         assert self.bed is not None
         if (tls := self.bed.node.config.tls_dir) is not None:
             write_private(self.places.tls_dir / "ca.crt", (tls / "ca.crt").read_bytes())
 
-    async def roll(self, here: ClusterDir, *_: Any, **__: Any) -> int:
+    async def roll_out(self, here: ClusterDir, *_: Any, **__: Any) -> int:
         await self.carries_load()
         self.install(here)
         self.reload()
@@ -238,23 +238,21 @@ class OneProxy(World):
         await until(lambda: self.served.total() > before + 20, "twenty more logins")
 
     @asynccontextmanager
-    async def remotes(
-        self, here: ClusterDir, hosts: Sequence[Wanted]
-    ) -> AsyncIterator[Mapping[str, Remote]]:
+    async def connect_to_hosts(
+        self, here: ClusterDir, hosts: Sequence[DesiredHost]
+    ) -> AsyncIterator[Mapping[str, RemoteHost]]:
         yield {host.name: ThisMachine(here.path.parent) for host in hosts}
 
 
 @contextmanager
 def proxy_of(bed: Bed) -> Iterator[OneProxy]:
     etc = bed.home.parent / "web"
-    places = Places(etc / "tls", "client", etc / "secrets", etc / "run")
+    places = ProxyPaths(etc / "tls", "client", etc / "secrets", etc / "run")
     world = OneProxy(bed=bed, places=places)
     world.install(bed.here)
-    data_path = daemon._start(bed.here.config, places, [])
+    data_path = daemon._start_data_path(bed.here.config, places, [])
     try:
-        world.reload = daemon.Running(
-            data_path, lambda: bed.here.config, places, bed.here.config
-        ).reload
+        world.reload = daemon.ProxyProcess(data_path, lambda: bed.here.config, places, bed.here.config).reload
         data_path.topology(json.dumps({"term": 1, "revision": 1, "primary": "ams"}))
         yield world
     finally:
@@ -268,10 +266,10 @@ async def run_on(url: str, statement: str) -> None:
 
 async def test_no_client_gets_an_error_while_the_password_changes(bed: Bed) -> None:
     await bed.declare({"shop": {"createdb": True}, ODD: {"owner": "reports"}})
-    old = url_for(bed.here, "web", "shop", socket=False)
+    old = database_url(bed.here, "web", "shop", socket=False)
     urls, failures = [old], list[str]()
     with proxy_of(bed) as world:
-        await run_on(url_for(bed.here, "web", ODD, socket=False), "CREATE TABLE mine ()")
+        await run_on(database_url(bed.here, "web", ODD, socket=False), "CREATE TABLE mine ()")
         await run_on(old, "CREATE DATABASE test_shop")
         await run_on(old.replace("/shop", "/test_shop"), "CREATE TABLE a ()")
         await run_on(old.replace("/shop", "/postgres"), "DROP DATABASE test_shop")
@@ -286,12 +284,12 @@ async def test_no_client_gets_an_error_while_the_password_changes(bed: Bed) -> N
                     failures.append(str(wrong))
                 world.served[url] += 1
 
-        change = PasswordChange(bed.here, world, "app", 1.0, ignore)
+        change = PasswordChange(bed.here, world, "app", 1.0, ignore_progress)
         async with asyncio.TaskGroup() as tasks:
             for number in range(4):
                 tasks.create_task(client(renews=number == 0))
             await change.begin()
-            new = url_for(bed.here, "web", "shop", socket=False)
+            new = database_url(bed.here, "web", "shop", socket=False)
             urls.append(new)
             await world.carries_load()
             urls.remove(old)

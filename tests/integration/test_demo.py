@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.demo.lab.kill import bearing
-from flightmode.demo.lab.loopback import tear_down
-from flightmode.demo.lab.run_record import MARK, Record, records
+from flightmode.demo.lab.kill_processes import find_marked_pids
+from flightmode.demo.lab.loopback_lab import tear_down
+from flightmode.demo.lab.run_record import MARK, LabRunRecord, list_records
 from tests.integration.live_cluster import needs_servers
 from tests.wait import until
 
@@ -50,18 +50,18 @@ class Demo:
             return await self.process.wait()
 
     @property
-    def record(self) -> Record | None:
+    def record(self) -> LabRunRecord | None:
         """Return the demo's run record, which has the demo's own pid as its owner."""
-        return next((each for each in records() if each.owner[0] == self.process.pid), None)
+        return next((each for each in list_records() if each.owner[0] == self.process.pid), None)
 
-    async def recorded(self) -> Record:
+    async def recorded(self) -> LabRunRecord:
         """Wait for the run record, which the demo writes before it creates anything else."""
 
-        async def written() -> Record | None:
+        async def written() -> LabRunRecord | None:
             return self.record
 
         found = await until(written, "a record of the run")
-        assert isinstance(found, Record)
+        assert isinstance(found, LabRunRecord)
         return found
 
 
@@ -93,15 +93,15 @@ async def test_a_demo_that_is_interrupted_leaves_nothing() -> None:
         record = running.record
         assert record is not None
         mark = f"{MARK}={record.run_id}/"
-        assert Path(directory[0]).is_relative_to(record.scratch)
-        assert bearing(mark), "or this test shows nothing"
+        assert Path(directory[0]).is_relative_to(record.scratch_dir)
+        assert find_marked_pids(mark), "or this test shows nothing"
         running.process.send_signal(signal.SIGINT)
         assert await running.ends() == 130
         assert running.said[-1].strip().endswith("interrupted; everything was removed")
         assert running.record is None
         assert not record.path.exists()
-        assert not record.scratch.exists()
-        assert bearing(mark) == set()
+        assert not record.scratch_dir.exists()
+        assert find_marked_pids(mark) == set()
 
 
 async def test_a_demo_that_takes_too_long_fails_and_leaves_nothing() -> None:
@@ -112,7 +112,7 @@ async def test_a_demo_that_takes_too_long_fails_and_leaves_nothing() -> None:
         assert status == 1, "".join(running.said)
         assert "FM580: the demo did not end within 4 s" in running.said[-1]
         assert running.record is None
-        assert not record.scratch.exists()
+        assert not record.scratch_dir.exists()
 
 
 async def test_a_demo_that_is_kept_and_interrupted_says_that_it_is_there() -> None:
@@ -125,7 +125,7 @@ async def test_a_demo_that_is_kept_and_interrupted_says_that_it_is_there() -> No
         assert record.kept
         told = re.search(r"status --config (\S+)", running.said[-1])
         assert told is not None
-        assert Path(told[1]).is_relative_to(record.scratch)
+        assert Path(told[1]).is_relative_to(record.scratch_dir)
         assert await asyncio.to_thread(Path(told[1]).exists)
         assert "removed" not in running.said[-1].replace("removes", "")
-        assert bearing(f"{MARK}={record.run_id}/"), "its processes go on"
+        assert find_marked_pids(f"{MARK}={record.run_id}/"), "its processes go on"

@@ -15,23 +15,17 @@ from pathlib import Path
 import pytest
 from uv import find_uv_bin
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.errors import BuildFailed, DeployBusy, MigrationFailed, ReleaseUnhealthy
-from flightmode.model.app import WEB_UNIT
+from flightmode.model.app_paths import WEB_UNIT
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News
-from flightmode.parts.app.operations.catch_up import catch_up
-from flightmode.parts.app.operations.commit import pack
-from flightmode.parts.app.operations.deploy import Deployed, Deploys
+from flightmode.parts.app.operations.catch_up import catch_up_machines
+from flightmode.parts.app.operations.commit import pack_release
+from flightmode.parts.app.operations.deploy import Deployer, DeployResult
 from flightmode.parts.app.provision.units import RUN_SCRIPT
-from flightmode.remote.port import Remote
-from tests.integration.build_bed import (
-    AS_USER,
-    SYSTEMD_RUN,
-    fetch_tool_wheels,
-    place_uv,
-    write_wheel,
-)
+from flightmode.remote.port import RemoteHost
+from tests.integration.build_bed import AS_USER, SYSTEMD_RUN, fetch_tool_wheels, place_uv, write_wheel
 from tests.unit.operations.app.projects import commit
 from tests.unit.operations.app.scratch import UID, Scratch
 from tests.unit.operations.app.two_machines import WITHOUT_ENTRY
@@ -76,19 +70,17 @@ class Bed:
     toml: str = TOML
 
     @property
-    def deploys(self) -> Deploys:
-        here = ClusterDir(parse(self.toml, name="it"), self.base / "flightmode.toml")
-        return Deploys(here, self.news.append, connect=self.connect)
+    def deploys(self) -> Deployer:
+        here = ClusterDir(parse_config(self.toml, name="it"), self.base / "flightmode.toml")
+        return Deployer(here, self.news.append, connect=self.connect)
 
-    async def connect(self, _: ClusterDir, name: str) -> Remote:
+    async def connect(self, _: ClusterDir, name: str) -> RemoteHost:
         return self.machines[name]
 
-    async def deploy(self, files: dict[str, str]) -> Deployed:
+    async def deploy(self, files: dict[str, str]) -> DeployResult:
         if files:
             commit(self.base / "shop", files)
-        return await self.deploys.commit(
-            pack(self.base / "shop", "HEAD", self.deploys.here.config.app)
-        )
+        return await self.deploys.deploy_commit(pack_release(self.base / "shop", "HEAD", self.deploys.here.config.app))
 
     @property
     def pages(self) -> set[str]:
@@ -122,9 +114,7 @@ def bed() -> Iterator[Bed]:
             (base / each).mkdir()
         (base / "shared").chmod(0o777)
         write_wheel(base / "wheels", "hats", {"hats.py": b""})
-        (base / "pip.conf").write_text(
-            f"[global]\nno-index = true\nfind-links = {fetch_tool_wheels()}\n"
-        )
+        (base / "pip.conf").write_text(f"[global]\nno-index = true\nfind-links = {fetch_tool_wheels()}\n")
         (base / "uv/uv.toml").write_text(f'no-index = true\nfind-links = ["{base}/wheels"]\n')
         made = Bed(base, {each: machine_in(base, each) for each in ("ams", "fra")}, [])
         # One installation of uv is enough to show that it works.
@@ -146,9 +136,7 @@ async def test_a_project_is_built_migrated_taken_back_and_rolled_back(bed: Bed) 
     with pytest.raises(BuildFailed, match=r"(?s)caps.*No machine was switched"):
         await bed.deploy({"requirements.txt": "caps\n"})
     with pytest.raises(MigrationFailed, match="no such table"):
-        await bed.deploy(
-            {"requirements.txt": "\ufeffhats\r\n", "migrate.sh": "echo no such table; false"}
-        )
+        await bed.deploy({"requirements.txt": "\ufeffhats\r\n", "migrate.sh": "echo no such table; false"})
     with pytest.raises(ReleaseUnhealthy, match=r"(?s)keeps exiting.*No module named 'caps'"):
         await bed.deploy(files | {"web.py": "import caps"})
     assert bed.pages == {f"one {UID}"}
@@ -163,7 +151,7 @@ async def test_a_project_is_built_migrated_taken_back_and_rolled_back(bed: Bed) 
 
     new = bed.machines["fra"]
     new.sh(f"systemctl stop; cd {new.root}; rm -r archives built current deploys.json releases")
-    assert await catch_up(bed.deploys.here, report=bed.news.append, connect=bed.connect) == ["fra"]
+    assert await catch_up_machines(bed.deploys.here, report=bed.news.append, connect=bed.connect) == ["fra"]
     assert (await bed.deploys.rollback()).release == first.release
     assert bed.pages == {f"one {UID}"}
     assert (bed.base / "shared/migrations").read_text() == "\n" * 3
@@ -179,7 +167,7 @@ async def test_static_files_outlast_deploys_a_new_machine_and_a_rollback(bed: Be
         return {"text": name, "web.py": WEB, f"files/{name}": "", "files/same": name}
 
     async def provision() -> list[str]:
-        return await catch_up(bed.deploys.here, report=bed.news.append, connect=bed.connect)
+        return await catch_up_machines(bed.deploys.here, report=bed.news.append, connect=bed.connect)
 
     for each in bed.machines.values():
         place_uv(each)

@@ -13,11 +13,11 @@ from urllib.parse import quote
 import pytest
 
 from chaos.storage import BUCKET
-from flightmode.backup.protection import judge_protection
+from flightmode.backup.deletion_protection import judge_protection
 from flightmode.errors import FlightmodeError
-from flightmode.model.protection import Destroyable
-from flightmode.model.server import Role
-from flightmode.repository import bucket
+from flightmode.model.backup_protection import BackupsDestroyable
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.repository import s3_client
 from flightmode.repository.settings import KEY, KEY_ID, ArchiveConfig
 from flightmode.repository.upload import upload
 from tests.integration.object_storage import SECRETS, ObjectStorage
@@ -68,26 +68,23 @@ def follow_page(storage: ObjectStorage, moment_s: float, room: Path) -> str:
 
 def list_versions(config: ArchiveConfig) -> list[tuple[str, str]]:
     """Return each stored version, as the file's name and the version's ID."""
-    listed = bucket.ask(bucket.of_backups(config), "GET", "", "versions=", {}, 60).body.decode()
+    listed = s3_client.send_request(s3_client.backup_bucket(config), "GET", "", "versions=", {}, 60).body.decode()
     assert "<IsTruncated>false" in listed
     versions = re.findall("<Version>.*?</Version>", listed, re.DOTALL)
-    return [
-        (re.findall("<Key>(.*?)<", each)[0], re.findall("<VersionId>(.*?)<", each)[0])
-        for each in versions
-    ]
+    return [(re.findall("<Key>(.*?)<", each)[0], re.findall("<VersionId>(.*?)<", each)[0]) for each in versions]
 
 
 async def destroy_backups(config: ArchiveConfig) -> None:
     """Try to delete each version.  Then overwrite each file, and delete all but the indexes."""
-    key, versions = bucket.of_backups(config), list_versions(config)
+    key, versions = s3_client.backup_bucket(config), list_versions(config)
     bypass = {"x-amz-bypass-governance-retention": "true"}
     for name, version in versions:
         query = f"versionId={quote(version, safe='')}"
-        assert bucket.ask(key, "DELETE", name, query, bypass, 60).status == 403, name
+        assert s3_client.send_request(key, "DELETE", name, query, bypass, 60).status == 403, name
     for name in {name for name, _ in versions}:
         await upload(config, f"/{name}", b"overwritten", 60)
         if not name.endswith(".info"):
-            assert bucket.ask(key, "DELETE", name, "", {}, 60).status == 204
+            assert s3_client.send_request(key, "DELETE", name, "", {}, 60).status == 204
 
 
 async def test_the_runbook_brings_back_what_a_node_s_key_has_destroyed(tmp_path: Path) -> None:
@@ -101,23 +98,23 @@ async def test_the_runbook_brings_back_what_a_node_s_key_has_destroyed(tmp_path:
             await production.note("in the backup")
             await production.back_up()
             await production.note("after the backup")
-            (backup,) = (await production.archive.contents()).backups
-            found = await production.archive.try_protection(backup.label)
-            assert judge_protection(found, time.time())[0] is Destroyable.NO, found
+            (backup,) = (await production.archive.read_contents()).usable_backups
+            found = await production.archive.check_delete_protection(backup.label)
+            assert judge_protection(found, time.time())[0] is BackupsDestroyable.NO, found
 
             moment_s = time.time() // 1 + 1
             await until(lambda: time.time() > moment_s + 1)
             await destroy_backups(production.config)
             with pytest.raises(FlightmodeError):
-                await Site(machine, machine.node("fra"), storage.section()).fill()
+                await Site(machine, machine.resolve_node("fra"), storage.section()).fill()
 
             storage.create_bucket(NEW_BUCKET)
             printed = await asyncio.to_thread(follow_page, storage, moment_s, tmp_path)
             assert f"main/{backup.label}/backup.manifest" in printed
             assert " 0 differences found" in printed
             place = storage.section().model_copy(update={"bucket": NEW_BUCKET})
-            new = Site(machine, machine.node("lhr"), place)
+            new = Site(machine, machine.resolve_node("lhr"), place)
             await new.fill()
-            await new.node.start(Role.PRIMARY)
+            await new.node.start(PostgresRole.PRIMARY)
             assert await new.notes() == ["in the backup", "after the backup"]
             await new.back_up()

@@ -28,16 +28,16 @@ asyncio.run(main())
 @pytest.mark.hosts
 @pytest.mark.timing
 async def test_a_heartbeat_connection_shows_the_round_trip(tmp_path: Path) -> None:
-    if (why := DistantLab.missing()) is not None:
+    if (why := DistantLab.unavailable_reason()) is not None:
         pytest.skip(why)
     pipe, start = asyncio.subprocess.PIPE, asyncio.create_subprocess_exec
     async with DistantLab(("a", "b"), Distance(0.2), with_disks=(), logs=tmp_path) as lab:
         there = lab.hosts["b"].address
-        argv = (*lab.prefix("b"), sys.executable, "-c", LISTEN, there)
+        argv = (*lab.command_prefix("b"), sys.executable, "-c", LISTEN, there)
         listener = await start(*argv, stdin=pipe, stdout=pipe)
         assert listener.stdout is not None
         await listener.stdout.readline()
-        asker = await start(*lab.prefix("a"), sys.executable, "-c", MEASURE, there, stdout=pipe)
+        asker = await start(*lab.command_prefix("a"), sys.executable, "-c", MEASURE, there, stdout=pipe)
         said, _ = await asker.communicate()
         await listener.communicate(b"")
     assert 200 <= int(said) < 280

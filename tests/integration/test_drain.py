@@ -1,4 +1,4 @@
-"""The logic of `drain`, `undrain` and `maintenance`, with real HAProxy and a node's real API."""
+"""The logic of `drain_machine`, `undrain_machine` and `set_maintenance`, with real HAProxy and a node's real API."""
 
 import ssl
 import time
@@ -8,13 +8,13 @@ import pytest
 
 from chaos.entries import DOMAIN
 from flightmode.api.app import make_app
-from flightmode.api.state.evidence import Inbox
+from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.errors import DrainRefused, EntryUnfinished
-from flightmode.model.contact import Contact
-from flightmode.model.entry_overview import HeardEntry
-from flightmode.operations.clients.api import Answer, Cluster
-from flightmode.parts.entry.api.reports import Entries
-from flightmode.parts.entry.operations.drain import drain, maintenance, undrain
+from flightmode.model.entry_overview import LatestEntryReport
+from flightmode.model.node_contact import NodeContact
+from flightmode.operations.clients.api import ClusterClient, NodeResponse
+from flightmode.parts.entry.api.report_cache import EntryReportCache
+from flightmode.parts.entry.operations.drain import drain_machine, set_maintenance, undrain_machine
 from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.entry_bed import Bed, bed_of
@@ -25,27 +25,30 @@ from tests.unit.asgi import call
 pytestmark = pytest.mark.slow
 
 
-class OneNode(Cluster):
+class OneNode(ClusterClient):
     """A node in this process.  Before each answer, the controllers report and take their orders."""
 
     def __init__(self, bed: Bed) -> None:
-        super().__init__({"ams": Contact("127.0.0.1", 0)}, ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+        super().__init__({"ams": NodeContact("127.0.0.1", 0)}, ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
         store = MemoryStore(MemoryCluster())
         records = EntryRecords(store, "main")
-        self._bed, self._known = bed, Entries(bed.entries.site, records, time.monotonic, time.time)
-        inbox = Inbox(time.monotonic, entries=self._known)
+        self._bed, self._known = (
+            bed,
+            EntryReportCache(bed.entries.site, records, time.monotonic, time.time),
+        )
+        inbox = ReportInbox(time.monotonic, entries=self._known)
         self._app = make_app(Face(), store, "main", ACCESS, inbox=inbox)
 
-    async def _ask(self, method: str, node: str, path: str, body: object) -> Answer:
-        await self._known.refresh()
+    async def _send_request(self, method: str, node: str, path: str, body: object) -> NodeResponse:
+        await self._known.refresh_from_etcd()
         for controller in self._bed.controllers.values():
-            report = await controller.step()
-            self._known.hear(HeardEntry(0.0, report))
+            report = await controller.reconcile_once()
+            self._known.store_report(LatestEntryReport(0.0, report))
             orders = self._known.orders_for(report)
             assert orders is not None
-            controller.take(orders)
+            controller.accept_orders(orders)
         reply = await call(self._app, method, path, body, certificate="operator")
-        return Answer(node, reply.status, reply.json)
+        return NodeResponse(node, reply.status, reply.json)
 
 
 async def test_a_drain_is_not_quiet_while_a_websocket_is_open(tmp_path: Path) -> None:
@@ -53,19 +56,17 @@ async def test_a_drain_is_not_quiet_while_a_websocket_is_open(tmp_path: Path) ->
         for machine in ("web1", "web2"):
             await bed.until_up(machine, "web1", "web2")
         url, headers = bed.url("web1", "/socket"), {"Host": DOMAIN}
-        async with bed.session.ws_connect(
-            url, headers=headers, ssl=bed.trust, server_hostname=DOMAIN
-        ) as socket:
+        async with bed.session.ws_connect(url, headers=headers, ssl=bed.trust, server_hostname=DOMAIN) as socket:
             with pytest.raises(EntryUnfinished, match="1 request or WebSocket from web1"):
-                await drain(node, "web1", within_s=2)
-            assert (await bed.ask("web1")).app == "web2"
+                await drain_machine(node, "web1", within_s=2)
+            assert (await bed.request_json("web1")).app == "web2"
             await socket.send_str("still there")
             assert await socket.receive_str() == "web1: still there"
-        assert "does not manage your DNS" in (await drain(node, "web1")).notes[0]
+        assert "does not manage your DNS" in (await drain_machine(node, "web1")).notes[0]
         with pytest.raises(DrainRefused):
-            await drain(node, "web2")
-        await undrain(node, "web1")
-        assert (await bed.ask("web1")).app == "web1"
+            await drain_machine(node, "web2")
+        await undrain_machine(node, "web1")
+        assert (await bed.request_json("web1")).app == "web1"
         for on, status in ((True, 503), (False, 200)):
-            await maintenance(node, on=on)
-            assert [(await bed.ask(each)).status for each in ("web1", "web2")] == [status] * 2
+            await set_maintenance(node, on=on)
+            assert [(await bed.request_json(each)).status for each in ("web1", "web2")] == [status] * 2

@@ -17,14 +17,14 @@ from ports import free_port
 from chaos.ntfy_server import RealNtfy, real_ntfy
 from flightmode.alert import trial_alarm
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.errors import FlightmodeError
-from flightmode.model.drill import ALL, WITH_FAULT, Drill, Kind, Phase, Plan, Result
+from flightmode.model.drill import ALL, WITH_FAULT, DrillKind, DrillPhase, DrillPlan, DrillResultRecord, RunningDrill
 from flightmode.model.drill_rows import DATABASE
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.cluster_dir import place
-from flightmode.parts.drills.operations.requests import Drilling
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.parts.drills.operations.drill_client import DrillClient
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
 from tests.integration.server_dirs import with_logs
 from tests.wait import until
@@ -40,24 +40,24 @@ OF_A_TEST = re.compile(f"{trial_alarm.CODE}|The test is over")
 class Bed:
     live: Live
     phone: RealNtfy
-    drilling: Drilling
+    drilling: DrillClient
 
-    async def in_fault(self, kind: Kind) -> Drill:
-        async def running() -> Drill | None:
-            return (await self.drilling.now()).drills.running
+    async def in_fault(self, kind: DrillKind) -> RunningDrill:
+        async def running() -> RunningDrill | None:
+            return (await self.drilling.fetch_current()).drills.running
 
-        found: Drill = await until(
+        found: RunningDrill = await until(
             running,
             f"the fault of `{kind}` begins",
             DRILL_S,
-            holds=lambda drill: drill and (drill.plan.kind, drill.phase) == (kind, Phase.FAULT),
+            holds=lambda drill: drill and (drill.plan.kind, drill.phase) == (kind, DrillPhase.FAULT),
             not_yet=FlightmodeError,
         )
         return found
 
     async def guard_agrees(self) -> None:
         async def refusals() -> list[Any]:
-            plans: tuple[Plan, ...] = (await self.drilling.plans(ALL)).plans
+            plans: tuple[DrillPlan, ...] = (await self.drilling.fetch_plans(ALL)).plans
             return [each for plan in plans for each in plan.refusals if each.wait_s is None]
 
         await until(refusals, "the guard agrees", DRILL_S, equals=[], not_yet=FlightmodeError)
@@ -88,11 +88,11 @@ class Bed:
         """Fail as soon as a drill does not pass."""
 
         async def has_begun() -> bool:
-            drills = (await self.drilling.now()).drills
+            drills = (await self.drilling.fetch_current()).drills
             assert [each for each in drills.recent if each.verdict != "passed"] == []
             assert drills.running is not None
             assert drills.running.request == request
-            return drills.running.plan.kind is Kind.ALERT
+            return drills.running.plan.kind is DrillKind.ALERT
 
         await until(has_begun, "the alert drill begins", ALL_S, not_yet=FlightmodeError)
 
@@ -103,7 +103,7 @@ class Bed:
 
 @pytest.fixture
 async def bed(tmp_path: Path) -> AsyncIterator[Bed]:
-    if (missing := NamespaceLab.missing()) is not None:
+    if (missing := NamespaceLab.unavailable_reason()) is not None:
         pytest.skip(missing)
     async with (
         with_logs(NamespaceLab((*NODES, APP))) as lab,
@@ -120,18 +120,18 @@ async def bed(tmp_path: Path) -> AsyncIterator[Bed]:
         timing = {**TIMING, "settle_s": 5.0}
         made = DemoCluster(lab, BIN, timing=timing, backups=True, people=people, drills=True)
         async with made as cluster:
-            live = Live(cluster, lab, cluster.operator_toml())
+            live = Live(cluster, lab, cluster.write_operator_toml())
             await cluster.start()
             await cluster.make_database()
-            here = place(live.toml)
-            async with by_operator(here, here.tls(None, None)) as api:
-                yield Bed(live, phone, Drilling(api))
+            here = load_cluster_dir(live.toml)
+            async with operator_client(here, here.find_operator_cert(None, None)) as api:
+                yield Bed(live, phone, DrillClient(api))
 
 
 @pytest.mark.timeout(1200)
 async def test_all_kinds_pass_without_an_alarm_although_the_command_is_killed(bed: Bed) -> None:
     async with bed.started("--all") as process:
-        request = (await bed.in_fault(Kind.HOST)).request
+        request = (await bed.in_fault(DrillKind.HOST)).request
     assert process.returncode == -signal.SIGKILL
     refused = await bed.live.types("fly", "--until", "1 day", "--anyway")
     await bed.until_the_alert_drill(request)
@@ -141,23 +141,23 @@ async def test_all_kinds_pass_without_an_alarm_although_the_command_is_killed(be
     await _nothing_is_left(bed)
 
     async with bed.started("alert") as process:
-        await bed.in_fault(Kind.ALERT)
+        await bed.in_fault(DrillKind.ALERT)
         process.send_signal(signal.SIGINT)
         assert await asyncio.wait_for(process.wait(), DRILL_S) == 130
-    assert (await bed.drilling.now()).drills.recent[-1].verdict == "aborted"
+    assert (await bed.drilling.fetch_current()).drills.recent[-1].verdict == "aborted"
 
 
-async def _after_the_button(bed: Bed, request: str) -> tuple[Result, ...]:
+async def _after_the_button(bed: Bed, request: str) -> tuple[DrillResultRecord, ...]:
     """Press the button of the test alarm.  After any other, the drill would wait 15 minutes."""
-    await bed.in_fault(Kind.ALERT)
+    await bed.in_fault(DrillKind.ALERT)
     alarm, *_ = await until(lambda: bed.messages(of_a_test=True), "the test alarm arrives")
-    assert (await bed.drilling.now()).drills.running is not None
+    assert (await bed.drilling.fetch_current()).drills.running is not None
     assert await bed.phone.press(alarm) == 200
-    return await asyncio.wait_for(bed.drilling.watch(request, print), DRILL_S)
+    return await asyncio.wait_for(bed.drilling.watch_progress(request, print), DRILL_S)
 
 
-def _all_have_passed(results: tuple[Result, ...]) -> None:
-    expected = {kind: "passed" for kind in ALL if kind is not Kind.ENTRY}
+def _all_have_passed(results: tuple[DrillResultRecord, ...]) -> None:
+    expected = {kind: "passed" for kind in ALL if kind is not DrillKind.ENTRY}
     assert {each.kind: each.verdict for each in results} == expected
     for each in results:
         if each.kind in WITH_FAULT:
@@ -173,7 +173,7 @@ async def _was_quiet(bed: Bed) -> None:
 
 
 async def _nothing_is_left(bed: Bed) -> None:
-    where = bed.live.cluster.proxied()
+    where = bed.live.cluster.proxy_conninfo()
     async with await psycopg.AsyncConnection.connect(where, dbname=DATABASE, autocommit=True) as db:
 
         async def rows() -> object:

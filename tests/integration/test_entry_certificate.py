@@ -16,14 +16,14 @@ from bench.ports import free_port
 from chaos.entries import DOMAIN
 from chaos.knot import Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
-from flightmode.model.entry import Certificate, DnsChange, DnsLedger, RecordSet
-from flightmode.parts.entry.acme.child import ChildAuthority
-from flightmode.parts.entry.api.reports import Entries
-from flightmode.parts.entry.rules.renewal import subject_of
-from flightmode.parts.entry.steward.certificate import KeepCertificate
-from flightmode.parts.entry.steward.challenge import Challenge
+from flightmode.model.entry import DnsChange, DnsDutyState, DnsRecordSet, SiteCertificate
+from flightmode.parts.entry.acme.child_authority import ChildAuthority
+from flightmode.parts.entry.api.report_cache import EntryReportCache
+from flightmode.parts.entry.rules.certificate_renewal import build_subject
+from flightmode.parts.entry.steward.certificate_duty import CertificateDuty
+from flightmode.parts.entry.steward.http_challenge import HttpChallengeCheck
 from flightmode.parts.entry.store.records import EntryRecords
-from flightmode.steward.loop import Clocks
+from flightmode.steward.loop import StewardClocks
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.entry_bed import Bed, bed_of
 from tests.wait import WAIT_S, until
@@ -37,30 +37,30 @@ class Node:
     def __init__(self, bed: Bed, pebble: Pebble) -> None:
         self._bed, self._pebble, self._site = bed, pebble, bed.entries.site
         self.records = EntryRecords(MemoryStore(MemoryCluster()), "main")
-        self._api = Entries(self._site, self.records, time.monotonic, time.time)
+        self._api = EntryReportCache(self._site, self.records, time.monotonic, time.time)
 
-    async def round(self, *machines: str) -> Certificate:
+    async def round(self, *machines: str) -> SiteCertificate:
         """Run the duty as a new holder does, and let these entries follow."""
-        subject = subject_of(self._pebble.directory, self._site.domains)
+        subject = build_subject(self._pebble.directory, self._site.domains)
         authority = ChildAuthority(subject, "", lambda: self._pebble.roots)
-        obstacle = Challenge(self._site, within_s=WAIT_S).obstacle
-        clocks = Clocks(time.monotonic, time.time)
-        await KeepCertificate(self.records, subject, authority, obstacle, clocks).step()
-        state = await self._api.refresh()
+        obstacle = HttpChallengeCheck(self._site, within_s=WAIT_S).find_obstacle
+        clocks = StewardClocks(time.monotonic, time.time)
+        await CertificateDuty(self.records, subject, authority, obstacle, clocks).run_round()
+        state = await self._api.refresh_from_etcd()
         for controller in (self._bed.controllers[each] for each in machines):
-            orders = self._api.orders_for(await controller.step())
+            orders = self._api.orders_for(await controller.reconcile_once())
             assert orders is not None
-            controller.take(orders)
-            assert not (await controller.step()).problem
+            controller.accept_orders(orders)
+            assert not (await controller.reconcile_once()).problem
         return state.certificate.value
 
     async def publish(self, *addresses: str, changes: tuple[DnsChange, ...] = ()) -> None:
-        ledger = DnsLedger(records=(RecordSet(DOMAIN, "A", addresses, 60),), changes=changes)
-        assert await self.records.replace((await self.records.read()).dns, ledger)
+        ledger = DnsDutyState(records=(DnsRecordSet(DOMAIN, "A", addresses, 60),), changes=changes)
+        assert await self.records.compare_and_swap((await self.records.read()).dns, ledger)
 
     async def make_due(self) -> None:
         stored = (await self.records.read()).certificate
-        assert await self.records.replace(stored, replace(stored.value, renew_wall_s=0.0))
+        assert await self.records.compare_and_swap(stored, replace(stored.value, renew_wall_s=0.0))
 
     async def served(self, address: str) -> str:
         """Return the fingerprint that a customer gets, who verifies the chain and the name."""

@@ -7,30 +7,30 @@ import pytest
 
 from chaos.entries import DOMAIN
 from flightmode.errors import HaproxyRefuses
-from flightmode.model.entry import Drain, Maintenance, Orders, Wishes
-from flightmode.model.floating import OWN_HOOK, Floating
-from flightmode.parts.entry.haproxy.master import Master
-from flightmode.parts.entry.rules.haproxy_orders import LOWER_AFTER_S
-from flightmode.pki import Authority
+from flightmode.model.entry import EntryOrders, EntryRequests, MachineDrain, MaintenanceMode
+from flightmode.model.floating_address import OWN_HOOK, FloatingSettings
+from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
+from flightmode.parts.entry.rules.controller_orders import LOWER_AFTER_S
+from flightmode.pki import CertificateAuthority
 from tests.integration.entry_bed import Node, bed_of, controller_of
 from tests.wait import WAIT_S, until
 
 
 async def test_a_node_that_lags_undoes_no_drain_also_after_a_restart(tmp_path: Path) -> None:
-    now_s, older = 0.0, Orders(6, 2, Wishes())
+    now_s, older = 0.0, EntryOrders(6, 2, EntryRequests())
     async with bed_of(tmp_path, 1) as bed:
         first, restarted = (controller_of(bed.entries["web1"], lambda: now_s) for _ in range(2))
-        first.take(Orders(9, 7, Wishes((Drain("web1", app_only=True),))))
+        first.accept_orders(EntryOrders(9, 7, EntryRequests((MachineDrain("web1", app_only=True),))))
         for controller in (first, restarted):
-            await controller.step()
-            controller.take(older)
-            report = await controller.step()
+            await controller.reconcile_once()
+            controller.accept_orders(older)
+            report = await controller.reconcile_once()
             assert (report.obeys, report.apps[0].is_drained) == (7, True)
 
         # A new etcd counts from 1 again.
         now_s += LOWER_AFTER_S
-        restarted.take(older)
-        report = await restarted.step()
+        restarted.accept_orders(older)
+        report = await restarted.reconcile_once()
         assert (report.obeys, report.apps[0].is_drained) == (2, False)
 
 
@@ -43,25 +43,25 @@ async def test_a_failed_reload_waits_and_a_certificate_may_lack_a_new_domain(
     async with bed_of(tmp_path, 1, has_own_certificate=False) as bed:
         controller = controller_of(bed.entries["web1"], lambda: now_s)
         bed.ship("web1", domains=(DOMAIN, f"new.{DOMAIN}"))
-        controller.take(Orders(1, 1, pem=bed.entries.certificate().decode()))
+        controller.accept_orders(EntryOrders(1, 1, pem=bed.entries.certificate().decode()))
         with monkeypatch.context() as patch:
-            patch.setattr(Master, "reload", reload := AsyncMock(side_effect=HaproxyRefuses("no")))
+            patch.setattr(HaproxyMaster, "reload", reload := AsyncMock(side_effect=HaproxyRefuses("no")))
             for _ in range(2):
-                report = await controller.step()
+                report = await controller.reconcile_once()
                 assert (report.problem, report.fingerprint) == ("no", "")
                 now_s += 60
         assert reload.await_count == 1
 
         now_s += 300
-        report = await controller.step()
+        report = await controller.reconcile_once()
         assert (report.problem, bool(report.fingerprint)) == ("", True)
 
 
 async def test_the_daemon_reports_to_every_node_and_announces_its_route(tmp_path: Path) -> None:
-    cluster, apps = Authority.create("cluster"), Authority.create("apps")
+    cluster, apps = CertificateAuthority.create("cluster"), CertificateAuthority.create("apps")
     without_etcd, node = Node(), Node()
-    revision = node.wish(Wishes(maintenance=Maintenance()))
-    anycast = Floating("127.0.0.9", "own", is_anycast=True, within_s=WAIT_S)
+    revision = node.wish(EntryRequests(maintenance=MaintenanceMode()))
+    anycast = FloatingSettings("127.0.0.9", "own", is_anycast=True, within_s=WAIT_S)
     async with (
         without_etcd.serving(tmp_path / "first", cluster, apps) as first,
         node.serving(tmp_path / "second", cluster, apps) as second,
@@ -78,4 +78,4 @@ async def test_the_daemon_reports_to_every_node_and_announces_its_route(tmp_path
                 return [(each.obeys, each.announces) for each in reports]
 
             await until(heard, equals=[(revision, True)] * 2)
-            assert (await bed.ask("web1")).status == 503
+            assert (await bed.request_json("web1")).status == 503

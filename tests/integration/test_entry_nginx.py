@@ -14,7 +14,7 @@ import pytest
 from yarl import URL
 
 from chaos.entries import DOMAIN
-from flightmode.model.entry import Drain, Wishes
+from flightmode.model.entry import EntryRequests, MachineDrain
 from flightmode.model.nginx import SERVED, STATIC
 from flightmode.parts.entry.controller.nginx_watch import SILENT_S
 from flightmode.parts.entry.rules import haproxy_state
@@ -65,20 +65,18 @@ def take_requests(bed: Bed) -> list[tuple[str, str]]:
 
 
 async def check_files(bed: Bed, machine: str) -> None:
-    answer = await bed.ask("web1", "/static/a.mjs")
+    answer = await bed.request_json("web1", "/static/a.mjs")
     assert (answer.body.decode(), answer.headers["Cache-Control"]) == (machine, "no-cache")
     assert answer.headers["Content-Type"] == "text/javascript; charset=utf-8"
     assert answer.headers["Access-Control-Allow-Origin"] == "*"
-    again = await bed.ask(
-        "web1", "/static/a.mjs", headers={"If-None-Match": answer.headers["ETag"]}
-    )
+    again = await bed.request_json("web1", "/static/a.mjs", headers={"If-None-Match": answer.headers["ETag"]})
     assert again.status == 304
-    part = await bed.ask("web1", HASHED, headers={"Range": "bytes=1-2"})
+    part = await bed.request_json("web1", HASHED, headers={"Range": "bytes=1-2"})
     assert (part.status, part.body) == (206, b"eb")
     assert "immutable" in part.headers["Cache-Control"]
     assert take_requests(bed) == []
 
-    usual = await bed.ask("web1", "/other")
+    usual = await bed.request_json("web1", "/other")
     assert usual.app == machine
     for path in ("/static/", "/static/no//such%2Ffile?a=%20"):
         url = URL(bed.url("web1", path), encoded=True)
@@ -87,14 +85,14 @@ async def check_files(bed: Bed, machine: str) -> None:
         assert (said["app"], said["path"]) == (machine, path)
         assert sorted(map(tuple, said["headers"])) == usual.sent
     # A file must not answer a health check in the application's place.
-    assert (await bed.ask("web1", "/static/health")).body == b""
-    assert (await bed.ask("web1", "/static/a.mjs", "POST")).app == machine
+    assert (await bed.request_json("web1", "/static/health")).body == b""
+    assert (await bed.request_json("web1", "/static/a.mjs", "POST")).app == machine
     take_requests(bed)
 
 
 async def check_bodies(bed: Bed, machine: str) -> None:
     for method in ("POST", "PUT"):
-        answer = await bed.ask("web1", "/upload", method, data=split_body())
+        answer = await bed.request_json("web1", "/upload", method, data=split_body())
         assert json.loads(answer.body)["body"] == hashlib.sha256(BODY).hexdigest()
         assert ("x-forwarded-for", "127.0.0.1") in answer.sent
     assert take_requests(bed) == [(machine, "POST"), (machine, "PUT")]
@@ -105,14 +103,14 @@ async def check_bodies(bed: Bed, machine: str) -> None:
 
 async def check_repeats(bed: Bed, machine: str) -> None:
     for path in ("/fatal", "/static/fatal"):
-        answer = await bed.ask("web1", path)
+        answer = await bed.request_json("web1", path)
         assert (answer.status, take_requests(bed)) == (502, [(machine, "GET")] * 2)
         assert not [name for name in answer.headers if "flightmode" in name.lower()]
-    answer = await bed.ask("web1", "/fatal", "POST", data=split_body())
+    answer = await bed.request_json("web1", "/fatal", "POST", data=split_body())
     assert (answer.status, take_requests(bed)) == (502, [(machine, "POST")])
-    assert (await bed.ask("web1", "/gateway", "POST", data=split_body())).status == 502
+    assert (await bed.request_json("web1", "/gateway", "POST", data=split_body())).status == 502
     take_requests(bed)
-    answer = await bed.ask("web1", "/gateway")
+    answer = await bed.request_json("web1", "/gateway")
     assert (answer.status, take_requests(bed)) == (502, [(machine, "GET")])
 
 
@@ -125,27 +123,25 @@ async def test_files_bodies_and_repeats_follow_the_chosen_application(tmp_path: 
                 path.write_text(entry.name)
         await bed.until_up("web1", "web1", "web2")
         # A request from another entry must stay on web2, wherever web2 sends its own customers.
-        await bed.order("web2", Wishes((Drain("web2", app_only=True),)))
+        await bed.order_machines("web2", EntryRequests((MachineDrain("web2", app_only=True),)))
         for machine in ("web1", "web2"):
             await check_files(bed, machine)
             await check_bodies(bed, machine)
             await check_repeats(bed, machine)
-            await bed.order("web1", Wishes((Drain("web1", app_only=True),)))
-        step = bed.controllers["web1"].step
+            await bed.order_machines("web1", EntryRequests((MachineDrain("web1", app_only=True),)))
+        step = bed.controllers["web1"].reconcile_once
         await until(step, "each 502 is counted once", holds=lambda report: report.failed == 10)
 
 
-async def test_uploads_end_before_they_fill_the_disk(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_uploads_end_before_they_fill_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def never_end() -> AsyncIterator[bytes]:
         yield BODY
         await asyncio.Event().wait()
 
     monkeypatch.setattr(haproxy_state, "SPARE_BYTES", 1)
     async with bed_of(tmp_path, 1) as bed:
-        upload = asyncio.create_task(bed.ask("web1", "/upload", "POST", data=never_end()))
-        step = bed.controllers["web1"].step
+        upload = asyncio.create_task(bed.request_json("web1", "/upload", "POST", data=never_end()))
+        step = bed.controllers["web1"].reconcile_once
         await until(step, "the upload is under way", holds=lambda each: each.under_way == 1)
         assert (await step()).under_way == 1
         monkeypatch.setattr(haproxy_state, "SPARE_BYTES", 2**62)
@@ -161,7 +157,7 @@ async def test_a_dead_or_hung_nginx_is_reported_but_not_its_restart(tmp_path: Pa
     async def find_problem(after_s: float) -> str:
         nonlocal now_s
         now_s += after_s
-        return (await controller.step()).problem
+        return (await controller.reconcile_once()).problem
 
     async with bed_of(tmp_path, 1) as bed:
         entry = bed.entries["web1"]
@@ -171,7 +167,7 @@ async def test_a_dead_or_hung_nginx_is_reported_but_not_its_restart(tmp_path: Pa
         assert "flightmode-nginx.service does not answer" in await find_problem(SILENT_S)
 
         await asyncio.to_thread(entry.start_nginx)
-        await until(controller.step, "nginx answers", holds=lambda report: not report.problem)
+        await until(controller.reconcile_once, "nginx answers", holds=lambda report: not report.problem)
         assert entry.nginx is not None
         os.killpg(entry.nginx.pid, signal.SIGSTOP)
         assert await find_problem(3600) == ""

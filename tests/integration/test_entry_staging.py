@@ -11,10 +11,10 @@ import pytest
 from aiohttp import web
 
 from chaos.entries import DOMAIN
-from flightmode.model.entry import Drain, Maintenance, Wishes
+from flightmode.model.entry import EntryRequests, MachineDrain, MaintenanceMode
 from flightmode.model.nginx import SERVED, STATIC
-from flightmode.model.staging_site import StagingSite, build_authorization, digest_password
-from flightmode.parts.app.operations.staging_visit import Visit, find_problem
+from flightmode.model.staging_site import StagingSite, authorization_header, digest_password
+from flightmode.parts.app.operations.staging_probe import StagingProbe, find_problem
 from flightmode.parts.entry.rules import haproxy_state
 from tests.integration.entry_bed import Answer, Bed, bed_of
 from tests.wait import until
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.integration
 
 NAME = f"staging.{DOMAIN}"
 SITE = StagingSite(NAME, "web2", 18001, digest_password("sesame"))
-LOGIN = {"Authorization": build_authorization("sesame")}
+LOGIN = {"Authorization": authorization_header("sesame")}
 MACHINES = ("web1", "web2")
 
 
@@ -45,16 +45,16 @@ async def run_site(bed: Bed) -> AsyncIterator[None]:
 
 async def ship_site(bed: Bed, machine: str) -> None:
     bed.entries[machine].ship(replace(bed.entries[machine].settings, staging=SITE))
-    assert (await bed.controllers[machine].step()).problem == ""
+    assert (await bed.controllers[machine].reconcile_once()).problem == ""
 
 
 async def ask_staging(bed: Bed, machine: str, path: str = "/", **headers: str) -> Answer:
-    return await bed.ask(machine, path, headers={"Host": NAME, "Connection": "close", **headers})
+    return await bed.request_json(machine, path, headers={"Host": NAME, "Connection": "close", **headers})
 
 
 async def post_chunks(bed: Bed, machine: str) -> Answer:
     headers = {"Host": NAME, "Connection": "close", **LOGIN}
-    return await bed.ask(machine, "/", "POST", headers=headers, data=b"order", chunked=True)
+    return await bed.request_json(machine, "/", "POST", headers=headers, data=b"order", chunked=True)
 
 
 async def ask_raw(bed: Bed, machine: str, request: str) -> int:
@@ -71,12 +71,12 @@ async def ask_raw(bed: Bed, machine: str, request: str) -> int:
 async def visit(bed: Bed, machine: str, password: str = "sesame") -> str:
     """Look at the site as `deploy --staging` does."""
     where = bed.entries[machine].address, bed.entries.site.https_port
-    asked = Visit(*where, NAME, "/health", build_authorization(password), 0)
+    asked = StagingProbe(*where, NAME, "/health", authorization_header(password), 0)
     return await asyncio.to_thread(find_problem, asked)
 
 
 async def check_closed(bed: Bed, machine: str) -> None:
-    wrong = {"Authorization": build_authorization("sesam")}
+    wrong = {"Authorization": authorization_header("sesam")}
     stolen = {"Cookie": f"__Host-flightmode-staging={SITE.digest}"}
     probe = {"User-Agent": "Flightmode-probe", "X-Forwarded-Check": "staging"}
     for headers in ({}, wrong, stolen, probe):
@@ -102,7 +102,7 @@ async def check_open(bed: Bed, machine: str) -> None:
 
 async def check_files_and_bodies(bed: Bed, machine: str) -> None:
     assert (await ask_staging(bed, machine, "/static/app.css", **LOGIN)).body == b"staging"
-    assert (await bed.ask(machine, "/static/app.css")).body == b"app"
+    assert (await bed.request_json(machine, "/static/app.css")).body == b"app"
     missed = await ask_staging(bed, machine, "/static/other.css", **LOGIN)
     posted = await post_chunks(bed, machine)
     assert (missed.app, posted.app) == ("staging", "staging")
@@ -120,11 +120,11 @@ async def check_full_disk(bed: Bed, machine: str) -> None:
         await asyncio.Event().wait()
 
     async def look() -> bool:
-        await bed.controllers[machine].step()
+        await bed.controllers[machine].reconcile_once()
         return upload.done()
 
     headers = {"Host": NAME, **LOGIN}
-    upload = asyncio.create_task(bed.ask(machine, "/", "POST", headers=headers, data=never_end()))
+    upload = asyncio.create_task(bed.request_json(machine, "/", "POST", headers=headers, data=never_end()))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(haproxy_state, "SPARE_BYTES", 2**62)
         await until(look, "the upload has ended")
@@ -159,15 +159,15 @@ async def test_only_the_password_opens_the_site_and_production_never_answers(
                 await check_closed(bed, machine)
                 await check_open(bed, machine)
                 marked = {**LOGIN, "X-Forwarded-Check": "staging"}
-                assert (await bed.ask(machine, "/shop", headers=marked)).app == machine
-                wishes = Wishes(drains=(Drain("web2"),), maintenance=Maintenance())
-                await bed.order(machine, wishes)
+                assert (await bed.request_json(machine, "/shop", headers=marked)).app == machine
+                wishes = EntryRequests(drains=(MachineDrain("web2"),), maintenance=MaintenanceMode())
+                await bed.order_machines(machine, wishes)
                 assert (await ask_staging(bed, machine, **LOGIN)).app == "staging"
         for machine in MACHINES:
             down = await ask_staging(bed, machine, **LOGIN)
             assert (down.status, b"deploy --staging" in down.body) == (503, True)
             assert bed.apps[machine].seen == [("GET", "/shop")]
-            report = await bed.controllers[machine].step()
+            report = await bed.controllers[machine].reconcile_once()
             assert (report.requests <= 2, report.failed) == (True, 0), "only production counts"
 
 
@@ -178,8 +178,8 @@ async def test_the_name_of_a_removed_site_never_leads_to_production(tmp_path: Pa
         async def ship(staging: StagingSite | None, *domains: str) -> int:
             site = replace(entry.settings.site, domains=domains)
             entry.ship(replace(entry.settings, site=site, staging=staging))
-            assert (await bed.controllers["web1"].step()).problem == ""
-            assert (await bed.ask("web1", "/shop", headers={"Connection": "close"})).app == "web1"
+            assert (await bed.controllers["web1"].reconcile_once()).problem == ""
+            assert (await bed.request_json("web1", "/shop", headers={"Connection": "close"})).app == "web1"
             return (await ask_staging(bed, "web1", "/pay")).status
 
         assert await ship(replace(SITE, machine="web1"), DOMAIN, NAME) == 401

@@ -13,8 +13,8 @@ import aiohttp
 import pytest
 
 from chaos.entries import DOMAIN
-from flightmode.model.entry import Drain, Wishes
-from flightmode.pki import Authority
+from flightmode.model.entry import EntryRequests, MachineDrain
+from flightmode.pki import CertificateAuthority
 from tests.integration.entry_bed import Bed, Node, bed_of
 from tests.wait import until
 
@@ -45,7 +45,7 @@ class Load:
         while not ended.is_set():
             path, body = f"/order/{next(self._numbers)}", b"1" if method == "POST" else None
             try:
-                status = (await self._bed.ask(machine, path, method, data=body)).status
+                status = (await self._bed.request_json(machine, path, method, data=body)).status
             except aiohttp.ClientError as wrong:
                 self.failures.append(f"{method} at {machine}: {wrong!r}")
                 continue
@@ -63,16 +63,15 @@ async def cycle(bed: Bed, node: Node, machine: str, *, app_only: bool) -> None:
 
     def all_entries(revision: int, *, is_up: bool | None = None) -> bool:
         return len(node.reports) == 2 and all(
-            each.obeys == revision
-            and (each.apps[at].under_way == 0 if is_up is None else each.apps[at].is_up)
+            each.obeys == revision and (each.apps[at].under_way == 0 if is_up is None else each.apps[at].is_up)
             for each in node.reports.values()
         )
 
-    drained = node.wish(Wishes((Drain(machine, app_only=app_only),)))
+    drained = node.wish(EntryRequests((MachineDrain(machine, app_only=app_only),)))
     await until(lambda: all_entries(drained), f"{machine} is quiet")
     await bed.apps[machine].stop()
     await bed.apps[machine].start()
-    undrained = node.wish(Wishes())
+    undrained = node.wish(EntryRequests())
     await until(lambda: all_entries(undrained, is_up=True), f"{machine} is back")
 
 
@@ -80,7 +79,7 @@ async def cycle(bed: Bed, node: Node, machine: str, *, app_only: bool) -> None:
 async def test_twenty_drains_fail_no_request_and_repeat_no_post(tmp_path: Path) -> None:
     node, silent = Node(), Node()
     silent.is_silent = True
-    cluster, apps = Authority.create("cluster"), Authority.create("apps")
+    cluster, apps = CertificateAuthority.create("cluster"), CertificateAuthority.create("apps")
     async with (
         silent.serving(tmp_path / "silent", cluster, apps) as silent_url,
         node.serving(tmp_path / "node", cluster, apps) as url,
@@ -88,9 +87,7 @@ async def test_twenty_drains_fail_no_request_and_repeat_no_post(tmp_path: Path) 
     ):
         for entry in bed.entries:
             entry.start_controller()
-        await until(
-            lambda: sum(app.is_up for each in node.reports.values() for app in each.apps), equals=4
-        )
+        await until(lambda: sum(app.is_up for each in node.reports.values() for app in each.apps), equals=4)
         load = Load(bed)
         async with load.running():
             for number in range(20):
@@ -120,7 +117,7 @@ async def test_a_post_over_http_2_is_not_repeated_and_a_withdrawn_entry_drops_ht
         site = f"https://{DOMAIN}:{bed.entries.site.https_port}"
         assert await curl(bed, "--data", "1", f"{site}/", f"{site}/crash") == ["2 200", "2 502"]
         assert bed.apps["web1"].seen == [("POST", "/"), ("POST", "/crash")]
-        await bed.order("web1", Wishes((Drain("web1"),)))
+        await bed.order_machines("web1", EntryRequests((MachineDrain("web1"),)))
         assert await curl(bed, f"{site}/") == ["1.1 200"]
 
 
@@ -128,15 +125,15 @@ async def test_a_stopping_entry_finishes_requests_and_turns_no_client_away_with_
     tmp_path: Path,
 ) -> None:
     async with bed_of(tmp_path, 1) as bed:
-        waiting = asyncio.create_task(bed.ask("web1", "/wait"))
+        waiting = asyncio.create_task(bed.request_json("web1", "/wait"))
         await until(lambda: bed.apps["web1"].seen)
-        assert (await bed.ask("web1")).app == "web1"
+        assert (await bed.request_json("web1")).app == "web1"
         entry = bed.entries["web1"]
         assert entry.haproxy is not None
         entry.haproxy.send_signal(signal.SIGUSR1)
         await until(entry.listens, equals=False)
         with pytest.raises(aiohttp.ClientConnectionError):
-            await bed.ask("web1", "/late", "POST")
+            await bed.request_json("web1", "/late", "POST")
         bed.apps["web1"].release.set()
         assert (await waiting).app == "web1"
         assert ("POST", "/late") not in bed.apps["web1"].seen

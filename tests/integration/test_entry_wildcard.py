@@ -11,12 +11,12 @@ import pytest
 from bench.ports import free_port
 from chaos.knot import ZONE, Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
-from flightmode.config import Config, parse
-from flightmode.config.site import CA_SECRET, DNS_SECRET
+from flightmode.config import Config, parse_config
+from flightmode.config.entry_site import CA_SECRET, DNS_SECRET
 from flightmode.daemon import entry_duties as wiring
 from flightmode.errors import DutyLost
-from flightmode.model.entry import Wishes
-from flightmode.parts.entry.api.reports import Entries
+from flightmode.model.entry import EntryRequests
+from flightmode.parts.entry.api.report_cache import EntryReportCache
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki import write_private
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -37,9 +37,9 @@ class Cluster:
         self._bed, self._knot, self._pebble = bed, knot, pebble
         site, store = bed.entries.site, MemoryStore(MemoryCluster())
         self._records = EntryRecords(store, config.cluster.name)
-        self._api = Entries(site, self._records, time.monotonic, time.time)
+        self._api = EntryReportCache(site, self._records, time.monotonic, time.time)
         self._nodes = [
-            {each.name: each for each in wiring.entry_duties(config, site, node, store)}
+            {each.name: each for each in wiring.build_entry_duties(config, site, node, store)}
             for node in ("ams", "fra")
         ]
 
@@ -52,10 +52,10 @@ class Cluster:
             # These rounds may follow so fast that they share a look at etcd.
             with suppress(DutyLost):
                 await self._nodes[0][name].work(cast(Any, None))
-        await self._api.refresh()
+        await self._api.refresh_from_etcd()
         for controller in self._bed.controllers.values():
-            if orders := self._api.orders_for(await controller.step()):
-                controller.take(orders)
+            if orders := self._api.orders_for(await controller.reconcile_once()):
+                controller.accept_orders(orders)
         return self._knot.lookup(CUSTOMER)[0]
 
     async def visit(self, machine: str) -> int:
@@ -72,7 +72,7 @@ class Cluster:
 
     async def try_dns(self) -> list[str]:
         """Ask for the trial of `preflight`.  Return the names that have passed, or the problems."""
-        await self._records.replace((await self._records.read()).wishes, Wishes(trial="1"))
+        await self._records.compare_and_swap((await self._records.read()).wishes, EntryRequests(trial="1"))
         await self.work()
         ledger = (await self._records.read()).dns.value
         return [each.problem or each.name for each in ledger.trials if each.has_ended]
@@ -95,7 +95,7 @@ async def test_a_customer_s_subdomain_gets_addresses_a_certificate_and_a_failove
         toml = with_entry(domains=domains, acme_directory=pebble.directory, dns=knot.settings)
         async with bed_of(tmp_path, 2, None, **options) as bed:
             site, both = bed.entries.site, tuple(each.address for each in bed.entries)
-            cluster = Cluster(parse(toml), bed, knot, pebble)
+            cluster = Cluster(parse_config(toml), bed, knot, pebble)
             probing = asyncio.ensure_future(cluster.probe())
             try:
                 await until(cluster.work, equals=both)

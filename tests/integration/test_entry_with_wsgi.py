@@ -15,7 +15,7 @@ import pytest
 
 from chaos.entries import DOMAIN, Entry
 from flightmode import process
-from flightmode.model.entry import Drain, Wishes
+from flightmode.model.entry import EntryRequests, MachineDrain
 from flightmode.model.nginx import PROGRAM
 from tests.integration.entry_bed import Bed, bed_of
 from tests.wait import until
@@ -64,7 +64,7 @@ SERVERS = {
     "uwsgi": f"uwsgi --plugin python3 --pythonpath {pytest.__path__[0]}/.. --module site_wsgi "
     "--master --processes 4 --http-socket",
 }
-DRAINED = Wishes((Drain("web1", app_only=True),))
+DRAINED = EntryRequests((MachineDrain("web1", app_only=True),))
 
 
 @contextmanager
@@ -94,7 +94,7 @@ async def start_site(room: Path, server: str) -> AsyncIterator[Bed]:
             await until(lambda: all(is_listening(each, 18000) for each in bed.entries))
             for entry in bed.entries:
                 await until(
-                    lambda name=entry.name: bed.ask(name, "/health"),
+                    lambda name=entry.name: bed.request_json(name, "/health"),
                     holds=lambda answer: answer.status == 200,
                 )
             await bed.until_up("web1", "web1", "web2")
@@ -104,7 +104,7 @@ async def start_site(room: Path, server: str) -> AsyncIterator[Bed]:
 async def upload(url: str, method: str, body: Path, version: str) -> str:
     """curl sends its standard input without a length, also over HTTP/2."""
     command = f"cat {body} | curl -ksS --noproxy '*' {version} -X {method} -T - {url}"
-    ended = await process.run(["sh", "-c", command], os.environ)
+    ended = await process.run_program(["sh", "-c", command], os.environ)
     return ended.output
 
 
@@ -116,8 +116,8 @@ async def test_a_body_without_a_length_arrives_as_behind_nginx(tmp_path: Path, s
         (room / "conf").write_text(JUDGE.format(room=room, host=entry.address))
         with run_server([PROGRAM, "-c", str(room / "conf")], room):
             await until(lambda: is_listening(entry, 18001))
-            for wishes in (Wishes(), DRAINED):
-                await bed.order("web1", wishes)
+            for wishes in (EntryRequests(), DRAINED):
+                await bed.order_machines("web1", wishes)
                 for method, size in (("POST", 0), ("POST", 9), ("PATCH", 70_000), ("PUT", 2**25)):
                     body.write_bytes(content := os.urandom(size))
                     judged = await upload(f"{entry.address}:18001/a", method, body, "--http1.1")
@@ -137,7 +137,7 @@ async def test_no_large_upload_hangs(tmp_path: Path) -> None:
 
 async def test_a_cut_body_reaches_no_application_and_a_response_streams(tmp_path: Path) -> None:
     async with start_site(tmp_path, "gunicorn") as bed:
-        url, step = bed.url("web1", "/cut"), bed.controllers["web1"].step
+        url, step = bed.url("web1", "/cut"), bed.controllers["web1"].reconcile_once
         for version in ("--http1.1", "--http2"):
             words = ["curl", "-ksS", "--noproxy", "*", version, "-T", "-", url]
             curl = await asyncio.create_subprocess_exec(*words, stdin=subprocess.PIPE)
@@ -159,11 +159,11 @@ async def test_a_cut_body_reaches_no_application_and_a_response_streams(tmp_path
 
 async def test_a_request_that_kills_its_worker_kills_two_at_most(tmp_path: Path) -> None:
     async with start_site(tmp_path, "gunicorn") as bed:
-        for wishes in (Wishes(), DRAINED):
-            await bed.order("web1", wishes)
+        for wishes in (EntryRequests(), DRAINED):
+            await bed.order_machines("web1", wishes)
             for method, dead in (("GET", 2), ("POST", 1)):
                 (tmp_path / "log").write_text("")
-                orders = (bed.ask("web1", "/order", "POST", data=b"1") for _ in range(8))
-                fatal, *others = await asyncio.gather(bed.ask("web1", "/fatal", method), *orders)
+                orders = (bed.request_json("web1", "/order", "POST", data=b"1") for _ in range(8))
+                fatal, *others = await asyncio.gather(bed.request_json("web1", "/fatal", method), *orders)
                 assert (fatal.status, {each.status for each in others}) == (502, {200})
                 assert (tmp_path / "log").read_text().split() == ["dead"] * dead

@@ -12,7 +12,7 @@ from aiohttp import web
 
 from flightmode.errors import StoreUnknown
 from flightmode.store.etcd import EtcdStore
-from flightmode.store.port import Change, Compare, Put
+from flightmode.store.port import Compare, Put, StoreChange
 from tests.wait import WAIT_S, until
 
 # Each call has less than half a second.
@@ -119,9 +119,7 @@ NONSENSE: dict[str, Answer] = {
     "loss of what holds": says(
         {
             "header": HEADER,
-            "responses": [
-                {"response_range": {"kvs": [{"key": "aw==", "mod_revision": "5"}], "count": "1"}}
-            ],
+            "responses": [{"response_range": {"kvs": [{"key": "aw==", "mod_revision": "5"}], "count": "1"}}],
         }
     ),
     "not UTF-8": says(b"\xff\xfe{}"),
@@ -153,9 +151,7 @@ async def test_whatever_is_not_an_answer_makes_a_read_ask_the_next_one(
     store: EtcdStore, liars: list[Liar], what: str
 ) -> None:
     liars[0].will(NONSENSE[what])
-    liars[1].will(
-        says({"header": HEADER, "count": "1", "kvs": [{"key": "aw==", "mod_revision": 5}]})
-    )
+    liars[1].will(says({"header": HEADER, "count": "1", "kvs": [{"key": "aw==", "mod_revision": 5}]}))
     assert list((await store.read("k")).entries) == ["k"]
     assert (liars[0].asked, liars[1].asked) == (1, 1)
 
@@ -184,9 +180,7 @@ async def test_an_answer_from_elsewhere_or_from_the_past_is_not_believed(
         await store.commit(COMPARES, OPS)
 
 
-async def test_of_two_reads_at_once_the_older_answer_may_arrive_last(
-    store: EtcdStore, liars: list[Liar]
-) -> None:
+async def test_of_two_reads_at_once_the_older_answer_may_arrive_last(store: EtcdStore, liars: list[Liar]) -> None:
     newer = asyncio.Event()
 
     async def older(request: web.Request) -> web.StreamResponse:
@@ -208,9 +202,7 @@ async def test_of_two_reads_at_once_the_older_answer_may_arrive_last(
 async def test_closing_the_client_ends_the_calls_that_are_under_way(liars: list[Liar]) -> None:
     for liar in liars:
         liar.will(hangs)
-    store = EtcdStore(
-        tuple(liar.url for liar in liars), None, clock=time.monotonic, deadline_s=30.0
-    )
+    store = EtcdStore(tuple(liar.url for liar in liars), None, clock=time.monotonic, deadline_s=30.0)
     calls = [asyncio.create_task(call) for call in (store.read("k"), store.commit(COMPARES, OPS))]
     await until(lambda: liars[0].asked >= 2, "both calls have arrived")
     await store.close()
@@ -240,11 +232,11 @@ def event(revision: int, header: dict[str, str] = HEADER) -> dict[str, Any]:
     return {"result": {"header": header, "events": [{"kv": row}]}}
 
 
-def change(revision: int) -> tuple[Change, ...]:
-    return (Change("k", b"v", revision),)
+def change(revision: int) -> tuple[StoreChange, ...]:
+    return (StoreChange("k", b"v", revision),)
 
 
-async def starts(liar: Liar, stream: AsyncIterator[tuple[Change, ...]]) -> list[str]:
+async def starts(liar: Liar, stream: AsyncIterator[tuple[StoreChange, ...]]) -> list[str]:
     """Read the watch up to revision 9.  Return the start revision of each of its requests."""
     seen: list[str] = []
     wanted = liar.answers
@@ -281,9 +273,7 @@ PROGRESS = {"result": {"header": {**HEADER, "revision": "99"}, "watch_id": "-1"}
     ],
     ids=["silence", "break", "no leader", "canceled", "half a line", "nonsense", "elsewhere"],
 )
-async def test_a_watch_resumes_after_its_last_event_however_the_stream_ended(
-    liars: list[Liar], ending: Answer
-) -> None:
+async def test_a_watch_resumes_after_its_last_event_however_the_stream_ended(liars: list[Liar], ending: Answer) -> None:
     liar = liars[0]
     store = EtcdStore((liar.url,), None, clock=time.monotonic, silence_s=0.3)
     try:
@@ -295,9 +285,7 @@ async def test_a_watch_resumes_after_its_last_event_however_the_stream_ended(
         await store.close()
 
 
-async def test_a_watch_reads_lines_that_come_in_pieces_and_several_at_once(
-    liars: list[Liar], store: EtcdStore
-) -> None:
+async def test_a_watch_reads_lines_that_come_in_pieces_and_several_at_once(liars: list[Liar], store: EtcdStore) -> None:
     text = b"".join(json.dumps(event(i)).encode() + b"\n" for i in range(5, 10))
 
     async def slowly(request: web.Request) -> web.StreamResponse:

@@ -13,11 +13,11 @@ import pytest
 import pytest_asyncio
 
 from flightmode.errors import StoreRefused, StoreUnknown
-from flightmode.model.etcd_placement import Placement
+from flightmode.model.etcd_placement import EtcdLeaderLocation
 from flightmode.store.etcd import EtcdStore
+from flightmode.store.etcd_leader_placement import EtcdPlacement
 from flightmode.store.etcd_members import EtcdHealth
-from flightmode.store.etcd_placement import EtcdPlacement
-from flightmode.store.port import Change, Compare, Put, Store, Txn
+from flightmode.store.port import Compare, Put, Store, StoreChange, Txn
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
 from tests.wait import until
 
@@ -107,7 +107,7 @@ async def seconds(call: Awaitable[object]) -> tuple[float, BaseException | None]
 class Watched:
     """The events that a background watch has delivered so far."""
 
-    changes: list[Change] = field(default_factory=list)
+    changes: list[StoreChange] = field(default_factory=list)
     told_to_read_again: int = 0
 
     def revisions(self) -> list[int]:
@@ -249,9 +249,7 @@ async def test_a_write_whose_connection_is_never_made_is_done_elsewhere_and_once
     assert snapshot.entries[prefix + "k"].mod_revision == snapshot.revision
 
 
-async def test_a_watch_leaves_a_member_that_froze(
-    etcd: EtcdCluster, new_store: NewStore, prefix: str
-) -> None:
+async def test_a_watch_leaves_a_member_that_froze(etcd: EtcdCluster, new_store: NewStore, prefix: str) -> None:
     writer = new_store(etcd.endpoint(1))
     written = [await put(writer, prefix + "k", b"0")]
     async with watching(new_store(), prefix, written[0]) as watched:
@@ -265,9 +263,7 @@ async def test_a_watch_leaves_a_member_that_froze(
     assert watched.revisions() == written
 
 
-async def test_a_quiet_watch_stays_where_it_is(
-    etcd: EtcdCluster, new_store: NewStore, prefix: str
-) -> None:
+async def test_a_quiet_watch_stays_where_it_is(etcd: EtcdCluster, new_store: NewStore, prefix: str) -> None:
     link = await etcd.link(0)
     store = new_store(link.url)
     revision = await put(store, prefix + "k", b"0")
@@ -279,9 +275,7 @@ async def test_a_quiet_watch_stays_where_it_is(
         await watched.until(later)
 
 
-async def test_the_preferred_member_is_used_again_when_it_has_proved_itself(
-    etcd: EtcdCluster, prefix: str
-) -> None:
+async def test_the_preferred_member_is_used_again_when_it_has_proved_itself(etcd: EtcdCluster, prefix: str) -> None:
     now_s = 0.0
     link = await etcd.link(0)
     endpoints = (link.url, *etcd.endpoints()[1:])
@@ -378,15 +372,9 @@ async def test_a_watch_that_was_cut_off_during_a_compaction_says_read_again(
 # ------------------------------------------------------------ leader and quorum
 
 
-async def test_moving_the_leader_hurts_no_one(
-    etcd: EtcdCluster, new_store: NewStore, prefix: str
-) -> None:
+async def test_moving_the_leader_hurts_no_one(etcd: EtcdCluster, new_store: NewStore, prefix: str) -> None:
     store = new_store()
-    health = {
-        url: one
-        for url, one in (await store.members.health()).items()
-        if isinstance(one, EtcdHealth)
-    }
+    health = {url: one for url, one in (await store.members.health()).items() if isinstance(one, EtcdHealth)}
     assert set(health) == set(etcd.endpoints())
     assert len({one.leader_id for one in health.values()}) == 1
     written = [await put(store, prefix + "k", b"0")]
@@ -413,10 +401,10 @@ async def test_a_placement_speaks_of_nodes_and_moves_the_leader_between_them(
     names = dict(zip(etcd.endpoints(), ("ams", "fra", "wit"), strict=True))
     placement = EtcdPlacement(store.members, names)
     for name in names.values():
-        await placement.move(name)
+        await placement.move_leader(name)
 
         async def leads(name: str = name) -> bool:
-            return await placement.look() == Placement(name, ("ams", "fra", "wit"))
+            return await placement.find_leader() == EtcdLeaderLocation(name, ("ams", "fra", "wit"))
 
         await until(leads, f"{name} leads")
 

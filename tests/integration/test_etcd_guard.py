@@ -16,18 +16,18 @@ import pytest
 import pytest_asyncio
 from ports import free_port
 
-from flightmode.api.app import Access, make_app
+from flightmode.api.app import AccessControl, make_app
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
-from flightmode.config import Config, parse
-from flightmode.config.etcd import etcd_argv, initial_cluster
-from flightmode.config.reference import sample
-from flightmode.daemon.proxy_api_check import silent
+from flightmode.config import Config, parse_config
+from flightmode.config.etcd_command import etcd_argv, etcd_initial_cluster
+from flightmode.config.reference_docs import render_sample_config
+from flightmode.daemon.proxy_api_check import list_unreachable_nodes
 from flightmode.errors import StoreRefused, StoreUnknown
-from flightmode.model.deputy import name_of_deputy
-from flightmode.pki import Authority, applications, client_context, server_context
-from flightmode.pki.files import write_public
-from flightmode.pki.validity import APPS
+from flightmode.model.deputy_certificate import deputy_common_name
+from flightmode.pki import CertificateAuthority, app_certificates, client_context, server_context
+from flightmode.pki.certificate_checks import APPS
+from flightmode.pki.private_files import write_public
 from flightmode.store import keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
@@ -95,20 +95,20 @@ class Place:
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def place(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Place]:
     base = tmp_path_factory.mktemp("guard")
-    authority = Authority.create("main")
+    authority = CertificateAuthority.create("main")
     authority.save(base / "ca")
     authority.issue_node("ams", [HOST]).save(base / "ams", "node")
     authority.issue_client("operator").save(base / "operator", "client")
     # Issue the certificate as an older version did, and keep a copy of it.
     authority.issue_client("web").save(base / "apps" / "web" / "tls", "client")
     shutil.copytree(base / "apps" / "web" / "tls", base / "old")
-    applications.admit_less(base, "web")
+    app_certificates.reissue_without_etcd(base, "web")
     shutil.copytree(base / "apps" / "web" / "tls", base / "web")
-    write_public(base / "ams" / APPS, applications.authority_of_apps(base).pem)
-    apps = applications.authority_of_apps(base)
-    applications.save(apps, authority, name_of_deputy("anna"), base / "deputy")
+    write_public(base / "ams" / APPS, app_certificates.load_or_create_apps_ca(base).pem)
+    apps = app_certificates.load_or_create_apps_ca(base)
+    app_certificates.issue_and_save_certificate(apps, authority, deputy_common_name("anna"), base / "deputy")
     refused = base / "retired.crl"
-    refused.write_bytes(applications.retired(base) or b"")
+    refused.write_bytes(app_certificates.read_revocation_list(base) or b"")
     listening = bind(HOST, 0)
     ports = {"etcd_client_port": free_port(), "etcd_peer_port": free_port()}
     nodes = {
@@ -116,18 +116,18 @@ async def place(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Place
         "fra": {"host": "127.0.0.2"},
         "wit": {"kind": "witness", "host": "127.0.0.3"},
     }
-    config = parse(sample({"cluster": {"name": "main"}, "nodes": nodes}))
+    config = parse_config(render_sample_config({"cluster": {"name": "main"}, "nodes": nodes}))
     argv = etcd_argv(config, "ams", base / "data", base / "ams")
     argv += [f"--client-crl-file={refused}"]
-    alone = initial_cluster(config).partition(",")[0]
+    alone = etcd_initial_cluster(config).partition(",")[0]
     with (base / "etcd.log").open("wb") as log:
         etcd = await asyncio.create_subprocess_exec(
             str(ETCD), *argv[1:], f"--initial-cluster={alone}", stdout=log, stderr=log
         )
     here = Place(config, base, f"https://{HOST}:{listening.getsockname()[1]}")
     store = here.store("ams")
-    access = Access(None, NAMES, apps=frozenset(["web"]))
-    app = make_app(Face(), store, "main", access, store.relay("main"))
+    access = AccessControl(None, NAMES, apps=frozenset(["web"]))
+    app = make_app(Face(), store, "main", access, store.make_proxy_relay("main"))
     tls = server_context(base / "ams", client_required=False)
     serving = asyncio.create_task(ApiServer(app, listening, tls).run())
     try:
@@ -161,9 +161,7 @@ async def post(url: str, body: object, tls: ssl.SSLContext) -> tuple[int, str]:
 @pytest.mark.asyncio(loop_scope="module")
 @pytest.mark.parametrize("path", [*WRITES, *READS])
 @pytest.mark.parametrize("who", ["web", "old", "deputy"])
-async def test_an_application_s_certificate_opens_nothing_in_etcd(
-    place: Place, path: str, who: str
-) -> None:
+async def test_an_application_s_certificate_opens_nothing_in_etcd(place: Place, path: str, who: str) -> None:
     body = {**WRITES, **READS}[path]
     with pytest.raises((aiohttp.ClientError, ConnectionError)):
         await post(place.client_url + path, body, place.context(who))
@@ -183,7 +181,7 @@ async def test_the_store_says_that_the_certificate_is_refused(place: Place) -> N
     store = place.store("web")
     try:
         with pytest.raises(StoreRefused):
-            await store.read(keys.prefix("main"))
+            await store.read(keys.cluster_prefix("main"))
     finally:
         await store.close()
 
@@ -205,10 +203,10 @@ async def test_a_proxy_reads_who_leads_and_hears_of_a_change_by_way_of_a_node(
     try:
         wish = keys.request("main", "switchover")
         before = await own.commit((), (Put(state, b"one"), Put(wish, b"a wish")))
-        found = await proxy.read(keys.prefix("main"))
+        found = await proxy.read(keys.cluster_prefix("main"))
         assert {key: each.value for key, each in found.entries.items()} == {state: b"one"}
         assert found.revision == before.revision
-        changes = proxy.watch(keys.prefix("main"), found.revision + 1)
+        changes = proxy.watch(keys.cluster_prefix("main"), found.revision + 1)
         heard = asyncio.ensure_future(anext(changes))
         await own.commit((), (Put(member, b"fra speaks"),))
         ((change,),) = [await asyncio.wait_for(heard, WAIT_S)]
@@ -235,7 +233,7 @@ async def test_without_a_certificate_nobody_reads_the_records(place: Place) -> N
 async def test_an_application_s_machine_knows_which_nodes_tell_it_who_leads(
     place: Place,
 ) -> None:
-    lacking = await silent(place.config, place.tls / "old")
+    lacking = await list_unreachable_nodes(place.config, place.tls / "old")
     assert [words.split()[0] for words in lacking] == ["fra", "wit"]
 
 
@@ -245,7 +243,10 @@ async def test_a_proxy_asks_etcd_where_no_node_tells(place: Place) -> None:
     listening = bind(HOST, 0)
     url = f"https://{HOST}:{listening.getsockname()[1]}"
     older = make_app(
-        Face(), MemoryStore(MemoryCluster()), "main", Access(None, NAMES, apps=frozenset(["web"]))
+        Face(),
+        MemoryStore(MemoryCluster()),
+        "main",
+        AccessControl(None, NAMES, apps=frozenset(["web"])),
     )
     tls = server_context(place.tls / "ams", client_required=False)
     serving = asyncio.create_task(ApiServer(older, listening, tls).run())
@@ -253,9 +254,9 @@ async def test_a_proxy_asks_etcd_where_no_node_tells(place: Place) -> None:
     own, member = place.store("ams"), keys.member("main", "wit")
     try:
         written = await own.commit((), (Put(member, b"wit speaks"),))
-        found = await proxy.read(keys.prefix("main"))
+        found = await proxy.read(keys.cluster_prefix("main"))
         assert found.entries[member].value == b"wit speaks"
-        changes = proxy.watch(keys.prefix("main"), written.revision)
+        changes = proxy.watch(keys.cluster_prefix("main"), written.revision)
         (change,) = await asyncio.wait_for(anext(changes), WAIT_S)
         assert (change.key, change.value) == (member, b"wit speaks")
         await changes.aclose()  # type: ignore[attr-defined]

@@ -5,9 +5,9 @@ import time
 
 import pytest
 
-from flightmode.config import Config, parse
+from flightmode.config import Config, parse_config
 from flightmode.errors import RequestUnfinished
-from flightmode.provision.rollout.etcd_members import announce, get_votes, listed
+from flightmode.provision.rollout.etcd_members import add_member, list_members, promote_learners
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
@@ -29,7 +29,7 @@ def config_of(etcd: EtcdCluster) -> Config:
         # These ports are unused, but the settings must differ between nodes on one host.
         others = ("etcd_client_port", "api_port", "heartbeat_port", "postgres_port")
         lines += [f"{each} = {100 * i + n}" for n, each in enumerate(others, start=1)]
-    return parse("\n".join(lines), name="it")
+    return parse_config("\n".join(lines), name="it")
 
 
 async def test_one_member_that_is_left_becomes_three_and_takes_writes_all_the_while() -> None:
@@ -49,16 +49,16 @@ async def test_one_member_that_is_left_becomes_three_and_takes_writes_all_the_wh
         await cluster.begin(0)
         writing = asyncio.create_task(writes())
         for i in (1, 2):
-            await announce(store.members, config, NODES[i])
+            await add_member(store.members, config, NODES[i])
             before = written
             with pytest.raises(RequestUnfinished, match="no contact from"):
-                await get_votes(store.members, config, [NODES[i]], within_s=1.0)
+                await promote_learners(store.members, config, [NODES[i]], within_s=1.0)
             assert written > before, "a member that never starts is in nobody's way"
             cluster.join(i, [*range(i)])
-            await get_votes(store.members, config, [NODES[i]], within_s=30.0)
+            await promote_learners(store.members, config, [NODES[i]], within_s=30.0)
         ended.set()
         await writing
-        known = await listed(store.members)
+        known = await list_members(store.members)
         assert {each.name for each in known} == {*NODES}
         assert not any(each.learner for each in known)
         cluster.kill(0)

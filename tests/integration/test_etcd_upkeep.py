@@ -7,13 +7,13 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
-from flightmode.agent.etcd_upkeep import Keeper
+from flightmode.agent.etcd_upkeep import EtcdSpaceKeeper
 from flightmode.errors import StoreUnknown
-from flightmode.model.etcd_space import StoreRoom
+from flightmode.model.etcd_space import EtcdSpace
 from flightmode.store.etcd import EtcdStore
+from flightmode.store.etcd_leader_placement import EtcdPlacement
+from flightmode.store.etcd_maintenance import EtcdUpkeep
 from flightmode.store.etcd_members import EtcdHealth
-from flightmode.store.etcd_placement import EtcdPlacement
-from flightmode.store.etcd_upkeep import EtcdUpkeep
 from flightmode.store.port import Put
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
 from tests.unit.decide.views import leader, store
@@ -60,16 +60,16 @@ class Watched(EtcdUpkeep):
         self._etcd = etcd
         self.closed: list[tuple[str, str | None]] = []
 
-    async def forget(self) -> None:
+    async def compact(self) -> None:
         """Wait for all members.  etcd waits only for one, and this test never pauses."""
-        await super().forget()
+        await super().compact()
         await until(
             lambda: all(COMPACTED in self._etcd.log(i) for i in range(len(NODES))),
             "every member has compacted",
         )
 
     async def defragment(self, node: str) -> None:
-        before = await self.look()
+        before = await self.measure_sizes()
         assert len(before.members) == len(NODES), "another member is busy"
         self.closed.append((node, before.leader))
         await super().defragment(node)
@@ -87,7 +87,7 @@ async def all_are_full(here: EtcdStore) -> bool:
     return all(isinstance(one, EtcdHealth) and one.full for one in health.values())
 
 
-def all_know_the_leader(room: StoreRoom) -> bool:
+def all_know_the_leader(room: EtcdSpace) -> bool:
     """After a move of the leadership, the third member may know no leader for a moment."""
     return room.leader is not None and len(room.members) == len(NODES)
 
@@ -105,18 +105,18 @@ async def test_what_is_forgotten_may_be_forgotten_again(here: EtcdStore) -> None
 async def test_an_etcd_over_its_quota_is_opened_again(etcd: EtcdCluster, here: EtcdStore) -> None:
     nodes = dict(zip(etcd.endpoints(), NODES, strict=True))
     upkeep = Watched(etcd, here, nodes)
-    keeper = Keeper(upkeep, EtcdPlacement(here.members, nodes))
+    keeper = EtcdSpaceKeeper(upkeep, EtcdPlacement(here.members, nodes))
     with pytest.raises(StoreUnknown, match="space exceeded"):
         await fill(here)
     assert (await here.read("/big")).entries, "it still answers reads"
     await until(lambda: all_are_full(here), "every member has the alarm")
     refused = leader(store=store(reachable=False))
     # The members' files grow by different steps, and one that still has room is left alone.
-    tight = {each.node for each in (await upkeep.look()).members if each.size >= QUOTA * 3 / 4}
+    tight = {each.node for each in (await upkeep.measure_sizes()).members if each.size >= QUOTA * 3 / 4}
     assert tight
     async with asyncio.timeout(60):
         while True:
-            await until(upkeep.look, "all members know the leader", holds=all_know_the_leader)
+            await until(upkeep.measure_sizes, "all members know the leader", holds=all_know_the_leader)
             await keeper.step(refused)
             if not keeper.seen.full:
                 break

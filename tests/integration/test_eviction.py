@@ -6,12 +6,12 @@ from collections.abc import Iterator
 import pytest
 import redis
 
-from flightmode.daemon.cache import keep_room
+from flightmode.daemon.cache import evict_when_full
 from flightmode.model.cache import APP, NODE, QUEUE, QUEUE_DATABASE
-from flightmode.parts.cache.client import server_seen
+from flightmode.parts.cache.client import parse_server_info
 from flightmode.parts.cache.eviction import evict_keys
 from flightmode.parts.cache.flush_guard import guard_queues
-from flightmode.parts.cache.provision.bundle import password
+from flightmode.parts.cache.provision.credentials import account_password
 from tests.integration.cache_server import CacheServer, run_cache_server
 from tests.integration.server_dirs import room
 from tests.wait import until
@@ -35,7 +35,7 @@ def fill_cache(client: redis.Redis, name: str, ttl_s: int | None) -> None:
 
 
 async def is_full(server: CacheServer) -> bool:
-    seen = await until(lambda: server.local.client().server("127.0.0.1"), "Redis answers")
+    seen = await until(lambda: server.local.build_client().observe_server("127.0.0.1"), "Redis answers")
     return bool(seen.is_full)
 
 
@@ -43,11 +43,9 @@ async def evict_all_that_may_go(server: CacheServer, client: redis.Redis, left: 
     """Lower the limit so far that the server stays full, and wait until only `left` is left."""
     with server.connect(account=NODE) as admin:
         admin.config_set("maxmemory", "1")
-    evicting = asyncio.create_task(keep_room(server.local))
+    evicting = asyncio.create_task(evict_when_full(server.local))
     try:
-        await until(
-            lambda: set(client.keys()), "only what is spared is left", holds=left.issuperset
-        )
+        await until(lambda: set(client.keys()), "only what is spared is left", holds=left.issuperset)
         # The server runs this after the round that dropped the last page.
         assert set(client.keys()) == left
     finally:
@@ -93,14 +91,14 @@ def may_clear(server: CacheServer) -> bool:
 @pytest.mark.parametrize("task", ["SADD shop_kombu.binding.mail x", "XADD taskiq * task x"])
 async def test_clearing_a_cache_never_erases_a_queue(server: CacheServer, task: str) -> None:
     with server.connect() as cache, server.connect(QUEUE_DATABASE) as queue:
-        queue.auth(password(server.home, APP), QUEUE)
+        queue.auth(account_password(server.home, APP), QUEUE)
         queue.lpush("celery", "task")
         with pytest.raises(redis.exceptions.NoPermissionError):
             queue.flushdb()
 
         cache.mset({f"page{number}": 1 for number in range(600)})
         cache.execute_command(*task.split())
-        guarding = asyncio.create_task(keep_room(server.local))
+        guarding = asyncio.create_task(evict_when_full(server.local))
         await until(lambda: not may_clear(server), "FLUSHDB is refused")
         guarding.cancel()
         await asyncio.wait([guarding])
@@ -108,7 +106,7 @@ async def test_clearing_a_cache_never_erases_a_queue(server: CacheServer, task: 
             cache.flushdb()
 
         cache.delete(task.split()[1])
-        async with server.local.client(NODE).connect_to_server("127.0.0.1") as connection:
+        async with server.local.build_client(NODE).connect_to_server("127.0.0.1") as connection:
             guarding = asyncio.create_task(guard_queues(connection, hold_s=0))
             await until(lambda: may_clear(server), "FLUSHDB is allowed again")
             guarding.cancel()
@@ -129,12 +127,12 @@ async def test_eviction_makes_room_and_stops_there(server: CacheServer) -> None:
     with server.connect() as cache:
         fill_cache(cache, "page", None)
         before = cache.dbsize()
-        async with server.local.client(NODE).connect_to_server("127.0.0.1") as connection:
+        async with server.local.build_client(NODE).connect_to_server("127.0.0.1") as connection:
             await evict_keys(connection, "noeviction")
             assert cache.dbsize() == before
             while await evict_keys(connection, "allkeys-lru") == 0:
                 pass
-            assert not server_seen("127.0.0.1", await connection.call("INFO")).is_full
+            assert not parse_server_info("127.0.0.1", await connection.send_command("INFO")).is_full
         assert 0.6 * before < cache.dbsize() < 0.8 * before
 
 
@@ -145,7 +143,7 @@ async def test_values_that_are_in_use_stay(server: CacheServer) -> None:
         await until(lambda: cache.object("idletime", "page200"), holds=lambda idle_s: idle_s > 2)
         used = [f"page{number}" for number in range(50)]
         cache.touch(*used)
-        async with server.local.client(NODE).connect_to_server("127.0.0.1") as connection:
+        async with server.local.build_client(NODE).connect_to_server("127.0.0.1") as connection:
             while await evict_keys(connection, "allkeys-lru") == 0:
                 pass
         assert cache.exists(*used) == len(used)
@@ -155,7 +153,7 @@ async def test_a_page_is_found_among_many_keys_of_a_queue(server: CacheServer) -
     with server.connect() as cache, server.connect(account=NODE) as admin:
         cache.mset({f"celery-task-meta-{number}": 1 for number in range(2000)})
         found = 0
-        async with server.local.client(NODE).connect_to_server("127.0.0.1") as connection:
+        async with server.local.build_client(NODE).connect_to_server("127.0.0.1") as connection:
             for _ in range(30):
                 admin.config_set("maxmemory", "0")
                 cache.set("page", PAGE)

@@ -17,17 +17,9 @@ from ports import free_port
 
 from flightmode.errors import FenceRefused, FenceUnreachable
 from flightmode.fence.client import FenceClient
-from flightmode.fence.port import Exited, Fenced, FenceEvent, StartRequest, TreeEmpty
-from flightmode.model.server import Role
-from tests.integration.fence_process import (
-    ROOT,
-    FenceProcess,
-    Program,
-    binary,
-    boottime_s,
-    postgres_user,
-    proc,
-)
+from flightmode.fence.port import FenceEvent, FenceStartRequest, PostmasterExited, PrimaryFenced, ProcessTreeEmpty
+from flightmode.model.postgres_state import PostgresRole
+from tests.integration.fence_process import ROOT, FenceProcess, Program, binary, boottime_s, postgres_user, proc
 from tests.wait import NEVER_S, WAIT_S, also_timed, until
 
 BIN = Path("/usr/lib/postgresql/15/bin")
@@ -79,20 +71,23 @@ class Node:
         options = [f"--{name}={value}" for name, value in settings.items()]
         return self.fence.program(str(BIN / "postgres"), "-D", str(self.data), *options)
 
-    async def start(
-        self, role: Role = Role.PRIMARY, term: int = 1, deadline_s: float | None = None
+    async def start_command(
+        self,
+        role: PostgresRole = PostgresRole.PRIMARY,
+        term: int = 1,
+        deadline_s: float | None = None,
     ) -> psutil.Process:
         """Start PostgreSQL, wait until it answers, and return the postmaster."""
-        if role is Role.PRIMARY and deadline_s is None:
-            await self.client.lift(term)
-        pid = await self.client.start(StartRequest(self.postgres(), role, term, deadline_s))
+        if role is PostgresRole.PRIMARY and deadline_s is None:
+            await self.client.lift_deadline(term)
+        pid = await self.client.start_postgres(FenceStartRequest(self.postgres(), role, term, deadline_s))
         await until(self.answers, "Postgres answers")
         return psutil.Process(pid)
 
     async def ends_in(self, seconds: float, term: int = 1) -> float:
         """Set the deadline, and return it.  Call it after the start, which may take long."""
         deadline_s = boottime_s() + seconds
-        await self.client.extend(term, deadline_s)
+        await self.client.extend_deadline(term, deadline_s)
         return deadline_s
 
     async def connect(self) -> psycopg.AsyncConnection[tuple[object, ...]]:
@@ -196,17 +191,17 @@ class Listener:
 
 
 async def test_postgres_starts_as_its_own_user_and_stops_fast(node: Node) -> None:
-    postmaster = await node.start()
+    postmaster = await node.start_command()
     assert postmaster.uids().real == postgres_user().pw_uid
     assert postmaster.ppid() == node.fence.pid
     assert os.getsid(postmaster.pid) == postmaster.pid
     report = await node.client.report()
     assert report.pid == postmaster.pid
     assert report.view.running
-    assert report.view.role is Role.PRIMARY
+    assert report.view.role is PostgresRole.PRIMARY
     assert report.view.lifted
 
-    await node.client.stop("fast")
+    await node.client.stop_postgres("fast")
     await until(node.empty, "nothing is left")
     report = await node.client.report()
     assert report.last_exit is not None
@@ -216,14 +211,14 @@ async def test_postgres_starts_as_its_own_user_and_stops_fast(node: Node) -> Non
 
 async def test_postgres_starts_again_after_a_stop(node: Node) -> None:
     for term in (1, 2):
-        await node.start(term=term)
-        await node.client.stop("immediate")
+        await node.start_command(term=term)
+        await node.client.stop_postgres("immediate")
         await until(node.empty, "nothing is left")
 
 
 async def test_a_log_that_is_cut_under_postgres_goes_on_at_its_beginning(node: Node) -> None:
     """So logrotate can copy and truncate the log without signalling any process."""
-    await node.start()
+    await node.start_command()
     log = node.fence.work / "postgres.log"
     assert log.stat().st_size > 0
     os.truncate(log, 0)
@@ -236,7 +231,7 @@ async def test_a_log_that_is_cut_under_postgres_goes_on_at_its_beginning(node: N
 
 
 async def test_what_protects_the_fence_is_not_given_to_postgres(node: Node) -> None:
-    postmaster = await node.start()
+    postmaster = await node.start_command()
     assert proc(postmaster.pid, "oom_score_adj").strip() == "0"
     assert os.sched_getscheduler(postmaster.pid) == os.SCHED_OTHER
     status = proc(postmaster.pid, "status")
@@ -249,34 +244,36 @@ async def test_what_protects_the_fence_is_not_given_to_postgres(node: Node) -> N
 
 
 async def test_what_cannot_be_executed_is_told(node: Node) -> None:
-    await node.client.lift(1)
+    await node.client.lift_deadline(1)
     program = node.fence.program("/nonexistent/postgres")
     with pytest.raises(FenceRefused, match="could not execute the program: No such file"):
-        await node.client.start(StartRequest(program, Role.PRIMARY, 1, None))
+        await node.client.start_postgres(FenceStartRequest(program, PostgresRole.PRIMARY, 1, None))
     await until(node.empty, "nothing is left")
-    await node.start()
+    await node.start_command()
 
 
 async def test_a_fence_whose_parent_ignores_sigchld_learns_how_its_child_ended() -> None:
     async with FenceProcess(through=("env", "--ignore-signal=CHLD")) as fence:
-        await fence.client.lift(1)
+        await fence.client.lift_deadline(1)
         program = fence.program("/bin/sleep", "60")
-        fence.kill_child(await fence.client.start(StartRequest(program, Role.PRIMARY, 1, None)))
+        fence.kill_child(await fence.client.start_postgres(FenceStartRequest(program, PostgresRole.PRIMARY, 1, None)))
         await until(lambda: "signal Some(9)" in fence.words(), "the fence reports the exit")
 
 
 async def test_a_second_start_is_refused(node: Node) -> None:
-    await node.start()
+    await node.start_command()
     with pytest.raises(FenceRefused) as refused:
-        await node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 1, None))
+        await node.client.start_postgres(FenceStartRequest(node.postgres(), PostgresRole.PRIMARY, 1, None))
     assert refused.value.reason == "already_running"
 
 
 async def test_two_starts_at_once_make_one_postmaster(node: Node) -> None:
-    await node.client.lift(1)
-    request = StartRequest(node.postgres(), Role.PRIMARY, 1, None)
+    await node.client.lift_deadline(1)
+    request = FenceStartRequest(node.postgres(), PostgresRole.PRIMARY, 1, None)
     outcomes = await asyncio.gather(
-        node.client.start(request), node.client.start(request), return_exceptions=True
+        node.client.start_postgres(request),
+        node.client.start_postgres(request),
+        return_exceptions=True,
     )
     refused = [outcome for outcome in outcomes if isinstance(outcome, FenceRefused)]
     assert [refusal.reason for refusal in refused] == ["already_running"]
@@ -289,10 +286,8 @@ async def test_the_death_of_a_client_disturbs_nobody_and_another_adopts(node: No
         "from flightmode.fence.client import FenceClient;"
         "asyncio.run(anext(aiter(FenceClient(Path(sys.argv[1])).events())))"
     )
-    postmaster = await node.start()
-    agent = await asyncio.create_subprocess_exec(
-        sys.executable, "-c", script, str(node.fence.socket), cwd=ROOT
-    )
+    postmaster = await node.start_command()
+    agent = await asyncio.create_subprocess_exec(sys.executable, "-c", script, str(node.fence.socket), cwd=ROOT)
 
     async def subscribed() -> bool:
         return (await node.client.report()).subscribers > 0
@@ -320,12 +315,12 @@ async def test_the_death_of_a_client_disturbs_nobody_and_another_adopts(node: No
 
 @also_timed(0.3)
 async def test_at_the_deadline_and_not_before_postgres_is_gone(node: Node, limit_s: float) -> None:
-    postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
+    postmaster = await node.start_command(deadline_s=boottime_s() + NEVER_S)
     async with Listener(node.client) as listener:
         deadline_s = await node.ends_in(0.5)
-        fenced_s = await listener.until(Fenced)
+        fenced_s = await listener.until(PrimaryFenced)
         gone_s = await exited_s(node)
-        await listener.until(TreeEmpty)
+        await listener.until(ProcessTreeEmpty)
     assert gone(postmaster)
     assert deadline_s <= fenced_s
     assert deadline_s <= gone_s < deadline_s + limit_s
@@ -334,18 +329,18 @@ async def test_at_the_deadline_and_not_before_postgres_is_gone(node: Node, limit
 
 @pytest.mark.timing
 async def test_an_extension_moves_the_deadline(node: Node) -> None:
-    await node.start(deadline_s=boottime_s() + NEVER_S)
+    await node.start_command(deadline_s=boottime_s() + NEVER_S)
     first_s = await node.ends_in(1.0)
-    await node.client.extend(1, first_s + 0.5)
+    await node.client.extend_deadline(1, first_s + 0.5)
     gone_s = await exited_s(node)
     assert first_s + 0.5 <= gone_s < first_s + 0.8
 
 
 @pytest.mark.timing
 async def test_a_lifted_permission_outlives_its_old_deadline(node: Node) -> None:
-    postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
+    postmaster = await node.start_command(deadline_s=boottime_s() + NEVER_S)
     deadline_s = await node.ends_in(1.0)
-    await node.client.lift(1)
+    await node.client.lift_deadline(1)
     async with await node.connect() as connection:
 
         async def later() -> bool:
@@ -359,43 +354,43 @@ async def test_a_lifted_permission_outlives_its_old_deadline(node: Node) -> None
 
 async def test_a_standby_is_not_stopped_at_a_deadline(node: Node) -> None:
     as_postgres("touch", str(node.data / "standby.signal"))
-    standby = await node.start(Role.STANDBY)
+    standby = await node.start_command(PostgresRole.STANDBY)
     async with Listener(node.client) as listener:
         await node.ends_in(NEVER_S)
         await node.ends_in(0.2)
-        await listener.until(Fenced)
+        await listener.until(PrimaryFenced)
         assert await node.answers()
         assert not gone(standby)
-    assert (await node.client.status()).role is Role.STANDBY
+    assert (await node.client.status()).role is PostgresRole.STANDBY
 
 
 @also_timed(0.3)
 async def test_a_promoted_standby_is_stopped_at_its_deadline(node: Node, limit_s: float) -> None:
     as_postgres("touch", str(node.data / "standby.signal"))
-    await node.start(Role.STANDBY)
+    await node.start_command(PostgresRole.STANDBY)
     with pytest.raises(FenceRefused) as refused:
-        await node.client.set_role(Role.PRIMARY, 2)
+        await node.client.set_role(PostgresRole.PRIMARY, 2)
     assert refused.value.reason == "no_permission"
-    await node.client.extend(2, boottime_s() + NEVER_S)
-    await node.client.set_role(Role.PRIMARY, 2)
+    await node.client.extend_deadline(2, boottime_s() + NEVER_S)
+    await node.client.set_role(PostgresRole.PRIMARY, 2)
     deadline_s = await node.ends_in(0.5, term=2)
     gone_s = await exited_s(node)
     assert deadline_s <= gone_s < deadline_s + limit_s
 
 
 async def test_a_fenced_primary_comes_back_only_by_a_new_permission(node: Node) -> None:
-    await node.start(deadline_s=boottime_s() + NEVER_S)
+    await node.start_command(deadline_s=boottime_s() + NEVER_S)
     await node.ends_in(0.1)
     await until(node.empty, "fenced")
     with pytest.raises(FenceRefused) as refused:
-        await node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 1, None))
+        await node.client.start_postgres(FenceStartRequest(node.postgres(), PostgresRole.PRIMARY, 1, None))
     assert refused.value.reason == "no_permission"
-    await node.start(deadline_s=boottime_s() + NEVER_S)
+    await node.start_command(deadline_s=boottime_s() + NEVER_S)
 
 
 @pytest.mark.timing
 async def test_a_hung_postmaster_is_killed_two_seconds_after_the_deadline(node: Node) -> None:
-    postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
+    postmaster = await node.start_command(deadline_s=boottime_s() + NEVER_S)
     async with await node.connect():
         children = postmaster.children(recursive=True)
         assert children
@@ -407,7 +402,7 @@ async def test_a_hung_postmaster_is_killed_two_seconds_after_the_deadline(node: 
 
         await until(past, "the deadline has passed")
         with pytest.raises(FenceRefused) as refused:
-            await node.client.extend(2, boottime_s() + NEVER_S)
+            await node.client.extend_deadline(2, boottime_s() + NEVER_S)
         assert refused.value.reason == "not_stopped"
         await until(node.empty, "nothing is left")
         gone_s = boottime_s()
@@ -416,31 +411,29 @@ async def test_a_hung_postmaster_is_killed_two_seconds_after_the_deadline(node: 
 
 
 @also_timed(0.5)
-async def test_void_stops_postgres_at_once_and_asking_again_gives_no_more_time(
-    node: Node, limit_s: float
-) -> None:
-    postmaster = await node.start()
+async def test_void_stops_postgres_at_once_and_asking_again_gives_no_more_time(node: Node, limit_s: float) -> None:
+    postmaster = await node.start_command()
     postmaster.suspend()
     began_s = boottime_s()
 
     async def asked_again() -> bool:
-        await node.client.void()
+        await node.client.revoke_permission()
         return await node.empty()
 
     await until(asked_again, "nothing is left")
     assert 2.0 <= boottime_s() - began_s < 2.0 + limit_s
     with pytest.raises(FenceRefused):
-        await node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 1, None))
+        await node.client.start_postgres(FenceStartRequest(node.postgres(), PostgresRole.PRIMARY, 1, None))
 
 
 async def test_an_older_term_is_refused(node: Node) -> None:
-    await node.client.lift(5)
+    await node.client.lift_deadline(5)
     for attempt in (
-        node.client.lift(4),
-        node.client.extend(4, boottime_s() + NEVER_S),
-        node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 4, None)),
-        node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 4, boottime_s() + NEVER_S)),
-        node.client.start(StartRequest(node.postgres(), Role.STANDBY, 4, None)),
+        node.client.lift_deadline(4),
+        node.client.extend_deadline(4, boottime_s() + NEVER_S),
+        node.client.start_postgres(FenceStartRequest(node.postgres(), PostgresRole.PRIMARY, 4, None)),
+        node.client.start_postgres(FenceStartRequest(node.postgres(), PostgresRole.PRIMARY, 4, boottime_s() + NEVER_S)),
+        node.client.start_postgres(FenceStartRequest(node.postgres(), PostgresRole.STANDBY, 4, None)),
     ):
         with pytest.raises(FenceRefused) as refused:
             await attempt
@@ -451,7 +444,7 @@ async def test_an_older_term_is_refused(node: Node) -> None:
 
 async def test_a_primary_does_not_start_without_permission(node: Node) -> None:
     with pytest.raises(FenceRefused) as refused:
-        await node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 1, None))
+        await node.client.start_postgres(FenceStartRequest(node.postgres(), PostgresRole.PRIMARY, 1, None))
     assert refused.value.reason == "no_permission"
     assert await node.empty()
 
@@ -461,7 +454,7 @@ async def test_a_primary_does_not_start_without_permission(node: Node) -> None:
 
 @also_timed(1.0)
 async def test_when_the_fence_is_killed_postgres_ends_with_it(node: Node, limit_s: float) -> None:
-    postmaster = await node.start()
+    postmaster = await node.start_command()
     async with await node.connect():
         everything = [postmaster, *postmaster.children(recursive=True)]
         node.fence.signal(signal.SIGKILL)
@@ -471,11 +464,11 @@ async def test_when_the_fence_is_killed_postgres_ends_with_it(node: Node, limit_
     with pytest.raises(FenceUnreachable):
         await node.client.status()
     await node.fence.start()
-    await node.start()
+    await node.start_command()
 
 
 async def test_asked_to_end_the_fence_stops_postgres_first(node: Node) -> None:
-    postmaster = await node.start()
+    postmaster = await node.start_command()
     node.fence.signal(signal.SIGTERM)
     assert await asyncio.to_thread(node.fence.wait) == 0
     assert gone(postmaster)
@@ -487,35 +480,35 @@ async def test_asked_to_end_the_fence_stops_postgres_first(node: Node) -> None:
 async def test_the_death_of_the_postmaster_is_told_at_once_and_its_orphans_block_a_start(
     node: Node, limit_s: float
 ) -> None:
-    postmaster = await node.start()
+    postmaster = await node.start_command()
     async with Listener(node.client) as listener, await node.connect() as connection:
         backend = psutil.Process(connection.info.backend_pid)
         backend.suspend()
         postmaster.kill()
         killed_s = boottime_s()
-        await listener.until(Exited)
+        await listener.until(PostmasterExited)
         status = await node.client.status()
         assert status.exited_s is not None
         assert status.exited_s - killed_s < limit_s
         assert not status.running
         assert not status.tree_empty
         with pytest.raises(FenceRefused) as refused:
-            await node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 1, None))
+            await node.client.start_postgres(FenceStartRequest(node.postgres(), PostgresRole.PRIMARY, 1, None))
         assert refused.value.reason == "remnants"
         assert not gone(backend)
-        assert not [event for _, event in listener.heard if isinstance(event, TreeEmpty)]
+        assert not [event for _, event in listener.heard if isinstance(event, ProcessTreeEmpty)]
 
-        await node.client.kill()
-        await listener.until(TreeEmpty)
+        await node.client.kill_postgres()
+        await listener.until(ProcessTreeEmpty)
         assert gone(backend)
-    exited = [event for _, event in listener.heard if isinstance(event, Exited)]
+    exited = [event for _, event in listener.heard if isinstance(event, PostmasterExited)]
     assert [(event.pid, event.signal) for event in exited] == [(postmaster.pid, signal.SIGKILL)]
-    await node.start()
+    await node.start_command()
 
 
 @pytest.mark.timing
 async def test_at_the_deadline_orphans_of_a_dead_postmaster_are_killed_too(node: Node) -> None:
-    postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
+    postmaster = await node.start_command(deadline_s=boottime_s() + NEVER_S)
     async with await node.connect() as connection:
         backend = psutil.Process(connection.info.backend_pid)
         backend.suspend()
@@ -526,9 +519,7 @@ async def test_at_the_deadline_orphans_of_a_dead_postmaster_are_killed_too(node:
 
 
 @pytest.mark.parametrize("linked", [False, True])
-async def test_a_postgres_of_nobody_in_the_same_directory_blocks_a_start(
-    node: Node, linked: bool
-) -> None:
+async def test_a_postgres_of_nobody_in_the_same_directory_blocks_a_start(node: Node, linked: bool) -> None:
     if linked:
         # Such a link is common when the data has its own disk.
         moved = node.data.rename(node.data.with_name("elsewhere"))
@@ -540,18 +531,18 @@ async def test_a_postgres_of_nobody_in_the_same_directory_blocks_a_start(
     )  # fmt: skip
     try:
         await until(node.answers, "the stranger answers")
-        await node.client.lift(1)
+        await node.client.lift_deadline(1)
         with pytest.raises(FenceRefused) as refused:
-            await node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 1, None))
+            await node.client.start_postgres(FenceStartRequest(node.postgres(), PostgresRole.PRIMARY, 1, None))
         assert refused.value.reason == "remnants"
-        await node.client.kill()
+        await node.client.kill_postgres()
         assert await asyncio.wait_for(stranger.wait(), WAIT_S) == -signal.SIGKILL
     finally:
         if stranger.returncode is None:
             stranger.kill()
             await stranger.wait()
     await until(node.empty, "nothing is left")
-    await node.start()
+    await node.start_command()
 
 
 # ---------------------------------------------------------------- peers
@@ -579,12 +570,12 @@ async def test_the_socket_is_for_its_owner_alone(node: Node) -> None:
 
 
 async def test_nobody_gets_a_process_of_another_user(node: Node) -> None:
-    await node.client.lift(1)
+    await node.client.lift_deadline(1)
     program = node.fence.program("/bin/sleep", "60")
     for uid, gid in ((0, 0), (0, program.gid), (program.uid, 0)):
         other = Program(program.argv, program.environment, uid, gid, program.directory, program.log)
         with pytest.raises(FenceRefused) as refused:
-            await node.client.start(StartRequest(other, Role.PRIMARY, 1, None))
+            await node.client.start_postgres(FenceStartRequest(other, PostgresRole.PRIMARY, 1, None))
         assert refused.value.reason == "wrong_user"
 
 

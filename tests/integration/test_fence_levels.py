@@ -22,8 +22,8 @@ import pytest
 
 from flightmode.errors import FenceRefused, FenceUnreachable
 from flightmode.fence.client import FenceClient
-from flightmode.fence.port import StartRequest
-from flightmode.model.server import Role
+from flightmode.fence.port import FenceStartRequest
+from flightmode.model.postgres_state import PostgresRole
 from tests.integration.fence_process import FenceProcess, boottime_s, proc
 from tests.wait import WAIT_S, also_timed, until, until_blocking
 
@@ -35,9 +35,9 @@ pytestmark = pytest.mark.integration
 
 async def start(fence: FenceProcess, *argv: str, deadline_s: float | None = None) -> psutil.Process:
     if deadline_s is None:
-        await fence.client.lift(1)
-    request = StartRequest(fence.program(*(argv or SLEEP)), Role.PRIMARY, 1, deadline_s)
-    return psutil.Process(await fence.client.start(request))
+        await fence.client.lift_deadline(1)
+    request = FenceStartRequest(fence.program(*(argv or SLEEP)), PostgresRole.PRIMARY, 1, deadline_s)
+    return psutil.Process(await fence.client.start_postgres(request))
 
 
 async def until_empty(fence: FenceProcess, within_s: float = WAIT_S) -> float:
@@ -88,7 +88,7 @@ async def test_postgres_lives_in_a_cgroup_of_its_own(cgroup: Path) -> None:
         await until(both, "the child is there too")
         assert (await fence.client.report()).cgroup
         assert str(fence.pid) not in (cgroup / "cgroup.procs").read_text().split()
-        await fence.client.kill()
+        await fence.client.kill_postgres()
         await until_empty(fence)
         assert not program.is_running()
         fence.signal(signal.SIGTERM)
@@ -174,9 +174,7 @@ async def connects(port: int) -> bool:
 
 
 @pytest.mark.timing
-async def test_the_port_of_what_outlives_sigkill_is_cut_until_it_is_gone(
-    table: str, freezer: Path
-) -> None:
+async def test_the_port_of_what_outlives_sigkill_is_cut_until_it_is_gone(table: str, freezer: Path) -> None:
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen(64)
@@ -189,7 +187,7 @@ async def test_the_port_of_what_outlives_sigkill_is_cut_until_it_is_gone(
             (freezer / "tasks").write_text(str(program.pid))
             (freezer / "freezer.state").write_text("FROZEN")
             deadline_s = boottime_s() + 0.3
-            await fence.client.extend(1, deadline_s)
+            await fence.client.extend_deadline(1, deadline_s)
 
             async def cut() -> bool:
                 return (await fence.client.report()).port_cut
@@ -224,7 +222,7 @@ async def test_a_port_whose_rules_are_gone_is_not_called_cut(table: str, freezer
         nft("delete", "table", "inet", table)
         (freezer / "tasks").write_text(str(program.pid))
         (freezer / "freezer.state").write_text("FROZEN")
-        await fence.client.extend(1, boottime_s() + 0.1)
+        await fence.client.extend_deadline(1, boottime_s() + 0.1)
 
         async def told() -> bool:
             return "could not block the port" in fence.words()
@@ -290,7 +288,7 @@ async def test_the_watchdog_is_petted_except_while_something_lives_that_should_n
         # If SIGSTOP were still pending, SIGQUIT would be delivered first and end the program.
         await until(program.status, "it has stopped", equals=psutil.STATUS_STOPPED)
         deadline_s = boottime_s() + 0.3
-        await fence.client.extend(1, deadline_s)
+        await fence.client.extend_deadline(1, deadline_s)
 
         async def ended() -> bool:
             return (await fence.client.status()).expired
@@ -313,9 +311,7 @@ async def test_the_watchdog_is_petted_except_while_something_lives_that_should_n
         assert dog.said().endswith(b"V")
 
 
-async def test_a_fence_that_is_killed_leaves_the_watchdog_armed(
-    dog: PretendedDog, tmp_path: Path
-) -> None:
+async def test_a_fence_that_is_killed_leaves_the_watchdog_armed(dog: PretendedDog, tmp_path: Path) -> None:
     async with FenceProcess("--watchdog", str(tmp_path / "watchdog")) as fence:
         await dog.until_petted()
         fence.signal(signal.SIGKILL)
@@ -323,9 +319,7 @@ async def test_a_fence_that_is_killed_leaves_the_watchdog_armed(
         assert b"V" not in dog.said()
 
 
-async def test_a_fence_that_can_not_start_arms_no_watchdog(
-    dog: PretendedDog, tmp_path: Path
-) -> None:
+async def test_a_fence_that_can_not_start_arms_no_watchdog(dog: PretendedDog, tmp_path: Path) -> None:
     """Otherwise the machine would reset seconds after somebody stops the service to repair it."""
     argv = ("--watchdog", str(tmp_path / "watchdog"))
     async with FenceProcess(*argv):
@@ -363,9 +357,7 @@ async def heard(receiver: socket.socket) -> dict[str, object]:
     return said
 
 
-async def test_heartbeats_say_the_term_and_whether_postgres_lives(
-    receiver: socket.socket, tmp_path: Path
-) -> None:
+async def test_heartbeats_say_the_term_and_whether_postgres_lives(receiver: socket.socket, tmp_path: Path) -> None:
     key = tmp_path / "key"
     key.touch(0o600)
     key.write_bytes(KEY)
@@ -450,9 +442,7 @@ async def test_when_the_clocks_move_apart_a_deadline_is_earlier_by_as_much(
         assert (await fence.client.report()).ended_by == "clock jump"
 
 
-async def test_when_the_clocks_move_apart_a_lifted_primary_goes_on(
-    shim: Path, tmp_path: Path
-) -> None:
+async def test_when_the_clocks_move_apart_a_lifted_primary_goes_on(shim: Path, tmp_path: Path) -> None:
     clock = tmp_path / "clock"
     environment = {"LD_PRELOAD": str(shim), "FENCE_CLOCK": str(clock)}
     async with FenceProcess(environment=environment) as fence:
@@ -467,7 +457,7 @@ async def test_when_the_clocks_move_apart_a_lifted_primary_goes_on(
         await until(seen_ten_times, "nothing changes")
         assert program.is_running()
         # The earlier jump must not shorten a new deadline.
-        await fence.client.extend(1, boottime_s() + 600)
+        await fence.client.extend_deadline(1, boottime_s() + 600)
         assert not (await fence.client.status()).expired
 
 
@@ -476,11 +466,11 @@ async def test_when_the_clocks_move_apart_a_lifted_primary_goes_on(
 
 async def test_what_a_caller_has_given_up_is_not_carried_out(tmp_path: Path) -> None:
     async with FenceProcess() as fence:
-        await fence.client.extend(3, boottime_s() + 600)
+        await fence.client.extend_deadline(3, boottime_s() + 600)
         fence.signal(signal.SIGSTOP)
         hasty = FenceClient(fence.socket, timeout_s=0.1)
         with pytest.raises(FenceUnreachable, match=r"no answer .* in 0\.1 s"):
-            await hasty.lift(4)
+            await hasty.lift_deadline(4)
         fence.signal(signal.SIGCONT)
         view = await fence.client.status()
         assert (view.term, view.lifted) == (3, False)
@@ -494,8 +484,8 @@ async def test_a_listener_that_does_not_read_is_dropped_and_holds_up_nobody() ->
 
             async def dropped() -> bool:
                 for _ in range(100):
-                    await fence.client.lift(1)
-                    await fence.client.void()
+                    await fence.client.lift_deadline(1)
+                    await fence.client.revoke_permission()
                 return (await fence.client.report()).subscribers == 0
 
             await until(dropped, "the lazy one is dropped")
@@ -511,7 +501,7 @@ async def test_many_calls_leave_no_descriptor_behind() -> None:
         await asyncio.gather(*(fence.client.status() for _ in range(20)))
         for _ in range(3):
             await start(fence)
-            await fence.client.kill()
+            await fence.client.kill_postgres()
             await until_empty(fence)
 
         async def same() -> bool:

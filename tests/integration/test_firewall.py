@@ -12,15 +12,15 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
-from flightmode.config import Config, parse
-from flightmode.config.reference import sample
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.lab.commands import run
-from flightmode.demo.lab.namespaces import NamespaceLab
-from flightmode.provision.firewall import firewall
+from flightmode.config import Config, parse_config
+from flightmode.config.reference_docs import render_sample_config
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.lab.namespace_lab import NamespaceLab
+from flightmode.demo.lab.run_commands import run
+from flightmode.provision.nftables import render_node_firewall
 from tests.wait import until
 
-MISSING = NamespaceLab.missing()
+MISSING = NamespaceLab.unavailable_reason()
 NODE, *PEERS = NODES
 STRANGER = "stranger"
 ETCD, RAFT, HEARTBEATS, POSTGRES, API = 2379, 2380, 8009, 5432, 8008
@@ -64,7 +64,7 @@ asyncio.run(main())
 async def lab() -> AsyncIterator[NamespaceLab]:
     """A node that listens on all `PORTS`, its peers, an application's host and a stranger."""
     async with NamespaceLab((*NODES, APP, STRANGER)) as made:
-        log = made.scratch / "listen.log"
+        log = made.scratch_dir / "listen.log"
         ports = map(str, PORTS)
         await made.spawn(NODE, [sys.executable, "-c", LISTEN, *ports], log=log)
 
@@ -77,24 +77,25 @@ async def lab() -> AsyncIterator[NamespaceLab]:
 
 def config_of(lab: NamespaceLab) -> Config:
     nodes = {
-        name: {"host": lab.hosts[name].address, "kind": "witness" if name == "wit" else "database"}
-        for name in NODES
+        name: {"host": lab.hosts[name].address, "kind": "witness" if name == "wit" else "database"} for name in NODES
     }
     apps = {APP: {"host": lab.hosts[APP].address}}
-    return parse(sample({"cluster": {"name": "main"}, "nodes": nodes, "provision": {"apps": apps}}))
+    return parse_config(
+        render_sample_config({"cluster": {"name": "main"}, "nodes": nodes, "provision": {"apps": apps}})
+    )
 
 
 async def reached(lab: NamespaceLab, host: str) -> list[int]:
     """Return the node's ports to which a program on that host can connect."""
     argv = [sys.executable, "-c", KNOCK, lab.hosts[NODE].address, *map(str, PORTS)]
-    found: list[int] = json.loads(await asyncio.to_thread(run, [*lab.prefix(host), *argv]))
+    found: list[int] = json.loads(await asyncio.to_thread(run, [*lab.command_prefix(host), *argv]))
     return found
 
 
 async def test_an_application_s_host_reaches_neither_port_of_etcd(lab: NamespaceLab) -> None:
     assert await reached(lab, APP) == list(PORTS), "nothing but the rules closes a port"
-    rules = firewall(config_of(lab), NODE)
-    run([*lab.prefix(NODE), "nft", "-f", "-"], stdin=rules)
+    rules = render_node_firewall(config_of(lab), NODE)
+    run([*lab.command_prefix(NODE), "nft", "-f", "-"], stdin=rules)
     assert await reached(lab, APP) == [POSTGRES, API]
     assert await reached(lab, STRANGER) == [API], "where its certificates guard it"
     for peer in PEERS:

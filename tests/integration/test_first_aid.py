@@ -10,17 +10,17 @@ from typing import Any, LiteralString
 import psycopg
 import pytest
 
-from flightmode.errors import ServerUnwilling
-from flightmode.first_aid.causes import causes
-from flightmode.first_aid.rule import is_protected, remedies
-from flightmode.model.activity import Activity, Session
-from flightmode.model.first_aid import WRAPAROUND_AGE, Outcome
-from flightmode.model.server import Role
-from flightmode.postgres.health.activity import Sessions
-from flightmode.postgres.health.freeze import freeze_oldest
-from flightmode.postgres.health.probe import DeepProbe
-from flightmode.postgres.sql.raw_names import entering
-from flightmode.postgres.system.run import run
+from flightmode.errors import ServerRefusedConnection
+from flightmode.first_aid.causes import diagnose_causes
+from flightmode.first_aid.remedies import choose_remedies, is_protected_session
+from flightmode.model.first_aid import WRAPAROUND_AGE, RemedyOutcome
+from flightmode.model.postgres_activity import PostgresActivity, PostgresSession
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.postgres.health.activity import PrimarySessions
+from flightmode.postgres.health.vacuum_freeze import freeze_oldest_tables
+from flightmode.postgres.health.write_probe import DeepProbe
+from flightmode.postgres.sql.raw_names import build_dbname_argument
+from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import until
 
@@ -31,7 +31,7 @@ class Clients:
     """Sessions of an application, and the duty's view of them."""
 
     def __init__(self, node: Node) -> None:
-        self.node, self.sessions = node, Sessions(node.config)
+        self.node, self.sessions = node, PrimarySessions(node.config)
         self.links: list[psycopg.AsyncConnection[Any]] = []
 
     async def connect(self, *statements: LiteralString) -> psycopg.AsyncConnection[Any]:
@@ -52,17 +52,17 @@ class Clients:
         await until(lambda: self.node.sql(query, pid), f"{statement} waits")
         return pid, task
 
-    async def later(self, waiters: int) -> Activity:
+    async def later(self, waiters: int) -> PostgresActivity:
         """Return a look that shows the waiters, as if they had waited a minute longer."""
 
-        async def look() -> list[Session] | None:
-            found = (await self.sessions.look() or Activity()).sessions
+        async def look() -> list[PostgresSession] | None:
+            found = (await self.sessions.read_activity() or PostgresActivity()).sessions
             return list(found) if sum(x.wait is not None for x in found) == waiters else None
 
-        return Activity(tuple(map(older, await until(look, "the look shows the waiters"))))
+        return PostgresActivity(tuple(map(older, await until(look, "the look shows the waiters"))))
 
 
-def older(one: Session) -> Session:
+def older(one: PostgresSession) -> PostgresSession:
     wait = None if one.wait is None else replace(one.wait, for_s=one.wait.for_s + 60)
     return replace(one, state_s=one.state_s + 60, wait=wait)
 
@@ -91,28 +91,28 @@ async def test_only_the_session_that_is_still_in_the_way_is_signalled(machine: M
         look = await clients.later(5)
         seen = {each.pid: each for each in look.sessions}
         idle, head = seen[holder.info.backend_pid], seen[pid]
-        said = causes(look, ())
+        said = diagnose_causes(look, ())
         assert said.lock_waiters == 4
         assert said.found[0].what.startswith("3 sessions wait behind `ALTER TABLE orders ADD note")
-        assert [(each.kind, each.pid) for each in remedies(look)] == [("terminate", idle.pid)]
-        assert [each.application for each in seen.values() if each.database and is_protected(each)]
+        assert [(each.kind, each.pid) for each in choose_remedies(look)] == [("terminate", idle.pid)]
+        assert [each.application for each in seen.values() if each.database and is_protected_session(each)]
 
         assert head.wait is not None
         other_lock = replace(head, wait=replace(head.wait, since_us=1))
         for moved in (replace(head, started_us=1), replace(head, state_us=1), other_lock):
-            assert await sessions.cancel(moved) is Outcome.NEEDLESS
-        assert await sessions.terminate(seen[harmless.info.backend_pid]) is Outcome.NEEDLESS
-        assert await sessions.terminate(head) is Outcome.NEEDLESS
+            assert await sessions.cancel_statement(moved) is RemedyOutcome.NEEDLESS
+        assert await sessions.terminate_session(seen[harmless.info.backend_pid]) is RemedyOutcome.NEEDLESS
+        assert await sessions.terminate_session(head) is RemedyOutcome.NEEDLESS
         await holder.execute("SELECT 1")
-        assert await sessions.terminate(idle) is Outcome.NEEDLESS
+        assert await sessions.terminate_session(idle) is RemedyOutcome.NEEDLESS
 
-        assert await sessions.cancel(head) is Outcome.DONE
+        assert await sessions.cancel_statement(head) is RemedyOutcome.DONE
         with pytest.raises(psycopg.errors.QueryCanceled):
             await altering
         assert [await (await each).fetchall() for each in readers] == [[(1,)]] * 3
         _, updating = await clients.waits("UPDATE orders SET id = id + 1")
         (idle,) = [each for each in (await clients.later(2)).sessions if each.pid == idle.pid]
-        assert await sessions.terminate(idle) is Outcome.DONE
+        assert await sessions.terminate_session(idle) is RemedyOutcome.DONE
         await updating
         assert await node.sql("TABLE orders") == [(2,)]
         await harmless.execute("COMMIT")
@@ -123,13 +123,13 @@ async def test_only_the_session_that_is_still_in_the_way_is_signalled(machine: M
 async def test_a_standby_is_left_alone_and_a_full_server_is_still_seen(machine: Machine) -> None:
     node = await machine.primary()
     async with clients_of(await machine.standby("fra", of=node)) as clients:
-        assert await clients.sessions.look() is None
+        assert await clients.sessions.read_activity() is None
     async with clients_of(node) as clients:
-        assert await clients.sessions.look() is not None
+        assert await clients.sessions.read_activity() is not None
         with pytest.raises(psycopg.OperationalError, match="too many clients"):  # noqa: PT012
             while True:
                 await clients.connect()
-        (cause,) = causes(await clients.sessions.look() or Activity(), ()).found
+        (cause,) = diagnose_causes(await clients.sessions.read_activity() or PostgresActivity(), ()).found
         assert cause.what.startswith("PostgreSQL's 27 connections are used up: postgres from this")
 
 
@@ -143,7 +143,7 @@ async def test_the_oldest_transaction_is_named_and_not_the_snapshots_that_it_hol
         old = await clients.connect("BEGIN", "CREATE TABLE forgotten ()")
         await clients.connect("BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
         for kind, name in (("session", str(old.info.backend_pid)), ("prepared", "old")):
-            horizon = (await clients.sessions.look() or Activity()).horizon
+            horizon = (await clients.sessions.read_activity() or PostgresActivity()).horizon
             assert horizon is not None
             assert (horizon.kind, horizon.name) == (kind, name)
             await old.execute("PREPARE TRANSACTION 'old'" if kind == "session" else "SELECT 1")
@@ -157,8 +157,8 @@ async def run_out_of_ids(node: Node) -> None:
         (config.data_dir / name).write_bytes(bytes(32 * 8192))
         os.chown(config.data_dir / name, config.uid, config.gid)
     ids = (f"--next-transaction-id={xact << 20}", f"--multixact-ids={multixact << 16},1")
-    await run(config, (str(config.bin_dir / "pg_resetwal"), *ids, str(config.data_dir)))
-    await node.start(Role.PRIMARY)
+    await run_as_postgres(config, (str(config.bin_dir / "pg_resetwal"), *ids, str(config.data_dir)))
+    await node.start(PostgresRole.PRIMARY)
 
 
 @pytest.mark.slow
@@ -169,7 +169,10 @@ async def test_a_vacuum_brings_writes_back_once_nothing_holds_it(machine: Machin
     config, odd = node.config, os.fsdecode(b"caf\xe9 'x'")
     psql = (str(config.bin_dir / "psql"), "-XqAt", "-vON_ERROR_STOP=1")
     await node.sql("CREATE DATABASE raw TEMPLATE template0 ENCODING SQL_ASCII LOCALE 'C'")
-    await run(config, (*psql, entering(config, "raw"), f'-cCREATE DATABASE "{odd}" TEMPLATE raw'))
+    await run_as_postgres(
+        config,
+        (*psql, build_dbname_argument(config, "raw"), f'-cCREATE DATABASE "{odd}" TEMPLATE raw'),
+    )
     tables = (
         f"CREATE TABLE \"{odd}\n%s\" AS SELECT string_agg(md5(n::text), '') AS long "
         "FROM generate_series(1, 999) AS n; "
@@ -177,24 +180,26 @@ async def test_a_vacuum_brings_writes_back_once_nothing_holds_it(machine: Machin
         "CREATE MATERIALIZED VIEW kept AS SELECT 1; "
         "CREATE TABLE parts (n int) PARTITION BY LIST (n)"
     )
-    await run(config, (*psql, entering(config, odd), f"-c{tables}"))
+    await run_as_postgres(config, (*psql, build_dbname_argument(config, odd), f"-c{tables}"))
     await node.sql("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
     await node.sql("SELECT pg_create_logical_replication_slot('old', 'pgoutput')")
     await run_out_of_ids(node)
     with pytest.raises(psycopg.errors.ProgramLimitExceeded, match="wraparound"):
         await node.sql("CREATE TABLE saved ()")
-    with pytest.raises(ServerUnwilling, match="wraparound") as refusal:
-        await DeepProbe(config).once()
+    with pytest.raises(ServerRefusedConnection, match="wraparound") as refusal:
+        await DeepProbe(config).run()
     assert refusal.value.sqlstate == "54000"
     async with clients_of(node) as clients:
-        (remedy,) = remedies(replace(await clients.sessions.look() or Activity(), multixact_age=0))
+        (remedy,) = choose_remedies(
+            replace(await clients.sessions.read_activity() or PostgresActivity(), multixact_age=0)
+        )
         assert remedy.obstacle.endswith("run: SELECT pg_drop_replication_slot('old')")
         await until(lambda: not node.backends("autovacuum worker"), "autovacuum rests")
         await node.sql("SELECT pg_drop_replication_slot('old')")
-        (remedy,) = remedies(await clients.sessions.look() or Activity())
+        (remedy,) = choose_remedies(await clients.sessions.read_activity() or PostgresActivity())
         assert (remedy.why, remedy.obstacle) == ("100 % of the transaction IDs are used up", "")
 
-        freezing = asyncio.create_task(freeze_oldest(config))
+        freezing = asyncio.create_task(freeze_oldest_tables(config))
         old = (
             "SELECT datname FROM pg_database WHERE datallowconn "
             "AND greatest(age(datfrozenxid), mxid_age(datminmxid)) > 2000000"
@@ -205,7 +210,7 @@ async def test_a_vacuum_brings_writes_back_once_nothing_holds_it(machine: Machin
         await node.sql("ALTER SYSTEM SET autovacuum_naptime = 1")
         await node.sql("SELECT pg_reload_conf()")
         assert await freezing == []
-        after = await clients.sessions.look()
+        after = await clients.sessions.read_activity()
         assert after is not None
         assert max(after.xid_age, after.multixact_age) < WRAPAROUND_AGE
     await node.sql("CREATE TABLE saved ()")

@@ -9,8 +9,8 @@ import psycopg
 import pytest
 
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import DEPUTY, NODES
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.cluster.host_names import DEPUTY, NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from tests.contract.notify_servers import NtfyServer
 from tests.integration.live_cluster import BIN, SLOW_DETECTION, Live, needs_servers
 from tests.integration.server_dirs import with_logs
@@ -60,7 +60,7 @@ async def test_a_queue_is_cleared_by_the_owner_and_then_during_a_flight_without_
     async with phones.serve() as url, with_logs(LoopbackLab(NODES)) as lab:
         people = {x: f"{url.replace('http://', 'ntfy://')}/{x}" for x in ("owner", DEPUTY)}
         async with DemoCluster(lab, BIN, timing=SLOW_DETECTION, people=people) as cluster:
-            live = Live(cluster, lab, cluster.operator_toml())
+            live = Live(cluster, lab, cluster.write_operator_toml())
             await cluster.start()
             await cluster.make_database()
             primary = (await live.whole()).state.leader
@@ -89,7 +89,7 @@ async def test_a_queue_is_cleared_by_the_owner_and_then_during_a_flight_without_
             await until(lambda: all(any(each("flight.json")) for each in copies), "copies")
             await until(lambda: any(live.home(primary).rglob("first-aid-flight.json")), "a copy")
             for name in NODES:
-                cluster.process(name, "etcd").kill()
+                cluster.find_process(name, "etcd").kill()
             async with jam(live, primary):
                 pass
             (push,) = await until(lambda: pushed(DEPUTY), "a push to the deputy")

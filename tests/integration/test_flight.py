@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
-from flightmode.config.derive import api_url
-from flightmode.demo.cluster.names import DEPUTY, NODES
-from flightmode.pki.deputies import hand_over, name_of_deputy
-from flightmode.pki.files import write_private
+from flightmode.config.derived_values import api_url
+from flightmode.demo.cluster.host_names import DEPUTY, NODES
+from flightmode.pki.deputy_certificates import deputy_common_name, issue_deputy_certificate
+from flightmode.pki.private_files import write_private
 from tests.browser import browser
 from tests.integration.flight_bed import RELOAD, Bed, flight_bed
 from tests.integration.live_cluster import needs_servers, owner
@@ -54,7 +54,7 @@ class Defect:
 
 
 async def _kill(bed: Bed, what: str) -> None:
-    process = bed.live.cluster.process("wit", what)
+    process = bed.live.cluster.find_process("wit", what)
     process.kill()
     await process.wait()
 
@@ -93,7 +93,7 @@ async def _updates(bed: Bed, *, offered: bool) -> None:
 
 
 def _said(text: str) -> Act:
-    return lambda bed: bed.live.cluster.as_superuser("ams", text, RELOAD)
+    return lambda bed: bed.live.cluster.run_sql_as_superuser("ams", text, RELOAD)
 
 
 async def _answers(bed: Bed, status: int) -> None:
@@ -265,19 +265,17 @@ async def test_the_commands_of_the_manual_s_page_do_what_it_says(bed: Bed) -> No
 # ------------------------------------------------------------------------- a flight with events
 
 
-async def test_the_landing_report_tells_of_a_failover_and_of_what_the_deputy_did(
-    bed: Bed, tmp_path: Path
-) -> None:
+async def test_the_landing_report_tells_of_a_failover_and_of_what_the_deputy_did(bed: Bed, tmp_path: Path) -> None:
     """The primary's host loses power.  Later the deputy switches back to it in her browser."""
     live, cluster = bed.live, bed.live.cluster
     await live.done("fly", "--until", "1 day", "--anyway")
     first = (await live.whole()).state.leader
-    await live.lab.power_loss(first)
-    picture = await cluster.until(lambda now: now.state.leader != first, "the other one to lead")
+    await live.lab.power_off(first)
+    picture = await cluster.wait_until(lambda now: now.state.leader != first, "the other one to lead")
     second = picture.state.leader
     await cluster.power_on(first)
     await live.whole()
-    given, file = hand_over(cluster.directory, DEPUTY), tmp_path / "deputy.p12"
+    given, file = issue_deputy_certificate(cluster.directory, DEPUTY), tmp_path / "deputy.p12"
     file.write_bytes(given.content)
     home = api_url(cluster.config, first)
     async with browser(home, file, given.password) as page:
@@ -285,10 +283,10 @@ async def test_the_landing_report_tells_of_a_failover_and_of_what_the_deputy_did
         await page.get_by_text(f"{second} is primary").wait_for()
         await page.get_by_role("button", name="Let the standby take over").click()
         await page.get_by_text("Accepted: it is under way.").wait_for()
-        await cluster.until(lambda now: now.state.leader == first, "what the deputy asked for")
+        await cluster.wait_until(lambda now: now.state.leader == first, "what the deputy asked for")
     report = (await live.done("land")).out
     assert "your customers could not save anything for" in report
     _, _, changes = report.partition("changes of the primary:")
     assert f"{second} took over: " in changes
     assert f"{first} took over: switchover" in changes
-    assert f"{name_of_deputy(DEPUTY)}: switchover" in changes
+    assert f"{deputy_common_name(DEPUTY)}: switchover" in changes

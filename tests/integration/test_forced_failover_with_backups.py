@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from tests.integration.live_cluster import Live, live, needs_servers
 from tests.integration.test_backups import backed_up, by_superuser, listed, restored
 from tests.integration.test_cli_on_a_cluster import misses
@@ -44,10 +44,10 @@ async def test_each_history_is_restored_with_its_own_rows() -> None:
         await here.whole()
         await here.sql("ams", "CREATE TABLE orders (author text); CREATE TABLE later ()")
         await write_and_store(here, "ams", "first", 100)
-        await here.lab.power_loss("ams")
-        await here.cluster.until(lambda now: now.state.leader == "fra", "fra to take over")
+        await here.lab.power_off("ams")
+        await here.cluster.wait_until(lambda now: now.state.leader == "fra", "fra to take over")
         in_fras_time = await write_and_store(here, "fra", "abandoned", 300)
-        await here.lab.power_loss("fra")
+        await here.lab.power_off("fra")
         await here.cluster.power_on("ams")
         await misses(here, "fra", ", which ran alone, is silent")
         await here.done("failover", "--accept-data-loss", "--yes", "--to", "ams")

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from tests.integration.live_cluster import SLOW_DETECTION, Live, Shared, needs_servers
 from tests.wait import until
 
@@ -36,7 +36,7 @@ async def _tells(here: Live, *codes: str) -> Any:
 async def test_a_member_of_etcd_that_is_down_is_told_before_the_next_failure(here: Live) -> None:
     assert (await _tells(here))["green"] is True
     assert (await here.types("status", "--strict")).status == 0
-    member = here.cluster.process("wit", "etcd")
+    member = here.cluster.find_process("wit", "etcd")
     member.kill()
     await member.wait()
     status = await _tells(here, "FM661")

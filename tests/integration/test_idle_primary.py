@@ -5,9 +5,9 @@ import time
 import pytest
 
 from flightmode.postgres.sql import queries
-from flightmode.postgres.wal.idle import ProbedPrimary
+from flightmode.postgres.wal.idle_detection import IdleAwarePrimary
 from flightmode.postgres.wal.waldump import SegmentReader
-from flightmode.steward.backups.archive_wal import KeepArchive
+from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.integration.postgres_server import Machine, need
 
@@ -22,11 +22,11 @@ async def test_only_a_change_ends_a_segment(flavour: str) -> None:
         assert await primary.sql("SHOW archive_timeout") == [("1h",)]
         await primary.sql("CREATE TABLE orders (id int) WITH (autovacuum_enabled = off)")
         config, repository, now_s = primary.config, MemoryRepository(), time.time()
-        server, reader = ProbedPrimary(config), SegmentReader(config, machine.base / "read")
-        written = await server.written()
+        server, reader = IdleAwarePrimary(config), SegmentReader(config, machine.base / "read")
+        written = await server.read_wal_position()
         assert written is not None
         archive = MemoryArchive(repository, written.system_identifier, machine.base, time.time)
-        keep = KeepArchive(server, archive, reader, lambda: now_s)
+        keep = WalArchiveDuty(server, archive, reader, lambda: now_s)
 
         async def stored_within(minutes: int) -> int:
             nonlocal now_s
@@ -34,7 +34,7 @@ async def test_only_a_change_ends_a_segment(flavour: str) -> None:
             for _ in range(minutes):
                 now_s += 60
                 await primary.sql(queries.PROBE)
-                await keep.alone()
+                await keep.work_without_etcd()
             return len(repository.stored) - before
 
         await stored_within(3)

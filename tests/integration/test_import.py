@@ -23,14 +23,14 @@ from flightmode.errors import (
     SourceNotCleaned,
     SourceUnreachable,
 )
-from flightmode.model.server import Role
-from flightmode.operations import databases
-from flightmode.operations.local.cluster_dir import place
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.operations import database_access
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress import News
-from flightmode.parts.imports.operations.actions import perform
-from flightmode.parts.imports.operations.client import ask_primary
-from flightmode.parts.imports.operations.export import export
-from flightmode.parts.imports.postgres.facts import Request
+from flightmode.parts.exports.export import export_database
+from flightmode.parts.imports.operations.actions import perform_request
+from flightmode.parts.imports.operations.client import run_on_primary
+from flightmode.parts.imports.postgres.facts import ImportRequest
 from tests.integration.import_bed import PASSWORD, Managed, managed, over_ssh
 from tests.integration.postgres_server import Machine, Node
 from tests.wait import until
@@ -108,25 +108,23 @@ class Bed:
     node: Node
     told: list[News] = field(default_factory=list)
 
-    async def ask(self, action: Any, **more: Any) -> dict[str, Any]:
-        request = Request(action, "shop", "app", self.source.url_with_password)
-        return await perform(self.node.config, replace(request, **more), self.told.append)
+    async def poll_peers(self, action: Any, **more: Any) -> dict[str, Any]:
+        request = ImportRequest(action, "shop", "app", self.source.url_with_password)
+        return await perform_request(self.node.config, replace(request, **more), self.told.append)
 
     def sql(self, script: str, database: str = "shop") -> list[tuple[Any, ...]]:
         """Run a script as the owner."""
-        with psycopg.connect(
-            self.node.client(), dbname=database, autocommit=True, client_encoding="UTF8"
-        ) as link:
+        with psycopg.connect(self.node.client(), dbname=database, autocommit=True, client_encoding="UTF8") as link:
             cursor = link.execute(script.encode())
             return cursor.fetchall() if cursor.description else []
 
     async def follow(self) -> str:
         """Begin to follow, and return the name of the copy."""
-        assert (await self.ask("import", follow=True))["state"] == "following"
-        return str((await self.ask("status"))["imports"][0]["copy"])
+        assert (await self.poll_peers("import", follow=True))["state"] == "following"
+        return str((await self.poll_peers("status"))["imports"][0]["copy"])
 
     async def problems(self) -> str:
-        return " ".join((await self.ask("status"))["imports"][0]["problems"])
+        return " ".join((await self.poll_peers("status"))["imports"][0]["problems"])
 
     async def is_clean(self) -> bool:
         dump = self.node.config.data_dir.with_name("data.import")
@@ -152,9 +150,9 @@ async def bed(machine: Machine, source: Managed) -> AsyncIterator[Bed]:
 
 
 async def test_an_import_brings_everything_and_never_overwrites_a_database(bed: Bed) -> None:
-    assert (await bed.ask("plan"))["obstacles"] == []
+    assert (await bed.poll_peers("plan"))["obstacles"] == []
     with psycopg.connect(bed.node.client(), dbname="shop", autocommit=True):
-        done = await bed.ask("import")
+        done = await bed.poll_peers("import")
     assert (done["state"], done["rows"], done["large_objects"]) == ("imported", 205, 2)
     assert bed.sql(ALL) == bed.source.sql(ALL)
     owners = "SELECT DISTINCT tableowner FROM pg_tables WHERE schemaname = 'public'"
@@ -162,7 +160,7 @@ async def test_an_import_brings_everything_and_never_overwrites_a_database(bed: 
     assert bed.sql("SELECT count(*) > 0 FROM pg_stats WHERE tablename = 'orders'") == [(True,)]
     assert await bed.is_clean()
     with pytest.raises(ImportRefused, match="shop is not empty"):
-        await bed.ask("import")
+        await bed.poll_peers("import")
 
 
 async def test_the_marker_of_these_tests_fails_for_a_superusers_login_or_rights(
@@ -186,7 +184,7 @@ async def test_the_marker_of_these_tests_fails_for_a_superusers_login_or_rights(
 async def test_following_leaves_the_source_writable_and_finishes_equal(bed: Bed) -> None:
     copy = await bed.follow()
     with pytest.raises(ImportOpen):
-        await bed.ask("import")
+        await bed.poll_peers("import")
     bed.source.sql(CHANGES)
     await until(lambda: bed.sql("SELECT count(*) FROM orders", copy), "a row", equals=[(101,)])
     assert await bed.problems() == ""
@@ -194,8 +192,8 @@ async def test_following_leaves_the_source_writable_and_finishes_equal(bed: Bed)
     with psycopg.connect(bed.source.url_with_password) as late:
         late.execute("UPDATE low SET n = 3")
         with pytest.raises(CopyDiffers, match="still writes"):
-            await bed.ask("finish")
-    assert (await bed.ask("finish"))["state"] == "finished"
+            await bed.poll_peers("finish")
+    assert (await bed.poll_peers("finish"))["state"] == "finished"
     assert bed.sql(ALL) == bed.source.sql(ALL)
     assert bed.sql("TABLE total") == [(101,)]
     assert bed.sql("INSERT INTO orders DEFAULT VALUES RETURNING id") == [(102,)]
@@ -206,7 +204,7 @@ async def test_finish_notices_a_changed_value_and_a_write_during_the_comparison(
     copy = await bed.follow()
     bed.sql("UPDATE low SET n = 9", copy)
     with pytest.raises(CopyDiffers, match=r"differs from the source in public\.low\."):
-        await bed.ask("finish")
+        await bed.poll_peers("finish")
     bed.sql("UPDATE low SET n = 1", copy)
 
     def write_late(news: News) -> None:
@@ -214,12 +212,12 @@ async def test_finish_notices_a_changed_value_and_a_write_during_the_comparison(
             bed.source.sql("UPDATE high SET n = n + 1")
 
     with pytest.raises(CopyDiffers, match=r"still writes to the source: public\.high"):
-        await perform(bed.node.config, Request("finish"), write_late)
+        await perform_request(bed.node.config, ImportRequest("finish"), write_late)
     bed.sql("CREATE TABLE migrated ()")
     with pytest.raises(ImportRefused, match="migrated"):
-        await bed.ask("finish")
+        await bed.poll_peers("finish")
     bed.sql("DROP TABLE migrated")
-    await bed.ask("finish")
+    await bed.poll_peers("finish")
     assert bed.sql(ALL) == bed.source.sql(ALL)
 
 
@@ -229,15 +227,15 @@ async def test_a_migration_on_the_source_is_named_and_abort_cleans_both_sides(be
     bed.source.sql("INSERT INTO later VALUES (1); UPDATE later SET n = 2")
     assert "table public.later, table public.low" in await bed.problems()
     with pytest.raises(NotFollowing, match="schema has changed"):
-        await bed.ask("finish")
+        await bed.poll_peers("finish")
     bed.source.server.stop()
     assert "can't connect" in await bed.problems()
     with pytest.raises(SourceNotCleaned):
-        await bed.ask("abort")
+        await bed.poll_peers("abort")
     bed.source.server.start()
-    assert (await bed.ask("abort"))["state"] == "aborted"
+    assert (await bed.poll_peers("abort"))["state"] == "aborted"
     assert await bed.is_clean()
-    assert (await bed.ask("abort"))["state"] == "none"
+    assert (await bed.poll_peers("abort"))["state"] == "none"
 
 
 async def test_a_lost_slot_is_named_and_a_dead_source_can_be_given_up(bed: Bed) -> None:
@@ -249,7 +247,7 @@ async def test_a_lost_slot_is_named_and_a_dead_source_can_be_given_up(bed: Bed) 
     bed.source.sql(f"SELECT pg_drop_replication_slot('{copy}')", superuser=True)
     assert "dropped the slot" in await bed.problems()
     bed.source.server.stop()
-    await bed.ask("abort", without_source=True)
+    await bed.poll_peers("abort", without_source=True)
     assert f"DROP PUBLICATION {copy}" in str(bed.told[-1])
     assert await bed.node.sql(OURS) == []
 
@@ -257,20 +255,20 @@ async def test_a_lost_slot_is_named_and_a_dead_source_can_be_given_up(bed: Bed) 
 async def test_a_failed_or_cancelled_import_leaves_nothing(bed: Bed) -> None:
     with psycopg.connect(bed.source.url_with_password) as blocker:
         blocker.execute("UPDATE low SET n = 3")
-        running = asyncio.create_task(bed.ask("import", follow=True))
+        running = asyncio.create_task(bed.poll_peers("import", follow=True))
         await until(lambda: len(bed.source.leftovers()) == 2, "the slot to wait")
-        assert (await bed.ask("status"))["imports"][0]["state"] == "copying"
+        assert (await bed.poll_peers("status"))["imports"][0]["state"] == "copying"
         with pytest.raises(ImportOpen):
-            await bed.ask("import")
+            await bed.poll_peers("import")
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
     assert await bed.is_clean()
     bed.source.sql("CREATE TABLE picky (n int CHECK (1 / strpos(current_database(), 'ega') < 2))")
     bed.source.sql("INSERT INTO picky VALUES (1)")
     with pytest.raises(ImportFailed, match="division by zero"):
-        await bed.ask("import", follow=True)
+        await bed.poll_peers("import", follow=True)
     assert await bed.is_clean()
-    assert "division by zero" in (await bed.ask("status"))["last"]["outcome"]
+    assert "division by zero" in (await bed.poll_peers("status"))["last"]["outcome"]
     assert bed.sql("SELECT to_regclass('orders')") == [(None,)]
 
 
@@ -285,10 +283,10 @@ async def test_a_failed_or_cancelled_import_leaves_nothing(bed: Bed) -> None:
 )
 async def test_the_encoding_and_the_sort_order_stay(bed: Bed) -> None:
     """A server that was built without ICU, like conda-forge's 16, says that it sorts otherwise."""
-    warns = "ORDER BY can differ" in " ".join((await bed.ask("plan"))["obstacles"])
-    await bed.ask("import", follow=True, accept=["locale"] if warns else [])
+    warns = "ORDER BY can differ" in " ".join((await bed.poll_peers("plan"))["obstacles"])
+    await bed.poll_peers("import", follow=True, accept=["locale"] if warns else [])
     bed.source.sql(CHANGES + """UPDATE keyless SET what = '"ß"'""")
-    await bed.ask("finish")
+    await bed.poll_peers("finish")
     asked = "SELECT current_setting('server_encoding'), what::text FROM keyless LIMIT 1"
     assert bed.sql(asked) == bed.source.sql(asked)
     assert (bed.sql("SELECT 'a' < 'B'") != bed.source.sql("SELECT 'a' < 'B'")) == warns
@@ -313,7 +311,7 @@ async def test_each_obstacle_is_named_and_its_remedy_works(bed: Bed) -> None:
         ALTER TABLE orders ENABLE ALWAYS TRIGGER note""",
         superuser=True,
     )
-    found = " ".join((await bed.ask("plan", follow=True))["obstacles"])
+    found = " ".join((await bed.poll_peers("plan", follow=True))["obstacles"])
     for each in (
         "pg_buffercache",
         "public.low",
@@ -329,17 +327,15 @@ async def test_each_obstacle_is_named_and_its_remedy_works(bed: Bed) -> None:
     await bed.node.sql("CREATE ROLE reader; ALTER ROLE app BYPASSRLS")
     without = {"exclude_schemas": ["admin"], "exclude_extensions": ["postgres_fdw"]}
     without["accept"] = ["omissions"]
-    await bed.ask("import", follow=True, extensions=["pg_buffercache", "earthdistance"], **without)
+    await bed.poll_peers("import", follow=True, extensions=["pg_buffercache", "earthdistance"], **without)
     bed.source.sql(CHANGES)
-    await bed.ask("finish")
+    await bed.poll_peers("finish")
     assert bed.sql("SELECT count(*), (SELECT count(*) FROM low) FROM keyless") == [(101, 1)]
     assert bed.sql("SELECT tgenabled FROM pg_trigger WHERE tgname = 'note'") == [("A",)]
     assert "log_min_duration_statement was not copied" in str(bed.told)
 
 
-async def test_a_promoted_standby_gets_what_only_the_old_primary_had(
-    bed: Bed, machine: Machine
-) -> None:
+async def test_a_promoted_standby_gets_what_only_the_old_primary_had(bed: Bed, machine: Machine) -> None:
     copy, standby = await bed.follow(), await machine.standby("fra", of=bed.node)
     await bed.node.sql("ALTER SYSTEM SET synchronous_standby_names = '*'")
     await bed.node.sql("SELECT pg_reload_conf()")
@@ -350,10 +346,10 @@ async def test_a_promoted_standby_gets_what_only_the_old_primary_had(
     waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
     await until(lambda: bed.node.sql(waits), "the commit to wait", equals=[(1,)])
     await bed.node.stop(signal.SIGQUIT)
-    await standby.start(Role.STANDBY, bed.node)
+    await standby.start(PostgresRole.STANDBY, bed.node)
     await standby.sql("SELECT pg_promote()")
     promoted = Bed(bed.source, standby)
-    await promoted.ask("finish")
+    await promoted.poll_peers("finish")
     assert promoted.sql(ALL) == bed.source.sql(ALL)
 
 
@@ -363,28 +359,28 @@ async def test_the_worker_imports_over_ssh_and_a_stock_server_loads_the_export(
     async def status_of(_: object) -> dict[str, str]:
         return {"writes": "ams"}
 
-    monkeypatch.setattr(databases, "status_of", status_of)
+    monkeypatch.setattr(database_access, "fetch_status", status_of)
     node, path, dump = bed.node.config, machine.base / "flightmode.toml", machine.base / "shop.sql"
     path.write_text(_TOML.format(node=node, tls=str(node.tls_dir is not None).lower()))
-    request = Request("import", "shop", "app", bed.source.url_with_password, follow=True)
+    request = ImportRequest("import", "shop", "app", bed.source.url_with_password, follow=True)
     async with over_ssh(path):
-        here = place(path)
+        here = load_cluster_dir(path)
         with psycopg.connect(bed.source.url_with_password) as blocker:
             blocker.execute("UPDATE low SET n = 3")
             for is_aborted in (False, True):
-                running = asyncio.create_task(ask_primary(here, request, bed.told.append))
+                running = asyncio.create_task(run_on_primary(here, request, bed.told.append))
                 await until(lambda: len(bed.source.leftovers()) == 2, "the slot to wait")
                 if is_aborted:
-                    await ask_primary(here, Request("abort"), bed.told.append)
+                    await run_on_primary(here, ImportRequest("abort"), bed.told.append)
                 else:
                     running.cancel()
                 (ended,) = await asyncio.gather(running, return_exceptions=True)
                 assert isinstance(ended, ImportFailed if is_aborted else asyncio.CancelledError)
                 assert await bed.is_clean()
-        await ask_primary(here, replace(request, follow=False), bed.told.append)
+        await run_on_primary(here, replace(request, follow=False), bed.told.append)
         with pytest.raises(ExportFailed):
-            await export(here, "missing", dump, bed.told.append, overwrite=False)
-        await export(here, "shop", dump, bed.told.append, overwrite=False)
+            await export_database(here, "missing", dump, bed.told.append, overwrite=False)
+        await export_database(here, "shop", dump, bed.told.append, overwrite=False)
     with managed() as stock:
         argv = [node.bin_dir / "psql", "-Xqf", dump, stock.url_with_password]
         if node.pg_major == 15:
@@ -395,7 +391,7 @@ async def test_the_worker_imports_over_ssh_and_a_stock_server_loads_the_export(
 
 async def test_a_wrong_password_and_a_pooler_are_refused(bed: Bed) -> None:
     with pytest.raises(SourceUnreachable, match="password authentication failed"):
-        await bed.ask("plan", source=bed.source.url.replace("@", ":wrong@"))
+        await bed.poll_peers("plan", source=bed.source.url.replace("@", ":wrong@"))
     home, port = bed.source.server.data.parent, free_port()
     server = f"host=127.0.0.1 port={bed.source.server.port} user=postgres"
     (home / "pooler.ini").write_text(
@@ -408,9 +404,9 @@ async def test_a_wrong_password_and_a_pooler_are_refused(bed: Bed) -> None:
     try:
         await until(lambda: psycopg.connect(url).close() or 1, "PgBouncer", not_yet=psycopg.Error)
         with pytest.raises(SourceUnreachable, match="sslmode=disable"):
-            await bed.ask("plan", source=url)
+            await bed.poll_peers("plan", source=url)
         with pytest.raises(ImportRefused, match="pooler"):
-            await bed.ask("plan", source=f"{url}?sslmode=disable")
+            await bed.poll_peers("plan", source=f"{url}?sslmode=disable")
         with psycopg.connect(url) as application:
             assert application.execute("SHOW transaction_read_only").fetchall() == [("off",)]
     finally:

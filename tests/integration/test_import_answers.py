@@ -10,10 +10,10 @@ import pytest
 from postgres_servers import Server, room
 
 from flightmode.errors import CopyDiffers, ImportRefused, NotFollowing
-from flightmode.operations import databases
-from flightmode.operations.local.cluster_dir import place
-from flightmode.parts.imports.operations.export import export
-from flightmode.parts.imports.postgres.target import Target
+from flightmode.operations import database_access
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.parts.exports.export import export_database
+from flightmode.parts.imports.postgres.target import ImportTarget
 from tests.integration.import_bed import Managed, over_ssh
 from tests.integration.postgres_server import FLAVOURS, Machine, installed
 from tests.integration.test_import import _TOML, Bed, source  # noqa: F401
@@ -95,25 +95,23 @@ async def fill(source: Managed) -> None:
 
 
 async def list_obstacles(bed: Bed, owner: str = "app", **more: str) -> str:
-    return " ".join((await bed.ask("plan", owner=owner, **more))["obstacles"])
+    return " ".join((await bed.poll_peers("plan", owner=owner, **more))["obstacles"])
 
 
 @pytest.mark.parametrize("follows", [False, True])
-async def test_users_expressions_run_under_the_settings_of_the_source(
-    bed: Bed, follows: bool
-) -> None:
+async def test_users_expressions_run_under_the_settings_of_the_source(bed: Bed, follows: bool) -> None:
     await fill(bed.source)
     await bed.node.sql("ALTER ROLE app SET timezone = 'America/Lima'")
     bed.source.sql("ALTER DATABASE legacy SET shop.currency = 'EUR'", superuser=True)
     bed.source.sql("ALTER DATABASE legacy SET auto_explain.log_analyze = on", superuser=True)
-    await bed.ask("import", follow=follows)
+    await bed.poll_peers("import", follow=follows)
     if follows:
         bed.source.sql(SALE.format(2))
-        await bed.ask("finish")
+        await bed.poll_peers("finish")
     assert bed.sql(ANSWERS) == bed.source.sql(ANSWERS)
     assert bed.sql("SHOW shop.currency") == [("EUR",)]
     assert "auto_explain.log_analyze was not copied" in str(bed.told)
-    assert (await bed.ask("status"))["last"]["differing_views"] == []
+    assert (await bed.poll_peers("status"))["last"]["differing_views"] == []
     assert bed.sql(PATHS) == ([("said",), ("sold",)] if bed.node.config.pg_major >= 17 else [])
     bed.sql(MAINTAIN)
     assert bed.sql(ANSWERS) == bed.source.sql(ANSWERS)
@@ -132,26 +130,24 @@ async def test_rows_arrive_that_a_valid_check_would_refuse_now(bed: Bed) -> None
     )
     bed.source.sql("CREATE EXTENSION earthdistance CASCADE", superuser=True)
     bed.source.sql("CREATE INDEX ON a USING gist (ll_to_earth(id, id))")
-    done = await bed.ask("import", jobs=1, extensions=["earthdistance"])
+    done = await bed.poll_peers("import", jobs=1, extensions=["earthdistance"])
     unproven = "SELECT conname FROM pg_constraint WHERE NOT convalidated"
     assert bed.sql(unproven) == [("offers_ends_check",)]
     assert "offers_ends_check, so it is now NOT VALID" in str(bed.told)
-    last = (await bed.ask("status"))["last"]
+    last = (await bed.poll_peers("status"))["last"]
     assert done["differing_views"] == last["differing_views"] == ["public.stale"]
 
 
 async def test_a_generated_column_that_gets_another_value_stops_the_import(bed: Bed) -> None:
-    function = (
-        "CREATE OR REPLACE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT {}';"
-    )
+    function = "CREATE OR REPLACE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT {}';"
     bed.source.sql(
         function.format(1) + "CREATE TABLE t (x int, n int GENERATED ALWAYS AS (f(x)) STORED);"
         "INSERT INTO t DEFAULT VALUES;" + function.format(2)
     )
     with pytest.raises(CopyDiffers, match=r"generated columns of public\.t "):
-        await bed.ask("import")
+        await bed.poll_peers("import")
     bed.source.sql("UPDATE t SET x = x")
-    await bed.ask("import")
+    await bed.poll_peers("import")
 
 
 async def test_what_depends_on_the_roles_name_is_refused_until_the_owner_has_it(bed: Bed) -> None:
@@ -175,10 +171,10 @@ async def test_what_depends_on_the_roles_name_is_refused_until_the_owner_has_it(
         assert each in found
     assert 'databases.shop.owner = "customer"' in found
     with pytest.raises(ImportRefused):
-        await bed.ask("import", source=admin)
-    await bed.ask("import", source=admin, owner="customer", follow=True)
+        await bed.poll_peers("import", source=admin)
+    await bed.poll_peers("import", source=admin, owner="customer", follow=True)
     bed.source.sql("INSERT INTO notes VALUES (2); REFRESH MATERIALIZED VIEW total")
-    await bed.ask("finish")
+    await bed.poll_peers("finish")
     await bed.node.sql("GRANT customer TO app; ALTER ROLE app SET role = customer")
     asked = "SELECT count(*), f(), (TABLE total), current_setting('timezone') FROM notes"
     assert bed.sql(asked) == bed.source.sql(asked) == [(2, 7, 2, "Asia/Tokyo")]
@@ -196,16 +192,16 @@ async def test_any_change_of_the_schema_or_an_older_release_stops_the_finish(bed
     for change, back in changes.items():
         bed.source.sql(change)
         with pytest.raises(NotFollowing, match="schema has changed"):
-            await bed.ask("finish")
+            await bed.poll_peers("finish")
         bed.source.sql(back)
     assert await bed.problems() == ""
-    target = Target(bed.node.config)
-    (record,) = await target.records()
-    await target.save(replace(record, definitions={"public.t": "0123456789ab"}))
+    target = ImportTarget(bed.node.config)
+    (record,) = await target.list_open_imports()
+    await target.save_record(replace(record, definitions={"public.t": "0123456789ab"}))
     assert "an older release" in await bed.problems()
     with pytest.raises(NotFollowing, match="an older release"):
-        await bed.ask("finish")
-    await bed.ask("abort")
+        await bed.poll_peers("finish")
+    await bed.poll_peers("abort")
     assert await bed.is_clean()
 
 
@@ -227,15 +223,15 @@ async def test_an_export_gives_the_same_answers_where_a_provider_owns_the_extens
     async def status_of(_: object) -> dict[str, str]:
         return {"writes": "ams"}
 
-    monkeypatch.setattr(databases, "status_of", status_of)
+    monkeypatch.setattr(database_access, "fetch_status", status_of)
     await fill(bed.source)
     bed.source.sql("ALTER DATABASE legacy SET shop.currency = 'EUR'", superuser=True)
-    await bed.ask("import")
+    await bed.poll_peers("import")
     bed.sql(FORCED)
     node, path, dump = bed.node.config, machine.base / "flightmode.toml", machine.base / "shop.sql"
     path.write_text(_TOML.format(node=node, tls=str(node.tls_dir is not None).lower()))
     async with over_ssh(path):
-        await export(place(path), "shop", dump, bed.told.append, overwrite=False)
+        await export_database(load_cluster_dir(path), "shop", dump, bed.told.append, overwrite=False)
     for major in {str(node.pg_major), "18"}:
         if installed(major):
             await asyncio.to_thread(_load_and_compare, bed, dump, FLAVOURS[major].bin_dir)
@@ -254,9 +250,7 @@ def _load_and_compare(bed: Bed, dump: Path, bin_dir: Path) -> None:
             with stock.connect(dbname="d") as link:
                 link.execute(";".join(PROVIDER).encode())
             url = f"postgres://tenant@127.0.0.1:{stock.port}/d"
-            subprocess.run(
-                [bin_dir / "psql", "-Xq", "-vON_ERROR_STOP=1", "-f", dump, url], check=True
-            )
+            subprocess.run([bin_dir / "psql", "-Xq", "-vON_ERROR_STOP=1", "-f", dump, url], check=True)
             with psycopg.connect(url, autocommit=True) as link:
                 assert link.execute(ANSWERS.encode()).fetchall() == bed.sql(ANSWERS)
                 link.execute(MAINTAIN.encode())

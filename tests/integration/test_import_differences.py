@@ -13,13 +13,13 @@ import pytest
 
 from flightmode.cli.import_report import choose_exit_status
 from flightmode.errors import ImportRefused
-from flightmode.operations import databases
-from flightmode.operations.local.cluster_dir import ClusterDir, place
-from flightmode.parts.imports.operations.client import ask_primary
-from flightmode.parts.imports.operations.export import export
-from flightmode.parts.imports.postgres import locales, survey
-from flightmode.parts.imports.postgres.facts import Request, TextSample
-from flightmode.parts.imports.postgres.target import Target
+from flightmode.operations import database_access
+from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
+from flightmode.parts.exports.export import export_database
+from flightmode.parts.imports.operations.client import run_on_primary
+from flightmode.parts.imports.postgres import locales, source_inspection
+from flightmode.parts.imports.postgres.facts import ImportRequest, TextSample
+from flightmode.parts.imports.postgres.target import ImportTarget
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.provision import locales as of_nodes
 from tests.integration.import_bed import Managed, managed, over_ssh
@@ -50,9 +50,9 @@ async def bed(machine: Machine, source: Managed) -> Bed:
 async def operate(bed: Bed, machine: Machine) -> AsyncIterator[ClusterDir]:
     node, path = bed.node.config, machine.base / "flightmode.toml"
     path.write_text(_TOML.format(node=node, tls=str(node.tls_dir is not None).lower()))
-    with patch.object(databases, "status_of", AsyncMock(return_value={"writes": "ams"})):
+    with patch.object(database_access, "fetch_status", AsyncMock(return_value={"writes": "ams"})):
         async with over_ssh(path):
-            yield place(path)
+            yield load_cluster_dir(path)
 
 
 def make_locale_dir(path: Path, name: str = "", *recipe: str) -> Path:
@@ -81,11 +81,11 @@ async def test_one_command_gives_running_nodes_the_sources_locale(
         source.sql(f"{WORDS}; ALTER DATABASE legacy SET lc_monetary = '{name}'")
         bed = Bed(source, node)
         with pytest.raises(ImportRefused, match="was not generated"):
-            await bed.ask("import")
+            await bed.poll_peers("import")
         assert not list(ours.iterdir())
         async with operate(bed, machine) as here:
-            request = Request("import", "shop", "app", source.url_with_password)
-            assert choose_exit_status(await ask_primary(here, request, bed.told.append)) == 0
+            request = ImportRequest("import", "shop", "app", source.url_with_password)
+            assert choose_exit_status(await run_on_primary(here, request, bed.told.append)) == 0
         assert bed.sql(OF_WORDS) == source.sql(OF_WORDS)
     assert f"generating the locale {name} on fra" in bed.told
     assert listing.read_text().split() == [name, recipe[1]]
@@ -100,19 +100,19 @@ async def test_a_locale_with_our_name_and_other_rules_must_be_accepted(
     monkeypatch.setenv("LOCPATH", str(theirs))
     with managed("ENCODING UTF8 LOCALE 'en_US.UTF-8'") as source:
         bed = Bed(source, node)
-        (obstacle,) = (await bed.ask("plan"))["obstacles"]
+        (obstacle,) = (await bed.poll_peers("plan"))["obstacles"]
         assert "ORDER BY can differ" in obstacle
         assert "add --accept locale" in obstacle
-        assert (await bed.ask("import", accept=["locale"]))["state"] == "imported"
+        assert (await bed.poll_peers("import", accept=["locale"]))["state"] == "imported"
 
 
 async def test_the_empty_copy_must_treat_letters_as_the_source_does(bed: Bed) -> None:
     async def sample_text(link: Any) -> TextSample:
-        return replace(await locales.sample_text(link), letters="of another library")
+        return replace(await locales.sample_locale_behavior(link), letters="of another library")
 
     refusal = pytest.raises(ImportRefused, match=r"text search would give other answers")
-    with patch.object(survey, "sample_text", sample_text), refusal:
-        await bed.ask("import")
+    with patch.object(source_inspection, "sample_locale_behavior", sample_text), refusal:
+        await bed.poll_peers("import")
     assert await bed.is_clean()
 
 
@@ -141,7 +141,7 @@ async def test_the_plan_names_what_refers_to_a_schema_that_is_left_out(bed: Bed)
     bed.source.sql("ALTER TABLE auth.users OWNER TO customer", superuser=True)
     bed.source.sql(PROFILES)
     with patch("flightmode.parts.imports.postgres.facts._SHOWN", 20):
-        needs, names = (await bed.ask("plan"))["obstacles"]
+        needs, names = (await bed.poll_peers("plan"))["obstacles"]
     for each in (
         *("t_id_fkey on table bound.t needs auth.users", "view bound.v needs auth.users"),
         *("column by of table bound.t needs auth.uid", "mine on table bound.t needs auth.uid"),
@@ -151,8 +151,8 @@ async def test_the_plan_names_what_refers_to_a_schema_that_is_left_out(bed: Bed)
         assert each in needs
     assert "profiles" not in needs
     assert "function public.me() needs auth.uid" in names
-    assert (await bed.ask("plan", accept=["omissions"]))["obstacles"] == [needs]
-    await bed.ask("import", exclude_schemas=["bound"], accept=["omissions"])
+    assert (await bed.poll_peers("plan", accept=["omissions"]))["obstacles"] == [needs]
+    await bed.poll_peers("import", exclude_schemas=["bound"], accept=["omissions"])
     assert bed.sql("INSERT INTO profiles DEFAULT VALUES RETURNING id IS NULL") == [(False,)]
 
 
@@ -169,9 +169,9 @@ ALTER DATABASE legacy SET enable_seqscan = off
 
 async def test_the_helper_of_a_security_definer_function_keeps_its_callers_path(bed: Bed) -> None:
     bed.source.sql(HELPER + "; CREATE INDEX direct ON bills ((n + helper()))")
-    assert "public.helper()" in (await bed.ask("plan"))["obstacles"][0]
+    assert "public.helper()" in (await bed.poll_peers("plan"))["obstacles"][0]
     bed.source.sql("DROP INDEX direct")
-    await bed.ask("import")
+    await bed.poll_peers("import")
     asked = """SELECT (SELECT count(*) FROM bills WHERE pinned(n) = 14), pinned(1), proconfig
     FROM pg_proc WHERE proname = 'helper'"""
     assert bed.sql(asked) == bed.source.sql(asked) == [(1, 7, None)]
@@ -192,20 +192,20 @@ async def test_other_search_words_or_rows_of_an_extension_are_status_3(bed: Bed)
     ALTER EXTENSION citext ADD TABLE public.jobs; UPDATE pg_extension SET extcondition = '{""}',
       extconfig = ARRAY['public.jobs'::regclass::oid] WHERE extname = 'citext'"""
     bed.source.sql(f"{marked}; INSERT INTO jobs VALUES (1)", superuser=True)
-    async with Target(bed.node.config).superuser(copy) as link:
+    async with ImportTarget(bed.node.config).connect_as_superuser(copy) as link:
         await link.execute(marked.encode())
-    done = await bed.ask("finish")
+    done = await bed.poll_peers("finish")
     assert done["differing_others"] == [
         "the extension's table public.jobs",
         "the generated tsvector of public.docs",
     ]
-    assert choose_exit_status(done) == choose_exit_status(await bed.ask("status")) == 3
+    assert choose_exit_status(done) == choose_exit_status(await bed.poll_peers("status")) == 3
 
 
 async def load_export(bed: Bed, here: ClusterDir) -> str:
     """Load it into the emptied source, as `customer`.  Return the error."""
     dump = here.path.with_name("shop.sql")
-    await export(here, "shop", dump, bed.told.append, overwrite=True)
+    await export_database(here, "shop", dump, bed.told.append, overwrite=True)
     bed.source.sql("DROP SCHEMA IF EXISTS public, customer CASCADE; CREATE SCHEMA public")
     psql = [bed.node.config.bin_dir / "psql", "-Xq", "-vON_ERROR_STOP=1", "-f", dump]
     argv = [*psql, bed.source.url_with_password]
@@ -213,9 +213,7 @@ async def load_export(bed: Bed, here: ClusterDir) -> str:
     return done.stderr.decode() if done.returncode else ""
 
 
-async def test_an_export_fails_to_load_if_a_view_or_a_path_gives_other_answers(
-    bed: Bed, machine: Machine
-) -> None:
+async def test_an_export_fails_to_load_if_a_view_or_a_path_gives_other_answers(bed: Bed, machine: Machine) -> None:
     bed.sql(
         """CREATE TABLE t AS SELECT now() AS at, 1 / 3.0::float8 AS ratio;
         CREATE MATERIALIZED VIEW "it's" AS TABLE t; CREATE MATERIALIZED VIEW one AS SELECT 1;
@@ -242,7 +240,7 @@ async def test_a_stored_client_encoding_changes_no_dump(bed: Bed, machine: Machi
         superuser=True,
     )
     bed.source.sql("ALTER TABLE t OWNER TO customer", superuser=True)
-    await bed.ask("import")
+    await bed.poll_peers("import")
     async with operate(bed, machine) as here:
         assert await load_export(bed, here) == ""
     asked = "SELECT s, current_setting('shop.town') FROM t"

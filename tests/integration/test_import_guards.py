@@ -10,15 +10,15 @@ import pytest
 
 from flightmode.errors import CopyDiffers, ImportFailed, ImportOpen, ImportRefused, NotFollowing
 from flightmode.operations.local.progress import News
-from flightmode.parts.imports.operations import follow
-from flightmode.parts.imports.operations.actions import perform
-from flightmode.parts.imports.postgres.archive import Archive
-from flightmode.parts.imports.postgres.connections import reader
-from flightmode.parts.imports.postgres.facts import Request
-from flightmode.parts.imports.postgres.source import Source
-from flightmode.parts.imports.postgres.subscription import Subscription
-from flightmode.parts.imports.postgres.survey import survey
-from flightmode.parts.imports.postgres.target import Target
+from flightmode.parts.imports.operations import live_replication
+from flightmode.parts.imports.operations.actions import perform_request
+from flightmode.parts.imports.postgres.connections import open_source_session
+from flightmode.parts.imports.postgres.dump_archive import ImportDumpArchive
+from flightmode.parts.imports.postgres.facts import ImportRequest
+from flightmode.parts.imports.postgres.source import ImportSource
+from flightmode.parts.imports.postgres.source_inspection import inspect_source
+from flightmode.parts.imports.postgres.subscription import ImportSubscription
+from flightmode.parts.imports.postgres.target import ImportTarget
 from tests.integration.import_bed import Managed
 from tests.integration.postgres_server import Machine
 from tests.integration.test_import import OURS, Bed, source  # noqa: F401
@@ -62,7 +62,7 @@ SELECT subsynccommit, rolsuper FROM pg_subscription JOIN pg_roles AS r ON r.oid 
 
 @pytest.fixture
 async def bed(machine: Machine, source: Managed, monkeypatch: pytest.MonkeyPatch) -> Bed:
-    monkeypatch.setattr(follow, "_POLL_S", 0.02)
+    monkeypatch.setattr(live_replication, "_POLL_S", 0.02)
     node = await machine.primary()
     await node.sql("CREATE DATABASE shop OWNER app")
     source.sql(SHOP)
@@ -71,13 +71,13 @@ async def bed(machine: Machine, source: Managed, monkeypatch: pytest.MonkeyPatch
 
 async def test_an_import_ends_only_with_a_copy_that_equals_its_quiet_source(bed: Bed) -> None:
     await _a_plain_import_refuses_a_table_that_its_snapshot_sees_empty(bed)
-    await bed.ask("import", follow=True)
+    await bed.poll_peers("import", follow=True)
     assert ("orders",) in bed.source.sql("SELECT tablename FROM pg_publication_tables")
     # A commit that only our primary has must not let the source forget it.
     assert await bed.node.sql(APPLIES) == [("on", False)]
     with pytest.raises(ImportOpen):
-        await bed.ask("import")
-    async with reader(Source.parse(bed.source.url_with_password)) as link:
+        await bed.poll_peers("import")
+    async with open_source_session(ImportSource.parse(bed.source.url_with_password)) as link:
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
             await link.execute("DELETE FROM public.orders")
     # The source would refuse these updates if a table without a usable key were published.
@@ -88,7 +88,7 @@ async def test_an_import_ends_only_with_a_copy_that_equals_its_quiet_source(bed:
     await _finish_refuses_a_write_during_the_comparison(bed)
     await _finish_refuses_a_copy_with_another_value(bed)
 
-    done = await bed.ask("finish")
+    done = await bed.poll_peers("finish")
     assert (done["state"], done["differing_views"]) == ("finished", ["public.total"])
     assert bed.sql(ALL) == bed.source.sql(ALL)
     assert bed.sql("TABLE total") == [(2,)]
@@ -96,19 +96,17 @@ async def test_an_import_ends_only_with_a_copy_that_equals_its_quiet_source(bed:
 
 
 @pytest.mark.slow
-async def test_a_restore_that_changes_a_row_leaves_nothing(
-    bed: Bed, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    restore = Archive.restore
+async def test_a_restore_that_changes_a_row_leaves_nothing(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
+    restore = ImportDumpArchive.restore
 
     async def faulty(*arguments: Any) -> None:
         await restore(*arguments)
         if any("TABLE DATA" in line for line in arguments[4]):
             bed.sql("UPDATE orders SET n = 9", (await bed.node.sql(OURS))[0][0])
 
-    monkeypatch.setattr(Archive, "restore", faulty)
+    monkeypatch.setattr(ImportDumpArchive, "restore", faulty)
     with pytest.raises(CopyDiffers, match=r"restored rows differ .* public\.orders$"):
-        await bed.ask("import", follow=True)
+        await bed.poll_peers("import", follow=True)
     assert await bed.is_clean()
 
 
@@ -119,16 +117,16 @@ async def _a_plain_import_refuses_a_table_that_its_snapshot_sees_empty(bed: Bed)
         if str(news).startswith("dumping"):
             bed.source.sql("TRUNCATE keyless; INSERT INTO keyless VALUES (1)")
 
-    request = Request("import", "shop", "app", bed.source.url_with_password)
+    request = ImportRequest("import", "shop", "app", bed.source.url_with_password)
     with pytest.raises(ImportFailed, match=r"truncated or rewritten public\.keyless during"):
-        await perform(bed.node.config, request, refill)
+        await perform_request(bed.node.config, request, refill)
     assert await bed.is_clean()
 
 
 async def _status_names_each_problem(bed: Bed) -> None:
     """The subscription stays off, as after a finish that was cut off."""
-    (record,) = await Target(bed.node.config).records()
-    await Subscription(Target(bed.node.config), record).switch(on=False)
+    (record,) = await ImportTarget(bed.node.config).list_open_imports()
+    await ImportSubscription(ImportTarget(bed.node.config), record).set_enabled(on=False)
     await until(lambda: bed.source.sql(IS_READ), "the slot to be free", equals=[(False,)])
     bed.source.sql("CREATE INDEX later ON orders (n)")
     bed.sql("CREATE TABLE mine ()")
@@ -139,15 +137,15 @@ async def _status_names_each_problem(bed: Bed) -> None:
 
 async def _finish_refuses_before_it_compares(bed: Bed) -> None:
     with pytest.raises(ImportRefused, match=r"not empty: it has public\.mine"):
-        await bed.ask("finish")
+        await bed.poll_peers("finish")
     bed.sql("DROP TABLE mine")
     with pytest.raises(NotFollowing, match=r"schema has changed in index public\.later"):
-        await bed.ask("finish")
+        await bed.poll_peers("finish")
     bed.source.sql("DROP INDEX later")
     with psycopg.connect(bed.source.url_with_password) as late:
         late.execute("UPDATE orders SET n = 3")
         with pytest.raises(CopyDiffers, match="a transaction is open"):
-            await bed.ask("finish")
+            await bed.poll_peers("finish")
 
 
 async def _finish_refuses_a_write_during_the_comparison(bed: Bed) -> None:
@@ -159,14 +157,14 @@ async def _finish_refuses_a_write_during_the_comparison(bed: Bed) -> None:
                 bed.source.sql(statement)
 
         with pytest.raises(CopyDiffers, match=f"still writes to the source: .*{name}"):
-            await perform(bed.node.config, Request("finish"), write_late)
+            await perform_request(bed.node.config, ImportRequest("finish"), write_late)
 
 
 async def _finish_refuses_a_copy_with_another_value(bed: Bed) -> None:
     copy = (await bed.node.sql(OURS))[0][0]
     bed.sql("UPDATE orders SET n = -n", copy)
     with pytest.raises(CopyDiffers, match=r"differs from the source in public\.orders\."):
-        await bed.ask("finish")
+        await bed.poll_peers("finish")
     bed.sql("UPDATE orders SET n = -n", copy)
 
 
@@ -176,8 +174,8 @@ async def test_the_survey_finds_what_needs_a_schema_that_is_left_out(source: Man
         CREATE TABLE t (id int REFERENCES auth.users); CREATE TABLE auth.own (of_t t);
         CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'TABLE auth.users'"""
     )
-    address = Source.parse(source.url_with_password)
-    async with reader(address) as link:
-        theirs = await survey(link, address, Request("plan", owner="app", exclude_schemas=["auth"]))
+    address = ImportSource.parse(source.url_with_password)
+    async with open_source_session(address) as link:
+        theirs = await inspect_source(link, address, ImportRequest("plan", owner="app", exclude_schemas=["auth"]))
     assert theirs.dependents == ["constraint t_id_fkey on table public.t needs auth.users"]
     assert theirs.mentions == ["function public.f() needs auth.users"]

@@ -13,7 +13,7 @@ import psutil
 import psycopg
 import pytest
 
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from tests.integration.import_bed import PASSWORD, Managed, managed, over_ssh
 from tests.integration.live_cluster import BIN, Live, live, needs_servers
 from tests.wait import until
@@ -59,9 +59,7 @@ async def _interrupt(here: Live, source: Managed, how: str) -> None:
     words = ["import", source.url, "--follow", "--config", str(here.toml)]
     with psycopg.connect(source.url_with_password) as blocker:
         blocker.execute("INSERT INTO ledger DEFAULT VALUES")
-        typed = await asyncio.create_subprocess_exec(
-            sys.executable, "-m", "flightmode.cli.main", *words
-        )
+        typed = await asyncio.create_subprocess_exec(sys.executable, "-m", "flightmode.cli.main", *words)
         await until(lambda: len(source.leftovers()) == 2, "the slot to wait")
         ours = psutil.Process().children(recursive=True)
         assert PASSWORD[:4] not in str([each.as_dict(["cmdline"]) for each in ours])
@@ -86,12 +84,12 @@ async def _fail_over_under_load(here: Live, source: Managed) -> str:
     before, writer = await here.whole(), asyncio.create_task(write())
     try:
         await until(lambda: written > 100, "the source to be written")
-        await here.lab.power_loss(before.state.leader)
-        await here.shows(lambda status: status["writes"] == before.standby, "the failover")
+        await here.lab.power_off(before.state.leader)
+        await here.shows(lambda status: status["writes"] == before.standby_name, "the failover")
     finally:
         writer.cancel()
         await asyncio.gather(writer, return_exceptions=True)
-    return before.standby
+    return before.standby_name
 
 
 async def _export(here: Live, source: Managed, directory: Path) -> None:

@@ -6,9 +6,9 @@ import psycopg
 import pytest
 
 from flightmode.errors import ImportFailed
-from flightmode.model.limits import Kind
-from flightmode.parts.imports.operations import follow
-from flightmode.parts.imports.postgres.archive import Archive
+from flightmode.model.resource_limits import LimitKind
+from flightmode.parts.imports.operations import live_replication
+from flightmode.parts.imports.postgres.dump_archive import ImportDumpArchive
 from flightmode.postgres.limits import server
 from tests.integration.test_import import Bed, bed, source  # noqa: F401
 from tests.wait import until
@@ -32,9 +32,7 @@ SELECT current_setting('TimeZone'), '01/02/2020'::date, lower('Ä'), (SELECT n F
 """
 
 
-@pytest.mark.parametrize(
-    "source", [["ENCODING UTF8 LC_COLLATE 'C' LC_CTYPE 'C.UTF-8'"]], indirect=True
-)
+@pytest.mark.parametrize("source", [["ENCODING UTF8 LC_COLLATE 'C' LC_CTYPE 'C.UTF-8'"]], indirect=True)
 async def test_the_copy_gives_the_answers_of_the_source(bed: Bed) -> None:
     bed.source.server.sql(
         "ALTER SYSTEM SET timezone = 'Asia/Tokyo'",
@@ -49,7 +47,7 @@ async def test_the_copy_gives_the_answers_of_the_source(bed: Bed) -> None:
         "INSERT INTO visits VALUES ('2020-02-01 23:30Z'); "
         "REFRESH MATERIALIZED VIEW days; REFRESH MATERIALIZED VIEW counted"
     )
-    await bed.ask("finish")
+    await bed.poll_peers("finish")
     assert bed.sql(ANSWERS) == bed.source.sql(ANSWERS)
     assert bed.sql("TABLE counted") == [(2,)]
 
@@ -57,24 +55,22 @@ async def test_the_copy_gives_the_answers_of_the_source(bed: Bed) -> None:
 async def test_a_table_that_is_refilled_as_the_dump_begins_does_not_arrive_empty(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    dump = Archive.dump
+    dump = ImportDumpArchive.dump
 
     async def late(*arguments: Any) -> None:
         bed.source.sql("TRUNCATE deferred; INSERT INTO deferred VALUES (1, 1)")
         await dump(*arguments)
 
-    monkeypatch.setattr(Archive, "dump", late)
+    monkeypatch.setattr(ImportDumpArchive, "dump", late)
     with pytest.raises(ImportFailed, match=r"public\.deferred"):
-        await bed.ask("import")
+        await bed.poll_peers("import")
     assert await bed.is_clean()
 
 
-async def test_a_worker_that_runs_and_applies_nothing_is_a_problem(
-    bed: Bed, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_worker_that_runs_and_applies_nothing_is_a_problem(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     copy = await bed.follow()
     with psycopg.connect(bed.node.client(), dbname=copy) as blocker, monkeypatch.context() as patch:
-        patch.setattr(follow, "_SILENT_S", 1.0, raising=False)
+        patch.setattr(live_replication, "_SILENT_S", 1.0, raising=False)
         blocker.execute("LOCK low")
         bed.source.sql("UPDATE low SET n = 5")
         waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted"
@@ -87,8 +83,8 @@ async def test_the_steward_sees_an_import_that_waits_or_fails_but_not_an_idle_on
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def stalled() -> list[str]:
-        hazards = (await server.measure(bed.node.config))[0].hazards
-        return [each.key for each in hazards if each.kind is Kind.SLOT]
+        hazards = (await server.measure_server_limits(bed.node.config))[0].hazards
+        return [each.key for each in hazards if each.kind is LimitKind.SLOT]
 
     monkeypatch.setattr(server, "_WORKS_S", 5.0)
     copy = await bed.follow()
@@ -106,7 +102,7 @@ async def test_the_steward_sees_an_import_that_waits_or_fails_but_not_an_idle_on
 
 
 async def test_the_plan_counts_all_data_and_names_what_the_empty_database_loses(bed: Bed) -> None:
-    before = await bed.ask("plan")
+    before = await bed.poll_peers("plan")
     assert "settings or grants" not in str(before["notes"])
     bed.source.sql(
         "CREATE MATERIALIZED VIEW big AS SELECT generate_series(1, 30000); "
@@ -114,7 +110,7 @@ async def test_the_plan_counts_all_data_and_names_what_the_empty_database_loses(
         "FROM generate_series(1, 40000) AS n"
     )
     bed.sql("REVOKE CONNECT ON DATABASE shop FROM PUBLIC")
-    after = await bed.ask("plan")
+    after = await bed.poll_peers("plan")
     assert after["size_bytes"] - before["size_bytes"] > 2_300_000
     assert "settings or grants" in str(after["notes"])
 
@@ -132,11 +128,9 @@ async def test_forced_row_security_arrives_with_its_rows_and_foreign_keys(bed: B
     reader = "CREATE ROLE reader LOGIN REPLICATION BYPASSRLS PASSWORD 'x' IN ROLE customer"
     bed.source.sql(reader, superuser=True)
     bed.source.sql(FORCED)
-    await bed.ask("import", follow=True, source=bed.source.url.replace("customer@", "reader:x@"))
-    bed.source.sql(
-        "INSERT INTO docs (words) VALUES ('b'); INSERT INTO secrets VALUES (2)", superuser=True
-    )
-    assert (await bed.ask("finish"))["rows"] == 4
+    await bed.poll_peers("import", follow=True, source=bed.source.url.replace("customer@", "reader:x@"))
+    bed.source.sql("INSERT INTO docs (words) VALUES ('b'); INSERT INTO secrets VALUES (2)", superuser=True)
+    assert (await bed.poll_peers("finish"))["rows"] == 4
     assert bed.sql("SELECT count(*), nextval('docs_id_seq') FROM secrets") == [(0, 3)]
 
 
@@ -147,5 +141,5 @@ async def test_a_view_may_rely_on_the_search_path(bed: Bed) -> None:
         "CREATE TABLE docs AS SELECT 'a'::tsvector AS words; "
         "CREATE MATERIALIZED VIEW words AS SELECT word FROM ts_stat('TABLE docs')"
     )
-    await bed.ask("import")
+    await bed.poll_peers("import")
     assert bed.sql("TABLE words") == [("a",)]

@@ -8,15 +8,15 @@ import pytest
 
 from flightmode.agent.clock import SystemClock
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.lab.namespaces import NamespaceLab
-from flightmode.demo.load.ledger import Outcome, write_gap
-from flightmode.demo.load.proxied import Application
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.lab.namespace_lab import NamespaceLab
+from flightmode.demo.load.lost_commit_check import CommitOutcome, longest_write_gap
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
 from tests.integration.server_dirs import with_logs
 from tests.wait import until
 
-MISSING = NamespaceLab.missing()
+MISSING = NamespaceLab.unavailable_reason()
 
 pytestmark = [
     pytest.mark.integration,
@@ -47,22 +47,20 @@ async def test_a_power_loss_is_told_although_the_old_primarys_disk_is_gone(tmp_p
         with_logs(NamespaceLab((*NODES, APP))) as lab,
         DemoCluster(lab, BIN, timing=TIMING, drills=True) as cluster,
     ):
-        here, clock = Live(cluster, lab, cluster.operator_toml()), SystemClock()
+        here, clock = Live(cluster, lab, cluster.write_operator_toml()), SystemClock()
         await cluster.start()
         await cluster.make_database()
-        async with Application(cluster.proxied(), writers=4, idle=0, clock=clock) as clients:
-            await clients.prepare()
+        async with ProxiedWorkload(cluster.proxy_conninfo(), writers=4, idle=0, clock=clock) as clients:
+            await clients.create_tables()
             clients.start()
             await _until_recorded_as_served(here)
             before = await here.whole()
-            old, new, fault_s = before.state.leader, before.standby, clock.now_s()
-            await lab.power_loss(old)
+            old, new, fault_s = before.state.leader, before.standby_name, clock.now_s()
+            await lab.power_off(old)
             shutil.rmtree(here.home(old) / "state")
             told = await until(lambda: _last(here), "the story", 120, holds=_is_complete)
-            await until(
-                lambda: clients.history[-1].outcome is Outcome.ACKNOWLEDGED, "writes to go on"
-            )
-            gap = write_gap(clients.history, fault_s=fault_s, until_s=clock.now_s())
+            await until(lambda: clients.history[-1].outcome is CommitOutcome.ACKNOWLEDGED, "writes to go on")
+            gap = longest_write_gap(clients.history, fault_s=fault_s, until_s=clock.now_s())
             ran = await here.done("incident", "--last", "--report", tmp_path / "night.md")
             uptime = await here.done("uptime")
         draft = (tmp_path / "night.md").read_text()

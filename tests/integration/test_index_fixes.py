@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.postgres.health import index_fixes
-from flightmode.postgres.health.index_fixes import IndexFix, list_fixes, note_outdated
-from flightmode.postgres.health.readiness import Readying
-from flightmode.postgres.limits.session import ask, session
+from flightmode.postgres.health import reindex_advisories
+from flightmode.postgres.health.promotion_readiness import ReadinessChecker
+from flightmode.postgres.health.reindex_advisories import IndexFix, list_fixes, record_outdated_indexes
+from flightmode.postgres.limits.session import open_short_session, query_rows
 from tests.integration.major_steps import of, start_closed
 from tests.integration.postgres_server import Machine, Node, need
 
@@ -29,8 +29,8 @@ WHERE implementation_info_name = 'DBMS VERSION'
 
 
 async def list_outdated(node: Node) -> list[str]:
-    await note_outdated(node.config)
-    return [name.removeprefix("public.") for (name,) in await node.sql(index_fixes.OUTDATED)]
+    await record_outdated_indexes(node.config)
+    return [name.removeprefix("public.") for (name,) in await node.sql(reindex_advisories.OUTDATED)]
 
 
 def test_each_major_has_a_fix_from_its_own_minor_on() -> None:
@@ -43,7 +43,7 @@ async def test_a_new_fix_names_its_older_indexes_until_each_is_rebuilt(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def run_release(version: int) -> list[str]:
-        monkeypatch.setattr(index_fixes, "list_fixes", lambda _: list_fixes(version))
+        monkeypatch.setattr(reindex_advisories, "list_fixes", lambda _: list_fixes(version))
         return await list_outdated(ams)
 
     async with Machine("15") as machine:
@@ -54,13 +54,13 @@ async def test_a_new_fix_names_its_older_indexes_until_each_is_rebuilt(
         assert await run_release(150019) == ["floats", "paths"]
         await ams.sql("REINDEX INDEX CONCURRENTLY floats")
         assert await run_release(150020) == ["loose", "paths", "tags"]
-        assert "tags (postgres)" in (await Readying(ams.config).readiness(())).outdated_indexes
+        assert "tags (postgres)" in (await ReadinessChecker(ams.config).readiness(())).outdated_indexes
         remedy = RUNBOOK.read_text().partition("psql shop\n")[2].partition("\\gexec")[0]
-        async with session(ams.config) as link:
-            await ask(link, "ALTER TABLE public.t OWNER TO app; GRANT ALL ON SCHEMA public TO app")
-            await ask(link, "SET ROLE app")
-            for (rebuild,) in await ask(link, remedy.encode()):
-                await ask(link, rebuild.encode())
+        async with open_short_session(ams.config) as link:
+            await query_rows(link, "ALTER TABLE public.t OWNER TO app; GRANT ALL ON SCHEMA public TO app")
+            await query_rows(link, "SET ROLE app")
+            for (rebuild,) in await query_rows(link, remedy.encode()):
+                await query_rows(link, rebuild.encode())
         assert await run_release(150020) == await run_release(150019) == []
         assert await run_release(150020) == ["loose", "tags"], "an older node was the primary"
         monkeypatch.undo()
@@ -76,7 +76,7 @@ async def test_a_major_upgrade_keeps_the_note_and_adds_to_it(
 ) -> None:
     need("18")
     fixes = (IndexFix("old", (5,), "amname = 'gin'"), IndexFix("new", (99,), "amname = 'gist'"))
-    monkeypatch.setattr(index_fixes, "FIXES", fixes)
+    monkeypatch.setattr(reindex_advisories, "FIXES", fixes)
     async with Machine("15") as machine:
         ams = await machine.primary()
         await ams.sql(f"{SCHEMA}; {OF_15_4}; CREATE INDEX rebuilt ON t USING gist (path)")

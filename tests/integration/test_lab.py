@@ -12,19 +12,19 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.demo.lab.cgroup import Cgroups
-from flightmode.demo.lab.kill import alive
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.demo.lab.namespaces import NamespaceLab, namespaces_of
+from flightmode.demo.lab.cgroup import LabCgroups
+from flightmode.demo.lab.kill_processes import is_alive
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.demo.lab.namespace_lab import NamespaceLab, namespaces_of
 from flightmode.demo.lab.port import Lab
-from flightmode.demo.lab.run_record import Record, records
-from flightmode.demo.lab.sweep import TEAR_DOWN, dead_runs, remove_run, sweep
+from flightmode.demo.lab.run_record import LabRunRecord, list_records
+from flightmode.demo.lab.sweep import TEAR_DOWN, dead_runs, remove_dead_runs, remove_run
 from flightmode.errors import RehearsalFailed, RequestWrong
 from tests.wait import until
 
 pytestmark = pytest.mark.integration
 
-MISSING = NamespaceLab.missing()
+MISSING = NamespaceLab.unavailable_reason()
 needs_root = pytest.mark.skipif(MISSING is not None, reason=str(MISSING))
 labs = pytest.mark.parametrize(
     "make",
@@ -53,7 +53,7 @@ me.recv(100)
 
 
 async def echo_on(lab: Lab, host: str) -> asyncio.subprocess.Process:
-    log = lab.scratch / f"{host}.log"
+    log = lab.scratch_dir / f"{host}.log"
     address = lab.hosts[host].address
     process = await lab.spawn(host, [sys.executable, "-c", ECHO, address], log=log)
     await until(lambda: "ready" in log.read_text())
@@ -62,7 +62,7 @@ async def echo_on(lab: Lab, host: str) -> asyncio.subprocess.Process:
 
 async def hears(lab: Lab, one: str, other: str) -> bool:
     """Whether a packet of `one` reaches `other` and its answer comes back."""
-    argv = [*lab.prefix(one), sys.executable, "-c", ASK, lab.hosts[other].address]
+    argv = [*lab.command_prefix(one), sys.executable, "-c", ASK, lab.hosts[other].address]
     process = await asyncio.create_subprocess_exec(*argv, stderr=asyncio.subprocess.DEVNULL)
     return await process.wait() == 0
 
@@ -91,16 +91,16 @@ async def test_power_loss_kills_a_host_with_all_its_descendants_and_no_other(
     make: type[LoopbackLab],
 ) -> None:
     async with make(["ams", "fra"]) as lab:
-        pids = lab.scratch / "pids"
+        pids = lab.scratch_dir / "pids"
         # A child that leaves its session and is orphaned, as a daemon does.
         script = f"(setsid sleep 600 & echo $! >>{pids}); echo $$ >>{pids}; exec sleep 600"
-        dies = await lab.spawn("ams", ["sh", "-c", script], log=lab.scratch / "ams.log")
+        dies = await lab.spawn("ams", ["sh", "-c", script], log=lab.scratch_dir / "ams.log")
         lives = await echo_on(lab, "fra")
         await until(lambda: pids.exists() and len(pids.read_text().split()) == 2)
 
-        await lab.power_loss("ams")
+        await lab.power_off("ams")
 
-        assert not any(alive(int(pid)) for pid in pids.read_text().split())
+        assert not any(is_alive(int(pid)) for pid in pids.read_text().split())
         assert await dies.wait() == -signal.SIGKILL
         assert lives.returncode is None
         await lab.power_on("ams")
@@ -113,7 +113,7 @@ async def test_a_stopped_process_does_not_survive_power_loss(make: type[Loopback
     async with make(["ams"]) as lab:
         process = await echo_on(lab, "ams")
         process.send_signal(signal.SIGSTOP)
-        await lab.power_loss("ams")
+        await lab.power_off("ams")
         assert await process.wait() == -signal.SIGKILL
 
 
@@ -122,13 +122,13 @@ async def test_nothing_is_left_when_the_lab_is_closed_by_an_error(make: type[Loo
     with contextlib.suppress(ZeroDivisionError):
         async with make(["ams", "fra"]) as lab:
             process = await echo_on(lab, "ams")
-            scratch, run_id = lab.scratch, lab.scratch.name.split("-")[1]
+            scratch, run_id = lab.scratch_dir, lab.scratch_dir.name.split("-")[1]
             _ = 1 / 0
     assert await process.wait() == -signal.SIGKILL
     assert not scratch.exists()
     assert namespaces_of(run_id) == []
-    assert run_id not in [record.run_id for record in records()]
-    cgroup = Cgroups(run_id, ()).root
+    assert run_id not in [record.run_id for record in list_records()]
+    cgroup = LabCgroups(run_id, ()).root
     assert cgroup is None or not cgroup.exists()
 
 
@@ -151,14 +151,14 @@ class TestCables:
                 await echo_on(lab, host)
             assert await hears(lab, "ams", "fra")
 
-            await lab.cut("ams")
+            await lab.isolate_host("ams")
             assert not await hears(lab, "ams", "fra")
             assert not await hears(lab, "wit", "ams")
             assert not await asked_from_here(lab, "ams")
             assert await hears(lab, "fra", "wit")
             assert await hears(lab, "ams", "ams")
 
-            await lab.heal("ams")
+            await lab.reconnect_host("ams")
             assert await hears(lab, "ams", "fra")
             assert await hears(lab, "wit", "ams")
 
@@ -167,14 +167,14 @@ class TestCables:
             for host in lab.hosts:
                 await echo_on(lab, host)
             for _ in range(2):
-                await lab.cut_between("ams", "fra")
+                await lab.partition_hosts("ams", "fra")
             assert not await hears(lab, "ams", "fra")
             assert not await hears(lab, "fra", "ams")
             assert await hears(lab, "ams", "wit")
             assert await hears(lab, "wit", "fra")
 
             for _ in range(2):
-                await lab.heal_between("fra", "ams")
+                await lab.heal_partition("fra", "ams")
             assert await hears(lab, "ams", "fra")
 
     async def test_a_peer_of_a_host_without_power_is_told_nothing(self) -> None:
@@ -185,13 +185,13 @@ class TestCables:
                 "print('ready', flush=True)\n"
                 "s.accept()[0].recv(1)\n"
             )
-            log = lab.scratch / "server.log"
+            log = lab.scratch_dir / "server.log"
             argv = [sys.executable, "-c", script, lab.hosts["ams"].address]
             await lab.spawn("ams", argv, log=log)
             await until(lambda: "ready" in log.read_text())
             with socket.create_connection((lab.hosts["ams"].address, 7001), 5.0) as me:
                 me.setblocking(False)
-                await lab.power_loss("ams")
+                await lab.power_off("ams")
                 # A process that dies with its cable plugged in sends a FIN: this read would end.
                 with pytest.raises(TimeoutError):
                     await asyncio.wait_for(asyncio.get_running_loop().sock_recv(me, 1), 0.5)
@@ -199,7 +199,7 @@ class TestCables:
 
 def test_a_lab_on_loopback_says_that_it_has_no_cables() -> None:
     async def try_all(lab: LoopbackLab) -> None:
-        verbs: list[Awaitable[None]] = [lab.cut("ams"), lab.cut_between("ams", "fra")]
+        verbs: list[Awaitable[None]] = [lab.isolate_host("ams"), lab.partition_hosts("ams", "fra")]
         for verb in verbs:
             with pytest.raises(RehearsalFailed, match="no cables"):
                 await verb
@@ -242,13 +242,13 @@ def abandon(make: type[LoopbackLab], how: str) -> tuple[Path, int]:
 @labs
 def test_a_sweep_removes_what_a_killed_run_left(make: type[LoopbackLab]) -> None:
     scratch, pid = abandon(make, "left")
-    assert alive(pid)
+    assert is_alive(pid)
     assert scratch.exists()
 
-    swept = sweep()
+    swept = remove_dead_runs()
 
-    assert scratch in [record.scratch for record in swept]
-    assert not alive(pid)
+    assert scratch in [record.scratch_dir for record in swept]
+    assert not is_alive(pid)
     assert not scratch.exists()
     assert namespaces_of(scratch.name.split("-")[1]) == []
 
@@ -256,12 +256,12 @@ def test_a_sweep_removes_what_a_killed_run_left(make: type[LoopbackLab]) -> None
 @labs
 def test_a_sweep_leaves_a_kept_run_until_it_is_asked_for(make: type[LoopbackLab]) -> None:
     scratch, pid = abandon(make, "kept")
-    assert scratch not in [record.scratch for record in sweep()]
-    assert alive(pid)
-    (mine,) = [record for record in dead_runs(kept_too=True) if record.scratch == scratch]
+    assert scratch not in [record.scratch_dir for record in remove_dead_runs()]
+    assert is_alive(pid)
+    (mine,) = [record for record in dead_runs(kept_too=True) if record.scratch_dir == scratch]
     TEAR_DOWN[mine.kind](mine)
-    assert not alive(pid)
-    assert mine not in records()
+    assert not is_alive(pid)
+    assert mine not in list_records()
 
 
 @labs
@@ -269,42 +269,42 @@ def test_one_kept_run_is_removed_by_its_name_and_no_other(make: type[LoopbackLab
     (scratch, pid), (other_scratch, other) = abandon(make, "kept"), abandon(make, "kept")
     run, other_run = (each.name.split("-")[1] for each in (scratch, other_scratch))
     remove_run(run)
-    assert not alive(pid)
+    assert not is_alive(pid)
     assert not scratch.exists()
-    assert alive(other)
+    assert is_alive(other)
     with pytest.raises(RequestWrong, match=f"no demo {run} here"):
         remove_run(run)
     remove_run(other_run)
-    assert not alive(other)
+    assert not is_alive(other)
 
 
 @labs
 async def test_a_sweep_leaves_a_living_run_alone(make: type[LoopbackLab]) -> None:
     async with make(["ams"]) as lab:
         process = await echo_on(lab, "ams")
-        assert lab.scratch not in [record.scratch for record in sweep()]
+        assert lab.scratch_dir not in [record.scratch_dir for record in remove_dead_runs()]
         assert process.returncode is None
 
 
 def test_a_sweep_leaves_what_it_does_not_know_how_to_remove() -> None:
-    theirs = Record.claim("of another program")
+    theirs = LabRunRecord.claim_free_number("of another program")
     try:
         theirs.owner = (os.getpid(), theirs.owner[1] - 1)
         theirs.save()
-        assert theirs.dead
+        assert theirs.is_owner_dead
         # Don't sweep kept runs: a developer may have one on this machine.
         assert theirs not in dead_runs(kept_too=True)
-        assert theirs not in sweep()
-        assert theirs in records()
+        assert theirs not in remove_dead_runs()
+        assert theirs in list_records()
     finally:
         theirs.erase()
 
 
 def test_a_run_whose_pid_went_to_somebody_else_is_dead() -> None:
-    mine = Record.claim("loopback")
+    mine = LabRunRecord.claim_free_number("loopback")
     try:
-        assert not mine.dead
+        assert not mine.is_owner_dead
         mine.owner = (os.getpid(), mine.owner[1] - 1)
-        assert mine.dead
+        assert mine.is_owner_dead
     finally:
         mine.erase()

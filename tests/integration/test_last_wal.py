@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from flightmode.model.server import Run
+from flightmode.model.postgres_state import PostgresRunState
 from tests.integration.postgres_server import Machine
 from tests.wait import until
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.integration
 async def test_the_connection_of_who_takes_over_lasts(machine: Machine) -> None:
     ams = await machine.primary()
     fra = await machine.standby("fra", of=ams)
-    row = (await ams.observe()).replica("fra")
+    row = (await ams.observe()).find_replica("fra")
     receiver = fra.backend("walreceiver")
     assert row is not None
     assert receiver is not None
@@ -25,9 +25,9 @@ async def test_the_connection_of_who_takes_over_lasts(machine: Machine) -> None:
     try:
         await ams.sql("CREATE TABLE late (i int)")
         os.kill(ams.pid, signal.SIGINT)
-        await ams.until("it refuses new ones", lambda seen: seen.run is not Run.PRIMARY)
+        await ams.until("it refuses new ones", lambda seen: seen.run is not PostgresRunState.PRIMARY)
         assert await ams.server.end_walsenders((row.pid,))
-        await until(ams.server.has_ended_its_wal, "all of its WAL is written")
+        await until(ams.server.has_shutdown_checkpoint, "all of its WAL is written")
         assert ams.backend("walsender") is not None, "it waits for its standby"
     finally:
         receiver.resume()

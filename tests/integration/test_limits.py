@@ -12,12 +12,12 @@ from unittest.mock import patch
 import psycopg
 import pytest
 
-from flightmode.errors import ServerUnwilling
-from flightmode.model.limits import Kind, LimitsReport, Measured
-from flightmode.postgres.limits import files, server
-from flightmode.postgres.limits.database import Database
-from flightmode.preflight.limit_trends import continued
-from flightmode.preflight.limits import shortages
+from flightmode.errors import ServerRefusedConnection
+from flightmode.health.resource_shortages import find_shortages
+from flightmode.health.resource_trends import merge_with_history
+from flightmode.model.resource_limits import LimitKind, LimitMeasurements, LimitsReport
+from flightmode.postgres.limits import inodes_and_temp_files, server
+from flightmode.postgres.limits.database import DatabaseLimits
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import until
 
@@ -43,16 +43,16 @@ async def follow(link: Link, code: str, block: int = 0, pid: int = 0) -> None:
         await link.execute(statement.encode())
 
 
-def judged(found: Measured, code: str) -> str:
+def judged(found: LimitMeasurements, code: str) -> str:
     """Return what `preflight` says under this code, before a flight of one day."""
     now_s = time.time()
-    report = LimitsReport("", now_s, continued(Measured(), found, now_s))
-    told = shortages(report, now_s, now_s + 86400, boarding=True)
+    report = LimitsReport("", now_s, merge_with_history(LimitMeasurements(), found, now_s))
+    told = find_shortages(report, now_s, now_s + 86400, boarding=True)
     return " ".join(each.text for each in told if each.code == code)
 
 
 async def of_server(node: Node, code: str) -> str:
-    return judged((await server.measure(node.config))[0], code)
+    return judged((await server.measure_server_limits(node.config))[0], code)
 
 
 SCHEMA = """
@@ -84,11 +84,11 @@ CREATE TABLE from_now PARTITION OF endless FOR VALUES FROM (current_date) TO (MA
 async def test_what_runs_out_is_found_and_the_runbook_fixes_it(machine: Machine) -> None:
     """All on one server, because starting one takes longer than the checks."""
     node = await machine.primary()
-    found, names = await server.measure(node.config)
+    found, names = await server.measure_server_limits(node.config)
     assert list(names.values()) == ["postgres"]
-    assert shortages(LimitsReport("", time.time(), found), time.time()) == []
+    assert find_shortages(LimitsReport("", time.time(), found), time.time()) == []
     async with connected(node) as link:
-        database = Database(node.config, 5, "postgres")
+        database = DatabaseLimits(node.config, 5, "postgres")
         await link.execute(SCHEMA.encode())
         await _sequences(link, database)
         await _behind(link, database)
@@ -109,11 +109,11 @@ async def _import_without_worker(node: Node, link: Link) -> None:
     copies = ("flightmode_import_b", ", slot_name = NONE")
     for each in (("flightmode_import_a", ""), copies, ("theirs", "")):
         await link.execute(create.format(*each).encode())
-    found = [x for x in (await server.measure(node.config))[0].hazards if x.kind is Kind.SLOT]
+    found = [x for x in (await server.measure_server_limits(node.config))[0].hazards if x.kind is LimitKind.SLOT]
     assert [(each.key, each.after_s) for each in found] == [("flightmode_import_a", 600)]
 
 
-async def _sequences(link: Link, database: Database) -> None:
+async def _sequences(link: Link, database: DatabaseLimits) -> None:
     found = await database.measure()
     assert {each.name.removesuffix(" in database postgres") for each in found.gauges} == {
         "the sequence public.orders_id_seq, which feeds public.orders.id",
@@ -129,13 +129,12 @@ async def _sequences(link: Link, database: Database) -> None:
         await follow(link, "FM981", block)
         assert "orders" not in str((await database.measure()).gauges)
         await link.execute(
-            "DROP TABLE orders; CREATE TABLE orders (id serial PRIMARY KEY);"
-            "SELECT setval('orders_id_seq', 2147000000)"
+            "DROP TABLE orders; CREATE TABLE orders (id serial PRIMARY KEY);SELECT setval('orders_id_seq', 2147000000)"
         )
         assert "orders" in str((await database.measure()).gauges)
 
 
-async def _behind(link: Link, database: Database) -> None:
+async def _behind(link: Link, database: DatabaseLimits) -> None:
     await link.execute("ALTER SEQUENCE orders_id_seq RESTART; INSERT INTO orders VALUES (1), (2)")
     await link.execute("INSERT INTO wide DEFAULT VALUES; INSERT INTO wide VALUES (9999999999)")
     (hazard,) = (await database.measure()).hazards
@@ -146,7 +145,7 @@ async def _behind(link: Link, database: Database) -> None:
         await link.execute("INSERT INTO orders DEFAULT VALUES")
     found = await database.measure()
     assert [each.dormant for each in found.hazards] == [False]
-    told = shortages(LimitsReport("", time.time(), Measured(hazards=found.hazards)), time.time())
+    told = find_shortages(LimitsReport("", time.time(), LimitMeasurements(hazards=found.hazards)), time.time())
     assert [each.alarm for each in told] == [True], "an INSERT has failed, and the next will too"
     await follow(link, "FM981", 2)
     assert (await database.measure()).hazards == ()
@@ -168,7 +167,7 @@ CREATE VIEW other.of_postgres AS TABLE other.s; RESET ROLE
 async def _read_with_the_owners_rights(node: Node, link: Link) -> None:
     """Two schemas exchange their names between the look at the catalogs and the query."""
     await link.execute(SWAPPED.encode())
-    database = Database(node.config, 5, "postgres")
+    database = DatabaseLimits(node.config, 5, "postgres")
     assert sum("sequence mine." in x.name for x in (await database.measure()).gauges) == 2
     roles = "SELECT array_agg(xmin::text ORDER BY oid) FROM pg_authid"
     before = await node.sql(roles)
@@ -179,10 +178,10 @@ async def _read_with_the_owners_rights(node: Node, link: Link) -> None:
         await link.execute("ALTER SCHEMA mine RENAME TO gone; ALTER SCHEMA other RENAME TO mine")
         return await read(*arguments)
 
-    read = database._values
+    read = database._read_sequence_values
     with (
         patch.object(database, "_values", swap_and_read),
-        pytest.raises(ServerUnwilling, match=r"it ran with \{app\}"),
+        pytest.raises(ServerRefusedConnection, match=r"it ran with \{app\}"),
     ):
         await database.measure()
     assert sum("sequence gone." in x.name for x in (await database.measure()).gauges) == 2
@@ -191,15 +190,13 @@ async def _read_with_the_owners_rights(node: Node, link: Link) -> None:
 
 async def _without_room(node: Node, link: Link) -> None:
     """A pool may keep all of a database's connections.  Its sequences still run out."""
-    database = Database(node.config, 5, "postgres")
+    database = DatabaseLimits(node.config, 5, "postgres")
     gauges = set((await database.measure()).gauges)
     await link.execute("ALTER DATABASE postgres CONNECTION LIMIT 1")
     found = await database.measure()
     assert {x for x in gauges if "restarted" not in x.name} <= set(found.gauges)
-    assert [("no connection is free" in x.text, x.is_expected) for x in found.gaps] == [
-        (True, False)
-    ]
-    with pytest.raises(ServerUnwilling, match="no connection is free"):
+    assert [("no connection is free" in x.text, x.is_expected) for x in found.gaps] == [(True, False)]
+    with pytest.raises(ServerRefusedConnection, match="no connection is free"):
         await database.measure({each.key for each in gauges})
     await link.execute("ALTER DATABASE postgres CONNECTION LIMIT -1")
     assert (await database.measure()).gaps == ()
@@ -217,7 +214,7 @@ CREATE TABLE theirs.addon (id serial PRIMARY KEY); ALTER EXTENSION plpgsql ADD T
 async def _without_reader(node: Node, link: Link) -> None:
     """Each block of the runbook lets a reader compare the key, which is in its sequence's way."""
     await link.execute(UNREAD.encode())
-    database = Database(node.config, 5, "postgres")
+    database = DatabaseLimits(node.config, 5, "postgres")
     page = (RUNBOOK / "FM988.md").read_text().replace("public", "theirs")
     for block in re.findall(r"```sql\n(.*?)```", page, re.DOTALL)[:2]:
         await link.execute("ALTER TABLE theirs.orders OWNER TO migrator")
@@ -237,23 +234,23 @@ async def _new_password(node: Node, link: Link) -> None:
     """Anybody may grant something to a reader, and then it can't be dropped."""
     reader = "flightmode_reader_6181"
     await link.execute(f"GRANT SELECT ON wide TO {reader}; ALTER ROLE {reader} PASSWORD 'old'")
-    assert (await Database(node.config, 5, "postgres").measure()).gauges
+    assert (await DatabaseLimits(node.config, 5, "postgres").measure()).gauges
 
 
-async def _locked(link: Link, database: Database) -> None:
+async def _locked(link: Link, database: DatabaseLimits) -> None:
     """A look never waits for a migration, and never passes over a sequence in silence."""
     await link.execute("CREATE TABLE changed ()")
     async with link.transaction(force_rollback=True):
         await link.execute("LOCK orders, events, photos; ALTER SEQUENCE down CACHE 2")
         assert "public.down" in str((await database.measure()).gauges)
         await link.execute("DROP SEQUENCE down")
-        with pytest.raises(ServerUnwilling, match=r"has locked the sequence public\.down"):
+        with pytest.raises(ServerRefusedConnection, match=r"has locked the sequence public\.down"):
             await database.measure()
 
 
-async def _expiry(node: Node, link: Link, database: Database) -> None:
+async def _expiry(node: Node, link: Link, database: DatabaseLimits) -> None:
     (deadline,) = (await database.measure()).deadlines
-    assert "last partition of public.events" in judged(Measured(deadlines=(deadline,)), "FM985")
+    assert "last partition of public.events" in judged(LimitMeasurements(deadlines=(deadline,)), "FM985")
     await link.execute(
         "ALTER ROLE app VALID UNTIL '2001-01-01';"
         "CREATE ROLE gone LOGIN PASSWORD 'x' VALID UNTIL '2001-01-01';"
@@ -266,7 +263,7 @@ async def _expiry(node: Node, link: Link, database: Database) -> None:
     assert (await of_server(node, "FM985"), (await database.measure()).deadlines) == ("", ())
 
 
-async def _vacuum_off(node: Node, link: Link, database: Database) -> None:
+async def _vacuum_off(node: Node, link: Link, database: DatabaseLimits) -> None:
     await link.execute("ALTER TABLE orders SET (autovacuum_enabled = off)")
     await link.execute("ALTER TABLE wide SET (autovacuum_enabled = on)")
     await link.execute("CREATE TABLE notes (a text) WITH (toast.autovacuum_enabled = no)")
@@ -276,9 +273,7 @@ async def _vacuum_off(node: Node, link: Link, database: Database) -> None:
     await link.execute("ALTER SYSTEM SET autovacuum = off")
     await link.execute("ALTER SYSTEM SET track_counts = off")
     await link.execute("SELECT pg_reload_conf()")
-    both = (
-        "Autovacuum does not run: autovacuum is off. Autovacuum does not run: track_counts is off."
-    )
+    both = "Autovacuum does not run: autovacuum is off. Autovacuum does not run: track_counts is off."
     await until(lambda: of_server(node, "FM986"), "both settings are named", equals=both)
 
 
@@ -311,7 +306,7 @@ async def test_what_holds_back_vacuum_is_found_and_the_runbook_fixes_it(
         assert await of_server(node, "FM987") == ""
 
         async def holders() -> str:
-            return " ".join(x.text for x in (await server.measure(node.config))[0].hazards)
+            return " ".join(x.text for x in (await server.measure_server_limits(node.config))[0].hazards)
 
         async def has_feedback() -> bool:
             return "The slot flightmode_fra holds back vacuum by 1," in await holders()
@@ -340,9 +335,7 @@ async def test_a_slot_and_temporary_files_are_measured_until_the_runbook_frees_t
     node = await machine.primary(parameters=(*SMALL, ("wal_keep_size", "0")))
     async with connected(node) as link, connected(node) as sorter:
         await link.execute("ALTER SYSTEM SET max_slot_wal_keep_size = '64MB'")
-        await link.execute(
-            "SELECT pg_reload_conf(), pg_create_physical_replication_slot('reports', true)"
-        )
+        await link.execute("SELECT pg_reload_conf(), pg_create_physical_replication_slot('reports', true)")
 
         async def write(segments: int) -> None:
             for _ in range(segments):
@@ -358,8 +351,8 @@ async def test_a_slot_and_temporary_files_are_measured_until_the_runbook_frees_t
         assert "reports" not in await of_server(node, "FM983")
 
         async def temporary() -> str:
-            found = await asyncio.to_thread(files.measure, (), node.config.data_dir)
-            return " ".join(x.name for x in found.gauges if x.kind is Kind.TEMPORARY and x.used)
+            found = await asyncio.to_thread(inodes_and_temp_files.measure_file_limits, (), node.config.data_dir)
+            return " ".join(x.name for x in found.gauges if x.kind is LimitKind.TEMPORARY and x.used)
 
         await sorter.execute("DECLARE c CURSOR WITH HOLD FOR SELECT generate_series(1, 500000)")
         assert f"by pid {sorter.info.backend_pid})" in await temporary()
@@ -382,8 +375,8 @@ async def test_odd_databases_are_measured_and_the_runbook_freezes_a_closed_one(
     await node.sql('CREATE DATABASE "a=b \'c" TEMPLATE shop')
     async with connected(node, "shop") as shop:
         await shop.execute('CREATE DATABASE "Lädchen\'s" TEMPLATE raw')
-    _, names = await server.measure(node.config)
-    found = {name: await Database(node.config, oid, name).measure() for oid, name in names.items()}
+    _, names = await server.measure_server_limits(node.config)
+    found = {name: await DatabaseLimits(node.config, oid, name).measure() for oid, name in names.items()}
     assert {name: len(each.gauges) for name, each in found.items()} == {
         "postgres": 0,
         **dict.fromkeys(("shop", "raw", "a=b 'c", "L\udce4dchen's"), 1),
@@ -393,7 +386,7 @@ async def test_odd_databases_are_measured_and_the_runbook_freezes_a_closed_one(
     await until(lambda: node.sql(ours), "no session is left", equals=[])
     async with connected(node) as link:
         await link.execute("ALTER DATABASE shop ALLOW_CONNECTIONS false")
-        assert "shop" not in (await server.measure(node.config))[1].values()
+        assert "shop" not in (await server.measure_server_limits(node.config))[1].values()
         for code, column in (("FM979", "datfrozenxid"), ("FM980", "datminmxid")):
             old = f"SET {column} = '{2**32 - 1_500_000_000}' WHERE datname = 'shop'"
             await link.execute(f"UPDATE pg_database {old}".encode())
@@ -426,7 +419,7 @@ async def test_no_function_of_the_user_runs_as_the_superuser(machine: Machine) -
     node = await machine.primary()
     await node.sql("ALTER DATABASE postgres SET constraint_exclusion = on")
     await node.sql("ALTER DATABASE postgres SET standard_conforming_strings = off")
-    database = Database(node.config, 5, "postgres")
+    database = DatabaseLimits(node.config, 5, "postgres")
     async with connected(node) as link:
         await link.execute(f"{USERS_CODE}{TELLS}".encode())
         for change in ("SELECT", "CREATE STATISTICS late ON (id + one()), (id + 2) FROM e"):

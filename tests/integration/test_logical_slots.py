@@ -9,8 +9,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import Role
-from flightmode.postgres.wal.logical_slots import Known, LogicalSlots
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.postgres.wal.logical_slots import LogicalSlots, MirroredSlotsFile
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import until
 
@@ -37,7 +37,7 @@ async def replayed(ams: Node, fra: Node) -> None:
 
 async def kept(node: Node, leader: str = "ams") -> list[str]:
     """Sync the standby's slots once, and return the names of those that survive a promotion."""
-    found = await LogicalSlots(node.config).as_standby(leader)
+    found = await LogicalSlots(node.config).sync_slots_from_leader(leader)
     return [slot.name for slot in found]
 
 
@@ -47,7 +47,7 @@ async def leading(node: Node) -> AsyncIterator[None]:
 
     async def look() -> None:
         while True:
-            await LogicalSlots(node.config).as_leader()
+            await LogicalSlots(node.config).read_leader_slots()
             await asyncio.sleep(0.2)
 
     looking = asyncio.create_task(look())
@@ -82,19 +82,17 @@ async def test_a_consumer_goes_on_where_it_was_after_a_failover(machine: Machine
 @pytest.mark.slow
 async def test_the_old_primary_keeps_no_slot_that_the_new_one_lacks(machine: Machine) -> None:
     ams, fra = await pair(machine)
-    assert [slot.name for slot in await LogicalSlots(ams.config).as_leader()] == ["shop"]
+    assert [slot.name for slot in await LogicalSlots(ams.config).read_leader_slots()] == ["shop"]
     await replayed(ams, fra)
     await ams.stop()
     await fra.server.promote()
     await fra.until("it leads", lambda seen: seen.run.value == "primary")
-    await fra.server.prepare(("ams",))
+    await fra.server.prepare_primary(("ams",))
     await fra.sql("SELECT pg_drop_replication_slot('shop')")
-    await ams.start(Role.STANDBY, fra)
+    await ams.start(PostgresRole.STANDBY, fra)
     await ams.until("it streams", lambda seen: bool(seen.receiver and seen.receiver.streaming))
     assert await kept(ams, "fra") == []
-    assert await ams.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'shop'") == [
-        (0,)
-    ]
+    assert await ams.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'shop'") == [(0,)]
 
 
 @pytest.mark.slow
@@ -108,7 +106,7 @@ async def test_a_slot_of_later_is_kept_as_soon_as_that_is_possible(machine: Mach
         await until_kept(fra)
         assert await kept(fra) == ["shop"]
         await fra.stop()
-        await fra.start(Role.STANDBY, ams)
+        await fra.start(PostgresRole.STANDBY, ams)
 
     async def both() -> bool:
         await ams.sql(CHANGES, "late")
@@ -144,7 +142,7 @@ async def test_a_copy_that_is_ahead_of_its_consumer_does_not_survive(machine: Ma
         if creates:
             # An older release created its copies under their real names.
             await fra.sql("SELECT pg_create_logical_replication_slot('older', 'test_decoding')")
-            Known(fra.config).write({**Known(fra.config).read(), "older": None})
+            MirroredSlotsFile(fra.config).write({**MirroredSlotsFile(fra.config).read(), "older": None})
         await kept(fra)
     await ams.sql("INSERT INTO rows VALUES (3)")
     assert await delivered(ams, "quick") == ["2", "3"]
@@ -159,7 +157,7 @@ async def test_a_copy_that_is_ahead_of_its_consumer_does_not_survive(machine: Ma
     assert await delivered(fra, "shop") == ["2", "3", "4"]
 
     with capture_logs() as logs:
-        left = await LogicalSlots(fra.config).as_leader()
+        left = await LogicalSlots(fra.config).read_leader_slots()
     assert sorted(each["slot"] for each in logs) == (["older", "slow"] if creates else [])
     everything = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' ORDER BY 1"
     assert await fra.sql(everything) == [(slot.name,) for slot in left]
@@ -173,9 +171,9 @@ async def test_a_forced_promotion_drops_a_copy_beyond_the_end_of_its_wal(machine
     await ams.sql("SELECT pg_create_logical_replication_slot('late', 'test_decoding')")
     await ams.sql("CHECKPOINT")
     # This copies the slots.  ams is lost before fra can stream from it.
-    await fra.server.configure(Role.STANDBY, following="ams", admit=True)
+    await fra.server.write_start_config(PostgresRole.STANDBY, following="ams", admit=True)
     await ams.stop()
-    await fra.start(Role.STANDBY)
+    await fra.start(PostgresRole.STANDBY)
     assert await fra.sql("SELECT 1 FROM pg_replication_slots WHERE slot_name = 'late'")
     await promote(fra, 2)
     await fra.sql("INSERT INTO rows VALUES (0)")

@@ -11,11 +11,11 @@ import psycopg
 import pytest
 
 from flightmode.errors import PostgresError, UpgradeBlocked
-from flightmode.model.server import Role
-from flightmode.postgres.limits.session import session
-from flightmode.postgres.major import probes, search_indexes
-from flightmode.postgres.major.probe_verdict import judge_probe
-from flightmode.postgres.major.survey import SUPERUSER_TABLES
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.postgres.limits.session import open_short_session
+from flightmode.postgres.major_upgrade import compatibility_probes, search_indexes
+from flightmode.postgres.major_upgrade.gather_facts import SUPERUSER_TABLES
+from flightmode.postgres.major_upgrade.probe_verdict import compare_probe_results
 from flightmode.postgres.settings import STAND_IN
 from flightmode.postgres.sql.temporary_role import REMARK, run_statement
 from tests.integration.major_steps import of, rehearse, start_closed, stop_both, use
@@ -74,9 +74,7 @@ async def test_only_marked_indexes_are_rebuilt_and_with_their_owners_settings() 
     async with Machine("15") as machine:
         ams = await open_shop(machine, STREETS)
         with pytest.raises(psycopg.errors.DivisionByZero):
-            await ask(
-                ams, "CREATE INDEX CONCURRENTLY own ON streets (day(at)) WHERE 1 / (id - 1) = 0"
-            )
+            await ask(ams, "CREATE INDEX CONCURRENTLY own ON streets (day(at)) WHERE 1 / (id - 1) = 0")
 
         await ask(ams, "CREATE INDEX once_ccold ON streets (day(at))")
         await ask(ams, "CREATE INDEX hot_ccold ON streets (day(at))")
@@ -84,10 +82,10 @@ async def test_only_marked_indexes_are_rebuilt_and_with_their_owners_settings() 
         await ask(ams, "CREATE EXTENSION ltree; CREATE TABLE tree (path ltree)")
         await ask(ams, "CREATE INDEX paths ON tree USING gist (path)")
 
-        await search_indexes.mark_indexes(ams.config)
+        await search_indexes.mark_for_rebuild(ams.config)
         marked = [name for (name,) in await ask(ams, INVALID)]
         assert marked == ["days", "hot_ccold", "once_ccold", "own", "paths", "words"]
-        assert await search_indexes.rebuild_marked(ams.config) == []
+        assert await search_indexes.rebuild_marked_indexes(ams.config) == []
 
         assert await ask(ams, INVALID) == [("own",)]
         left = "SELECT relname::text FROM pg_class WHERE relname ~ '_cc'"
@@ -97,7 +95,7 @@ async def test_only_marked_indexes_are_rebuilt_and_with_their_owners_settings() 
 
         await ams.sql("CREATE ROLE flightmode_stand_in LOGIN IN ROLE app")
         await ams.sql(f"COMMENT ON ROLE flightmode_stand_in IS '{REMARK}'")
-        assert await search_indexes.rebuild_marked(ams.config) == []
+        assert await search_indexes.rebuild_marked_indexes(ams.config) == []
         assert await ams.sql("SELECT to_regrole(%s)", STAND_IN) == [(None,)], "a crash left it"
 
 
@@ -122,14 +120,14 @@ ANOTHER_STEMMER = "UPDATE pg_ts_dict SET dictinitoption = 'language = english' W
 async def test_the_probes_notice_another_stemmer_wherever_its_words_are_kept() -> None:
     async with Machine("15") as machine:
         ams = await open_shop(machine, FROM_ELSEWHERE)
-        asked = await probes.plan_probes(ams.config, 18)
-        before = await probes.run_probes(ams.config, asked)
-        async with session(ams.config, "shop") as link:
+        asked = await compatibility_probes.plan_probes(ams.config, 18)
+        before = await compatibility_probes.run_probes(ams.config, asked)
+        async with open_short_session(ams.config, "shop") as link:
             await run_statement(link, f"{ANOTHER_STEMMER} dictname = 'german_stem'")
-            after = await probes.run_probes(ams.config, asked)
+            after = await compatibility_probes.run_probes(ams.config, asked)
             judged = zip(asked, before, after, strict=True)
             assert [each.error for each in (*before, *after) if each.error] == []
-            assert {each[0].name for each in judged if judge_probe(*each, 18)} == {
+            assert {each[0].name for each in judged if compare_probe_results(*each, 18)} == {
                 "shop.public.letters.kept",
                 "shop.public.posts.kept",
                 "shop.public.apart",
@@ -154,9 +152,9 @@ async def test_no_search_misses_a_row_before_during_or_after_the_rebuild() -> No
         await start_closed(ams, 18)
         await of(fra).build_standby("ams")
         await ams.stop(signal.SIGQUIT)
-        await of(fra).switch()
+        await of(fra).switch_data_dir()
         await use(fra, 18)
-        await fra.start(Role.STANDBY)
+        await fra.start(PostgresRole.STANDBY)
         assert await ask(fra, FOUND) == [(1, 1, 1)]
         await promote(fra)
         assert await ask(fra, INVALID) == [("days",), ("trigrams",), ("words",)]
@@ -174,13 +172,13 @@ async def test_no_search_misses_a_row_before_during_or_after_the_rebuild() -> No
             await writer.close()
         with pytest.raises(PostgresError):
             await finishing
-        await fra.start(Role.PRIMARY)
+        await fra.start(PostgresRole.PRIMARY)
         assert await has_begun()
         assert await ask(fra, FOUND) == [(1, 1, 1)]
 
         await of(fra).finish()
 
-        assert (await of(fra).look()).warnings == ()
+        assert (await of(fra).read_progress()).warnings == ()
         assert await ask(fra, INVALID) == []
         assert await ask(fra, FOUND) == [(1, 1, 1)]
 
@@ -240,9 +238,7 @@ async def test_the_rehearsal_refuses_other_answers_and_passes_after_its_remedies
         with pytest.raises(UpgradeBlocked) as refusal:
             await rehearse(ams, 18, [])
         lines = refusal.value.message.splitlines()[1:]
-        named = {
-            (x.split()[0], x.partition("shop.public.")[2].split()[0].strip(":")) for x in lines
-        }
+        named = {(x.split()[0], x.partition("shop.public.")[2].split()[0].strip(":")) for x in lines}
         assert named == {
             ("[analyze]", "people"),
             ("[index]", "numbered"),
@@ -270,7 +266,7 @@ async def test_the_rehearsal_refuses_other_answers_and_passes_after_its_remedies
         ], warnings
         await ask(ams, "CREATE UNIQUE INDEX single ON books (to_tsvector('simple', title))")
         await ams.sql("CREATE DATABASE retired CONNECTION LIMIT 0")
-        closed, found = await of(ams).obstacles(18)
+        closed, found = await of(ams).find_obstacles(18)
         assert (closed.name, closed.problem[-7:]) == ("closed_database", "retired")
         assert (found.name, found.problem[-18:]) == ("search_constraint", "shop.public.single")
 
@@ -287,8 +283,8 @@ async def test_version_16_analyzes_and_rebuilds_with_the_databases_search_path()
         await of(ams).upgrade()
         await start_closed(ams, 16)
         await of(ams).finish()
-        assert (await of(ams).look()).warnings == ()
-        assert await search_indexes.list_marked(ams.config) == []
+        assert (await of(ams).read_progress()).warnings == ()
+        assert await search_indexes.list_marked_indexes(ams.config) == []
 
 
 INLINED = """

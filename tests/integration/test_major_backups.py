@@ -11,33 +11,33 @@ import pytest
 from ports import free_port
 from structlog.testing import capture_logs
 
-from flightmode.backup.due import Plan
+from flightmode.backup.schedule import BackupSchedule
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.errors import BeforeUpgrade, MomentUnreachable, ProgramMissing
-from flightmode.model.archive import BackupReport, RehearsalReport, WalReport
+from flightmode.model.backup_archive import BackupReport, RehearsalReport, WalReport
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.server import Role, Run
+from flightmode.model.postgres_state import PostgresRole, PostgresRunState
 from flightmode.model.transaction import TransactionId
-from flightmode.operations.backups.choose_cluster import Choosing
-from flightmode.operations.backups.restore import Restoring, Wanted
-from flightmode.operations.backups.restore_as_database import as_database
-from flightmode.operations.local.progress import ignore
-from flightmode.parts.staging.postgres.copy import Staging, Wishes
-from flightmode.parts.undo.operations.changes import Wal
-from flightmode.postgres.major.old_wal import OldWal
-from flightmode.postgres.restore.queries import ask
-from flightmode.postgres.restore.server import Scratch
-from flightmode.postgres.wal.retention import Archiving
+from flightmode.operations.backups.choose_stanza import StanzaChooser
+from flightmode.operations.backups.restore import NodeRestore, RestoreTarget
+from flightmode.operations.backups.restore_into_empty_node import restore_into_empty_node
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.parts.staging.postgres.copy import StagingContentOptions, StagingCopyBuilder
+from flightmode.parts.undo.operations.changes import PrimaryWal
+from flightmode.postgres.major_upgrade.old_wal import OldWal
+from flightmode.postgres.restore.queries import query_catalogs
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.wal.retention import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader
-from flightmode.repository import ancestry_file, program
+from flightmode.repository import ancestry_file, run_pgbackrest
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
-from flightmode.repository.stanzas import Stanzas
-from flightmode.steward.backups.archive_wal import KeepArchive
-from flightmode.steward.backups.base_backup import BackUp
-from flightmode.steward.backups.old_version import OldVersion
-from flightmode.steward.backups.rehearsal import Rehearse
+from flightmode.repository.stanzas import StanzaFinder
+from flightmode.steward.backups.archive_wal import WalArchiveDuty
+from flightmode.steward.backups.base_backup import BaseBackupDuty
+from flightmode.steward.backups.pre_upgrade_backups import OldVersionDuty
+from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
 from flightmode.steward.duty import DutyContext
 from hosts import pgbackrest
 from tests.integration.major_steps import of, programs, upgrade_both
@@ -48,7 +48,7 @@ from tests.wait import until
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(900)]
 
 DAY = 86400.0
-PLAN = Plan(7 * DAY, DAY, 1)
+PLAN = BackupSchedule(7 * DAY, DAY, 1)
 NOTES = "SELECT word FROM public.notes ORDER BY id"
 
 
@@ -58,12 +58,12 @@ class Board:
     def __init__(self) -> None:
         self.found: dict[type, Any] = {}
 
-    async def report(self, kind: type, _: str) -> Any:
+    async def read_report(self, kind: type, _: str) -> Any:
         return self.found.get(kind)
 
-    async def wish(self, *_: object) -> None: ...
+    async def read_request(self, *_: object) -> None: ...
 
-    async def readings(self) -> tuple[()]:
+    async def read_readings(self) -> tuple[()]:
         return ()
 
     async def publish(self, value: object) -> None:
@@ -81,22 +81,20 @@ class Site:
         linked = machine.base / "programs" / str(node.config.pg_major) / "bin"
         self.node, self.own = node, replace(node.config, bin_dir=linked)
         own = self.own
-        place = Backup(kind=Kind.DIRECTORY, path=str(machine.base / "repository"))
+        place = Backup(kind=BackupStorageKind.DIRECTORY, path=str(machine.base / "repository"))
         where = (room / "backup", own.data_dir, own.socket_dir, own.port, own.uid, own.gid)
-        self.config = ArchiveConfig(
-            "main", place, {PASSPHRASE: "open"}, own.secrets_dir, *where, own.pg_major
-        )
-        self.server, self.archive = Archiving(own), PgBackRest(self.config)
-        self.scratch = Scratch(own, room / "restored")
-        ancestry = partial(ancestry_file.read, own.data_dir, "main")
-        self.old = OldVersion(OldWal(own), self.archive, self.archive.ended, ancestry, PLAN)
+        self.config = ArchiveConfig("main", place, {PASSPHRASE: "open"}, own.secrets_dir, *where, own.pg_major)
+        self.server, self.archive = LocalWal(own), PgBackRest(self.config)
+        self.scratch = ScratchServer(own, room / "restored")
+        ancestry = partial(ancestry_file.read_ancestry, own.data_dir, "main")
+        self.old = OldVersionDuty(OldWal(own), self.archive, self.archive.old_stanza_client, ancestry, PLAN)
 
-    def choosing(self, scratch: Scratch | None = None, named: str | None = None) -> Choosing:
-        return Choosing(Stanzas(self.config, (scratch or self.scratch).data_dir), ignore, named)
+    def choosing(self, scratch: ScratchServer | None = None, named: str | None = None) -> StanzaChooser:
+        return StanzaChooser(StanzaFinder(self.config, (scratch or self.scratch).data_dir), ignore_progress, named)
 
-    def restoring(self, scratch: Scratch | None = None, named: str | None = None) -> Restoring:
-        doing = Restoring(self.archive, self.server, scratch or self.scratch, ignore, stored_s=0)
-        return replace(doing, elsewhere=self.choosing(scratch, named).elsewhere)
+    def restoring(self, scratch: ScratchServer | None = None, named: str | None = None) -> NodeRestore:
+        doing = NodeRestore(self.archive, self.server, scratch or self.scratch, ignore_progress, stored_s=0)
+        return replace(doing, elsewhere=self.choosing(scratch, named).find_other_archive)
 
     async def note(self, word: str) -> float:
         """Commit a row, and return a moment after that."""
@@ -104,14 +102,14 @@ class Site:
         return time.time()
 
     async def notes_at(self, wall_s: float | None, named: str | None = None) -> list[str]:
-        await self.restoring(named=named).bring_up(wall_s)
-        return [word for (word,) in await ask(self.scratch.config, "postgres", NOTES)]
+        await self.restoring(named=named).start_scratch_server(wall_s)
+        return [word for (word,) in await query_catalogs(self.scratch.config, "postgres", NOTES)]
 
     async def backs_up(self, board: Board) -> WalReport:
         """Run the leader's duties until they offer a moment of this version."""
         reader = SegmentReader(self.own, self.own.data_dir.with_name("read"))
-        keep = KeepArchive(self.server, self.archive, reader)
-        back_up = BackUp(self.server, self.archive, PLAN)
+        keep = WalArchiveDuty(self.server, self.archive, reader)
+        back_up = BaseBackupDuty(self.server, self.archive, PLAN)
         await keep.work(board.context())
         assert board.found[WalReport].newest_wall_s is None, "NO-GO until a backup has ended"
 
@@ -132,7 +130,7 @@ async def machine(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Machine]:
         missing = pytest.fail if os.environ.get("CI") else pytest.skip
         missing("Debian 13's pgBackRest is not unpacked: python -m hosts.pgbackrest")
     async with Machine("15") as found:
-        monkeypatch.setitem(program._ENVIRONMENT, "PATH", f"{pgbackrest.BIN_DIR}:/usr/bin")
+        monkeypatch.setitem(run_pgbackrest._ENVIRONMENT, "PATH", f"{pgbackrest.BIN_DIR}:/usr/bin")
         (found.base / "programs").mkdir()
         for major in (15, 18):
             (found.base / "programs" / str(major)).symlink_to(programs(major).parent)
@@ -141,15 +139,15 @@ async def machine(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Machine]:
         finally:
             for name in MEMBERS:
                 for room in ("restored", "staging/copy"):
-                    await Scratch(found.config(name), found.base / name / room).remove()
+                    await ScratchServer(found.config(name), found.base / name / room).remove()
 
 
 async def fail_over(node: Node) -> None:
     await node.stop()
-    await node.start(Role.STANDBY)
+    await node.start(PostgresRole.STANDBY)
     await node.server.promote()
-    await node.until("it is promoted", lambda seen: seen.run is Run.PRIMARY)
-    await node.server.prepare(("fra",))
+    await node.until("it is promoted", lambda seen: seen.run is PostgresRunState.PRIMARY)
+    await node.server.prepare_primary(("fra",))
 
 
 async def test_every_moment_on_both_sides_of_an_upgrade_can_be_restored(machine: Machine) -> None:
@@ -159,7 +157,7 @@ async def test_every_moment_on_both_sides_of_an_upgrade_can_be_restored(machine:
     await ams.sql("CREATE TABLE notes (id serial PRIMARY KEY, word text)")
     site = Site(machine, ams)
     for node in (ams, fra):
-        await Archiving(node.config).hold(NOWHERE)
+        await LocalWal(node.config).retain_wal(NOWHERE)
     await site.backs_up(board)
     early_s = await site.note("early")
     ((early_lsn,),) = await ams.sql("SELECT pg_current_wal_lsn()::text")
@@ -168,11 +166,11 @@ async def test_every_moment_on_both_sides_of_an_upgrade_can_be_restored(machine:
 
     await upgrade_both(ams, fra, 18)
     site, other = Site(machine, ams), Site(machine, fra)
-    assert OldWal(site.own).is_undecided()
+    assert OldWal(site.own).is_upgrade_uncommitted()
     for node in (ams, fra):
         await of(node).finish()
-    assert not OldWal(site.own).is_undecided()
-    await other.old.complete()
+    assert not OldWal(site.own).is_upgrade_uncommitted()
+    await other.old.archive_remaining_wal()
     with capture_logs() as logs:
         await site.old.work(board.context())
     assert {each["log_level"] for each in logs} == {"info"}
@@ -181,7 +179,7 @@ async def test_every_moment_on_both_sides_of_an_upgrade_can_be_restored(machine:
     assert (stored.problem, stored.gaps) == (None, ())
     new_s = await site.note("new")
     await site.note("later")
-    await site.archive.push(site.server.wal / await site.server.finish_segment())
+    await site.archive.push_segment(site.server.wal / await site.server.finish_segment())
 
     old = ["early", "never archived by the old version"]
     assert await site.notes_at(new_s) == [*old, "new"]
@@ -190,16 +188,16 @@ async def test_every_moment_on_both_sides_of_an_upgrade_can_be_restored(machine:
     assert site.scratch.config.pg_major == 15
 
     await ams.sql("DROP TABLE notes")
-    await site.restoring().bring_back(Wanted(early_s, ("notes",)))
+    await site.restoring().restore_tables(RestoreTarget(early_s, ("notes",)))
     assert await ams.sql(NOTES) == [("early",)]
 
-    staging = Staging(site.own, site.own.data_dir.with_name("staging"), site.own.user)
-    staging.make_room()
-    await site.restoring(staging.scratch).bring_up(early_s)
-    assert (await staging.make(Wishes(), (), free_port(), {})).size > 0
+    staging = StagingCopyBuilder(site.own, site.own.data_dir.with_name("staging"), site.own.user)
+    staging.prepare_directory()
+    await site.restoring(staging.scratch).start_scratch_server(early_s)
+    assert (await staging.build_copy(StagingContentOptions(), (), free_port(), {})).size > 0
     staging.remove()
 
-    await Rehearse(other.archive, other.scratch, DAY).work(board.context(DAY))
+    await RehearsalDuty(other.archive, other.scratch, DAY).work(board.context(DAY))
     assert (board.found[RehearsalReport].problem, board.found[RehearsalReport].passed) == (
         None,
         board.found[BackupReport].backups[0].label,
@@ -212,18 +210,18 @@ async def test_every_moment_on_both_sides_of_an_upgrade_can_be_restored(machine:
 
 async def check_refusals(site: Site, last_s: float, early: TransactionId) -> None:
     with pytest.raises(BeforeUpgrade, match="postgres_major = 15"):
-        site.choosing().check_in_place(last_s)
-    wal = await Wal.open(site.own, site.restoring())
+        site.choosing().check_in_place_restore(last_s)
+    wal = await PrimaryWal.open(site.own, site.restoring())
     with pytest.raises(BeforeUpgrade, match="can't be undone"):
-        await wal.find(early)
+        await wal.find_transaction(early)
 
 
 async def check_way_back(machine: Machine, last_s: float, old: list[str]) -> None:
-    bare = Site(machine, machine.node("lhr"))
+    bare = Site(machine, machine.resolve_node("lhr"))
     with pytest.raises(BeforeUpgrade, match="set postgres_major = 18"):
-        await as_database(bare.restoring(), bare.choosing(), None, None)
-    made = await as_database(bare.restoring(), bare.choosing(), last_s, None)
-    await bare.node.start(Role.PRIMARY)
+        await restore_into_empty_node(bare.restoring(), bare.choosing(), None, None)
+    made = await restore_into_empty_node(bare.restoring(), bare.choosing(), last_s, None)
+    await bare.node.start(PostgresRole.PRIMARY)
     assert (made.source, await bare.node.sql(NOTES)) == ("main", [(each,) for each in old])
 
 
@@ -233,9 +231,9 @@ async def check_old_version_ends(machine: Machine, site: Site, board: Board, las
         await site.notes_at(last_s)
 
     await site.old.work(board.context(6 * DAY))
-    assert "main" in await site.archive.stanzas()
+    assert "main" in await site.archive.list_stanzas()
     await site.old.work(board.context(8 * DAY))
-    assert await site.archive.stanzas() == [site.choosing().stanzas.own()[-1].stanza]
+    assert await site.archive.list_stanzas() == [site.choosing().stanzas.read_local_ancestry()[-1].stanza]
     await site.old.work(board.context(9 * DAY))
     with pytest.raises(MomentUnreachable):
         await site.notes_at(last_s)

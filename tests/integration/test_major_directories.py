@@ -15,23 +15,16 @@ import pytest
 from psycopg import sql
 
 from flightmode.errors import SourceNotReady, StandbyDiffers, UpgradeBlocked, UpgradeFailed
-from flightmode.model.major_directory import Stage
-from flightmode.model.server import Role, Run
-from flightmode.postgres.major import consumers, survey
-from flightmode.postgres.major.directories import Directories
-from flightmode.postgres.major.pg_upgrade import control_of
-from flightmode.postgres.major.workspace import Workspace, old_wal
-from flightmode.postgres.origins import Origins
+from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.upgrade_disk_state import UpgradeStage
+from flightmode.postgres.major_upgrade import gather_facts, logical_slots
+from flightmode.postgres.major_upgrade.pg_upgrade import read_control_data
+from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
+from flightmode.postgres.major_upgrade.workspace import UpgradeWorkspace, old_wal_dir
+from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.system import files, postmaster
-from flightmode.postgres.system.run import run
-from tests.integration.major_steps import (
-    of,
-    programs,
-    release,
-    start_closed,
-    stop_both,
-    upgrade_both,
-)
+from flightmode.postgres.system.run_program import run_as_postgres
+from tests.integration.major_steps import of, programs, release, start_closed, stop_both, upgrade_both
 from tests.integration.postgres_server import SMALL, Machine, Node, need
 from tests.wait import until
 
@@ -73,29 +66,27 @@ def fingerprint(directory: Path) -> dict[Path, bytes]:
 async def promote(node: Node) -> None:
     await node.server.detach()
     await node.server.promote()
-    await node.until("it is promoted", lambda seen: seen.run is Run.PRIMARY)
+    await node.until("it is promoted", lambda seen: seen.run is PostgresRunState.PRIMARY)
 
 
 async def check_intact(node: Node) -> None:
     config = node.config
     where = (f"--host={config.socket_dir}", f"--port={config.port}", "--username=postgres")
     amcheck = (str(config.bin_dir / "pg_amcheck"), "--heapallindexed", "--parent-check", *where)
-    await run(config, ("env", "PGOPTIONS=-cstatement_timeout=0", *amcheck, "postgres"))
+    await run_as_postgres(config, ("env", "PGOPTIONS=-cstatement_timeout=0", *amcheck, "postgres"))
     await node.stop()
-    await run(config, (str(config.bin_dir / "pg_checksums"), "--check", str(config.data_dir)))
+    await run_as_postgres(config, (str(config.bin_dir / "pg_checksums"), "--check", str(config.data_dir)))
 
 
 @pytest.mark.parametrize(("old", "new"), [(15, 18), (15, 16), (17, 18)])
-async def test_the_upgraded_standby_streams_and_has_every_row_after_its_promotion(
-    old: int, new: int
-) -> None:
+async def test_the_upgraded_standby_streams_and_has_every_row_after_its_promotion(old: int, new: int) -> None:
     need(str(old))
     need(str(new))
     async with Machine(str(old)) as machine:
         ams, fra = await pair(machine)
         await ams.sql("ALTER SYSTEM SET work_mem = '7MB'")
-        await Origins(ams.config).create()
-        await Origins(ams.config).create_functions("postgres")
+        await ReplicationOrigins(ams.config).create()
+        await ReplicationOrigins(ams.config).create_functions("postgres")
         before, mood = await ams.sql(LEDGER), await ams.sql("SELECT 'mood'::regtype::oid")
 
         await upgrade_both(ams, fra, new)
@@ -105,20 +96,18 @@ async def test_the_upgraded_standby_streams_and_has_every_row_after_its_promotio
         assert await ams.sql("SELECT sync_state FROM pg_stat_replication") == [("quorum",)]
         async with await psycopg.AsyncConnection.connect(ams.client()) as client:
             assert client.info.server_version // 10000 == new
-            assert (await (await client.execute("SELECT flightmode_take_origin()")).fetchall())[0][
-                0
-            ]
+            assert (await (await client.execute("SELECT flightmode_take_origin()")).fetchall())[0][0]
         await ams.sql("INSERT INTO rows (note) VALUES ('new'); UPDATE rows SET note = note || 'x'")
         after = await ams.sql(LEDGER)
         await of(fra).finish()
         await ams.stop(signal.SIGQUIT)
         await promote(fra)
         await of(fra).finish()
-        progress = await of(fra).look()
-        await of(fra).remove_old()
+        progress = await of(fra).read_progress()
+        await of(fra).remove_old_directory()
 
-        assert (progress.stage, progress.warnings) == (Stage.FINISHED, ())
-        assert progress.new_identifier == (await of(ams).look()).new_identifier
+        assert (progress.stage, progress.warnings) == (UpgradeStage.FINISHED, ())
+        assert progress.new_identifier == (await of(ams).read_progress()).new_identifier
         assert progress.new_identifier not in ("", progress.old_identifier)
         assert await fra.sql(LEDGER) == after
         assert await fra.sql("SELECT 'mood'::regtype::oid") == mood
@@ -129,7 +118,7 @@ async def test_the_upgraded_standby_streams_and_has_every_row_after_its_promotio
         outdated = "SELECT FROM pg_available_extensions WHERE installed_version <> default_version"
         assert await fra.sql(outdated) == []
         left = {each.name for each in fra.config.data_dir.parent.glob("data*")}
-        assert left == {"data", old_wal(fra.config.data_dir).name}
+        assert left == {"data", old_wal_dir(fra.config.data_dir).name}
         await check_intact(fra)
 
 
@@ -148,28 +137,28 @@ async def test_until_the_swap_the_standby_can_go_back_with_every_commit() -> Non
         await of(fra).build_standby("ams")
         await ams.sql("DELETE FROM rows")
         with pytest.raises(UpgradeFailed, match="still runs"):
-            await of(ams).go_back()
+            await of(ams).roll_back()
         await ams.stop()
 
         for node in (ams, fra, ams, fra):
-            await of(node).go_back()
+            await of(node).roll_back()
 
         assert fingerprint(fra.config.data_dir) == untouched
-        assert (await ams.observe()).run is Run.ABSENT
-        assert len(files.replaced(old.data_dir)) == 2
-        assert {(await of(node).look()).stage for node in (ams, fra)} == {Stage.NONE}
-        await fra.start(Role.STANDBY)
+        assert (await ams.observe()).run is PostgresRunState.ABSENT
+        assert len(files.list_replaced_data_dirs(old.data_dir)) == 2
+        assert {(await of(node).read_progress()).stage for node in (ams, fra)} == {UpgradeStage.NONE}
+        await fra.start(PostgresRole.STANDBY)
         await promote(fra)
-        await fra.server.prepare(("ams",))
+        await fra.server.prepare_primary(("ams",))
         await ams.end()
         ams = await machine.standby("ams", of=fra)
         assert await ams.sql(LEDGER) == await fra.sql(LEDGER) == before
-        assert await of(fra).obstacles(18) == ()
+        assert await of(fra).find_obstacles(18) == ()
 
 
 KILLED = """
 import asyncio, pickle, sys
-from flightmode.postgres.major.directories import Directories
+from flightmode.postgres.major_upgrade.upgrade_steps import Directories
 config, programs = pickle.loads(bytes.fromhex(sys.argv[1]))
 asyncio.run(Directories(config, programs.get).upgrade())
 """
@@ -184,11 +173,11 @@ async def test_pg_upgrade_begins_again_after_a_killed_agent_and_after_a_cancella
         given = pickle.dumps((ams.config, {x: programs(x) for x in (15, 18)})).hex()
         agent = await asyncio.create_subprocess_exec(sys.executable, "-c", KILLED, given)
         try:
-            await until(lambda: postmaster.processes(data_dir), "the old server runs")
+            await until(lambda: postmaster.list_processes(data_dir), "the old server runs")
         finally:
             agent.kill()
             await agent.wait()
-        assert (await of(ams).look()).stage is Stage.BUILDING
+        assert (await of(ams).read_progress()).stage is UpgradeStage.BUILDING
 
         second = asyncio.create_task(of(ams).upgrade())
         disabled = data_dir / "global" / "pg_control.old"
@@ -196,8 +185,8 @@ async def test_pg_upgrade_begins_again_after_a_killed_agent_and_after_a_cancella
         second.cancel()
         with suppress(asyncio.CancelledError):
             await second
-        assert not postmaster.processes(data_dir)
-        assert not postmaster.processes(Workspace(ams.config).beside)
+        assert not postmaster.list_processes(data_dir)
+        assert not postmaster.list_processes(UpgradeWorkspace(ams.config).beside)
 
         await of(ams).upgrade()
         await start_closed(ams, 18)
@@ -222,26 +211,26 @@ async def test_a_standby_that_missed_the_last_changes_is_not_built() -> None:
         with pytest.raises(StandbyDiffers, match="Latest checkpoint location"):
             await of(fra).build_standby("ams")
         with pytest.raises(UpgradeFailed, match="stage is building"):
-            await of(fra).switch()
+            await of(fra).switch_data_dir()
 
 
 async def test_an_adopted_cluster_keeps_its_locale_its_segment_size_and_its_files() -> None:
     need("18")
     async with Machine("15") as machine:
-        ams = machine.node("ams")
+        ams = machine.resolve_node("ams")
         config = ams.config
         how = ("--username=postgres", "--locale=C", "--encoding=LATIN1", "--wal-segsize=32")
-        await run(config, (str(config.bin_dir / "initdb"), "-N", *how, str(config.data_dir)))
-        files.fresh_directory(config, config.data_dir / "conf.d")
-        files.write(config, config.data_dir / "conf.d" / "own.conf", "work_mem = 9MB\n")
-        files.write(config, config.data_dir / "postgresql.conf", "include_dir 'conf.d'\n")
-        await ams.start(Role.PRIMARY)
+        await run_as_postgres(config, (str(config.bin_dir / "initdb"), "-N", *how, str(config.data_dir)))
+        files.create_empty_directory(config, config.data_dir / "conf.d")
+        files.write_durably(config, config.data_dir / "conf.d" / "own.conf", "work_mem = 9MB\n")
+        files.write_durably(config, config.data_dir / "postgresql.conf", "include_dir 'conf.d'\n")
+        await ams.start(PostgresRole.PRIMARY)
         await of(ams).prepare(18)
         await ams.stop()
         await of(ams).upgrade()
         await start_closed(ams, 18)
 
-        control = await control_of(ams.config)
+        control = await read_control_data(ams.config)
         assert control["Data page checksum version"] == "0"
         assert int(control["Bytes per WAL segment"]) == 32 << 20
         made = "SELECT DISTINCT pg_encoding_to_char(encoding), datcollate FROM pg_database"
@@ -256,8 +245,7 @@ IN_THE_WAY = (
     "CREATE SUBSCRIPTION feed CONNECTION '' PUBLICATION p WITH (connect = false)",
     "SELECT pg_create_physical_replication_slot('barman')",
     "SELECT pg_create_logical_replication_slot('search', 'test_decoding')",
-    "CREATE FUNCTION f() RETURNS bool LANGUAGE c AS '$libdir/old_snapshot', "
-    "'pg_old_snapshot_time_mapping'",
+    "CREATE FUNCTION f() RETURNS bool LANGUAGE c AS '$libdir/old_snapshot', 'pg_old_snapshot_time_mapping'",
     "ALTER SYSTEM SET vacuum_defer_cleanup_age = 5",
     "BEGIN; PREPARE TRANSACTION 'payment'",
 )
@@ -267,16 +255,16 @@ async def test_each_obstacle_is_named_and_nothing_is_begun() -> None:
     need("18")
     async with Machine("15") as machine:
         ams = await machine.primary(parameters=(*LOGICAL, ("max_prepared_transactions", "2")))
-        assert await of(ams).obstacles(18) == ()
+        assert await of(ams).find_obstacles(18) == ()
         await ams.sql("CREATE TYPE pair AS (named regproc); CREATE TABLE nested (pair pair)")
         with pytest.raises(UpgradeBlocked, match=r"reg\* data types.*public\.nested\.pair"):
             await of(ams).prepare(18)
-        files.fresh_directory(ams.config, machine.base / "fast")
+        files.create_empty_directory(ams.config, machine.base / "fast")
         await ams.sql(sql.SQL("CREATE TABLESPACE fast LOCATION {}").format(f"{machine.base}/fast"))
         for statement in IN_THE_WAY:
             await ams.sql(statement)
 
-        found = {each.name: each.problem.partition(": ")[2] for each in await of(ams).obstacles(18)}
+        found = {each.name: each.problem.partition(": ")[2] for each in await of(ams).find_obstacles(18)}
 
         assert found == {
             "tablespace": "fast",
@@ -285,8 +273,7 @@ async def test_each_obstacle_is_named_and_nothing_is_begun() -> None:
             "closed_database": "shut",
             "physical_slot": "barman",
             "idle_slot": "search",
-            "column_type": "postgres.public.kinds.rights (aclitem), "
-            "postgres.public.kinds.search (regconfig[])",
+            "column_type": "postgres.public.kinds.rights (aclitem), postgres.public.kinds.search (regconfig[])",
             "extension": "adminpack",
             "library": "$libdir/old_snapshot",
             "setting": 'unrecognized configuration parameter "vacuum_defer_cleanup_age"',
@@ -294,8 +281,8 @@ async def test_each_obstacle_is_named_and_nothing_is_begun() -> None:
         with pytest.raises(UpgradeBlocked, match="DROP TABLESPACE"):
             await of(ams).prepare(18)
         assert [each.name for each in ams.config.data_dir.parent.glob("data*")] == ["data"]
-        nowhere = Directories(ams.config, lambda _: machine.base)
-        assert [each.name for each in await nowhere.obstacles(18)] == ["programs"]
+        nowhere = LocalMajorUpgrade(ams.config, lambda _: machine.base)
+        assert [each.name for each in await nowhere.find_obstacles(18)] == ["programs"]
 
 
 CHANGES = "SELECT data FROM pg_logical_slot_get_changes('shop', NULL, NULL) WHERE data ~ 'INSERT'"
@@ -305,7 +292,7 @@ async def with_consumer(machine: Machine) -> tuple[Node, Node]:
     """Prepare a pair.  The tests read its slot with SQL, so that no consumer is connected."""
     ams, fra = await pair(machine, parameters=LOGICAL)
     await ams.sql("SELECT pg_create_logical_replication_slot('shop', 'test_decoding')")
-    with mock.patch.dict(survey._OF_CLUSTER, idle_slot="SELECT WHERE false"):
+    with mock.patch.dict(gather_facts._OF_CLUSTER, idle_slot="SELECT WHERE false"):
         for node in (ams, fra):
             await of(node).prepare(18)
     await ams.sql("INSERT INTO part VALUES (3)")
@@ -313,7 +300,7 @@ async def with_consumer(machine: Machine) -> tuple[Node, Node]:
 
 
 async def consume_until_noted(ams: Node) -> None:
-    noting = asyncio.create_task(of(ams).note_slots())
+    noting = asyncio.create_task(of(ams).record_logical_slots())
     while not noting.done():
         await ams.sql(CHANGES)
     await noting
@@ -326,14 +313,14 @@ async def test_a_consumer_gets_the_first_change_after_the_upgrade(old: str) -> N
     async with Machine(old) as machine:
         ams, fra = await with_consumer(machine)
         await consume_until_noted(ams)
-        await ams.server.probe()
+        await ams.server.probe_write()
         await ams.sql("ANALYZE part")
         end = (await ams.stop()).position
         await fra.until("it has replayed the shutdown", lambda seen: seen.replayed > end)
         await fra.stop()
         await of(ams).upgrade()
         await start_closed(ams, 18)
-        await of(ams).carry_over()
+        await of(ams).recreate_slots_and_origins()
         await of(fra).build_standby("ams")
         await release(ams, fra, 18)
 
@@ -350,9 +337,9 @@ async def test_the_upgrade_does_not_begin_if_a_consumer_would_miss_a_change(
     async with Machine("15") as machine:
         ams, _ = await with_consumer(machine)
         with monkeypatch.context() as patch:
-            patch.setattr(consumers, "CATCH_UP_S", 0.1)
+            patch.setattr(logical_slots, "CATCH_UP_S", 0.1)
             with pytest.raises(UpgradeBlocked, match="slots shop"):
-                await of(ams).note_slots()
+                await of(ams).record_logical_slots()
         await consume_until_noted(ams)
         await ams.sql("INSERT INTO part VALUES (4)")
         await ams.stop()
@@ -360,8 +347,8 @@ async def test_the_upgrade_does_not_begin_if_a_consumer_would_miss_a_change(
         with pytest.raises(UpgradeFailed, match="would miss"):
             await of(ams).upgrade()
 
-        await of(ams).go_back()
-        await ams.start(Role.PRIMARY)
+        await of(ams).roll_back()
+        await ams.start(PostgresRole.PRIMARY)
         assert await ams.sql(CHANGES) == [("table public.part: INSERT: i[integer]:4",)]
 
 
@@ -383,7 +370,7 @@ async def test_no_code_of_the_user_runs_in_the_servers_of_pg_upgrade() -> None:
         ((name,),) = await ams.sql("SELECT pg_relation_filepath('logins')")
         await of(ams).prepare(18)
         await ams.stop()
-        old, new = ams.config.data_dir, Workspace(ams.config).beside
+        old, new = ams.config.data_dir, UpgradeWorkspace(ams.config).beside
         (old / "autoprewarm.blocks").unlink(missing_ok=True)
         before = (old / name).read_bytes()
 

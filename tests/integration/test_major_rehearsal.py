@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.server import Role
-from flightmode.postgres.major.rehearsal import upgrade_copy
-from flightmode.postgres.origins import Origins
-from flightmode.postgres.restore.queries import ask
-from flightmode.postgres.restore.server import Scratch
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.postgres.major_upgrade.rehearsal import upgrade_copy
+from flightmode.postgres.replication_origins import ReplicationOrigins
+from flightmode.postgres.restore.queries import query_catalogs
+from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.system import postmaster
-from flightmode.postgres.system.run import run
+from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.major_steps import programs
 from tests.integration.postgres_server import Machine, need
 
@@ -25,22 +25,22 @@ async def test_the_copy_serves_the_new_version_and_leaves_nothing() -> None:
     need("18")
     async with Machine("15") as machine:
         ams = await machine.primary()
-        await Origins(ams.config).create()
+        await ReplicationOrigins(ams.config).create()
         await ams.sql("CREATE TABLE rows AS SELECT generate_series(1, 100)")
         await ams.stop()
         own = ams.config
-        copy = Scratch(own, own.data_dir.with_name("trial"))
-        await copy.make_room()
+        copy = ScratchServer(own, own.data_dir.with_name("trial"))
+        await copy.reset_directories()
         try:
-            await run(own, ("cp", "-aT", str(own.data_dir), str(copy.data_dir)))
-            await ams.start(Role.PRIMARY)
+            await run_as_postgres(own, ("cp", "-aT", str(own.data_dir), str(copy.data_dir)))
+            await ams.start(PostgresRole.PRIMARY)
             pid = ams.pid
             await copy.start()
             assert await upgrade_copy(copy, own, 18, programs, pytest.fail) > 0
             new = replace(own, data_dir=copy.data_dir, socket_dir=copy.room)
-            assert await ask(new, "postgres", SEEN) == [(18, "off", True, 100)]
+            assert await query_catalogs(new, "postgres", SEEN) == [(18, "off", True, 100)]
         finally:
             await copy.remove()
         assert not copy.room.exists()
-        assert not postmaster.processes(copy.data_dir)
+        assert not postmaster.list_processes(copy.data_dir)
         assert (ams.pid, (await ams.sql(SEEN))[0][0]) == (pid, 15)

@@ -10,16 +10,16 @@ import psycopg
 import pytest
 
 from flightmode.agent.clock import SystemClock
-from flightmode.demo.cluster.api_client import until_well
-from flightmode.demo.cluster.cluster import DemoCluster, Picture
-from flightmode.demo.cluster.names import APP, DATABASES, NODES
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.cluster.api_client import wait_until_healthy
+from flightmode.demo.cluster.cluster import DemoCluster, DemoClusterState
+from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.port import Lab
-from flightmode.demo.load.ledger import Outcome, check, write_gap
-from flightmode.demo.load.proxied import Application
-from flightmode.model.cluster import Mode
-from flightmode.model.major_directory import Stage
-from flightmode.model.major_upgrade import ENDED, PATH, Phase, Upgrade
+from flightmode.demo.load.lost_commit_check import CommitOutcome, check_ledger, longest_write_gap
+from flightmode.demo.load.proxied_workload import ProxiedWorkload
+from flightmode.model.cluster_state import CommitMode
+from flightmode.model.major_upgrade import ENDED, PATH, MajorUpgradeRecord, UpgradePhase
+from flightmode.model.upgrade_disk_state import UpgradeStage
 from tests.integration.live_cluster import Live, needs_servers
 from tests.integration.postgres_server import FLAVOURS, need
 from tests.integration.server_dirs import with_logs
@@ -36,11 +36,11 @@ WITHIN_S = 240.0
 async def ask(live: Live) -> str:
     """Ask for 18 as soon as nothing is left of an earlier attempt, and return the upgrade's id."""
 
-    def ready(picture: Picture) -> bool:
-        return picture.whole and not any(stage(picture, name) for name in DATABASES)
+    def ready(picture: DemoClusterState) -> bool:
+        return picture.is_healthy and not any(stage(picture, name) for name in DATABASES)
 
-    picture = await live.cluster.until(ready, "the cluster to be whole and tidy", WITHIN_S)
-    await until_well(live.cluster, picture.state.leader)
+    picture = await live.cluster.wait_until(ready, "the cluster to be whole and tidy", WITHIN_S)
+    await wait_until_healthy(live.cluster, picture.state.leader)
     wish = {"major": 18, "within_s": WITHIN_S}
     answer = await live.asks(picture.state.leader, PATH, method="POST", body=wish)
     assert answer.status == 202, answer.text
@@ -53,54 +53,54 @@ async def ask(live: Live) -> str:
     return str(answer.json["id"])
 
 
-def stage(picture: Picture, name: str) -> Stage | None:
+def stage(picture: DemoClusterState, name: str) -> UpgradeStage | None:
     report = picture.members[name].upgrade if name in picture.members else None
-    return None if report is None or report.stage is Stage.NONE else report.stage
+    return None if report is None or report.stage is UpgradeStage.NONE else report.stage
 
 
-def has_ended(picture: Picture, name: str) -> bool:
+def has_ended(picture: DemoClusterState, name: str) -> bool:
     upgrade = picture.state.upgrade
     return upgrade is not None and upgrade.id == name and upgrade.phase in ENDED
 
 
-async def ended(live: Live, name: str) -> Upgrade:
-    picture = await live.cluster.until(lambda p: has_ended(p, name), "the end", 2 * WITHIN_S)
+async def ended(live: Live, name: str) -> MajorUpgradeRecord:
+    picture = await live.cluster.wait_until(lambda p: has_ended(p, name), "the end", 2 * WITHIN_S)
     assert picture.state.upgrade is not None
     return picture.state.upgrade
 
 
-async def write_again(clients: Application) -> None:
+async def write_again(clients: ProxiedWorkload) -> None:
     since = len(clients.history)
 
     async def committed() -> bool:
-        return any(each.outcome is Outcome.ACKNOWLEDGED for each in clients.history[since:])
+        return any(each.outcome is CommitOutcome.ACKNOWLEDGED for each in clients.history[since:])
 
     await until(committed, "a commit")
 
 
 async def announced_major(cluster: DemoCluster) -> int:
     """The major that the proxy names to a new client."""
-    async with await psycopg.AsyncConnection.connect(cluster.proxied()) as link:
+    async with await psycopg.AsyncConnection.connect(cluster.proxy_conninfo()) as link:
         return link.info.server_version // 10000
 
 
 def both_majors(lab: Lab) -> Path:
     """Put 15 and 18 side by side, and return the programs of 15."""
     for flavour in ("15", "18"):
-        (lab.scratch / f"postgresql-{flavour}").symlink_to(FLAVOURS[flavour].bin_dir.parent)
-    return lab.scratch / "postgresql-15" / "bin"
+        (lab.scratch_dir / f"postgresql-{flavour}").symlink_to(FLAVOURS[flavour].bin_dir.parent)
+    return lab.scratch_dir / "postgresql-15" / "bin"
 
 
 async def kill_the_agent_in_pg_upgrade(live: Live, name: str) -> str:
     """Return the leader's name."""
     cluster, leader = live.cluster, (await live.picture()).state.leader
 
-    def links(picture: Picture) -> bool:
-        return stage(picture, leader) is Stage.BUILDING or has_ended(picture, name)
+    def links(picture: DemoClusterState) -> bool:
+        return stage(picture, leader) is UpgradeStage.BUILDING or has_ended(picture, name)
 
-    picture = await cluster.until(links, "pg_upgrade to run", WITHIN_S)
+    picture = await cluster.wait_until(links, "pg_upgrade to run", WITHIN_S)
     assert not has_ended(picture, name), picture.state.upgrade
-    agent = cluster.process(leader, "agent")
+    agent = cluster.find_process(leader, "agent")
     agent.kill()
     await agent.wait()
     return leader
@@ -112,7 +112,7 @@ async def lose_the_agent_in_pg_upgrade(live: Live) -> None:
     await cluster.start_agent(leader)
     upgrade = await ended(live, name)
     print(f"the first attempt: {upgrade}")
-    assert upgrade.phase is Phase.FAILED
+    assert upgrade.phase is UpgradePhase.FAILED
     picture = await live.whole()
     assert picture.state.sync == (leader,)
     assert await announced_major(cluster) == 15
@@ -130,9 +130,9 @@ async def test_clients_only_wait_and_no_commit_is_lost(fails_first: bool) -> Non
         app.write_text(f"{app.read_text()}hold_for_s = {WITHIN_S}\n")
         await cluster.start()
         await cluster.make_database()
-        live = Live(cluster, lab, cluster.operator_toml())
-        async with Application(cluster.proxied(), writers=4, clock=clock) as clients:
-            await clients.prepare()
+        live = Live(cluster, lab, cluster.write_operator_toml())
+        async with ProxiedWorkload(cluster.proxy_conninfo(), writers=4, clock=clock) as clients:
+            await clients.create_tables()
             clients.start()
             await write_again(clients)
             if fails_first:
@@ -140,11 +140,15 @@ async def test_clients_only_wait_and_no_commit_is_lost(fails_first: bool) -> Non
                 await write_again(clients)
             before, asked_s = (await live.whole()).state, clock.now_s()
             upgrade = await ended(live, await ask(live))
-            assert (upgrade.phase, upgrade.why) == (Phase.DONE, "")
+            assert (upgrade.phase, upgrade.why) == (UpgradePhase.DONE, "")
             after = (await live.picture()).state
-            assert (after.term, after.mode, after.sync) == (before.term, Mode.SYNC, before.sync)
+            assert (after.term, after.mode, after.sync) == (
+                before.term,
+                CommitMode.SYNC,
+                before.sync,
+            )
             await write_again(clients)
-            gap = write_gap(clients.history, fault_s=asked_s, until_s=clock.now_s())
+            gap = longest_write_gap(clients.history, fault_s=asked_s, until_s=clock.now_s())
             print(f"writes stopped for {gap.length_s:.1f} s: {upgrade}")
             noticed = (list(clients.faults), await announced_major(cluster))
             # flightmode.toml still says 15.  The new standby must have every commit, too.
@@ -154,9 +158,9 @@ async def test_clients_only_wait_and_no_commit_is_lost(fails_first: bool) -> Non
             await write_again(clients)
             await live.whole()
             await clients.stop()
-            rows, imbalance = await clients.rows(), await clients.imbalance()
-    verdict = check(clients.history, rows, imbalance=imbalance)
-    assert verdict.sound, verdict
+            rows, imbalance = await clients.read_ledger_rows(), await clients.read_imbalance()
+    verdict = check_ledger(clients.history, rows, imbalance=imbalance)
+    assert verdict.is_consistent, verdict
     assert noticed == ([], 18)
 
 
@@ -168,7 +172,7 @@ async def test_the_runbook_restores_on_the_same_machine_if_the_standby_is_lost_t
     ):
         await cluster.start()
         await cluster.make_database()
-        live = Live(cluster, lab, cluster.operator_toml())
+        live = Live(cluster, lab, cluster.write_operator_toml())
         state = (await live.whole()).state
         await live.sql(state.leader, "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
 
@@ -179,9 +183,9 @@ async def test_the_runbook_restores_on_the_same_machine_if_the_standby_is_lost_t
         await is_stored()
         name, (standby,) = await ask(live), state.sync
         leader = await kill_the_agent_in_pg_upgrade(live, name)
-        await lab.power_loss(standby)
+        await lab.power_off(standby)
         await cluster.start_agent(leader)
-        await cluster.until(lambda p: "FM615" in str(p.members[leader].problem), "FM615", WITHIN_S)
+        await cluster.wait_until(lambda p: "FM615" in str(p.members[leader].problem), "FM615", WITHIN_S)
 
         home = live.home(leader)
         (home / "failed-upgrade").mkdir()
@@ -190,7 +194,7 @@ async def test_the_runbook_restores_on_the_same_machine_if_the_standby_is_lost_t
         ran = await live.types("restore", "--as-database", "--node", leader, within_s=WITHIN_S)
         assert ran.status == 0, ran.out + ran.err
         upgrade = await ended(live, name)
-        assert (upgrade.phase, upgrade.may_lack_commits) == (Phase.FAILED, True)
+        assert (upgrade.phase, upgrade.may_lack_commits) == (UpgradePhase.FAILED, True)
         await cluster.power_on(standby)
         assert (await live.whole()).state.leader == leader
         assert await live.sql(leader, "SELECT count(*) FROM orders") == [(1000,)]

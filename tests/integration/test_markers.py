@@ -8,33 +8,33 @@ from dataclasses import replace
 import psycopg
 import pytest
 
-from flightmode.errors import PostgresCommandFailed, ServerUnwilling, UpgradeFailed
-from flightmode.model.server import Role
-from flightmode.parts.imports.exports.facts import FACTS
-from flightmode.parts.imports.postgres.target import Target
+from flightmode.errors import PostgresCommandFailed, ServerRefusedConnection, UpgradeFailed
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.parts.exports.facts import FACTS
+from flightmode.parts.imports.postgres.target import ImportTarget
 from flightmode.parts.staging.postgres import scrub
-from flightmode.parts.staging.postgres.credentials import in_database, remove_from
-from flightmode.parts.undo.changes.today import read_catalogs
-from flightmode.parts.undo.repair.connect import Database
-from flightmode.postgres.datadir.create import remote
-from flightmode.postgres.health import freeze, index_fixes
-from flightmode.postgres.health.activity import Sessions
-from flightmode.postgres.health.commit_count import commits_and_clients
+from flightmode.parts.staging.postgres.credentials import remove_database_secrets, run_psql_script
+from flightmode.parts.undo.changes.current_names import read_catalogs
+from flightmode.parts.undo.repair.connect import UndoDatabase
+from flightmode.postgres.datadir.create import connect_to_peer
+from flightmode.postgres.health import reindex_advisories, vacuum_freeze
+from flightmode.postgres.health.activity import PrimarySessions
+from flightmode.postgres.health.commit_count import count_commits_and_clients
 from flightmode.postgres.health.page_checksums import PageChecksums
-from flightmode.postgres.health.readiness import Readying
-from flightmode.postgres.health.statements import slowest_statements
+from flightmode.postgres.health.promotion_readiness import ReadinessChecker
+from flightmode.postgres.health.slow_statements import slowest_statements
 from flightmode.postgres.limits import server as server_limits
-from flightmode.postgres.limits.database import Database as DatabaseLimits
-from flightmode.postgres.limits.session import ask, session
-from flightmode.postgres.major import catalogs, survey
-from flightmode.postgres.origins import Origins
+from flightmode.postgres.limits.database import DatabaseLimits
+from flightmode.postgres.limits.session import open_short_session, query_rows
+from flightmode.postgres.major_upgrade import catalogs, gather_facts
+from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.restore.amcheck import check_relations
-from flightmode.postgres.restore.server import Scratch
-from flightmode.postgres.restore.tables import Tables
-from flightmode.postgres.settings import MONITOR, REWIND, STAND_IN, Peer, PostgresConfig
-from flightmode.postgres.sql.raw_names import entering
-from flightmode.postgres.sql.temporary_role import log_in_for
-from flightmode.postgres.system.run import run
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.restore.tables import TableRestore
+from flightmode.postgres.settings import MONITOR, REWIND, STAND_IN, PostgresConfig, PostgresPeer
+from flightmode.postgres.sql.raw_names import build_dbname_argument
+from flightmode.postgres.sql.temporary_role import log_in_like_owner
+from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.provision import database_sql
 from tests.integration import major_steps
 from tests.integration.markers import LOADED, OBJECTS, MarkerLog, plant
@@ -55,15 +55,15 @@ async def start_planted(machine: Machine, objects: str = OBJECTS + LOADED) -> No
 
 
 @asynccontextmanager
-async def copy_of(node: Node) -> AsyncIterator[Scratch]:
+async def copy_of(node: Node) -> AsyncIterator[ScratchServer]:
     """Yield a running copy, as a restore makes it."""
     own = node.config
     await node.stop()
-    copy = Scratch(own, own.data_dir.with_name("copy"))
-    await copy.make_room()
+    copy = ScratchServer(own, own.data_dir.with_name("copy"))
+    await copy.reset_directories()
     try:
-        await run(own, ("cp", "-aT", str(own.data_dir), str(copy.data_dir)))
-        await node.start(Role.PRIMARY)
+        await run_as_postgres(own, ("cp", "-aT", str(own.data_dir), str(copy.data_dir)))
+        await node.start(PostgresRole.PRIMARY)
         await copy.start()
         yield copy
     finally:
@@ -71,36 +71,36 @@ async def copy_of(node: Node) -> AsyncIterator[Scratch]:
 
 
 async def run_duties(config: PostgresConfig) -> None:
-    await Readying(config).readiness(())
-    await server_limits.measure(config)
+    await ReadinessChecker(config).readiness(())
+    await server_limits.measure_server_limits(config)
     await DatabaseLimits(config, 5, "postgres").measure()
     await read_catalogs(config, pytest.fail)
-    await Origins(config).create_functions("postgres")
-    await index_fixes.note_outdated(config)
-    await commits_and_clients(config)
+    await ReplicationOrigins(config).create_functions("postgres")
+    await reindex_advisories.record_outdated_indexes(config)
+    await count_commits_and_clients(config)
     await slowest_statements(config)
-    await Target(config).objects_in("postgres")
-    await PageChecksums(config).name_of("base/5/1259")
-    sessions = Sessions(config)
-    await sessions.look()
+    await ImportTarget(config).list_objects("postgres")
+    await PageChecksums(config).describe_relation("base/5/1259")
+    sessions = PrimarySessions(config)
+    await sessions.read_activity()
     await sessions.close()
 
 
 async def test_the_duties_run_no_marker(machine: Machine) -> None:
     node = await start_planted(machine)
     config, log = node.config, MarkerLog(node.log)
-    await node.server.prepare(())
+    await node.server.prepare_primary(())
     await node.observe()
     await run_duties(config)
-    table = await Tables(config, config, config.socket_dir).find("orders", None)
-    assert table.written == '"public"."orders"'
-    peer = replace(config, name="fra", peers=(Peer("ams", config.host, config.port),))
+    table = await TableRestore(config, config, config.socket_dir).find_table("orders", None)
+    assert table.quoted_name == '"public"."orders"'
+    peer = replace(config, name="fra", peers=(PostgresPeer("ams", config.host, config.port),))
     for role in (MONITOR, REWIND):
-        async with remote(peer, "ams", role) as link:
-            assert await ask(link, "SELECT pg_is_in_recovery()") == [(False,)]
-    async with log_in_for(config, "postgres", SUPERUSER_OID) as link:
-        await ask(link, "RESET search_path")
-        assert await ask(link, "SELECT lower('A'::text), current_user") == [("a", "postgres")]
+        async with connect_to_peer(peer, "ams", role) as link:
+            assert await query_rows(link, "SELECT pg_is_in_recovery()") == [(False,)]
+    async with log_in_like_owner(config, "postgres", SUPERUSER_OID) as link:
+        await query_rows(link, "RESET search_path")
+        assert await query_rows(link, "SELECT lower('A'::text), current_user") == [("a", "postgres")]
     assert log.check() <= {"index", "predicate", "statistics", "key", "constant key"}
 
     with pytest.raises(psycopg.Error):
@@ -120,12 +120,12 @@ async def test_a_rehearsal_and_a_restored_table_run_markers_as_their_owner(
     await plant(node.config, "postgres", OBJECTS + LOADED + closer)
     async with copy_of(node) as copy:
         here, there = MarkerLog(node.log), MarkerLog(copy.room / "log")
-        tables = Tables(node.config, copy.config, copy.room)
-        async with session(node.config) as link:
-            await ask(link, "DROP TABLE public.orders, public.typed")
-        found = [await tables.find(each, None) for each in ("orders", "typed")]
+        tables = TableRestore(node.config, copy.config, copy.room)
+        async with open_short_session(node.config) as link:
+            await query_rows(link, "DROP TABLE public.orders, public.typed")
+        found = [await tables.find_table(each, None) for each in ("orders", "typed")]
         await tables.apply(await tables.plan("postgres", found, ()))
-        await copy.look_through()
+        await copy.verify_all_data()
         assert {"check", "domain"} <= here.check()
         assert "index" in there.check()
 
@@ -135,24 +135,27 @@ async def test_undo_export_first_aid_and_scrub_run_markers_as_their_owner(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = await start_planted(machine)
-    config, case = node.config, Case(Database(node.config, "postgres"))
+    config, case = node.config, Case(UndoDatabase(node.config, "postgres"))
     mistake = await case.mistake("SET ROLE app; DELETE FROM typed; SET ROLE NONE")
     log = MarkerLog(node.log)
     await case.undo(mistake)
-    await in_database(config, "postgres", FACTS)
-    dump = (str(config.bin_dir / "pg_dump"), entering(config, "postgres", as_ours=True))
-    await run(config, (*dump, "--file=/dev/null", "--no-sync"))
-    monkeypatch.setattr(freeze, "_OLD", 0)
-    monkeypatch.setattr(freeze, "_SCRIPT", freeze._SCRIPT.replace("oldness >= ", "oldness >= -"))
-    await freeze.freeze_oldest(config)
+    await run_psql_script(config, "postgres", FACTS)
+    dump = (
+        str(config.bin_dir / "pg_dump"),
+        build_dbname_argument(config, "postgres", as_ours=True),
+    )
+    await run_as_postgres(config, (*dump, "--file=/dev/null", "--no-sync"))
+    monkeypatch.setattr(vacuum_freeze, "_OLD", 0)
+    monkeypatch.setattr(vacuum_freeze, "_SCRIPT", vacuum_freeze._SCRIPT.replace("oldness >= ", "oldness >= -"))
+    await vacuum_freeze.freeze_oldest_tables(config)
     for name in ("hstore", "pg_buffercache"):
-        extension = database_sql.Extension(relocatable=True, trusted=name == "hstore")
-        await in_database(config, "postgres", database_sql.create_extension(name, extension))
+        extension = database_sql.AvailableExtension(relocatable=True, trusted=name == "hstore")
+        await run_psql_script(config, "postgres", database_sql.create_extension(name, extension))
     assert "domain" in log.check()
 
-    await in_database(config, "postgres", "ALTER DATABASE template0 ALLOW_CONNECTIONS true")
-    await remove_from(config, "postgres")
-    await scrub.run_file(config, "postgres", "UPDATE orders SET n = 7; UPDATE ruled SET id = 1")
+    await run_psql_script(config, "postgres", "ALTER DATABASE template0 ALLOW_CONNECTIONS true")
+    await remove_database_secrets(config, "postgres")
+    await scrub.run_scrub_file(config, "postgres", "UPDATE orders SET n = 7; UPDATE ruled SET id = 1")
     assert await scrub.erase_traces(config, "postgres") == []
     assert {"trigger", "materialized", "statistics"} <= log.check()
 
@@ -228,12 +231,12 @@ async def test_a_major_upgrade_runs_no_marker_as_the_superuser() -> None:
         await major_steps.start_closed(node, 18)
         await major_steps.of(node).finish()
         assert "index" in log.check()
-        (warning,) = (await major_steps.of(node).look()).warnings
+        (warning,) = (await major_steps.of(node).read_progress()).warnings
         assert '"ltree" UPDATE failed' in warning
         assert "could run your function fire()" in warning
-        async with session(node.config) as link:
+        async with open_short_session(node.config) as link:
             moved = "SELECT DISTINCT extnamespace::regnamespace::text FROM pg_extension ORDER BY 1"
-            assert await ask(link, moved) == [("pg_catalog",), ("public",)]
+            assert await query_rows(link, moved) == [("pg_catalog",), ("public",)]
         assert len(await catalogs.update_extensions(node.config)) == 1
 
 
@@ -243,9 +246,9 @@ async def test_code_that_appears_after_the_plan_stops_pg_upgrade() -> None:
     async with Machine("15") as machine:
         node = await start_planted(machine, "")
         await major_steps.of(node).prepare(18)
-        async with session(node.config) as link:
-            await ask(link, f"SET ROLE app; {LOADED}".encode())
-        found = [each.name for each in await major_steps.of(node).obstacles(18)]
+        async with open_short_session(node.config) as link:
+            await query_rows(link, f"SET ROLE app; {LOADED}".encode())
+        found = [each.name for each in await major_steps.of(node).find_obstacles(18)]
         assert found == ["domain_check", "constant_call"]
         await node.stop()
         with pytest.raises(UpgradeFailed, match=r"could run code of postgres\.public\.small"):
@@ -288,9 +291,9 @@ CREATE INDEX computed ON planned ((id + slow(1))); CREATE INDEX partly ON planne
 async def test_only_what_pg_upgrade_could_run_is_refused(machine: Machine) -> None:
     node = await machine.primary()
     columns = (f"{name} int GENERATED ALWAYS AS ({e}) STORED" for name, (e, _) in CALLS.items())
-    async with session(node.config) as link:
-        await ask(link, f"{FUNCTIONS} CREATE TABLE t (id int, {', '.join(columns)})".encode())
-    found = await survey.find_users_code(node.config)
+    async with open_short_session(node.config) as link:
+        await query_rows(link, f"{FUNCTIONS} CREATE TABLE t (id int, {', '.join(columns)})".encode())
+    found = await gather_facts.find_untrusted_code(node.config)
     refused = {each.rpartition(".")[2].strip('"') for each in found["constant_call"]}
     planned = {"computed", "partly", "counted"}
     assert refused == {name for name, (_, runs) in CALLS.items() if runs} | planned
@@ -323,15 +326,14 @@ CREATE TABLE keyed (m mood CONSTRAINT converted REFERENCES plain, small int2 REF
 
 async def test_what_pg_upgrade_could_reach_by_a_detour_is_refused(machine: Machine) -> None:
     node = await machine.primary()
-    async with session(node.config) as link:
-        await ask(link, FUNCTIONS.partition("CREATE DOMAIN")[0].encode())
-        assert await survey.may_keep_statistics(node.config)
-        await ask(link, DETOURS)
-    assert not await survey.may_keep_statistics(node.config)
-    found = await survey.find_users_code(node.config)
+    async with open_short_session(node.config) as link:
+        await query_rows(link, FUNCTIONS.partition("CREATE DOMAIN")[0].encode())
+        assert await gather_facts.may_keep_statistics(node.config)
+        await query_rows(link, DETOURS)
+    assert not await gather_facts.may_keep_statistics(node.config)
+    found = await gather_facts.find_untrusted_code(node.config)
     calls, indirect = (
-        {each.split(".")[3].split()[0] for each in found[kind]}
-        for kind in ("constant_call", "indirect_call")
+        {each.split(".")[3].split()[0] for each in found[kind]} for kind in ("constant_call", "indirect_call")
     )
     assert calls == {"inherited", "looped", "hidden"}
     assert indirect == {"recast", "overloaded", "negated", "converted"}
@@ -349,12 +351,12 @@ async def test_the_application_holds_up_neither_the_stand_in_nor_its_password(
         ((owner,),) = await node.sql("SELECT 'app'::regrole::oid")
 
         async def work() -> None:
-            async with log_in_for(node.config, "postgres", owner) as link:
-                await ask(link, "SELECT pg_sleep(0.02)")
+            async with log_in_like_owner(node.config, "postgres", owner) as link:
+                await query_rows(link, "SELECT pg_sleep(0.02)")
 
         await asyncio.gather(work(), work())
         await app.execute("ROLLBACK; BEGIN; ALTER ROLE app PASSWORD 'mine'")
-        await in_database(node.config, "postgres", database_sql.set_password("app", "new"))
+        await run_psql_script(node.config, "postgres", database_sql.set_password("app", "new"))
         with pytest.raises(psycopg.OperationalError):
             await app.execute("COMMIT")
     await (await psycopg.AsyncConnection.connect(node.client(), password="new")).close()
@@ -363,21 +365,21 @@ async def test_the_application_holds_up_neither_the_stand_in_nor_its_password(
 async def test_code_that_is_not_committed_yet_stops_an_extension(machine: Machine) -> None:
     node = await machine.primary()
     await node.sql("GRANT CREATE ON SCHEMA public TO app")
-    script = database_sql.create_extension("pg_buffercache", database_sql.Extension())
+    script = database_sql.create_extension("pg_buffercache", database_sql.AvailableExtension())
     waits = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
     async with await psycopg.AsyncConnection.connect(node.client()) as app:
         await app.execute("CREATE FUNCTION public.late() RETURNS int RETURN 1")
-        creating = asyncio.create_task(in_database(node.config, "postgres", script))
+        creating = asyncio.create_task(run_psql_script(node.config, "postgres", script))
 
         async def is_waiting() -> bool:
             return creating.done() or bool(await node.sql(waits))
 
         await until(is_waiting, "the script to wait for the transaction")
-        async with session(node.config) as other:
-            with pytest.raises(ServerUnwilling, match="lock timeout"):
-                await ask(other, "ALTER SCHEMA public RENAME TO swapped")
+        async with open_short_session(node.config) as other:
+            with pytest.raises(ServerRefusedConnection, match="lock timeout"):
+                await query_rows(other, "ALTER SCHEMA public RENAME TO swapped")
         await app.commit()
         with pytest.raises(PostgresCommandFailed, match=r"could run your public\.late"):
             await creating
         await app.execute("DROP FUNCTION public.late")
-    await in_database(node.config, "postgres", script)
+    await run_psql_script(node.config, "postgres", script)

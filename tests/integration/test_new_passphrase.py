@@ -9,26 +9,26 @@ from functools import partial
 
 import pytest
 
-from flightmode.daemon.passphrase_worker import answer_request
+from flightmode.daemon.passphrase_worker import run_rotation_step
 from flightmode.errors import ArchiveError, RequestWrong
-from flightmode.model.archive import BackupReport, WalReport
-from flightmode.operations.backups.choose_cluster import Choosing
-from flightmode.operations.backups.new_passphrase import NewPassphrase
-from flightmode.operations.backups.restore import Restoring
-from flightmode.operations.backups.restore_as_database import as_database
-from flightmode.operations.local.progress import ignore
-from flightmode.postgres.major.old_wal import OldWal
-from flightmode.postgres.restore.server import Scratch
-from flightmode.postgres.wal.retention import Archiving
+from flightmode.model.backup_archive import BackupReport, WalReport
+from flightmode.operations.backups.choose_stanza import StanzaChooser
+from flightmode.operations.backups.new_passphrase import StanzaRekeying
+from flightmode.operations.backups.restore import NodeRestore
+from flightmode.operations.backups.restore_into_empty_node import restore_into_empty_node
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.postgres.major_upgrade.old_wal import OldWal
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.wal.retention import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.repository import ancestry_file
-from flightmode.repository.inherited_wal import inherit_wal
+from flightmode.repository.inherited_wal import copy_wal_from_old_stanza
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, RENEWALS, ArchiveConfig
-from flightmode.repository.stanzas import Stanzas
-from flightmode.steward.backups.archive_wal import KeepArchive
-from flightmode.steward.backups.base_backup import BackUp
-from flightmode.steward.backups.old_version import OldVersion
+from flightmode.repository.stanzas import StanzaFinder
+from flightmode.steward.backups.archive_wal import WalArchiveDuty
+from flightmode.steward.backups.base_backup import BaseBackupDuty
+from flightmode.steward.backups.pre_upgrade_backups import OldVersionDuty
 from tests.integration.restore_bench import Bench, batches_in, bench_of
 from tests.integration.test_major_backups import DAY, PLAN, Board
 from tests.wait import until
@@ -38,7 +38,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(900
 
 def configure(bench: Bench, passphrase: str) -> ArchiveConfig:
     """Return what a process reads from the node's files."""
-    renewed = ancestry_file.read_renewed(bench.config.secrets_dir, passphrase)
+    renewed = ancestry_file.read_passphrase_stanzas(bench.config.secrets_dir, passphrase)
     return replace(bench.config, secrets={PASSPHRASE: passphrase}, renewed=renewed)
 
 
@@ -46,10 +46,14 @@ def configure(bench: Bench, passphrase: str) -> ArchiveConfig:
 async def run_steward(bench: Bench, config: ArchiveConfig, board: Board) -> AsyncIterator[None]:
     own, archive = bench.primary.config, PgBackRest(config)
     reader = SegmentReader(own, own.data_dir.with_name("read"))
-    keep = KeepArchive(
-        Archiving(own), archive, reader, every_s=5.0, inherit=partial(inherit_wal, config)
+    keep = WalArchiveDuty(
+        LocalWal(own),
+        archive,
+        reader,
+        every_s=5.0,
+        inherit=partial(copy_wal_from_old_stanza, config),
     )
-    back_up = BackUp(Archiving(own), archive, PLAN)
+    back_up = BaseBackupDuty(LocalWal(own), archive, PLAN)
     stop = asyncio.Event()
 
     async def work() -> None:
@@ -67,24 +71,24 @@ async def run_steward(bench: Bench, config: ArchiveConfig, board: Board) -> Asyn
 
 async def prepare(bench: Bench, present: str, new: str, began_wall_s: float) -> str:
     """Fill the new stanza, give the node its ancestry, and return the stanza's name."""
-    renewal = NewPassphrase(configure(bench, present), Archiving(bench.primary.config), 60.0)
+    renewal = StanzaRekeying(configure(bench, present), LocalWal(bench.primary.config), 60.0)
     request = {"step": "prepare", "passphrase": new, "began_wall_s": began_wall_s}
-    (bench.config.secrets_dir / RENEWALS).write_text(await answer_request(renewal, request))
+    (bench.config.secrets_dir / RENEWALS).write_text(await run_rotation_step(renewal, request))
     return configure(bench, new).renewed[-1].stanza
 
 
 async def finish(bench: Bench, passphrase: str, stanza: str) -> None:
-    renewal = NewPassphrase(configure(bench, passphrase), Archiving(bench.primary.config), 60.0)
-    await answer_request(renewal, {"step": "finish", "stanza": stanza})
+    renewal = StanzaRekeying(configure(bench, passphrase), LocalWal(bench.primary.config), 60.0)
+    await run_rotation_step(renewal, {"step": "finish", "stanza": stanza})
 
 
-def choose(bench: Bench, config: ArchiveConfig) -> Choosing:
-    return Choosing(Stanzas(config, bench.restoring.scratch.data_dir), ignore)
+def choose(bench: Bench, config: ArchiveConfig) -> StanzaChooser:
+    return StanzaChooser(StanzaFinder(config, bench.restoring.scratch.data_dir), ignore_progress)
 
 
 async def restore(bench: Bench, config: ArchiveConfig, wall_s: float | None) -> list[int]:
-    elsewhere = choose(bench, config).elsewhere
-    await replace(bench.restoring, archive=PgBackRest(config), elsewhere=elsewhere).bring_up(wall_s)
+    elsewhere = choose(bench, config).find_other_archive
+    await replace(bench.restoring, archive=PgBackRest(config), elsewhere=elsewhere).start_scratch_server(wall_s)
     return await batches_in(bench.copy)
 
 
@@ -99,9 +103,7 @@ async def test_every_moment_stays_restorable_through_two_renewals() -> None:
     board = Board()
     async with bench_of() as bench:
         async with run_steward(bench, bench.config, board):
-            await until(
-                lambda: getattr(board.found.get(WalReport), "newest_wall_s", 0), "backup", 300
-            )
+            await until(lambda: getattr(board.found.get(WalReport), "newest_wall_s", 0), "backup", 300)
             first = await bench.write(1)
             began_wall_s = time.time()
             second = await prepare(bench, "open", "second", began_wall_s)
@@ -109,10 +111,10 @@ async def test_every_moment_stays_restorable_through_two_renewals() -> None:
             between = await bench.write(2)
             assert configure(bench, "open").renewed == (), "the file alone changes nothing"
             lost = choose(bench, without_node(bench, "open"))
-            assert await lost.for_new_cluster(None) == ("main", ()), "a pending stanza is hidden"
+            assert await lost.choose_for_new_cluster(None) == ("main", ()), "a pending stanza is hidden"
             with pytest.raises(ArchiveError, match="stores its backups as main"):
                 await finish(bench, "open", second)
-            await Archiving(bench.primary.config).finish_segment()
+            await LocalWal(bench.primary.config).finish_segment()
         async with run_steward(bench, configure(bench, "second"), board):
             await finish(bench, "second", second)
             later = await bench.write(3)
@@ -140,7 +142,7 @@ async def test_a_steward_that_gets_the_passphrase_late_leaves_no_gap() -> None:
         await until(read, "the moment is stored", 300, holds=lambda found: found > wall_s)
 
     async with bench_of() as bench:
-        server = Archiving(bench.primary.config)
+        server = LocalWal(bench.primary.config)
         async with run_steward(bench, bench.config, board):
             await wait_until_stored(0)
             await prepare(bench, "open", "second", time.time())
@@ -152,7 +154,7 @@ async def test_a_steward_that_gets_the_passphrase_late_leaves_no_gap() -> None:
         config = configure(bench, "second")
         async with run_steward(bench, config, board):
             await wait_until_stored(await bench.write(3))
-        assert dropped in await PgBackRest(config).segments()
+        assert dropped in await PgBackRest(config).list_segments()
         assert board.found[WalReport].gaps == ()
         assert await restore(bench, config, between) == [1]
 
@@ -161,28 +163,28 @@ async def check_choices(bench: Bench, newest: str, first: float, identifier: str
     """After the loss of all machines, the newest passphrase is enough, and no other one is."""
     for old in ("open", "second"):
         with pytest.raises(ArchiveError):
-            await choose(bench, without_node(bench, old)).for_new_cluster(None)
+            await choose(bench, without_node(bench, old)).choose_for_new_cluster(None)
     bare = without_node(bench, "third")
-    assert await choose(bench, bare).for_new_cluster(None) == (newest, ())
-    assert await choose(bench, bare).for_known_cluster(identifier, None) == newest
+    assert await choose(bench, bare).choose_for_new_cluster(None) == (newest, ())
+    assert await choose(bench, bare).choose_for_known_cluster(identifier, None) == newest
     assert await restore(bench, bare, first) == [1]
     with pytest.raises(RequestWrong, match="before the backups got a new passphrase"):
-        choose(bench, configure(bench, "third")).check_in_place(first)
+        choose(bench, configure(bench, "third")).check_in_place_restore(first)
     await bench.restoring.scratch.remove()
     own = replace(bench.primary.config, data_dir=bare.data_dir)
-    scratch = Scratch(own, bench.restoring.scratch.room)
-    doing = Restoring(PgBackRest(bare), bench.restoring.server, scratch, ignore)
-    made = await as_database(doing, choose(bench, bare), None, None)
+    scratch = ScratchServer(own, bench.restoring.scratch.room)
+    doing = NodeRestore(PgBackRest(bare), bench.restoring.server, scratch, ignore_progress)
+    made = await restore_into_empty_node(doing, choose(bench, bare), None, None)
     renewed = configure(bench, "third").renewed
-    ancestry = ancestry_file.read_own(replace(bare, renewed=renewed))
+    ancestry = ancestry_file.read_full_ancestry(replace(bare, renewed=renewed))
     assert (made.source, ancestry[:-1], ancestry[-1].stanza) == (newest, renewed, made.stanza)
 
 
 async def check_expiry(bench: Bench, config: ArchiveConfig, board: Board) -> None:
-    archive, ancestry = PgBackRest(config), partial(ancestry_file.read_own, config)
-    old = OldVersion(OldWal(bench.primary.config), archive, archive.ended, ancestry, PLAN)
+    archive, ancestry = PgBackRest(config), partial(ancestry_file.read_full_ancestry, config)
+    old = OldVersionDuty(OldWal(bench.primary.config), archive, archive.old_stanza_client, ancestry, PLAN)
     await old.work(board.context(6 * DAY))
-    assert len(await archive.stanzas()) == 3
+    assert len(await archive.list_stanzas()) == 3
     await old.work(board.context(8 * DAY))
-    assert await archive.stanzas() == [config.renewed[-1].stanza]
+    assert await archive.list_stanzas() == [config.renewed[-1].stanza]
     assert await restore(bench, config, None) == [1, 2, 3, 4]

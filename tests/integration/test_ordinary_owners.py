@@ -26,9 +26,7 @@ INSERT INTO users (mail, name) VALUES ('a@b', 'Ann');
 INSERT INTO x.posts (author, title) SELECT id, 'T' FROM users;
 ALTER TABLE users OWNER TO {0}; ALTER TABLE x.posts OWNER TO {1};
 """
-WITH_CODE = (
-    "CREATE INDEX ON x.posts (x.fold(title)); ALTER TABLE users ADD CHECK (x.fold(name) > '')"
-)
+WITH_CODE = "CREATE INDEX ON x.posts (x.fold(title)); ALTER TABLE users ADD CHECK (x.fold(name) > '')"
 
 
 @pytest.mark.parametrize("owners", ["shop shop", "postgres postgres", "shop clerk"])
@@ -39,8 +37,11 @@ async def test_an_ordinary_database_comes_back_whole(shop: Shop, owners: str) ->
     mistake = "RESET ROLE; DELETE FROM x.posts; DELETE FROM users"
     assert await undo(await shop.mistake(mistake, "users,x.posts")) == []
     await shop.sql("RESET ROLE; DROP TABLE users, x.posts")
-    assert (await shop.pair.restore("s.users", "x.posts")).gaps == []
+    assert (await shop.pair.restore("s.users", "x.posts")).missing_descriptions == []
     assert await shop.dump(shop.pair.today) == before
     outcome = await shop.undo_drop()
-    assert (outcome.gaps, [each for each in outcome.notes if "ANALYZE" in each]) == ([], [])
+    assert (
+        outcome.missing_descriptions,
+        [each for each in outcome.notes if "ANALYZE" in each],
+    ) == ([], [])
     assert await shop.dump(shop.pair.today) == before

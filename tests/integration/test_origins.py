@@ -8,16 +8,16 @@ import pytest
 from psycopg import sql
 
 from flightmode.errors import PostgresError
-from flightmode.model.archive import BackupKind
-from flightmode.model.origins import NAMES, ORIGINS, room_setting
-from flightmode.model.server import Role
-from flightmode.operations.backups.restore import Wanted
-from flightmode.postgres import origin_room
-from flightmode.postgres.origins import Origins
+from flightmode.model.backup_archive import BackupKind
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.replication_origins import NAMES, ORIGINS, origin_limit_setting
+from flightmode.operations.backups.restore import RestoreTarget
+from flightmode.postgres import origin_limit
+from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.server import PostgresServer
-from flightmode.postgres.system.run import run
+from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.wal.waldump import SegmentReader
-from flightmode.steward.origins import KeepOrigins
+from flightmode.steward.replication_origins import OriginsDuty
 from tests.integration.mistakes import backed_up, shop_on
 from tests.integration.postgres_server import Machine, Node, need
 from tests.integration.restore_bench import bench_of
@@ -32,60 +32,58 @@ MARK = "SELECT pg_replication_origin_xact_setup('0/11', '2001-02-03 04:05:06+00'
 """The time is far from now, so that code which took it for the commit's time would fail."""
 
 
-def keeper(node: Node, *peers: str) -> KeepOrigins:
+def keeper(node: Node, *peers: str) -> OriginsDuty:
     config = node.config
-    return KeepOrigins(Origins(replace(config, peers=tuple(map(config.peer, peers)))))
+    return OriginsDuty(ReplicationOrigins(replace(config, peers=tuple(map(config.find_peer, peers)))))
 
 
 async def use_origins(node: Node, count: int) -> None:
     """Commit with each of so many origins.  Every server that replays this needs their places."""
     for name in NAMES[:count]:
-        await shop_on(node).psql(
-            f"SELECT pg_replication_origin_session_setup('{name}')", MARK, "SELECT txid_current()"
-        )
+        await shop_on(node).psql(f"SELECT pg_replication_origin_session_setup('{name}')", MARK, "SELECT txid_current()")
 
 
 async def restart(node: Node, of: Node | None = None) -> None:
     await node.stop()
-    await node.start(Role.PRIMARY if of is None else Role.STANDBY, of)
+    await node.start(PostgresRole.PRIMARY if of is None else PostgresRole.STANDBY, of)
 
 
 async def test_origins_wait_until_every_reader_of_the_wal_runs_with_room(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    ams, setting = await machine.primary(), room_setting(machine.flavour.major)
-    await ams.server.prepare(("fra",))
+    ams, setting = await machine.primary(), origin_limit_setting(machine.flavour.major)
+    await ams.server.prepare_primary(("fra",))
     keep = keeper(ams, "fra")
-    assert await keep.bring_about() == ("PostgreSQL on fra could not be asked",)
+    assert await keep.ensure_origins() == ("PostgreSQL on fra could not be asked",)
     with monkeypatch.context() as older_release:
-        older_release.setattr(origin_room, "ORIGINS", 0)
+        older_release.setattr(origin_limit, "ORIGINS", 0)
         fra = await machine.standby("fra", ams)
     await fra.server.apply_settings()
     await fra.until("the room waits", lambda seen: setting in seen.pending_restart)
-    (told,) = await keep.bring_about()
+    (told,) = await keep.ensure_origins()
     assert told.startswith(f"fra runs with {setting} = 10, and needs 128")
     await fra.sql(sql.SQL("ALTER SYSTEM SET {} = 11").format(sql.Identifier(setting)))
     await restart(fra, ams)
-    assert await keep.bring_about(["new"]) == ("PostgreSQL on new could not be asked",)
+    assert await keep.ensure_origins(["new"]) == ("PostgreSQL on new could not be asked",)
     await fra.sql("SELECT pg_create_physical_replication_slot('mine')")
-    (told,) = await keep.bring_about()
+    (told,) = await keep.ensure_origins()
     assert told.startswith("the slot mine on fra may feed a standby outside the cluster")
     await fra.sql("SELECT pg_drop_replication_slot('mine')")
     stranger = ams.client("flightmode_replication", "replication")
     async with await psycopg.AsyncConnection.connect(
         stranger, replication="true", application_name="theirs", autocommit=True
     ):
-        (told,) = await keep.bring_about()
+        (told,) = await keep.ensure_origins()
     assert told.startswith("the connection 'theirs' on ams may feed")
     assert await ams.sql(COUNT) == [(0,)]
     theirs = "SELECT FROM pg_stat_replication WHERE application_name = 'theirs'"
     await until(lambda: ams.sql(theirs), "the stranger has left", equals=[])
-    assert await keep.bring_about() == ()
+    assert await keep.ensure_origins() == ()
     assert await ams.sql(COUNT) == [(ORIGINS,)]
     await use_origins(ams, 12)
     in_use = "SELECT count(*) FROM pg_replication_origin_status"
     await until(lambda: fra.sql(in_use), "fra has replayed each origin", equals=[(12,)])
-    assert await keeper(fra, "ams").bring_about() == ("this node's PostgreSQL is not promoted yet",)
+    assert await keeper(fra, "ams").ensure_origins() == ("this node's PostgreSQL is not promoted yet",)
 
 
 async def test_every_database_but_the_templates_gets_the_functions_once(machine: Machine) -> None:
@@ -96,34 +94,32 @@ async def test_every_database_but_the_templates_gets_the_functions_once(machine:
         "SELECT flightmode_take_origin()",
         "SELECT flightmode_set_token('0/1', now()), flightmode_leave_origin()",
     )
-    assert await keep.bring_about() == ()
+    assert await keep.ensure_origins() == ()
     for _ in range(2):
         await shop.psql("DROP DATABASE IF EXISTS shop", "CREATE DATABASE shop")
         with pytest.raises(PostgresError, match="does not exist"):
             await shop.psql(*uses, database="shop")
-        assert await keep.bring_about() == ()
+        assert await keep.ensure_origins() == ()
         await shop.psql(*uses, database="shop")
     with pytest.raises(PostgresError, match="permission denied"):
         await shop.psql("SET ROLE app", TAKE, database="shop")
     config = ams.config
     dump = (str(config.bin_dir / "pg_dump"), f"-h{config.socket_dir}", f"-p{config.port}", "shop")
-    assert "flightmode_take" not in await run(config, (*dump, "-Upostgres"))
+    assert "flightmode_take" not in await run_as_postgres(config, (*dump, "-Upostgres"))
     await shop.psql("ALTER DATABASE shop SET session_preload_libraries = 'missing'")
-    assert await keep.bring_about() == (), "it does not enter a database again"
+    assert await keep.ensure_origins() == (), "it does not enter a database again"
     await shop.psql("CREATE DATABASE later")
     private = "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC"
     await shop.psql(private, database="later")
-    (told,) = await keeper(ams).bring_about()
+    (told,) = await keeper(ams).ensure_origins()
     assert told.startswith("the database 'shop' refused the functions")
     await shop.psql(*uses, database="later")
 
 
 @pytest.mark.parametrize("is_older", [False, pytest.param(True, marks=pytest.mark.slow)])
-async def test_default_privileges_leave_no_trace_of_the_functions_in_a_dump(
-    machine: Machine, is_older: bool
-) -> None:
+async def test_default_privileges_leave_no_trace_of_the_functions_in_a_dump(machine: Machine, is_older: bool) -> None:
     ams = await machine.primary(peers=())
-    shop, config, origins = shop_on(ams), ams.config, Origins(ams.config)
+    shop, config, origins = shop_on(ams), ams.config, ReplicationOrigins(ams.config)
     await shop.psql("CREATE DATABASE shop", 'CREATE ROLE "Reader"')
     if is_older:
         await origins.create_functions("shop")
@@ -136,7 +132,7 @@ async def test_default_privileges_leave_no_trace_of_the_functions_in_a_dump(
     await shop.psql(rights, database="shop")
     await origins.create_functions("shop")
     dump = (str(config.bin_dir / "pg_dump"), f"-h{config.socket_dir}", f"-p{config.port}", "shop")
-    assert "flightmode_" not in await run(config, (*dump, "-Upostgres"))
+    assert "flightmode_" not in await run_as_postgres(config, (*dump, "-Upostgres"))
     await shop.psql(
         'ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM "Reader"',
         'DROP ROLE "Reader"',
@@ -151,7 +147,7 @@ async def test_the_room_does_not_grow_while_new_settings_are_rejected(machine: M
     await ams.server.close()
     ams.server = PostgresServer(replace(ams.config, parameters=(("work_mem", "much"),)))
     await restart(ams)
-    shown = await ams.sql("SELECT current_setting(%s)", room_setting(machine.flavour.major))
+    shown = await ams.sql("SELECT current_setting(%s)", origin_limit_setting(machine.flavour.major))
     assert shown == [("138",)]
 
 
@@ -160,7 +156,7 @@ async def test_commits_with_an_origin_are_read_like_others(machine: Machine) -> 
     shop = shop_on(ams)
     await shop.psql("CREATE TABLE orders (id int)", "CHECKPOINT")
     since_s = time.time()
-    assert await keeper(ams).bring_about() == ()
+    assert await keeper(ams).ensure_origins() == ()
     await shop.psql(
         TAKE,
         MARK,
@@ -172,12 +168,12 @@ async def test_commits_with_an_origin_are_read_like_others(machine: Machine) -> 
     assert lines(answer) == [["public.orders +2 ~0 -0"], ["DROP TABLE public.orders"]]
     name = await shop.psql("SELECT pg_walfile_name(pg_switch_wal() - 1)")
     reader = SegmentReader(ams.config, ams.config.data_dir.with_name("read"))
-    await reader.make_room()
-    await run(ams.config, ("/bin/cp", str(shop.restoring.server.wal / name), str(reader.spool)))
+    await reader.reset_directories()
+    await run_as_postgres(ams.config, ("/bin/cp", str(shop.restoring.server.wal / name), str(reader.spool)))
     dump = (str(ams.config.bin_dir / "pg_waldump"), "-rTransaction", str(reader.spool / name))
-    printed = await run(ams.config, dump)
+    printed = await run_as_postgres(ams.config, dump)
     assert "; origin: node 8, lsn 0/11, at 2001-02-03" in printed
-    commits = await reader.commits(reader.spool / name)
+    commits = await reader.read_commits(reader.spool / name)
     assert len(commits) == printed.count("desc: COMMIT") + printed.count("desc: ABORT")
     assert all(since_s < each.wall_s < time.time() for each in commits[-3:])
 
@@ -187,14 +183,14 @@ async def test_commits_with_an_origin_are_read_like_others(machine: Machine) -> 
 async def test_a_backup_from_before_the_room_is_restored_through_wal_with_origins(
     flavour: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(origin_room, "ORIGINS", 0)
+    monkeypatch.setattr(origin_limit, "ORIGINS", 0)
     async with bench_of(flavour) as bench:
         await bench.archive.prepare()
         await bench.archive.back_up(BackupKind.FULL)
         monkeypatch.undo()
-        await bench.primary.server.prepare(())
+        await bench.primary.server.prepare_primary(())
         await restart(bench.primary)
-        assert await keeper(bench.primary).bring_about() == ()
+        assert await keeper(bench.primary).ensure_origins() == ()
         await use_origins(bench.primary, 12)
         moment_s = await bench.write(1)
         await shop_on(bench.primary).psql(TAKE, MARK, "DELETE FROM orders")
@@ -207,8 +203,8 @@ async def test_a_backup_from_before_the_room_is_restored_through_wal_with_origin
 async def test_undo_and_the_restore_of_a_table_work_with_origins_and_their_functions() -> None:
     need("15")
     async with Machine("15") as machine, backed_up(machine) as shop:
-        await shop.node.server.prepare(())
-        assert await keeper(shop.node).bring_about() == ()
+        await shop.node.server.prepare_primary(())
+        assert await keeper(shop.node).ensure_origins() == ()
         await shop.psql("CREATE TABLE orders (id int PRIMARY KEY); INSERT INTO orders VALUES (1)")
         moment_s = time.time()
         for mistake in ("DELETE FROM orders", "DROP TABLE orders"):
@@ -217,5 +213,5 @@ async def test_undo_and_the_restore_of_a_table_work_with_origins_and_their_funct
             (found,) = (await shop.changes(since_s)).transactions
             await shop.undo(found.id)
             assert await shop.psql("TABLE orders") == "1"
-        (back,) = await shop.restoring.bring_back(Wanted(moment_s, ("orders",), into="old"))
+        (back,) = await shop.restoring.restore_tables(RestoreTarget(moment_s, ("orders",), into="old"))
         assert (back.missing, await shop.psql("TABLE old.orders")) == ((), "1")

@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.postgres.sql.connection import fetch, local
+from flightmode.postgres.sql.connection import fetch_rows, local_connection
 from flightmode.postgres.wal import padding
-from flightmode.postgres.wal.idle import ProbedPrimary
+from flightmode.postgres.wal.idle_detection import IdleAwarePrimary
 from flightmode.postgres.wal.waldump import SegmentReader
-from flightmode.steward.backups.archive_wal import KeepArchive
+from flightmode.steward.backups.archive_wal import WalArchiveDuty
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.integration.postgres_server import Machine, Node, need
 
@@ -18,14 +18,12 @@ pytestmark = pytest.mark.integration
 _WHERE = "SELECT (pg_current_wal_insert_lsn() - '0/0')::bigint"
 
 
-async def padded(primary: Node, ending: padding.Ending, size: int) -> int:
+async def padded(primary: Node, ending: padding.SegmentDeadline, size: int) -> int:
     """Pad with a clock that moves a step at each look, and return what is then free."""
     steps = iter(range(10**6))
-    await padding.pad(
-        primary.config, ending, lambda: ending.opened_s + next(steps) * padding.STEP_S
-    )
-    async with local(primary.config) as link:
-        ((at,),) = await fetch(link, _WHERE, within_s=60)
+    await padding.pad_segment(primary.config, ending, lambda: ending.opened_s + next(steps) * padding.STEP_S)
+    async with local_connection(primary.config) as link:
+        ((at,),) = await fetch_rows(link, _WHERE, within_s=60)
     return (ending.number + 1) * size - at
 
 
@@ -36,18 +34,18 @@ async def test_a_segment_with_a_change_is_padded_and_the_next_one_rests(flavour:
         ams = await machine.primary(archive_every_s=60, parameters=(("wal_level", "logical"),))
         await machine.standby("fra", ams)
         await ams.sql("CREATE TABLE orders (id int) WITH (autovacuum_enabled = off)")
-        server, now_s = ProbedPrimary(ams.config), time.time()
-        written = await server.written()
+        server, now_s = IdleAwarePrimary(ams.config), time.time()
+        written = await server.read_wal_position()
         assert written is not None
         size, reader = written.segment_bytes, SegmentReader(ams.config, machine.base / "read")
         repository = MemoryRepository()
         archive = MemoryArchive(repository, written.system_identifier, machine.base, time.time)
-        keep = KeepArchive(server, archive, reader, lambda: now_s)
+        keep = WalArchiveDuty(server, archive, reader, lambda: now_s)
 
-        async def ending_after(seconds: float) -> padding.Ending | None:
+        async def ending_after(seconds: float) -> padding.SegmentDeadline | None:
             nonlocal now_s
             now_s += seconds
-            await keep.alone()
+            await keep.work_without_etcd()
             return keep.ending
 
         for _ in range(3):
@@ -71,16 +69,16 @@ async def test_a_segment_with_a_change_is_padded_and_the_next_one_rests(flavour:
 
         await ams.sql("CREATE DATABASE shop")
         slot = "SELECT pg_create_logical_replication_slot('elsewhere', 'pgoutput')"
-        async with local(ams.config, database="shop") as shop:
-            await fetch(shop, slot, within_s=60)
+        async with local_connection(ams.config, database="shop") as shop:
+            await fetch_rows(shop, slot, within_s=60)
         await ending_after(60)
         await ams.sql("INSERT INTO orders VALUES (2)")
         ending = await ending_after(1)
         assert ending is not None
         soon = replace(ending, due_s=ending.opened_s + 0.5)
-        before = await server.written()
+        before = await server.read_wal_position()
         assert await padded(ams, soon, size) < size - 65536
-        after = await server.written()
+        after = await server.read_wal_position()
         assert before is not None
         assert after is not None
         assert after.settled == before.settled is not None
@@ -96,17 +94,17 @@ async def test_nothing_is_padded_while_the_database_postgres_takes_no_logins() -
         await machine.standby("fra", ams)
         await ams.server.set_sync_names(("fra",))
         await ams.until("fra counts", lambda seen: seen.replica("fra").sync_state == "quorum")
-        written = await ProbedPrimary(ams.config).written()
+        written = await IdleAwarePrimary(ams.config).read_wal_position()
         assert written is not None
 
         async def added(logins: str) -> int:
-            async with local(ams.config, database="template1") as link:
+            async with local_connection(ams.config, database="template1") as link:
                 await link.execute(f"ALTER DATABASE postgres ALLOW_CONNECTIONS {logins}")
                 await link.execute("SELECT pg_switch_wal()")
                 await link.execute("SELECT pg_logical_emit_message(true, 'test', 'a change')")
-                ((at,),) = await fetch(link, _WHERE, within_s=60)
+                ((at,),) = await fetch_rows(link, _WHERE, within_s=60)
             size = written.segment_bytes
-            free = await padded(ams, padding.Ending(at // size, 0.0, 0.5), size)
+            free = await padded(ams, padding.SegmentDeadline(at // size, 0.0, 0.5), size)
             return size - at % size - free
 
         assert await added("false") < 65536 < await added("true")

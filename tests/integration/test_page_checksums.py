@@ -32,8 +32,7 @@ async def test_a_damaged_file_is_found_and_named_until_it_is_repaired(flavour: s
         primary = await machine.primary()
         table = '"Bücher\n"'
         await primary.sql(
-            'CREATE TABLE "Bücher\n" (id int CONSTRAINT by_id PRIMARY KEY, words text) '
-            "WITH (autovacuum_enabled = off)"
+            'CREATE TABLE "Bücher\n" (id int CONSTRAINT by_id PRIMARY KEY, words text) WITH (autovacuum_enabled = off)'
         )
         await primary.sql('INSERT INTO "Bücher\n" SELECT generate_series(1, 500)')
         await primary.sql("CHECKPOINT")
@@ -49,10 +48,10 @@ async def test_a_damaged_file_is_found_and_named_until_it_is_repaired(flavour: s
         )
         for file in files:
             flip_a_bit(file)
-        assert sorted(await pages.suspects()) == sorted(paths)
+        assert sorted(await pages.find_suspect_files()) == sorted(paths)
         assert [await pages.is_damaged(each) for each in paths] == [True] * 4
         whole = 'table public."Bücher\\n" of database postgres'
-        assert [await pages.name_of(each) for each in paths] == [
+        assert [await pages.describe_relation(each) for each in paths] == [
             whole,
             f"index public.by_id on {whole}",
             f"index {toast}_index on {whole}",
@@ -65,7 +64,7 @@ async def test_a_damaged_file_is_found_and_named_until_it_is_repaired(flavour: s
         assert await pages.is_damaged(paths[0]) is True, "a zeroed sector"
         assert await pages.is_damaged("base/5/99999") is None
         assert await pages.is_damaged("../data/PG_VERSION") is None
-        assert await pages.name_of("base/5/99999") == "file base/5/99999 of database postgres"
+        assert await pages.describe_relation("base/5/99999") == "file base/5/99999 of database postgres"
 
 
 @pytest.mark.slow
@@ -89,6 +88,6 @@ async def test_a_standby_counts_a_failure_and_finds_it_in_a_tablespace() -> None
             await standby.sql("SELECT count(*) FROM orders")
         pages = PageChecksums(standby.config)
         await until(pages.last_failure_wall_s, "the failure to be counted")
-        assert await pages.suspects() == [path]
-        assert await pages.name_of(path) == "table public.orders of database postgres"
+        assert await pages.find_suspect_files() == [path]
+        assert await pages.describe_relation(path) == "table public.orders of database postgres"
         assert await PageChecksums(primary.config).is_damaged(path) is False

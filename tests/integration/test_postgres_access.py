@@ -7,10 +7,10 @@ import psycopg
 import pytest
 
 from flightmode.errors import SettingsRefused
-from flightmode.model.server import Role
+from flightmode.model.postgres_state import PostgresRole
 from flightmode.postgres import settings
 from flightmode.postgres.server import PostgresServer
-from flightmode.postgres.settings import Peer
+from flightmode.postgres.settings import PostgresPeer
 from tests.integration.postgres_server import Machine, Node
 
 BAD = "hostssl all all 10.9.9.0/99 scram-sha-256"
@@ -45,10 +45,10 @@ async def test_it_starts_again_with_the_rules_of_before(machine: Machine) -> Non
     ams = await machine.primary()
     await ams.stop()
     ams.server = _with(ams, *ams.config.hba, BAD)
-    await ams.start(Role.PRIMARY, admit=False)
+    await ams.start(PostgresRole.PRIMARY, admit=False)
     with pytest.raises(psycopg.OperationalError, match=r"no pg_hba\.conf entry"):
         await _enters(ams)
-    await ams.server.admit()
+    await ams.server.admit_clients()
     await ams.until("clients are let in", lambda seen: seen.admits_clients)
     await _enters(ams)
 
@@ -58,7 +58,7 @@ async def test_rules_that_were_edited_while_it_was_down_are_taken_up(machine: Ma
     await ams.stop()
     new = "hostssl ledger app 10.9.9.9/32 scram-sha-256"
     ams.server = _with(ams, *ams.config.hba, new)
-    await ams.start(Role.PRIMARY, admit=True)
+    await ams.start(PostgresRole.PRIMARY, admit=True)
     await ams.observe()
     text = await asyncio.to_thread((ams.config.data_dir / settings.HBA).read_text)
     assert new in text.splitlines()
@@ -67,9 +67,9 @@ async def test_rules_that_were_edited_while_it_was_down_are_taken_up(machine: Ma
 async def test_behind_a_rule_that_can_not_be_heeded_nobody_is_let_in(machine: Machine) -> None:
     """The invalid rule may be meant to reject clients that a later rule admits."""
     ams = await machine.primary()
-    (ams.config.data_dir / settings.HBA).write_text(settings.hba(ams.config, admit=False, taken=()))
+    (ams.config.data_dir / settings.HBA).write_text(settings.render_hba(ams.config, admit=False, taken=()))
     again = _with(ams, BAD.replace("scram-sha-256", "reject"), *ams.config.hba)
-    await again.admit()
+    await again.admit_clients()
     await again.close()
     with pytest.raises(psycopg.OperationalError, match=r"no pg_hba\.conf entry"):
         await _enters(ams)
@@ -79,12 +79,12 @@ async def test_a_new_node_is_let_in_also_while_clients_are_not(machine: Machine)
     """Clients may be kept out until the new node has every acknowledged commit."""
     ams = await machine.primary()
     await ams.stop()
-    await ams.start(Role.PRIMARY, admit=False)
-    lyon = Peer("lyo", "10.9.9.9", 5432)
+    await ams.start(PostgresRole.PRIMARY, admit=False)
+    lyon = PostgresPeer("lyo", "10.9.9.9", 5432)
     again = PostgresServer(replace(ams.config, peers=(*ams.config.peers, lyon)))
     await again.apply_settings()
     await again.close()
     text = await asyncio.to_thread((ams.config.data_dir / settings.HBA).read_text)
     assert "replication flightmode_replication 10.9.9.9/32" in text
-    assert not settings.admits(text)
-    assert settings.taken_in(text) == ams.config.hba
+    assert not settings.hba_admits_clients(text)
+    assert settings.parse_accepted_hba_rules(text) == ams.config.hba

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 import psycopg
 import pytest
 
-from flightmode.model.server import Role, Run
-from flightmode.postgres.adopt.obstacles import inspect
-from flightmode.postgres.health.readiness import Readying
+from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.postgres.adopt.obstacles import inspect_for_adoption
+from flightmode.postgres.health.promotion_readiness import ReadinessChecker
 from tests.integration.postgres_server import HOST, Machine, Node
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
@@ -55,9 +55,7 @@ def made_by_others(node: Node, *options: str, also: Sequence[bytes] = ()) -> Non
     run(node, "pg_ctl", "start", "-w", "-D", data_dir, "-o", given, "-l", sockets / "old.log")
     try:
         # One session runs them all, because the new statement_timeout would apply to the next.
-        with psycopg.connect(
-            host=str(sockets), port=config.port, user="postgres", autocommit=True
-        ) as old:
+        with psycopg.connect(host=str(sockets), port=config.port, user="postgres", autocommit=True) as old:
             for statement in (*map(str.encode, OLD), *also):
                 old.execute(statement)
     finally:
@@ -65,16 +63,16 @@ def made_by_others(node: Node, *options: str, also: Sequence[bytes] = ()) -> Non
 
 
 async def test_an_adopted_server_runs_and_can_be_copied(machine: Machine) -> None:
-    ams = machine.node("ams", parameters=())
+    ams = machine.resolve_node("ams", parameters=())
     made_by_others(ams)
-    found = inspect(ams.config.data_dir, bin_dir=ams.config.bin_dir)
+    found = inspect_for_adoption(ams.config.data_dir, bin_dir=ams.config.bin_dir)
     assert any("no data checksums" in note for note in found.notes)
 
-    await ams.start(Role.PRIMARY)
-    await ams.server.prepare(("fra",))
+    await ams.start(PostgresRole.PRIMARY)
+    await ams.server.prepare_primary(("fra",))
     seen = await ams.observe()
     assert seen.data is not None
-    assert (seen.run, seen.prepared) == (Run.PRIMARY, True)
+    assert (seen.run, seen.prepared) == (PostgresRunState.PRIMARY, True)
     assert seen.data.system_identifier == found.data.system_identifier
     assert await ams.sql("SELECT count(*) FROM rows") == [(1000,)]
     for name, value in (
@@ -93,26 +91,26 @@ async def test_an_adopted_server_runs_and_can_be_copied(machine: Machine) -> Non
 
 async def test_a_server_without_an_encoding_is_adopted_with_its_odd_names(machine: Machine) -> None:
     """On a machine without a locale, Debian chooses SQL_ASCII, which accepts any bytes."""
-    ams = machine.node("ams", parameters=())
+    ams = machine.resolve_node("ams", parameters=())
     odd = (b'CREATE DATABASE "caf\xe9"', b'CREATE ROLE "andr\xe9" LOGIN')
     made_by_others(ams, "--encoding=SQL_ASCII", "--locale=C", also=odd)
-    await ams.start(Role.PRIMARY)
-    await ams.server.prepare(("fra",))
+    await ams.start(PostgresRole.PRIMARY)
+    await ams.server.prepare_primary(("fra",))
     assert (await ams.observe()).prepared
 
     fra = await machine.standby("fra", ams, parameters=())
     await fra.until("it streams", lambda seen: bool(seen.receiver and seen.receiver.streaming))
     for node in (ams, fra):
-        ready = await Readying(node.config).readiness(())
+        ready = await ReadinessChecker(node.config).readiness(())
         assert (ready.missing_libraries, ready.connections) == ((), 0)
         assert ready.connections_max > 0
 
 
 async def test_old_clients_enter_an_adopted_server_as_before(machine: Machine) -> None:
-    ams = machine.node("ams")
+    ams = machine.resolve_node("ams")
     made_by_others(ams)
-    await ams.start(Role.PRIMARY)
-    await ams.server.prepare(())
+    await ams.start(PostgresRole.PRIMARY)
+    await ams.server.prepare_primary(())
     for role, password in (("app", "of its clients"), ("shop", "of the shop")):
         with psycopg.connect(
             host=HOST,
@@ -126,29 +124,27 @@ async def test_old_clients_enter_an_adopted_server_as_before(machine: Machine) -
 
 
 async def test_who_was_trusted_locally_is_not_any_more(machine: Machine) -> None:
-    ams = machine.node("ams")
+    ams = machine.resolve_node("ams")
     made_by_others(ams)
-    await ams.start(Role.PRIMARY)
+    await ams.start(PostgresRole.PRIMARY)
     with pytest.raises(psycopg.OperationalError, match=r"pg_hba\.conf"):
-        psycopg.connect(
-            host=str(ams.config.socket_dir), port=ams.config.port, user="shop", dbname="postgres"
-        )
+        psycopg.connect(host=str(ams.config.socket_dir), port=ams.config.port, user="shop", dbname="postgres")
 
 
 async def test_a_killed_adopted_primary_can_be_rewound_without_checksums(machine: Machine) -> None:
-    ams = machine.node("ams")
+    ams = machine.resolve_node("ams")
     made_by_others(ams)
-    await ams.start(Role.PRIMARY)
-    await ams.server.prepare(("fra",))
+    await ams.start(PostgresRole.PRIMARY)
+    await ams.server.prepare_primary(("fra",))
     fra = await machine.standby("fra", ams)
     await fra.server.detach()
     await fra.until("no receiver is left", lambda seen: seen.receiver is None)
     await ams.sql("DELETE FROM rows")
     await ams.stop(signal.SIGKILL)
     await fra.server.promote()
-    await fra.until("it is a primary", lambda seen: seen.run is Run.PRIMARY)
-    await fra.server.prepare(("ams",))
+    await fra.until("it is a primary", lambda seen: seen.run is PostgresRunState.PRIMARY)
+    await fra.server.prepare_primary(("ams",))
     await ams.server.rewind("fra")
-    await ams.start(Role.STANDBY, fra)
+    await ams.start(PostgresRole.STANDBY, fra)
     await ams.until("it streams", lambda seen: bool(seen.receiver and seen.receiver.streaming))
     assert await ams.sql("SELECT count(*) FROM rows") == [(1000,)]

@@ -7,7 +7,7 @@ import signal
 import pytest
 
 from flightmode.errors import NoRoomForCopy, PostgresCommandFailed
-from flightmode.model.server import Role, Run, Server
+from flightmode.model.postgres_state import PostgresRole, PostgresRunState, PostgresView
 from flightmode.postgres.datadir import create as copying
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system import files
@@ -24,12 +24,10 @@ async def test_a_number_that_somebody_else_has_by_now_is_no_postmaster(machine: 
     config = ams.config
     left = config.data_dir / "postmaster.pid"
     of_the_dead = left.read_text().splitlines()
-    somebody = await asyncio.create_subprocess_exec(
-        "sleep", "600", user=config.uid, group=config.gid
-    )
+    somebody = await asyncio.create_subprocess_exec("sleep", "600", user=config.uid, group=config.gid)
     try:
-        files.write(config, left, "\n".join([str(somebody.pid), *of_the_dead[1:], ""]))
-        await ams.start(Role.PRIMARY)
+        files.write_durably(config, left, "\n".join([str(somebody.pid), *of_the_dead[1:], ""]))
+        await ams.start(PostgresRole.PRIMARY)
         assert left.read_text().splitlines()[0] == str(ams.pid)
     finally:
         somebody.kill()
@@ -49,10 +47,10 @@ async def test_a_standby_whose_wal_is_gone_tells_that_it_starves(machine: Machin
         await ams.sql("SELECT pg_logical_emit_message(false, 'test', 'a segment is not empty')")
         await ams.sql("SELECT pg_switch_wal()")
         await ams.sql("CHECKPOINT")
-    await ams.server.prepare(("fra",))
-    await fra.start(Role.STANDBY, ams)
+    await ams.server.prepare_primary(("fra",))
+    await fra.start(PostgresRole.STANDBY, ams)
 
-    def starves(seen: Server) -> bool:
+    def starves(seen: PostgresView) -> bool:
         return seen.starved
 
     starved = await fra.until("it starves", starves)
@@ -61,9 +59,7 @@ async def test_a_standby_whose_wal_is_gone_tells_that_it_starves(machine: Machin
     await anew.close()
 
 
-async def test_a_copy_that_would_not_fit_is_not_begun(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_copy_that_would_not_fit_is_not_begun(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     """The old data stays beside the copy, and a copy that fills the disk is retried endlessly."""
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
@@ -72,8 +68,8 @@ async def test_a_copy_that_would_not_fit_is_not_begun(
     monkeypatch.setattr(copying.shutil, "disk_usage", lambda _: usage._replace(free=1_000_000))
     with pytest.raises(NoRoomForCopy, match=r"a copy of ams needs 0\.0 GB, but 0\.0 GB are free"):
         await fra.server.clone("ams")
-    assert (await fra.observe()).run is Run.STOPPED
-    await fra.start(Role.STANDBY, ams)
+    assert (await fra.observe()).run is PostgresRunState.STOPPED
+    await fra.start(PostgresRole.STANDBY, ams)
 
 
 @pytest.mark.slow
@@ -85,7 +81,7 @@ async def test_a_copy_needs_no_ordinary_connection(machine: Machine) -> None:
     await fra.stop()
     await ams.no_walsenders()
     await fra.server.clone("ams")
-    await fra.start(Role.STANDBY, ams)
+    await fra.start(PostgresRole.STANDBY, ams)
 
 
 def segments_of(node: Node) -> set[str]:
@@ -134,16 +130,16 @@ async def test_a_rewound_primary_finds_the_wal_that_its_successor_has_removed(
     await fra.server.detach()
     await fra.until("no receiver is left", lambda seen: seen.receiver is None)
     await fra.server.promote()
-    await fra.until("it is a primary", lambda seen: seen.run is Run.PRIMARY)
+    await fra.until("it is a primary", lambda seen: seen.run is PostgresRunState.PRIMARY)
     # This checkpoint removes the old WAL, because no slot exists yet.
     await fra.sql("CHECKPOINT")
-    await fra.server.prepare(("ams",))
+    await fra.server.prepare_primary(("ams",))
     await fra.sql("INSERT INTO rows VALUES (0)")
     assert needed in segments_of(ams)
     assert needed not in segments_of(fra)
     await ams.server.rewind("fra")
     assert not ams.config.data_dir.with_name(f"{ams.config.data_dir.name}.wal").exists()
-    await ams.start(Role.STANDBY, fra)
+    await ams.start(PostgresRole.STANDBY, fra)
     await ams.until("it streams", lambda seen: bool(seen.receiver and seen.receiver.streaming))
     assert await ams.sql("SELECT count(*) FROM rows WHERE i = 0") == [(1,)]
 
@@ -161,16 +157,16 @@ async def test_a_rewind_fails_if_nobody_has_the_wal_that_leads_on(machine: Machi
     await fra.server.detach()
     await fra.until("no receiver is left", lambda seen: seen.receiver is None)
     await fra.server.promote()
-    await fra.until("it is a primary", lambda seen: seen.run is Run.PRIMARY)
+    await fra.until("it is a primary", lambda seen: seen.run is PostgresRunState.PRIMARY)
     for _ in range(3):
         await fra.sql("SELECT pg_logical_emit_message(false, 'test', 'a segment is not empty')")
         await fra.sql("SELECT pg_switch_wal()")
         await fra.sql("CHECKPOINT")
-    await fra.server.prepare(("ams",))
+    await fra.server.prepare_primary(("ams",))
     with pytest.raises(PostgresCommandFailed, match=r"fra no longer has 00000002\w{16}"):
         await ams.server.rewind("fra")
     data = (await ams.observe()).data
     assert data is not None
     assert data.unfinished == "rewind"
     await ams.server.clone("fra")
-    await ams.start(Role.STANDBY, fra)
+    await ams.start(PostgresRole.STANDBY, fra)

@@ -8,8 +8,8 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from flightmode.errors import PostgresCommandFailed, ServerUnwilling, SourceNotReady
-from flightmode.model.server import Role, Run, Server
+from flightmode.errors import PostgresCommandFailed, ServerRefusedConnection, SourceNotReady
+from flightmode.model.postgres_state import PostgresRole, PostgresRunState, PostgresView
 from flightmode.postgres import roles
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.sql import connection as connections
@@ -19,8 +19,8 @@ from tests.wait import WAIT_S, until
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
-def is_primary(seen: Server) -> bool:
-    return seen.run is Run.PRIMARY
+def is_primary(seen: PostgresView) -> bool:
+    return seen.run is PostgresRunState.PRIMARY
 
 
 async def outgrown(node: Node) -> bool:
@@ -35,7 +35,7 @@ async def outgrown(node: Node) -> bool:
 async def takes_over(standby: Node) -> None:
     await standby.server.promote()
     await standby.until("it is promoted", is_primary)
-    await standby.server.prepare(tuple(peer.name for peer in standby.config.peers))
+    await standby.server.prepare_primary(tuple(peer.name for peer in standby.config.peers))
 
 
 async def test_a_standby_answers_also_where_transactions_are_serializable(machine: Machine) -> None:
@@ -116,11 +116,11 @@ async def test_a_standby_says_that_its_primary_has_outgrown_it(machine: Machine)
     fra = await machine.standby("fra", ams)
     await ams.stop()
     grown = tuple((name, "60" if name == "max_connections" else value) for name, value in SMALL)
-    larger = machine.node("ams", parameters=grown)
-    await larger.start(Role.PRIMARY)
+    larger = machine.resolve_node("ams", parameters=grown)
+    await larger.start(PostgresRole.PRIMARY)
     await until(lambda: outgrown(fra), "it has stopped to replay")
     await fra.stop()
-    await fra.start(Role.STANDBY, larger)
+    await fra.start(PostgresRole.STANDBY, larger)
     assert not await outgrown(fra)
     assert await fra.sql("SHOW max_connections") == [("60",)]
 
@@ -142,11 +142,11 @@ async def test_an_earlier_image_of_a_machine_is_not_rewound(machine: Machine) ->
     await ams.stop(signal.SIGKILL)
     data, image = ams.config.data_dir, ams.config.data_dir.with_name("image")
     _copy(data, image)
-    await ams.start(Role.PRIMARY)
+    await ams.start(PostgresRole.PRIMARY)
     await ams.sql("CREATE TABLE bookings AS SELECT generate_series(1, 10000) AS id")
     everything = (await ams.observe()).position
 
-    def has_it(seen: Server) -> bool:
+    def has_it(seen: PostgresView) -> bool:
         return seen.position >= everything
 
     await fra.until("it has everything", has_it)
@@ -175,7 +175,7 @@ async def test_a_rewind_that_is_refused_a_connection_touches_nothing(machine: Ma
     await fra.server.promote()
     await fra.until("it is promoted", is_primary)
     await fra.sql("REVOKE CONNECT ON DATABASE postgres FROM PUBLIC")
-    await fra.server.prepare(("ams",))
+    await fra.server.prepare_primary(("ams",))
     await fra.sql("ALTER DATABASE postgres CONNECTION LIMIT 0")
     before = await ams.left()
     with pytest.raises(SourceNotReady, match="too many connections"):
@@ -183,7 +183,7 @@ async def test_a_rewind_that_is_refused_a_connection_touches_nothing(machine: Ma
     assert await ams.left() == before
     await fra.sql("ALTER DATABASE postgres CONNECTION LIMIT -1")
     await ams.server.rewind("fra")
-    await ams.start(Role.STANDBY, fra)
+    await ams.start(PostgresRole.STANDBY, fra)
 
 
 async def test_a_rewind_waits_for_the_source_to_grant_its_rights(machine: Machine) -> None:
@@ -197,13 +197,12 @@ async def test_a_rewind_waits_for_the_source_to_grant_its_rights(machine: Machin
     await fra.server.checkpoint()
     rewinding = asyncio.create_task(ams.server.rewind("fra"))
     asked = (
-        "SELECT 1 FROM pg_stat_activity"
-        " WHERE usename = 'flightmode_rewind' AND query LIKE '%has_function_privilege%'"
+        "SELECT 1 FROM pg_stat_activity WHERE usename = 'flightmode_rewind' AND query LIKE '%has_function_privilege%'"
     )
     await until(lambda: fra.sql(asked), "the rewind has asked for its rights")
-    await fra.server.prepare(("ams",))
+    await fra.server.prepare_primary(("ams",))
     await rewinding
-    await ams.start(Role.STANDBY, fra)
+    await ams.start(PostgresRole.STANDBY, fra)
 
 
 async def test_a_client_that_reads_slowly_is_left_alone(machine: Machine) -> None:
@@ -219,32 +218,32 @@ async def test_a_client_that_reads_slowly_is_left_alone(machine: Machine) -> Non
 
 
 async def test_nothing_stops_when_somebody_drops_the_database_postgres(machine: Machine) -> None:
-    """Some people drop empty databases. `prepare` recreates it, because many tools need it."""
+    """Some people drop empty databases. `prepare_primary` recreates it, because many tools need it."""
     ams = await machine.primary()
     before = await ams.observe()
     assert before.prepared
-    async with connections.local(ams.config, database="template1") as tidy:
-        await connections.fetch(tidy, "DROP DATABASE postgres WITH (FORCE)", within_s=WAIT_S)
+    async with connections.local_connection(ams.config, database="template1") as tidy:
+        await connections.fetch_rows(tidy, "DROP DATABASE postgres WITH (FORCE)", within_s=WAIT_S)
     seen = await ams.observe()
-    assert seen.run is Run.PRIMARY
+    assert seen.run is PostgresRunState.PRIMARY
     assert not seen.prepared
-    await ams.server.probe()
-    await ams.server.prepare(("fra", "lhr"))
+    await ams.server.probe_write()
+    await ams.server.prepare_primary(("fra", "lhr"))
     assert (await ams.observe()).prepared
-    async with connections.local(ams.config, database="postgres") as home:
+    async with connections.local_connection(ams.config, database="postgres") as home:
         # This would fail if we kept a connection to template1.
-        await connections.fetch(home, "CREATE DATABASE shop", within_s=WAIT_S)
+        await connections.fetch_rows(home, "CREATE DATABASE shop", within_s=WAIT_S)
 
 
 async def test_a_database_postgres_that_takes_no_logins_is_opened(machine: Machine) -> None:
     ams = await machine.primary()
-    async with connections.local(ams.config, database="template1") as strict:
+    async with connections.local_connection(ams.config, database="template1") as strict:
         closes = "ALTER DATABASE postgres WITH ALLOW_CONNECTIONS false"
-        await connections.fetch(strict, closes, within_s=WAIT_S)
+        await connections.fetch_rows(strict, closes, within_s=WAIT_S)
     anew = PostgresServer(ams.config)
     try:
-        assert (await ams.observe(anew)).run is Run.PRIMARY
-        await anew.prepare(("fra", "lhr"))
+        assert (await ams.observe(anew)).run is PostgresRunState.PRIMARY
+        await anew.prepare_primary(("fra", "lhr"))
         assert (await ams.observe(anew)).prepared
     finally:
         await anew.close()
@@ -252,10 +251,10 @@ async def test_a_database_postgres_that_takes_no_logins_is_opened(machine: Machi
 
 async def test_a_refused_login_is_told_by_its_code_in_every_language(machine: Machine) -> None:
     ams = await machine.primary()
-    with pytest.raises(ServerUnwilling) as refused:
+    with pytest.raises(ServerRefusedConnection) as refused:
         await connections.open_local(ams.config, database="nowhere")
     assert refused.value.sqlstate == "3D000"
-    assert connections.reason_of(refused.value) == 'database "nowhere" does not exist'
+    assert connections.login_refusal_reason(refused.value) == 'database "nowhere" does not exist'
 
 
 async def test_a_database_that_hands_each_session_to_a_role_is_looked_at(machine: Machine) -> None:
@@ -265,13 +264,13 @@ async def test_a_database_that_hands_each_session_to_a_role_is_looked_at(machine
     await ams.sql("ALTER DATABASE postgres SET role TO app")
     there = "SELECT count(*) > 0 FROM pg_db_role_setting WHERE setrole = 0"
     await until(lambda: _told(fra, there), "it is there too")
-    for node, run in ((ams, Run.PRIMARY), (fra, Run.STANDBY)):
+    for node, run in ((ams, PostgresRunState.PRIMARY), (fra, PostgresRunState.STANDBY)):
         anew = PostgresServer(node.config)
         try:
             assert (await node.observe(anew)).run is run
         finally:
             await anew.close()
-    await ams.server.prepare(("fra", "lhr"))
+    await ams.server.prepare_primary(("fra", "lhr"))
 
 
 async def test_event_triggers_keep_no_primary_from_being_prepared(machine: Machine) -> None:
@@ -283,7 +282,7 @@ async def test_event_triggers_keep_no_primary_from_being_prepared(machine: Machi
         "$$ BEGIN INSERT INTO changes VALUES (tg_tag); END $$"
     )
     await ams.sql("CREATE EVENT TRIGGER notes ON ddl_command_end EXECUTE FUNCTION note()")
-    await ams.server.prepare(("fra", "lhr"))
+    await ams.server.prepare_primary(("fra", "lhr"))
     assert (await ams.observe()).prepared
 
 
@@ -296,7 +295,7 @@ async def test_roles_that_somebody_has_locked_are_opened_again(machine: Machine)
     await ams.sql("DROP ROLE flightmode_rewind")
     await ams.sql("ALTER ROLE postgres NOLOGIN")
     await ams.until("it is to be prepared anew", lambda seen: not seen.prepared, within_s=60.0)
-    await ams.server.prepare(("fra", "lhr"))
+    await ams.server.prepare_primary(("fra", "lhr"))
     assert (await ams.observe()).prepared
     await machine.standby("fra", ams)
 
@@ -304,24 +303,24 @@ async def test_roles_that_somebody_has_locked_are_opened_again(machine: Machine)
 async def test_the_role_postgres_comes_back_when_somebody_renames_it(machine: Machine) -> None:
     """The agent's open session creates the role again."""
     ams = await machine.primary()
-    async with connections.local(ams.config) as link:
+    async with connections.local_connection(ams.config) as link:
         await ams.sql("CREATE ROLE admin SUPERUSER")
         await ams.sql("SET SESSION AUTHORIZATION admin; ALTER ROLE postgres RENAME TO owner")
         with pytest.raises(psycopg.OperationalError, match="does not exist"):
             await ams.sql("SELECT 1")
-        await roles.stay(link, 5.0)
-    await ams.server.prepare(("fra", "lhr"))
+        await roles.restore_superuser_login(link, 5.0)
+    await ams.server.prepare_primary(("fra", "lhr"))
 
 
 async def test_a_password_of_app_that_was_changed_in_sql_stays(machine: Machine) -> None:
-    """`prepare` must not reset it, since it runs after each promotion and each agent restart."""
+    """`prepare_primary` must not reset it, since it runs after each promotion and each agent restart."""
     ams = await machine.primary()
     await ams.sql("ALTER ROLE app PASSWORD 'of this month'")
     query = "SELECT rolpassword FROM pg_authid WHERE rolname = 'app'"
     changed = await ams.sql(query)
-    await ams.server.prepare(("fra", "lhr"))
+    await ams.server.prepare_primary(("fra", "lhr"))
     assert await ams.sql(query) == changed
     (ams.config.secrets_dir / "app").write_text("of the next month\n")
-    await ams.server.prepare(("fra", "lhr"))
+    await ams.server.prepare_primary(("fra", "lhr"))
     async with await psycopg.AsyncConnection.connect(ams.client()) as application:
         await application.execute("SELECT 1")

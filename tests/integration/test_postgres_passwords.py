@@ -7,10 +7,10 @@ import psycopg
 import pytest
 
 from flightmode.pki import write_private
-from flightmode.pki.passwords import new_secret
-from flightmode.postgres.roles import make_roles
+from flightmode.pki.passwords import generate_secret
+from flightmode.postgres.roles import ensure_roles
 from flightmode.postgres.settings import MONITOR
-from flightmode.postgres.sql.connection import local
+from flightmode.postgres.sql.connection import local_connection
 from flightmode.postgres.sql.queries import LOCK_ROLES
 from flightmode.postgres.system.password_files import OWN
 from tests.integration.postgres_server import Machine, Node
@@ -35,7 +35,7 @@ async def test_a_standby_streams_on_while_its_password_changes(machine: Machine)
     secrets = ams.config.secrets_dir
     before = (secrets / "monitor").read_text().strip()
     for name in OWN.values():
-        write_private(secrets / name, f"{new_secret()}\n")
+        write_private(secrets / name, f"{generate_secret()}\n")
     for node in (fra, ams):
         await node.server.apply_settings()
     assert receiver.is_running(), "nobody was disconnected"
@@ -44,9 +44,7 @@ async def test_a_standby_streams_on_while_its_password_changes(machine: Machine)
     await enters(ams, (secrets / "monitor").read_text().strip())
     receiver.send_signal(signal.SIGTERM)
     receiver.wait(WAIT_S)
-    await fra.until(
-        "it streams again", lambda seen: bool(seen.receiver and seen.receiver.streaming)
-    )
+    await fra.until("it streams again", lambda seen: bool(seen.receiver and seen.receiver.streaming))
 
 
 @pytest.mark.slow
@@ -54,10 +52,10 @@ async def test_a_primary_that_nobody_has_told_finds_its_new_passwords(machine: M
     ams = await machine.primary()
     await ams.until("it is prepared", lambda seen: seen.prepared)
     before = ams.config.passfile.read_text()
-    write_private(ams.config.secrets_dir / "monitor", f"{new_secret()}\n")
+    write_private(ams.config.secrets_dir / "monitor", f"{generate_secret()}\n")
     await ams.until("it is to be prepared anew", lambda seen: not seen.prepared, within_s=60.0)
     assert ams.config.passfile.read_text() != before
-    await ams.server.prepare(())
+    await ams.server.prepare_primary(())
     assert (await ams.observe()).prepared
 
 
@@ -66,8 +64,8 @@ async def test_the_application_cannot_hold_up_a_change_of_passwords(machine: Mac
     node = await machine.primary()
 
     async def change() -> None:
-        async with local(node.config) as link:
-            await make_roles(link, node.config)
+        async with local_connection(node.config) as link:
+            await ensure_roles(link, node.config)
 
     async with await psycopg.AsyncConnection.connect(node.client(), autocommit=True) as app:
         await app.execute("SELECT pg_advisory_lock(hashtext('flightmode: roles'))")
@@ -78,7 +76,7 @@ async def test_the_application_cannot_hold_up_a_change_of_passwords(machine: Mac
         assert await node.sql(_VERIFIER, MONITOR) != before
 
         # It can lock its own row, but then loses its session.
-        write_private(node.config.secrets_dir / "app", new_secret())
+        write_private(node.config.secrets_dir / "app", generate_secret())
         await app.execute("ROLLBACK; BEGIN; SAVEPOINT a; ALTER ROLE app PASSWORD 'mine'; RELEASE a")
         await change()
         with pytest.raises(psycopg.OperationalError):

@@ -16,8 +16,8 @@ from psycopg.conninfo import make_conninfo
 from chaos import disks
 from flightmode.errors import PostgresCommandFailed, SourceNotReady
 from flightmode.model.lsn import NOWHERE
-from flightmode.model.server import Role, Run, Server
-from flightmode.model.timeline import Switch
+from flightmode.model.postgres_state import PostgresRole, PostgresRunState, PostgresView
+from flightmode.model.timeline import TimelineSwitch
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system import commands
 from tests.integration.postgres_server import SMALL, Machine, Node
@@ -26,20 +26,18 @@ from tests.wait import NEVER_S, WAIT_S, until
 pytestmark = pytest.mark.integration
 
 
-async def promoted(node: Node) -> Server:
+async def promoted(node: Node) -> PostgresView:
     """Promote as the agent does: detach, wait for the receiver's end, promote and prepare."""
     await detached(node)
     await node.server.promote()
-    seen = await node.until("it is a primary", lambda seen: seen.run is Run.PRIMARY)
-    await node.server.prepare(tuple(peer.name for peer in node.config.peers))
+    seen = await node.until("it is a primary", lambda seen: seen.run is PostgresRunState.PRIMARY)
+    await node.server.prepare_primary(tuple(peer.name for peer in node.config.peers))
     return seen
 
 
-async def detached(node: Node) -> Server:
+async def detached(node: Node) -> PostgresView:
     await node.server.detach()
-    return await node.until(
-        "no receiver is left", lambda seen: seen.receiver is None and seen.following is None
-    )
+    return await node.until("no receiver is left", lambda seen: seen.receiver is None and seen.following is None)
 
 
 async def caught_up(node: Node, of: Node) -> None:
@@ -47,11 +45,9 @@ async def caught_up(node: Node, of: Node) -> None:
     await node.until(f"it has replayed {target}", lambda seen: seen.replayed >= target)
 
 
-async def follows_again(node: Node, leader: Node) -> Server:
-    await node.start(Role.STANDBY, leader)
-    return await node.until(
-        "it streams", lambda seen: bool(seen.receiver and seen.receiver.streaming)
-    )
+async def follows_again(node: Node, leader: Node) -> PostgresView:
+    await node.start(PostgresRole.STANDBY, leader)
+    return await node.until("it streams", lambda seen: bool(seen.receiver and seen.receiver.streaming))
 
 
 async def table(node: Node) -> None:
@@ -77,16 +73,16 @@ async def test_a_copy_streams_from_its_primary(machine: Machine) -> None:
     await caught_up(fra, ams)
     assert await rows(fra) == [1]
     seen, leader = await fra.observe(), await ams.observe()
-    assert (seen.run, seen.following) == (Run.STANDBY, "ams")
+    assert (seen.run, seen.following) == (PostgresRunState.STANDBY, "ams")
     assert seen.receiver is not None
     assert (seen.receiver.streaming, seen.receiver.timeline) == (True, 1)
     assert seen.data is not None
     assert leader.data is not None
     assert seen.data.system_identifier == leader.data.system_identifier
-    replica = leader.replica("fra")
+    replica = leader.find_replica("fra")
     assert replica is not None
     assert (replica.streaming, replica.sync_state) == (True, "async")
-    slot = leader.slot("fra")
+    slot = leader.find_slot("fra")
     assert slot is not None
     assert (slot.active, slot.wal_status) == (True, "reserved")
 
@@ -96,26 +92,24 @@ async def test_connections_between_the_nodes_are_encrypted(machine: Machine) -> 
         pytest.skip("the tests run this version without TLS")
     ams = await machine.primary()
     await machine.standby("fra", ams)
-    assert await ams.sql(
-        "SELECT DISTINCT ssl FROM pg_stat_ssl JOIN pg_stat_replication USING (pid)"
-    ) == [(True,)]
+    assert await ams.sql("SELECT DISTINCT ssl FROM pg_stat_ssl JOIN pg_stat_replication USING (pid)") == [(True,)]
 
 
 async def test_a_cut_off_copy_can_be_begun_again(machine: Machine) -> None:
     ams = await machine.primary()
     # At this rate the copy takes over twenty seconds, so it can't finish before it is cancelled.
-    fra = machine.node("fra", copy_mb_per_s=1)
+    fra = machine.resolve_node("fra", copy_mb_per_s=1)
     copying = asyncio.create_task(fra.server.clone("ams"))
     first_file = fra.config.data_dir.with_name("data.clone") / "backup_label"
     await until(lambda: first_file.exists() or copying.done(), "the copy has begun")
     copying.cancel()
     with pytest.raises(asyncio.CancelledError):
         await copying
-    assert (await fra.observe()).run is Run.ABSENT, "half a copy is none"
+    assert (await fra.observe()).run is PostgresRunState.ABSENT, "half a copy is none"
     await ams.no_walsenders()
     last_file = first_file.with_name("global") / "pg_control"
     assert not last_file.exists(), "pg_basebackup went on to its end"
-    fra = machine.node("fra")
+    fra = machine.resolve_node("fra")
     await fra.server.clone("ams")
     await follows_again(fra, ams)
 
@@ -143,7 +137,7 @@ async def test_a_copy_of_nobody_fails_and_leaves_what_was_there(machine: Machine
     with pytest.raises(PostgresCommandFailed):
         await fra.server.clone("ams")
     seen = await fra.observe()
-    assert (seen.run, seen.data and seen.data.unfinished) == (Run.STOPPED, None)
+    assert (seen.run, seen.data and seen.data.unfinished) == (PostgresRunState.STOPPED, None)
 
 
 @pytest.mark.slow
@@ -159,10 +153,10 @@ async def test_a_lost_slot_is_told_and_a_new_copy_gets_a_new_one(machine: Machin
         await ams.sql("SELECT pg_switch_wal()")
     await ams.sql("CHECKPOINT")
     lost = await ams.until("the slot is lost", lambda seen: seen.slot("fra").wal_status == "lost")
-    assert not lost.slot("fra").active  # type: ignore[union-attr]
+    assert not lost.find_slot("fra").active  # type: ignore[union-attr]
     await fra.server.clone("ams")
     await follows_again(fra, ams)
-    assert (await ams.observe()).slot("fra").wal_status != "lost"  # type: ignore[union-attr]
+    assert (await ams.observe()).find_slot("fra").wal_status != "lost"  # type: ignore[union-attr]
     assert await rows(fra) == [0, 1, 2]
 
 
@@ -173,13 +167,11 @@ async def test_the_proof_of_waiting_is_told_and_void_after_a_restart(machine: Ma
     ams = await machine.primary()
     await machine.standby("fra", ams)
     since = await ams.server.set_sync_names(("fra",))
-    seen = await ams.until(
-        "fra is of the quorum", lambda seen: seen.replica("fra").sync_state == "quorum"
-    )
+    seen = await ams.until("fra is of the quorum", lambda seen: seen.replica("fra").sync_state == "quorum")
     assert (seen.sync_names, seen.sync_since) == (("fra",), since)
     assert since > NOWHERE
     await ams.stop()
-    again = await ams.start(Role.PRIMARY)
+    again = await ams.start(PostgresRole.PRIMARY)
     assert (again.sync_names, again.sync_since) == (("fra",), None)
 
 
@@ -189,7 +181,7 @@ async def test_the_proof_is_void_after_a_crash_that_nobody_saw(machine: Machine)
     assert (await ams.observe()).sync_since is not None
     await ams.stop(signal.SIGKILL)
     kept, ams.server = ams.server, PostgresServer(ams.config)
-    await ams.start(Role.PRIMARY)
+    await ams.start(PostgresRole.PRIMARY)
     await ams.server.close()
     ams.server = kept
     assert (await ams.observe()).sync_since is None
@@ -248,7 +240,7 @@ async def test_our_own_acts_do_not_wait_for_a_standby_that_is_gone(machine: Mach
     await ams.server.set_sync_names(("fra",))
     (ams.config.secrets_dir / "monitor").write_text("another")
     async with asyncio.timeout(WAIT_S):
-        await ams.server.prepare(("fra",))
+        await ams.server.prepare_primary(("fra",))
 
 
 # ------------------------------------------------------------------------- promotion (S3)
@@ -280,7 +272,7 @@ async def test_a_promoted_standby_tells_its_new_timeline_at_once(machine: Machin
     received = (await detached(fra)).position
     await fra.server.promote()
     # No observation may show a primary of the old timeline.
-    seen = await fra.until("it is a primary", lambda seen: seen.run is Run.PRIMARY)
+    seen = await fra.until("it is a primary", lambda seen: seen.run is PostgresRunState.PRIMARY)
     assert seen.data is not None
     assert (seen.data.timeline, seen.history and seen.history.timeline) == (2, 2)
     assert seen.history is not None
@@ -366,9 +358,9 @@ async def test_a_rewind_waits_for_the_source_to_tell_its_timeline(machine: Machi
     await add(ams, 100)
     await ams.stop(signal.SIGKILL)
     await fra.server.promote()
-    await fra.until("it is a primary", lambda seen: seen.run is Run.PRIMARY)
+    await fra.until("it is a primary", lambda seen: seen.run is PostgresRunState.PRIMARY)
     rewinding = asyncio.create_task(ams.server.rewind("fra"))
-    await fra.server.prepare(("ams",))
+    await fra.server.prepare_primary(("ams",))
     await rewinding
     await follows_again(ams, fra)
     assert await rows(ams) == []
@@ -415,7 +407,7 @@ async def test_a_rewind_that_was_cut_off_says_so(machine: Machine) -> None:
     only_here.touch()
     with pytest.MonkeyPatch.context() as patch:
         # The step after pg_rewind hangs, so the rewind can't finish before it is cancelled.
-        patch.setattr(commands, "controldata", lambda _: ("sleep", str(NEVER_S)))
+        patch.setattr(commands, "controldata_argv", lambda _: ("sleep", str(NEVER_S)))
         rewinding = asyncio.create_task(ams.server.rewind("fra"))
         await until(lambda: not only_here.exists(), "the rewind has removed it")
         rewinding.cancel()
@@ -446,8 +438,8 @@ async def test_a_planned_stop_leaves_less_than_the_standby_received(machine: Mac
     seen = await fra.until("it has all of it", lambda seen: seen.position > stopped.position)
     after = await promoted(fra)
     assert after.history is not None
-    assert after.history.contains(1, stopped.position)
-    assert after.history.ancestors[0] == Switch(1, after.history.ancestors[0].end)
+    assert after.history.contains_position(1, stopped.position)
+    assert after.history.ancestors[0] == TimelineSwitch(1, after.history.ancestors[0].end)
     assert stopped.position < after.history.ancestors[0].end
     assert seen.position <= after.history.ancestors[0].end
 
@@ -506,7 +498,7 @@ async def test_a_planned_stop_is_not_held_up_by_a_receiver_that_hangs(machine: M
     try:
         await table(ams)
         os.kill(ams.pid, signal.SIGINT)
-        await ams.until("it refuses new ones", lambda seen: seen.run is not Run.PRIMARY)
+        await ams.until("it refuses new ones", lambda seen: seen.run is not PostgresRunState.PRIMARY)
         assert ams.backend("walsender") is not None, "else nothing is shown"
         began_s = time.monotonic()
         await ams.server.end_walsenders(())
@@ -522,9 +514,7 @@ async def test_a_planned_stop_is_not_held_up_by_a_receiver_that_hangs(machine: M
 @contextmanager
 def small_disk(at: Path, megabytes: int) -> Iterator[None]:
     at.mkdir(parents=True)
-    subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", f"size={megabytes}m,mode=755", "tmpfs", str(at)], check=True
-    )
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={megabytes}m,mode=755", "tmpfs", str(at)], check=True)
     try:
         yield
     finally:
@@ -545,12 +535,8 @@ async def test_a_full_disk_of_a_standby_does_not_stop_the_primary(machine: Machi
             await add(ams, 1)
             await caught_up(fra, ams)
             (disk / "ballast").write_bytes(b"\0" * (os.statvfs(disk).f_bavail * 4096 - (1 << 20)))
-            await ams.sql(
-                "CREATE TABLE big AS SELECT repeat('x', 500) FROM generate_series(1, 60000)"
-            )
-            await ams.until(
-                "fra is gone", lambda seen: not getattr(seen.replica("fra"), "streaming", False)
-            )
+            await ams.sql("CREATE TABLE big AS SELECT repeat('x', 500) FROM generate_series(1, 60000)")
+            await ams.until("fra is gone", lambda seen: not getattr(seen.replica("fra"), "streaming", False))
             await add(ams, 2)
             again = PostgresServer(fra.config)
             assert (await fra.observe(again)).disk_free < 0.05
@@ -560,10 +546,10 @@ async def test_a_full_disk_of_a_standby_does_not_stop_the_primary(machine: Machi
             # A standby exits if replay finds the disk full. That may happen only now.
             seen = await fra.until(
                 "it goes on or has ended",
-                lambda seen: seen.run is Run.STOPPED or seen.replayed >= target,
+                lambda seen: seen.run is PostgresRunState.STOPPED or seen.replayed >= target,
             )
-            if seen.run is Run.STOPPED:
-                await fra.start(Role.STANDBY, ams)
+            if seen.run is PostgresRunState.STOPPED:
+                await fra.start(PostgresRole.STANDBY, ams)
                 await caught_up(fra, ams)
             assert await rows(fra) == [1, 2]
         finally:

@@ -10,21 +10,16 @@ import psycopg
 import pytest
 from psycopg import sql
 
-from flightmode.errors import (
-    DataInTheWay,
-    DataModes,
-    ServerUnwilling,
-    SettingsRefused,
-)
+from flightmode.errors import DataDirModeUnsafe, DataDirNotEmpty, ServerRefusedConnection, SettingsRefused
 from flightmode.model.lsn import NOWHERE
-from flightmode.model.server import Role, Run
+from flightmode.model.postgres_state import PostgresRole, PostgresRunState
 from flightmode.postgres import settings
 from flightmode.postgres.port import QUIET_S
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.sql import connection as connections
 from flightmode.postgres.sql import drain as settling
 from flightmode.postgres.system import files
-from flightmode.provision.rollout.postgres_order import DIRECTIONS
+from flightmode.provision.rollout.postgres_restart_order import DIRECTIONS
 from tests.integration.postgres_server import Machine, Node
 from tests.wait import NEVER_S, WAIT_S, also_timed, until
 
@@ -32,15 +27,18 @@ pytestmark = pytest.mark.integration
 
 
 async def test_a_new_server_is_made_started_and_prepared(machine: Machine) -> None:
-    ams = machine.node("ams")
-    assert (await ams.observe()).run is Run.ABSENT
+    ams = machine.resolve_node("ams")
+    assert (await ams.observe()).run is PostgresRunState.ABSENT
     await ams.server.initdb()
     stopped = await ams.observe()
-    assert (stopped.run, stopped.data and stopped.data.shut_down_cleanly) == (Run.STOPPED, True)
-    await ams.start(Role.PRIMARY)
-    await ams.server.prepare(("fra", "lhr"))
+    assert (stopped.run, stopped.data and stopped.data.is_cleanly_shut_down) == (
+        PostgresRunState.STOPPED,
+        True,
+    )
+    await ams.start(PostgresRole.PRIMARY)
+    await ams.server.prepare_primary(("fra", "lhr"))
     seen = await ams.observe()
-    assert (seen.run, seen.prepared, seen.sync_names) == (Run.PRIMARY, True, ())
+    assert (seen.run, seen.prepared, seen.sync_names) == (PostgresRunState.PRIMARY, True, ())
     assert {slot.name for slot in seen.slots} == {"fra", "lhr"}
     assert seen.data is not None
     assert stopped.data is not None
@@ -55,9 +53,9 @@ async def test_a_new_server_is_made_started_and_prepared(machine: Machine) -> No
 async def test_a_second_initdb_touches_nothing(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.stop()
-    with pytest.raises(DataInTheWay):
+    with pytest.raises(DataDirNotEmpty):
         await ams.server.initdb()
-    assert (await ams.start(Role.PRIMARY)).run is Run.PRIMARY
+    assert (await ams.start(PostgresRole.PRIMARY)).run is PostgresRunState.PRIMARY
 
 
 async def test_prepare_can_be_repeated_and_drops_slots_of_former_members(machine: Machine) -> None:
@@ -65,8 +63,8 @@ async def test_prepare_can_be_repeated_and_drops_slots_of_former_members(machine
     ams = await machine.primary()
     await ams.sql("SELECT pg_create_physical_replication_slot('flightmode_gone')")
     await ams.sql("SELECT pg_create_physical_replication_slot('backup')")
-    await ams.server.prepare(("fra",))
-    await ams.server.prepare(("fra",))
+    await ams.server.prepare_primary(("fra",))
+    await ams.server.prepare_primary(("fra",))
     assert [slot.name for slot in (await ams.observe()).slots] == ["fra"]
     slots = "SELECT slot_name FROM pg_replication_slots ORDER BY slot_name"
     assert await ams.sql(slots) == [("backup",), ("flightmode_fra",)]
@@ -74,28 +72,26 @@ async def test_prepare_can_be_repeated_and_drops_slots_of_former_members(machine
 
 @also_timed(6.0)
 @pytest.mark.slow
-async def test_prepare_does_not_wait_for_a_users_open_transaction(
-    machine: Machine, limit_s: float
-) -> None:
+async def test_prepare_does_not_wait_for_a_users_open_transaction(machine: Machine, limit_s: float) -> None:
     """Only one job runs at a time, so a blocked one would delay a switchover or a restart."""
     ams = await machine.primary()
-    async with connections.local(ams.config) as user, user.transaction():
+    async with connections.local_connection(ams.config) as user, user.transaction():
         await user.execute("ALTER ROLE flightmode_rewind CONNECTION LIMIT 9")
         began_s = time.monotonic()
-        with pytest.raises(ServerUnwilling):
-            await ams.server.prepare(("fra",))
+        with pytest.raises(ServerRefusedConnection):
+            await ams.server.prepare_primary(("fra",))
         assert time.monotonic() - began_s < limit_s
-    await ams.server.prepare(("fra",))
+    await ams.server.prepare_primary(("fra",))
     assert (await ams.observe()).prepared
 
 
 async def test_a_planned_stop_waits_for_transactions_that_are_under_way(machine: Machine) -> None:
     ams = await machine.primary()
     # Without clients, it returns at once.
-    await asyncio.wait_for(ams.server.settle(NEVER_S), WAIT_S)
+    await asyncio.wait_for(ams.server.wait_for_transactions(NEVER_S), WAIT_S)
     user = await psycopg.AsyncConnection.connect(ams.client())
     await user.execute("SELECT 1")
-    settling = asyncio.create_task(ams.server.settle(NEVER_S))
+    settling = asyncio.create_task(ams.server.wait_for_transactions(NEVER_S))
     done, _ = await asyncio.wait({settling}, timeout=QUIET_S * 5)
     assert not done, "a transaction is open"
     await user.commit()
@@ -110,7 +106,7 @@ async def test_once_the_proxies_are_idle_a_planned_stop_waits_only_for_other_cli
     ams = await machine.primary()
     async with await psycopg.AsyncConnection.connect(ams.client()) as user:
         await user.execute("SELECT 1")
-        stop = asyncio.create_task(ams.server.settle(NEVER_S, lambda: True))
+        stop = asyncio.create_task(ams.server.wait_for_transactions(NEVER_S, lambda: True))
         done, _ = await asyncio.wait({stop}, timeout=QUIET_S * 5)
         assert not done, "a client that bypasses the proxies has a transaction open"
         await user.commit()
@@ -122,7 +118,7 @@ async def test_a_transaction_that_does_not_end_is_not_waited_for_longer(machine:
     user = await psycopg.AsyncConnection.connect(ams.client())
     await user.execute("SELECT 1")
     async with asyncio.timeout(WAIT_S):
-        await ams.server.settle(0.3)
+        await ams.server.wait_for_transactions(0.3)
     await user.close()
 
 
@@ -141,13 +137,11 @@ async def test_a_commit_that_waits_for_the_standby_is_waited_for_longer(
             await user.commit()
 
         async def waits() -> bool:
-            return bool(
-                await ams.sql("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
-            )
+            return bool(await ams.sql("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"))
 
         writing = asyncio.create_task(writes())
         await until(waits, "the commit waits")
-        stop = asyncio.create_task(ams.server.settle(0.1))
+        stop = asyncio.create_task(ams.server.wait_for_transactions(0.1))
         done, _ = await asyncio.wait({stop}, timeout=1.0)
         await ams.server.set_sync_names(())
         await asyncio.wait_for(asyncio.gather(writing, stop), WAIT_S)
@@ -158,7 +152,7 @@ async def test_prepared_is_void_after_a_restart(machine: Machine) -> None:
     ams = await machine.primary()
     assert (await ams.observe()).prepared
     await ams.stop()
-    assert not (await ams.start(Role.PRIMARY)).prepared
+    assert not (await ams.start(PostgresRole.PRIMARY)).prepared
 
 
 async def test_our_roles_are_no_superusers(machine: Machine) -> None:
@@ -182,11 +176,11 @@ async def test_our_roles_are_no_superusers(machine: Machine) -> None:
 async def test_clients_wait_outside_until_they_are_admitted(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.stop()
-    seen = await ams.start(Role.PRIMARY, admit=False)
+    seen = await ams.start(PostgresRole.PRIMARY, admit=False)
     assert not seen.admits_clients
     with pytest.raises(psycopg.OperationalError, match=r"no pg_hba\.conf entry"):
         await psycopg.AsyncConnection.connect(ams.client())
-    await ams.server.admit()
+    await ams.server.admit_clients()
 
     async def enters() -> bool:
         try:
@@ -203,11 +197,11 @@ async def test_a_file_that_was_not_reloaded_admits_nobody(machine: Machine) -> N
     """If `admit` wrote the file but its reload failed, the agent must call it again."""
     ams = await machine.primary()
     await ams.stop()
-    await ams.start(Role.PRIMARY, admit=False)
-    text = settings.hba(ams.config, admit=True)
-    files.write(ams.config, ams.config.data_dir / settings.HBA, text)
+    await ams.start(PostgresRole.PRIMARY, admit=False)
+    text = settings.render_hba(ams.config, admit=True)
+    files.write_durably(ams.config, ams.config.data_dir / settings.HBA, text)
     assert not (await ams.observe()).admits_clients
-    await ams.server.admit()
+    await ams.server.admit_clients()
     await ams.until("it says so", lambda seen: seen.admits_clients)
 
 
@@ -218,7 +212,7 @@ async def test_a_clock_that_was_set_back_keeps_nobody_out(machine: Machine) -> N
     ahead_s = time.time() + 7200
     os.utime(path, (ahead_s, ahead_s))
     assert not (await ams.observe()).admits_clients
-    await ams.server.admit()
+    await ams.server.admit_clients()
     await ams.until("it says so", lambda seen: seen.admits_clients)
 
 
@@ -239,12 +233,12 @@ async def test_the_role_of_the_rewind_reads_files_and_writes_nothing(machine: Ma
 
 
 async def test_no_password_stands_in_the_log_or_the_arguments(machine: Machine) -> None:
-    ams = machine.node("ams")
+    ams = machine.resolve_node("ams")
     await machine.unpack(ams.config.data_dir)
     with (ams.config.data_dir / "postgresql.conf").open("a") as conf:
         conf.write("log_statement = 'all'\nlog_min_duration_statement = 0\n")
-    await ams.start(Role.PRIMARY)
-    await ams.server.prepare(("fra",))
+    await ams.start(PostgresRole.PRIMARY)
+    await ams.server.prepare_primary(("fra",))
     await ams.sql("SELECT 'of a user'")
     written = ams.log.read_text()
     assert "of a user" in written, "statements are logged, or this test shows nothing"
@@ -256,13 +250,13 @@ async def test_no_password_stands_in_the_log_or_the_arguments(machine: Machine) 
 
 
 async def test_a_role_app_that_was_there_keeps_its_password(machine: Machine) -> None:
-    ams = machine.node("ams")
+    ams = machine.resolve_node("ams")
     await machine.unpack(ams.config.data_dir)
-    await ams.start(Role.PRIMARY)
+    await ams.start(PostgresRole.PRIMARY)
     await ams.sql("CREATE ROLE app LOGIN PASSWORD 'of its clients'")
     query = "SELECT rolpassword FROM pg_authid WHERE rolname = 'app'"
     before = await ams.sql(query)
-    await ams.server.prepare(())
+    await ams.server.prepare_primary(())
     assert await ams.sql(query) == before
 
 
@@ -270,7 +264,7 @@ async def test_a_new_password_is_in_force_after_prepare(machine: Machine) -> Non
     ams = await machine.primary()
     for name in ("app", "replication"):
         (ams.config.secrets_dir / name).write_text(f"another-{name}\n")
-    await ams.server.prepare(("fra", "lhr"))
+    await ams.server.prepare_primary(("fra", "lhr"))
     async with await psycopg.AsyncConnection.connect(ams.client()) as opened:
         assert (await (await opened.execute("SELECT current_user")).fetchone()) == ("app",)
     await machine.standby("fra", ams)
@@ -289,7 +283,7 @@ async def test_alter_system_does_not_outlive_a_start(machine: Machine) -> None:
     await ams.sql("SELECT pg_reload_conf()")
     await ams.until("the foreign value is told", lambda seen: seen.sync_names == ("?",))
     await ams.stop()
-    assert (await ams.start(Role.PRIMARY)).sync_names == ()
+    assert (await ams.start(PostgresRole.PRIMARY)).sync_names == ()
     assert await ams.sql("SHOW work_mem") == [("9MB",)], "the user's other settings stay"
 
 
@@ -310,7 +304,7 @@ async def test_a_standby_can_be_detached_and_promoted_whatever_alter_system_has_
     assert (seen.following, seen.sync_names) == (None, ())
     assert set(seen.taken_out) == {"primary_conninfo", "synchronous_standby_names"}
     await fra.server.promote()
-    await fra.until("it is a primary", lambda seen: seen.run is Run.PRIMARY)
+    await fra.until("it is a primary", lambda seen: seen.run is PostgresRunState.PRIMARY)
     await fra.sql("CREATE TABLE written AS SELECT 1")
     assert await fra.sql("SHOW work_mem") == [("9MB",)], "the user's other settings stay"
 
@@ -322,7 +316,7 @@ async def test_alter_system_can_not_lead_a_standby_elsewhere(machine: Machine) -
     await fra.sql("SELECT pg_reload_conf()")
     await fra.until("it is told", lambda seen: seen.following == "192.0.2.1:9")
     await fra.stop()
-    await fra.start(Role.STANDBY, ams)
+    await fra.start(PostgresRole.STANDBY, ams)
     await fra.until("it follows again", lambda seen: seen.following == "ams")
 
 
@@ -348,18 +342,16 @@ async def test_what_waits_for_a_restart_grows_or_shrinks(machine: Machine) -> No
 
 
 @pytest.mark.parametrize("admit", [False, True])
-async def test_new_rules_of_access_are_read_and_let_in_nobody_too_early(
-    machine: Machine, admit: bool
-) -> None:
+async def test_new_rules_of_access_are_read_and_let_in_nobody_too_early(machine: Machine, admit: bool) -> None:
     ams = await machine.primary()
     await ams.stop()
-    await ams.start(Role.PRIMARY, admit=admit)
+    await ams.start(PostgresRole.PRIMARY, admit=admit)
     rule = "hostssl ledger app 10.9.9.9/32 scram-sha-256"
     again = PostgresServer(replace(ams.config, hba=(*ams.config.hba, rule)))
     await again.apply_settings()
     await again.close()
     text = (ams.config.data_dir / settings.HBA).read_text()
-    assert settings.admits(text) is admit
+    assert settings.hba_admits_clients(text) is admit
     assert (rule in text) is admit
 
 
@@ -383,7 +375,7 @@ async def test_alter_system_that_lowers_synchronous_commit_is_told_then_undone(
     await again.close()
     assert seen.lowered_commit == ("postgresql.auto.conf",)
     await ams.stop()
-    await ams.start(Role.PRIMARY)
+    await ams.start(PostgresRole.PRIMARY)
     assert await ams.sql("SHOW synchronous_commit") == [("on",)]
 
 
@@ -412,7 +404,7 @@ async def test_alter_system_against_what_safety_rests_on_is_told_then_undone(
 
     await until(told, "all four are told")
     await ams.stop()
-    assert (await ams.start(Role.PRIMARY)).stray_settings == ()
+    assert (await ams.start(PostgresRole.PRIMARY)).stray_settings == ()
 
 
 async def test_locales_that_are_other_than_the_databases_are_told(machine: Machine) -> None:
@@ -441,8 +433,8 @@ async def test_timeouts_of_a_user_do_not_end_our_connections(machine: Machine) -
     change = sql.SQL("ALTER ROLE postgres SET {} = '300ms'")
     await ams.sql(sql.SQL("; ").join(change.format(sql.Identifier(name)) for name in names))
     query: Final = "SELECT name, setting FROM pg_settings WHERE name = ANY(%s)"
-    async with connections.local(ams.config) as opened:
-        rows = await connections.fetch(opened, query, (names,), within_s=WAIT_S)
+    async with connections.local_connection(ams.config) as opened:
+        rows = await connections.fetch_rows(opened, query, (names,), within_s=WAIT_S)
     assert dict(rows) == dict.fromkeys(names, "0")
 
 
@@ -450,27 +442,25 @@ async def test_a_directory_that_others_can_enter_is_not_started(machine: Machine
     ams = await machine.primary()
     await ams.stop()
     ams.config.data_dir.chmod(0o755)
-    with pytest.raises(DataModes) as caught:
-        await ams.server.configure(Role.PRIMARY, following=None, admit=True)
+    with pytest.raises(DataDirModeUnsafe) as caught:
+        await ams.server.write_start_config(PostgresRole.PRIMARY, following=None, admit=True)
     assert caught.value.code == "FM204"
 
 
 async def test_a_directory_that_is_none_is_told_as_stopped_without_data(machine: Machine) -> None:
-    ams = machine.node("ams")
+    ams = machine.resolve_node("ams")
     ams.config.data_dir.mkdir(mode=0o700)
     (ams.config.data_dir / "something").write_text("else")
     seen = await ams.observe()
-    assert (seen.run, seen.data) == (Run.STOPPED, None)
+    assert (seen.run, seen.data) == (PostgresRunState.STOPPED, None)
 
 
 async def test_a_function_of_a_user_is_never_called_by_our_queries(machine: Machine) -> None:
     ams = await machine.primary()
-    await ams.sql(
-        "CREATE FUNCTION public.pg_is_in_recovery() RETURNS bool LANGUAGE sql AS 'SELECT true'"
-    )
+    await ams.sql("CREATE FUNCTION public.pg_is_in_recovery() RETURNS bool LANGUAGE sql AS 'SELECT true'")
     await ams.sql("ALTER ROLE postgres SET search_path = public, pg_catalog")
     await ams.server.close()
-    assert (await ams.observe()).run is Run.PRIMARY
+    assert (await ams.observe()).run is PostgresRunState.PRIMARY
 
 
 @pytest.mark.slow
@@ -527,9 +517,7 @@ async def test_an_agent_that_has_just_been_started_writes_none_that_was_not_judg
 @pytest.mark.slow
 async def test_settings_that_postgres_takes_are_in_force_after_a_reload(machine: Machine) -> None:
     ams = await machine.primary()
-    again = with_parameters(
-        ams, ("work_mem", "9MB"), ("some.name", "it's = \\ ours"), ("max_connections", "31")
-    )
+    again = with_parameters(ams, ("work_mem", "9MB"), ("some.name", "it's = \\ ours"), ("max_connections", "31"))
     await again.apply_settings()
     seen = await ams.observe(again)
     await again.close()
@@ -546,7 +534,7 @@ async def test_a_setting_that_was_taken_out_and_waits_for_a_restart_is_no_error(
     ams = await machine.primary()
     await ams.stop()
     ams.server = with_parameters(ams, ("max_files_per_process", "1234"))
-    await ams.start(Role.PRIMARY)
+    await ams.start(PostgresRole.PRIMARY)
     again = with_parameters(ams)
     await again.apply_settings()
     seen = await ams.observe(again)
@@ -560,16 +548,16 @@ async def test_a_server_starts_with_the_settings_of_before_rather_than_not_at_al
     ams = await machine.primary()
     await ams.stop()
     ams.server = with_parameters(ams, *UNREADABLE)
-    seen = await ams.start(Role.PRIMARY)
-    assert seen.run is Run.PRIMARY
+    seen = await ams.start(PostgresRole.PRIMARY)
+    assert seen.run is PostgresRunState.PRIMARY
     assert "9XB" in "".join(seen.refused_settings)
 
 
 async def test_a_first_start_says_which_setting_is_wrong(machine: Machine) -> None:
-    ams = machine.node("ams", parameters=UNREADABLE)
+    ams = machine.resolve_node("ams", parameters=UNREADABLE)
     await machine.unpack(ams.config.data_dir)
     with pytest.raises(SettingsRefused, match="9XB"):
-        await ams.server.configure(Role.PRIMARY, following=None, admit=True)
+        await ams.server.write_start_config(PostgresRole.PRIMARY, following=None, admit=True)
     assert list(ams.config.socket_dir.iterdir()) == [], "nothing is left of judging"
 
 

@@ -16,8 +16,8 @@ import psycopg
 import pytest
 
 from chaos import disks
-from flightmode.errors import DiskSilent, ServerDeaf, ServerSilent, ServerUnwilling
-from flightmode.model.server import FenceView, Run
+from flightmode.errors import DiskSilent, ServerConnectTimeout, ServerRefusedConnection, ServerSilent
+from flightmode.model.postgres_state import FenceView, PostgresRunState
 from flightmode.postgres.port import AT_ONCE_S, PROBE_S
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.sql import connection as connections
@@ -32,16 +32,12 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 async def observing_backend(node: Node) -> psutil.Process:
     """Return the backend of the observations' session, once those of closed sessions are gone."""
-    (backend,) = await until(
-        lambda: node.backends("[local]"), "one session is left", holds=lambda all_: len(all_) == 1
-    )
+    (backend,) = await until(lambda: node.backends("[local]"), "one session is left", holds=lambda all_: len(all_) == 1)
     return backend
 
 
 @also_timed(LOOK_S)
-async def test_a_stopped_postmaster_does_not_hold_up_a_look(
-    machine: Machine, limit_s: float
-) -> None:
+async def test_a_stopped_postmaster_does_not_hold_up_a_look(machine: Machine, limit_s: float) -> None:
     ams = await machine.primary()
     await ams.observe()
     os.kill(ams.pid, signal.SIGSTOP)
@@ -52,34 +48,32 @@ async def test_a_stopped_postmaster_does_not_hold_up_a_look(
             began_s = time.monotonic()
             seen = await other.observe(ams.view())
             assert time.monotonic() - began_s < limit_s
-            assert seen.run is Run.STARTING, "this PostgresServer never had an answer"
+            assert seen.run is PostgresRunState.STARTING, "this PostgresServer never had an answer"
             began_s = time.monotonic()
             await ams.look()
             assert time.monotonic() - began_s < limit_s
         await other.close()
     finally:
         os.kill(ams.pid, signal.SIGCONT)
-    await ams.until("it answers again", lambda seen: seen.run is Run.PRIMARY)
+    await ams.until("it answers again", lambda seen: seen.run is PostgresRunState.PRIMARY)
 
 
 @also_timed(LOOK_S)
-async def test_a_probe_finds_a_stopped_postmaster_and_leaves_nothing_behind(
-    machine: Machine, limit_s: float
-) -> None:
+async def test_a_probe_finds_a_stopped_postmaster_and_leaves_nothing_behind(machine: Machine, limit_s: float) -> None:
     ams = await machine.primary()
     before = await ams.observe()
-    await ams.server.probe()
+    await ams.server.probe_write()
     assert (await ams.observe()).position > before.position, "it has to reach the disk"
     os.kill(ams.pid, signal.SIGSTOP)
     try:
         began_s = time.monotonic()
-        with machine.real_timeouts(), pytest.raises(ServerDeaf):
-            await ams.server.probe()
+        with machine.real_timeouts(), pytest.raises(ServerConnectTimeout):
+            await ams.server.probe_write()
         assert time.monotonic() - began_s < PROBE_S + limit_s
-        assert (await ams.observe()).run is Run.PRIMARY, "sessions that stand go on"
+        assert (await ams.observe()).run is PostgresRunState.PRIMARY, "sessions that stand go on"
     finally:
         os.kill(ams.pid, signal.SIGCONT)
-    await ams.server.probe()
+    await ams.server.probe_write()
     tables = "SELECT count(*)::int FROM pg_class WHERE relname LIKE '%flightmode%'"
     assert await ams.sql(tables) == [(0,)]
 
@@ -96,11 +90,11 @@ async def test_a_queue_that_is_full_is_no_refusal(machine: Machine) -> None:
                 client = waiting.enter_context(socket.socket(socket.AF_UNIX))
                 client.setblocking(False)
                 full = client.connect_ex(path) != 0
-            with machine.real_timeouts(), pytest.raises(ServerDeaf):
-                await ams.server.probe()
+            with machine.real_timeouts(), pytest.raises(ServerConnectTimeout):
+                await ams.server.probe_write()
     finally:
         os.kill(ams.pid, signal.SIGCONT)
-    await ams.until("it answers again", lambda seen: seen.run is Run.PRIMARY)
+    await ams.until("it answers again", lambda seen: seen.run is PostgresRunState.PRIMARY)
 
 
 async def take_all(node: Node, into: AsyncExitStack) -> int:
@@ -108,7 +102,7 @@ async def take_all(node: Node, into: AsyncExitStack) -> int:
     for taken in count():
         try:
             other = await connections.open_local(node.config)
-        except ServerUnwilling:
+        except ServerRefusedConnection:
             return taken
         into.push_async_callback(other.close)
     raise AssertionError
@@ -124,8 +118,8 @@ async def test_a_server_without_a_connection_left_is_not_one_that_starts(machine
         kept.terminate()
         kept.wait(WAIT_S)
         assert await take_all(ams, taken) == 1
-        assert (await ams.look()).run is Run.SILENT
-    await ams.until("it answers again", lambda seen: seen.run is Run.PRIMARY)
+        assert (await ams.look()).run is PostgresRunState.SILENT
+    await ams.until("it answers again", lambda seen: seen.run is PostgresRunState.PRIMARY)
 
 
 @asynccontextmanager
@@ -159,7 +153,7 @@ async def test_on_a_disk_that_has_died_nothing_runs(machine: Machine) -> None:
         with pytest.raises(psycopg.Error):
             await ams.sql("CREATE TABLE t ()")
         await ams.gone()
-        assert (await ams.observe()).run is Run.STOPPED
+        assert (await ams.observe()).run is PostgresRunState.STOPPED
 
 
 @on_a_disk
@@ -177,18 +171,18 @@ async def test_on_a_full_disk_a_primary_can_still_go_on_alone(machine: Machine) 
 async def test_a_stalled_disk_is_asked_by_one_backend_at_a_time(machine: Machine) -> None:
     """Each further backend would hang until the disk answers, and use up a connection."""
     async with disk_of_its_own(machine) as (made, ams):
-        await ams.server.probe()
+        await ams.server.probe_write()
         made.freeze("ams")
         with pytest.MonkeyPatch.context() as patch:
             # Only the write gets its real timeout. The login must not time out.
-            patch.setattr("flightmode.postgres.health.probe.PROBE_S", PROBE_S)
+            patch.setattr("flightmode.postgres.health.write_probe.PROBE_S", PROBE_S)
             for _ in range(3):
                 with pytest.raises(ServerSilent) as caught:
-                    await ams.server.probe()
-                assert not isinstance(caught.value, ServerDeaf)
+                    await ams.server.probe_write()
+                assert not isinstance(caught.value, ServerConnectTimeout)
         assert len(ams.backends("[local] SELECT")) == 1
         made.thaw("ams")
-        await ams.server.probe()
+        await ams.server.probe_write()
         await ams.stop()
 
 
@@ -202,7 +196,7 @@ async def test_a_stopped_backend_does_not_hold_up_a_look(machine: Machine, limit
     loop_said: list[dict[str, object]] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, told: loop_said.append(told))
     try:
-        for expected in (Run.SILENT, Run.SILENT):
+        for expected in (PostgresRunState.SILENT, PostgresRunState.SILENT):
             began_s = time.monotonic()
             with machine.real_timeouts():
                 seen = await ams.look()
@@ -211,7 +205,7 @@ async def test_a_stopped_backend_does_not_hold_up_a_look(machine: Machine, limit
     finally:
         backend.resume()
         os.kill(ams.pid, signal.SIGCONT)
-    await ams.until("it answers again", lambda seen: seen.run is Run.PRIMARY)
+    await ams.until("it answers again", lambda seen: seen.run is PostgresRunState.PRIMARY)
     assert loop_said == [], "an abandoned query leaves nothing behind"
 
 
@@ -226,7 +220,7 @@ async def test_a_query_that_was_abandoned_is_over_before_its_connection_is_close
         own_s, outer_s = (0.05, NEVER_S) if how == "by its own time" else (NEVER_S, 0.05)
         with pytest.raises((ServerSilent, TimeoutError)):
             async with asyncio.timeout(outer_s):
-                await connections.fetch(opened, "SELECT pg_sleep(600)", within_s=own_s)
+                await connections.fetch_rows(opened, "SELECT pg_sleep(600)", within_s=own_s)
         assert not asyncio.all_tasks() - before, how
         await opened.close()
 
@@ -237,10 +231,13 @@ async def test_a_killed_postmaster_is_dying_then_stopped(machine: Machine) -> No
     os.kill(ams.pid, signal.SIGKILL)
     assert ams.process is not None
     ams.process.wait()
-    assert (await ams.server.observe(FenceView(True, tree_empty=False))).run is Run.DYING
+    assert (await ams.server.observe(FenceView(True, tree_empty=False))).run is PostgresRunState.DYING
     await ams.gone()
     seen = await ams.observe()
-    assert (seen.run, seen.data and seen.data.control_state) == (Run.STOPPED, "in production")
+    assert (seen.run, seen.data and seen.data.control_state) == (
+        PostgresRunState.STOPPED,
+        "in production",
+    )
 
 
 async def test_a_crash_of_a_backend_ends_the_server(machine: Machine) -> None:
@@ -251,19 +248,21 @@ async def test_a_crash_of_a_backend_ends_the_server(machine: Machine) -> None:
     assert writer is not None
     writer.kill()
     await ams.gone()
-    assert (await ams.observe()).run is Run.STOPPED
+    assert (await ams.observe()).run is PostgresRunState.STOPPED
 
 
 @on_a_disk
 @also_timed(LOOK_S)
-async def test_the_loop_waits_for_no_disk_to_take_its_settings(
-    machine: Machine, limit_s: float
-) -> None:
+async def test_the_loop_waits_for_no_disk_to_take_its_settings(machine: Machine, limit_s: float) -> None:
     """The agent's loop must keep renewing its lease while the disk stalls."""
     async with disk_of_its_own(machine) as (made, ams):
         await ams.server.set_sync_names(("fra",))
         made.freeze("ams")
-        for act in (partial(ams.server.set_sync_names, ()), ams.server.admit, ams.server.detach):
+        for act in (
+            partial(ams.server.set_sync_names, ()),
+            ams.server.admit_clients,
+            ams.server.detach,
+        ):
             began_s = time.monotonic()
             with machine.real_timeouts(), pytest.raises(DiskSilent):
                 await act()
@@ -271,5 +270,5 @@ async def test_the_loop_waits_for_no_disk_to_take_its_settings(
         made.thaw("ams")
         await ams.server.set_sync_names(("fra",))
         assert await ams.sql("SHOW synchronous_standby_names") == [('ANY 1 ("flightmode_fra")',)]
-        await ams.server.admit()
+        await ams.server.admit_clients()
         await ams.until("it has reloaded", lambda seen: seen.admits_clients)

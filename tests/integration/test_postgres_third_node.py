@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from flightmode.model.server import Role, Run
+from flightmode.model.postgres_state import PostgresRole, PostgresRunState
 from tests.integration.postgres_server import Machine
 
 pytestmark = pytest.mark.integration
@@ -27,9 +27,9 @@ async def test_a_standby_that_crashed_ahead_of_the_new_primary_is_rewound(machin
         await node.stop(signal.SIGKILL)
 
     await fra.server.promote()
-    await fra.until("it is a primary", lambda server: server.run is Run.PRIMARY)
-    await fra.server.prepare(("ams", "lhr"))
+    await fra.until("it is a primary", lambda server: server.run is PostgresRunState.PRIMARY)
+    await fra.server.prepare_primary(("ams", "lhr"))
     await lhr.server.rewind("fra")
-    await lhr.start(Role.STANDBY, fra)
+    await lhr.start(PostgresRole.STANDBY, fra)
     await lhr.until("it streams", lambda seen: bool(seen.receiver and seen.receiver.streaming))
     assert await lhr.sql("SELECT count(*) FROM rows") == [(1000,)]

@@ -7,8 +7,8 @@ import pytest
 import yaml
 
 from chaos.programs import bin_dir
-from flightmode.operations.monitoring.grafana import dashboard
-from flightmode.operations.monitoring.prometheus import rules
+from flightmode.operations.monitoring.grafana import build_dashboard
+from flightmode.operations.monitoring.prometheus import render_alert_rules
 
 pytestmark = pytest.mark.slow
 
@@ -90,9 +90,9 @@ def case(alert: str | None, changed: dict[str, str]) -> dict[str, object]:
 
 
 def test_each_fault_fires_its_own_rule_and_no_other(tmp_path: Path) -> None:
-    (tmp_path / "rules.yml").write_text(rules())
+    (tmp_path / "rules.yml").write_text(render_alert_rules())
     promtool("check", "rules", tmp_path / "rules.yml")
-    names = {each["alert"] for each in yaml.safe_load(rules())["groups"][0]["rules"]}
+    names = {each["alert"] for each in yaml.safe_load(render_alert_rules())["groups"][0]["rules"]}
     assert names == {f"Flightmode{alert}" for alert, _ in CASES if alert}
     tests = {"rule_files": ["rules.yml"], "tests": [case(*each) for each in CASES]}
     (tmp_path / "test.yml").write_text(yaml.safe_dump(tests))
@@ -100,7 +100,7 @@ def test_each_fault_fires_its_own_rule_and_no_other(tmp_path: Path) -> None:
 
 
 def test_the_dashboard_s_queries_are_valid(tmp_path: Path) -> None:
-    queries = [each["expr"] for panel in dashboard()["panels"] for each in panel.get("targets", ())]
+    queries = [each["expr"] for panel in build_dashboard()["panels"] for each in panel.get("targets", ())]
     records = [
         {"record": f"query{index}", "expr": each.replace("$__rate_interval", "1m")}
         for index, each in enumerate(queries)

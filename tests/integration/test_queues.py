@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import web_site
 
-from flightmode.parts.cache.provision.bundle import cache_url, queue_url
+from flightmode.parts.cache.provision.credentials import cache_url, queue_url
 from tests.integration.test_cache import NODES, Machines
 from tests.integration.test_cache import machines as machines
 from tests.wait import until
@@ -112,17 +112,17 @@ async def test_tasks_outlast_a_full_cache_a_failover_and_a_reboot_of_all_machine
         server.terminate()
     for name in NODES:
         await (machines.servers[name].wait() if name in machines.servers else asyncio.sleep(0))
-        await machines.lab.power_loss(name)
+        await machines.lab.power_off(name)
     for name in reversed(NODES):
         await machines.lab.power_on(name)
         await machines.boot(name)
-    seen = await until(machines.client().look, "a replica", 120, holds=lambda now: now.replicas)
+    seen = await until(machines.client().observe_all, "a replica", 120, holds=lambda now: now.replicas)
     primary, other = ("ams", "fra") if seen.primary == machines.host["ams"] else ("fra", "ams")
     await shop.start_workers(other)
     await shop.finish_tasks("early")
 
     # These are queued while there is no primary, for workers that have lost theirs.
-    await machines.lab.power_loss(primary)
+    await machines.lab.power_off(primary)
     await shop.run_code(other, ENQUEUE, "late")
     await shop.finish_tasks("late")
     await shop.run_code(other, FILL)
@@ -137,6 +137,6 @@ async def test_a_queue_at_the_address_of_the_cache_outlasts_a_full_cache_and_a_f
     await shop.run_code("fra", ENQUEUE, "early")
     await shop.run_code("fra", FILL)
     await wait_for_replica(machines, "fra")
-    await machines.lab.power_loss("ams")
+    await machines.lab.power_off("ams")
     await shop.start_workers("fra")
     await shop.finish_tasks("early")

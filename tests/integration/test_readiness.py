@@ -8,8 +8,8 @@ import psycopg
 import pytest
 
 from flightmode.operations.checks.extensions import UNLOADABLE
-from flightmode.postgres.health.readiness import Readying
-from flightmode.postgres.sql.connection import fetch, local
+from flightmode.postgres.health.promotion_readiness import ReadinessChecker
+from flightmode.postgres.sql.connection import fetch_rows, local_connection
 from tests.integration.postgres_server import HOST, Machine
 
 pytestmark = pytest.mark.integration
@@ -22,13 +22,12 @@ async def test_a_standby_tells_what_it_lacks_and_what_it_has_otherwise(machine: 
     extra.mkdir()
     shutil.copy(Path(libdir) / "dict_snowball.so", extra)
     make = (
-        "CREATE FUNCTION stems(internal) RETURNS internal AS 'extra/dict_snowball',"
-        " 'dsnowball_init' LANGUAGE c STRICT"
+        "CREATE FUNCTION stems(internal) RETURNS internal AS 'extra/dict_snowball', 'dsnowball_init' LANGUAGE c STRICT"
     )
     await ams.sql("CREATE DATABASE shop")
     await ams.sql(make)
     fra = await machine.standby("fra", of=ams)
-    there, here = Readying(ams.config), Readying(fra.config)
+    there, here = ReadinessChecker(ams.config), ReadinessChecker(fra.config)
     assert (await there.readiness(())).missing_libraries == ()
     assert (await here.readiness(())).settings == (await there.readiness(())).settings
 
@@ -56,7 +55,7 @@ async def test_it_names_the_indexes_that_depend_on_this_machine(machine: Machine
         "CREATE INDEX lengths ON people (length(email))",
     ):
         await ams.sql(statement)
-    check = Readying(ams.config)
+    check = ReadinessChecker(ams.config)
     found = await check.readiness(())
     assert found.libc.startswith("glibc 2.")
     assert (found.sorted_otherwise, found.fold_case) == ("", "public.emails (postgres)")
@@ -72,13 +71,13 @@ async def test_it_names_the_indexes_that_depend_on_this_machine(machine: Machine
 async def test_an_extension_that_is_newer_than_its_files_is_found(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.sql("CREATE EXTENSION hstore; CREATE EXTENSION citext VERSION '1.4'")
-    check, (look, _, answer) = Readying(ams.config), UNLOADABLE.rpartition(";")
+    check, (look, _, answer) = ReadinessChecker(ams.config), UNLOADABLE.rpartition(";")
     assert (await check.readiness(())).newer_extensions == ""
     await ams.sql("UPDATE pg_extension SET extversion = '1.100' WHERE extname = 'hstore'")
     await ams.sql("UPDATE pg_proc SET prosrc = 'newer' WHERE proname = 'hstore_hash'")
     assert (await check.readiness(())).newer_extensions == "hstore 1.100 (postgres)"
-    async with local(ams.config) as link:
-        await fetch(link, look, within_s=30)
-        ((errors,),) = await fetch(link, answer, within_s=30)
+    async with local_connection(ams.config) as link:
+        await fetch_rows(link, look, within_s=30)
+        ((errors,),) = await fetch_rows(link, answer, within_s=30)
     (error,) = json.loads(errors)
     assert error.startswith('could not find function "newer"')

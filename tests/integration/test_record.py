@@ -9,12 +9,12 @@ import psycopg
 import pytest
 
 from flightmode.config import locations_of
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.model.customers import Verdict
-from flightmode.model.record import FILE, Kind, Record, Samples, Span, added
-from flightmode.operations.local.cluster_dir import place
-from flightmode.parts.app.operations.record import recorded
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.history_record import FILE, HistoryEventKind, HistoryPage, SamplesPage, VerdictSpan, sum_counts
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.parts.app.operations.deploy_events import report_deploy_events
 from flightmode.store import codec
 from tests.integration.live_cluster import Live, live, needs_servers
 from tests.wait import until
@@ -44,11 +44,11 @@ MISTAKES = (
 )
 
 
-async def record_of(here: Live, node: str) -> Record:
-    return codec.from_data(Record, (await here.asks(node, "/record?counts=all")).json)
+async def record_of(here: Live, node: str) -> HistoryPage:
+    return codec.from_data(HistoryPage, (await here.asks(node, "/record?counts=all")).json)
 
 
-async def has(here: Live, node: str, kind: Kind, code: str | None = None) -> None:
+async def has(here: Live, node: str, kind: HistoryEventKind, code: str | None = None) -> None:
     async def is_there() -> bool:
         events = (await record_of(here, node)).events
         return any(each.kind == kind and code in (None, each.code) for each in events)
@@ -57,15 +57,15 @@ async def has(here: Live, node: str, kind: Kind, code: str | None = None) -> Non
 
 
 async def has_load(here: Live, node: str) -> bool:
-    samples = codec.from_data(Samples, (await here.asks(node, "/record/samples")).json).samples
+    samples = codec.from_data(SamplesPage, (await here.asks(node, "/record/samples")).json).samples
     return any(each.commits_per_s is not None and each.disk_bytes for each in samples)
 
 
-async def stop_since(here: Live, node: str, wall_s: float) -> Span | None:
+async def stop_since(here: Live, node: str, wall_s: float) -> VerdictSpan | None:
     """Return the first time without writes since then, once it is over."""
     spans = [each for each in (await record_of(here, node)).spans if each.to_s > wall_s]
-    stops = [each for each in spans if each.customers is Verdict.STOPPED]
-    return stops[0] if stops and spans[-1].customers is not Verdict.STOPPED else None
+    stops = [each for each in spans if each.customers is CustomerVerdict.STOPPED]
+    return stops[0] if stops and spans[-1].customers is not CustomerVerdict.STOPPED else None
 
 
 async def server_of(db: psycopg.AsyncConnection) -> object:
@@ -74,7 +74,7 @@ async def server_of(db: psycopg.AsyncConnection) -> object:
 
 async def plant_values(here: Live, leader: str) -> None:
     """Make each mistake through the proxy, and one of them until a finding quotes it."""
-    async with await psycopg.AsyncConnection.connect(here.cluster.proxied(), autocommit=True) as db:
+    async with await psycopg.AsyncConnection.connect(here.cluster.proxy_conninfo(), autocommit=True) as db:
         await db.execute(TABLES.encode())
         for sqlstate, statement in MISTAKES:
             with pytest.raises(psycopg.Error) as raised:
@@ -104,23 +104,23 @@ async def test_the_record_tells_a_failover_and_holds_no_values() -> None:
         for node in NODES:
             await cluster.start_steward(node)
         for node in NODES:
-            await has(here, node, Kind.START, "recorder")
+            await has(here, node, HistoryEventKind.START, "recorder")
 
         async def proxy_reports() -> bool:
             return '"totals":{' in (await here.asks(old, "/traffic")).text
 
         await until(proxy_reports, "the proxy to report", 60)
         await plant_values(here, old)
-        async with recorded(place(here.toml), "deploy", "r1"):
+        async with report_deploy_events(load_cluster_dir(here.toml), "deploy", "r1"):
             pass
-        await has(here, old, Kind.POSTGRES_ERROR, "53100")
-        await has(here, "wit", Kind.CLIENT_ERROR, "53100")
+        await has(here, old, HistoryEventKind.POSTGRES_ERROR, "53100")
+        await has(here, "wit", HistoryEventKind.CLIENT_ERROR, "53100")
 
-        async with await psycopg.AsyncConnection.connect(cluster.proxied(), autocommit=True) as db:
+        async with await psycopg.AsyncConnection.connect(cluster.proxy_conninfo(), autocommit=True) as db:
             before = await server_of(db)
             killed_s = time.time()
-            os.kill(cluster.postmaster(old), signal.SIGKILL)
-            cluster.process(old, "agent").kill()
+            os.kill(cluster.postmaster_pid(old), signal.SIGKILL)
+            cluster.find_process(old, "agent").kill()
 
             async def is_replaced() -> bool:
                 """A backend answers for a moment after its postmaster's death."""
@@ -129,28 +129,31 @@ async def test_the_record_tells_a_failover_and_holds_no_values() -> None:
             await until(is_replaced, "the other node to answer", 90)
             served_s = time.time()
         stop = await until(lambda: stop_since(here, "wit", killed_s), "a recorded stop", 90)
-        await has(here, "wit", Kind.PAUSE)
-        await has(here, "wit", Kind.NODE, "silent")
+        await has(here, "wit", HistoryEventKind.PAUSE)
+        await has(here, "wit", HistoryEventKind.NODE, "silent")
         told = await record_of(here, "wit")
         of_kind = {each.kind: each for each in told.events}
-        term, pause = of_kind[Kind.TERM], of_kind[Kind.PAUSE]
+        term, pause = of_kind[HistoryEventKind.TERM], of_kind[HistoryEventKind.PAUSE]
         assert (term.previous, term.term) == (old, 2)
         assert killed_s <= min(stop.from_s, term.wall_s)
         assert term.wall_s <= served_s
         assert killed_s <= pause.wall_s + 0.5
         assert pause.wall_s <= term.wall_s <= pause.wall_s + pause.lasted_s + 0.5
         assert pause.lasted_s <= served_s - killed_s
-        assert (of_kind[Kind.DEPLOY].id, of_kind[Kind.DEPLOY].level) == ("r1", "done")
+        assert (of_kind[HistoryEventKind.DEPLOY].id, of_kind[HistoryEventKind.DEPLOY].level) == (
+            "r1",
+            "done",
+        )
         assert {each.node for each in told.offsets} == {*NODES} - {"wit"}
         await until(lambda: has_load(here, "wit"), "a sample with the primary's load", 90)
-        errors = added(told.counts)[1]
+        errors = sum_counts(told.counts)[1]
         assert errors >= len(MISTAKES)
-        assert added((*told.counts, *(await record_of(here, term.node)).counts))[1] == errors
+        assert sum_counts((*told.counts, *(await record_of(here, term.node)).counts))[1] == errors
 
         await cluster.start_agent(old, first=False)
-        await has(here, old, Kind.AGENT_BACK)
+        await has(here, old, HistoryEventKind.AGENT_BACK)
         events = (await record_of(here, old)).events
-        logged = {each.code for each in events if each.kind == Kind.POSTGRES_ERROR}
+        logged = {each.code for each in events if each.kind == HistoryEventKind.POSTGRES_ERROR}
         assert logged >= {sqlstate for sqlstate, _ in MISTAKES}
         assert SECRET in locations_of(cluster.config, old).postgres_log.read_text()
         files_keep_no_value(here)

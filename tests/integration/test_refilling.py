@@ -6,16 +6,16 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from flightmode.config.backup import Backup, Kind
+from flightmode.config.backup import Backup, BackupStorageKind
 from flightmode.errors import ArchiveError, PostgresError
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import Role, Server
+from flightmode.model.postgres_state import PostgresRole, PostgresView
 from flightmode.postgres import roles
 from flightmode.postgres.datadir import rewind_wal
-from flightmode.postgres.settings import name_of
-from flightmode.postgres.sql.connection import local
-from flightmode.postgres.wal.fetch_from_backup import FromBackups
-from flightmode.postgres.wal.leader_queries import Source
+from flightmode.postgres.settings import member_slot_name
+from flightmode.postgres.sql.connection import local_connection
+from flightmode.postgres.wal.fetch_from_backup import BackupWalRefiller
+from flightmode.postgres.wal.leader_queries import LeaderQueries
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 from tests.integration.postgres_server import SMALL, Machine, Node, need
@@ -37,7 +37,7 @@ def archive_of(machine: Machine, node: Node) -> PgBackRest:
     return PgBackRest(
         ArchiveConfig(
             stanza="main",
-            place=Backup(kind=Kind.DIRECTORY, path=str(room)),
+            place=Backup(kind=BackupStorageKind.DIRECTORY, path=str(room)),
             secrets={PASSPHRASE: "open"},
             secrets_dir=config.secrets_dir,
             home=config.data_dir.parent / "backup",
@@ -68,7 +68,7 @@ async def left_behind(machine: Machine) -> tuple[Node, Node]:
     ((now,),) = await ams.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
     for path in sorted((ams.config.data_dir / "pg_wal").glob("0*")):
         if path.name < now:
-            await archive.push(path)
+            await archive.push_segment(path)
     await ams.sql("ALTER SYSTEM SET max_slot_wal_keep_size = '1MB'")
     await ams.sql("SELECT pg_reload_conf()")
     await ams.sql("CHECKPOINT")
@@ -81,7 +81,7 @@ async def caught_up(node: Node, of: Node) -> None:
     await node.until(f"it has replayed {target}", lambda seen: seen.replayed >= target)
 
 
-def streams(seen: Server) -> bool:
+def streams(seen: PostgresView) -> bool:
     return bool(seen.receiver and seen.receiver.streaming)
 
 
@@ -95,13 +95,13 @@ async def fifteen() -> AsyncIterator[Machine]:
 async def test_it_goes_on_with_its_own_data(fifteen: Machine) -> None:
     ams, fra = await left_behind(fifteen)
     (fra.config.data_dir / "mark").write_text("its own")
-    await FromBackups(fra.config, lambda: archive_of(fifteen, fra)).refill("ams")
+    await BackupWalRefiller(fra.config, lambda: archive_of(fifteen, fra)).fetch_missing_wal("ams")
     modes = {path.stat().st_mode & 0o777 for path in (fra.config.data_dir / "pg_wal").glob("0*")}
     assert modes == {0o600}
     # An agent that dies while it fetches WAL leaves this directory behind.
-    left = rewind_wal.aside(fra.config.data_dir)
+    left = rewind_wal.saved_wal_dir(fra.config.data_dir)
     left.mkdir()
-    await fra.start(Role.STANDBY, ams)
+    await fra.start(PostgresRole.STANDBY, ams)
     assert not left.exists()
     await fra.until("it streams", streams)
     await ams.sql("INSERT INTO rows VALUES (3)")
@@ -117,18 +117,18 @@ async def test_the_leader_may_make_the_slot_in_the_same_moment(fifteen: Machine)
     fra = await fifteen.standby("fra", ams)
     await fra.stop()
     await ams.until("the slot is free", lambda seen: not seen.slot("fra").active)
-    source = Source(fra.config, "ams")
+    source = LeaderQueries(fra.config, "ams")
     # An earlier try was cut off after it had dropped the slot.
-    await ams.sql("SELECT pg_drop_replication_slot(%s)", name_of("fra"))
-    first = await source.new_slot()
+    await ams.sql("SELECT pg_drop_replication_slot(%s)", member_slot_name("fra"))
+    first = await source.recreate_slot()
 
     async def renew() -> list[Lsn]:
-        return [await source.new_slot() for _ in range(20)]
+        return [await source.recreate_slot() for _ in range(20)]
 
-    async with local(ams.config) as connection, asyncio.TaskGroup() as tasks:
+    async with local_connection(ams.config) as connection, asyncio.TaskGroup() as tasks:
         renewing = tasks.create_task(renew())
         while not renewing.done():
-            await roles.make_slots(connection, ("fra",))
+            await roles.sync_replication_slots(connection, ("fra",))
     assert min(renewing.result()) >= first
 
 
@@ -137,9 +137,9 @@ async def test_without_the_storage_it_says_so_and_can_be_copied(fifteen: Machine
     ams, fra = await left_behind(fifteen)
     (fifteen.base / "repository").rename(fifteen.base / "elsewhere")
     with pytest.raises(ArchiveError):
-        await FromBackups(fra.config, lambda: archive_of(fifteen, fra)).refill("ams")
+        await BackupWalRefiller(fra.config, lambda: archive_of(fifteen, fra)).fetch_missing_wal("ams")
     await fra.server.clone("ams")
-    await fra.start(Role.STANDBY, ams)
+    await fra.start(PostgresRole.STANDBY, ams)
     await fra.until("it streams", streams)
     await caught_up(fra, ams)
     assert await fra.sql("SELECT count(*) FROM rows") == [(3,)]
@@ -151,5 +151,5 @@ async def test_without_a_leader_it_ends_at_once(fifteen: Machine) -> None:
     ams, fra = await left_behind(fifteen)
     await ams.stop()
     with pytest.raises(PostgresError):
-        await FromBackups(fra.config, lambda: archive_of(fifteen, fra)).refill("ams")
-    await fra.start(Role.STANDBY)
+        await BackupWalRefiller(fra.config, lambda: archive_of(fifteen, fra)).fetch_missing_wal("ams")
+    await fra.start(PostgresRole.STANDBY)

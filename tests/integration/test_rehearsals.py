@@ -14,36 +14,28 @@ import pytest
 import pytest_asyncio
 
 from flightmode.agent.clock import SystemClock
-from flightmode.config.derive import locations_of
-from flightmode.demo.cluster.api_client import until_well
-from flightmode.demo.cluster.names import DATABASES
-from flightmode.demo.failures import (
+from flightmode.config.derived_values import locations_of
+from flightmode.demo.cluster.api_client import wait_until_healthy
+from flightmode.demo.cluster.host_names import DATABASES
+from flightmode.demo.failure_scenarios import (
     HUNG,
     KILL,
     PARTITION,
     POWER,
     SWITCHOVER,
-    Rehearsal,
-    Stage,
-    rehearse,
+    FailureScenario,
+    ScenarioStage,
+    run_scenario,
 )
-from flightmode.demo.lab.kill import alive
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.demo.lab.kill_processes import is_alive
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.fence.client import FenceClient
 from tests.integration.fence_process import boottime_s
-from tests.integration.live_cluster import (
-    Live,
-    Shared,
-    acknowledged,
-    errors_since,
-    live,
-    needs_servers,
-    verdict_of,
-)
+from tests.integration.live_cluster import Live, Shared, acknowledged, errors_since, live, needs_servers, verdict_of
 from tests.integration.postgres_server import FLAVOURS, need
 
-MISSING = NamespaceLab.missing()
+MISSING = NamespaceLab.unavailable_reason()
 
 pytestmark = [
     pytest.mark.timing,
@@ -79,9 +71,7 @@ async def shared() -> AsyncIterator[Shared]:
         pytest.param(HUNG, id="hung"),
     ],
 )
-async def test_another_node_takes_over_and_the_old_primary_comes_back(
-    here: Live, rehearsal: Rehearsal
-) -> None:
+async def test_another_node_takes_over_and_the_old_primary_comes_back(here: Live, rehearsal: FailureScenario) -> None:
     await takes_over(here, rehearsal)
 
 
@@ -96,23 +86,21 @@ async def test_a_killed_postmaster_of_another_version_without_tls_is_replaced(ma
         await takes_over(here, KILL)
 
 
-async def takes_over(here: Live, rehearsal: Rehearsal) -> None:
+async def takes_over(here: Live, rehearsal: FailureScenario) -> None:
     """Run the rehearsal with writing clients.  At the end the cluster is healthy again."""
     before = await here.whole()
-    postmaster = here.cluster.postmaster(before.state.leader)
+    postmaster = here.cluster.postmaster_pid(before.state.leader)
     async with here.clients() as workload:
         told: list[str] = []
-        result = await rehearse(
-            rehearsal, Stage(here.cluster, workload, SystemClock(), told.append)
-        )
+        result = await run_scenario(rehearsal, ScenarioStage(here.cluster, workload, SystemClock(), told.append))
     after = await here.whole()
     assert after.state.term > before.state.term
-    assert (after.state.leader, after.state.previous) == (before.standby, before.state.leader)
+    assert (after.state.leader, after.state.previous) == (before.standby_name, before.state.leader)
     assert after.state.sync == (before.state.leader,), "the old primary is promotable again"
-    assert (result.before, result.after) == (before.state.leader, before.standby)
+    assert (result.before, result.after) == (before.state.leader, before.standby_name)
     assert result.acknowledged > 0
-    assert result.gap_s < 30
-    assert not alive(postmaster), "nobody runs as a primary of an older term"
+    assert result.write_gap_s < 30
+    assert not is_alive(postmaster), "nobody runs as a primary of an older term"
     if rehearsal is PARTITION:
         assert result.note == "fenced itself"
 
@@ -122,53 +110,47 @@ async def takes_over(here: Live, rehearsal: Rehearsal) -> None:
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGTERM], ids=["kill -9", "SIGTERM"])
 @pytest.mark.parametrize("of", ["primary", "standby"])
-async def test_no_client_notices_that_an_agent_died(
-    here: Live, of: str, how: signal.Signals
-) -> None:
+async def test_no_client_notices_that_an_agent_died(here: Live, of: str, how: signal.Signals) -> None:
     before = await here.whole()
-    node = before.state.leader if of == "primary" else before.standby
-    servers = {name: here.cluster.postmaster(name) for name in DATABASES}
+    node = before.state.leader if of == "primary" else before.standby_name
+    servers = {name: here.cluster.postmaster_pid(name) for name in DATABASES}
     async with here.clients() as workload:
         began, backends = len(workload.history), await backends_of(here, before.state.leader)
-        old = here.cluster.process(node, "agent")
+        old = here.cluster.find_process(node, "agent")
         old.send_signal(how)
         assert await old.wait() == (-how if how is signal.SIGKILL else 0)
         await here.cluster.start_agent(node)
-        await until_well(here.cluster, node)
+        await wait_until_healthy(here.cluster, node)
         await acknowledged(workload)
         after = await here.whole()
         assert errors_since(workload, began) == []
         assert await backends_of(here, before.state.leader) == backends, "nobody reconnected"
     assert after.state.term == before.state.term
-    assert {name: here.cluster.postmaster(name) for name in DATABASES} == servers
+    assert {name: here.cluster.postmaster_pid(name) for name in DATABASES} == servers
 
 
 async def test_an_agent_that_is_slow_to_exit_leaves_the_next_one_its_time(here: Live) -> None:
     """A hung API delays the exit by 1.5 s. That must not come out of the primary's permission."""
     node, policy = (await here.whole()).state.leader, here.cluster.policy
-    await until_well(here.cluster, node)
-    old = here.cluster.process(node, "agent")
+    await wait_until_healthy(here.cluster, node)
+    old = here.cluster.find_process(node, "agent")
     api_of(here, node).suspend()
     old.terminate()
     assert await old.wait() == 0
     fence = await FenceClient(locations_of(here.cluster.config, node).fence_socket).status()
     exited_s = boottime_s()
     await here.cluster.start_agent(node)
-    await until_well(here.cluster, node)
+    await wait_until_healthy(here.cluster, node)
     assert fence.deadline_s is not None
     assert fence.deadline_s - exited_s > policy.ttl_s * (1 - policy.margin) - 0.75
 
 
-async def test_a_new_agent_is_waited_for_while_its_api_loads(
-    here: Live, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_new_agent_is_waited_for_while_its_api_loads(here: Live, monkeypatch: pytest.MonkeyPatch) -> None:
     """The port is open while the API loads, so a request is neither answered nor refused."""
-    monkeypatch.setattr(
-        "flightmode.demo.cluster.api_client._DEADLINE", aiohttp.ClientTimeout(total=0.5)
-    )
+    monkeypatch.setattr("flightmode.demo.cluster.api_client._DEADLINE", aiohttp.ClientTimeout(total=0.5))
     api = api_of(here, "wit")
     api.suspend()
-    waiting = asyncio.create_task(until_well(here.cluster, "wit"))
+    waiting = asyncio.create_task(wait_until_healthy(here.cluster, "wit"))
     await asyncio.wait({waiting}, timeout=1.0)
     if api.is_running():  # The agent may have replaced it.
         api.resume()
@@ -177,16 +159,16 @@ async def test_a_new_agent_is_waited_for_while_its_api_loads(
 
 async def test_a_primary_whose_agent_stays_away_is_fenced_and_replaced(here: Live) -> None:
     before = await here.whole()
-    node, postmaster = before.state.leader, here.cluster.postmaster(before.state.leader)
+    node, postmaster = before.state.leader, here.cluster.postmaster_pid(before.state.leader)
     async with here.clients():
-        old = here.cluster.process(node, "agent")
+        old = here.cluster.find_process(node, "agent")
         old.kill()
         await old.wait()
-        await here.cluster.until(lambda p: p.state.term > before.state.term, "the standby to lead")
-        assert not alive(postmaster), "fenced before anybody else led"
+        await here.cluster.wait_until(lambda p: p.state.term > before.state.term, "the standby to lead")
+        assert not is_alive(postmaster), "fenced before anybody else led"
         await here.cluster.start_agent(node)
         after = await here.whole()
-    assert (after.state.leader, after.state.sync) == (before.standby, (node,))
+    assert (after.state.leader, after.state.sync) == (before.standby_name, (node,))
 
 
 def api_of(here: Live, node: str) -> psutil.Process:
@@ -208,11 +190,11 @@ async def test_the_ledger_finds_an_acknowledged_row_that_somebody_deleted(here: 
     async with here.writers() as workload:
         await acknowledged(workload, 50)
         await workload.stop()
-        assert (await verdict_of(workload)).sound
+        assert (await verdict_of(workload)).is_consistent
         victim = workload.history[-1].row
         row = f"client = {victim.client} AND sequence = {victim.sequence}"
         await here.sql((await here.picture()).state.leader, f"DELETE FROM ledger WHERE {row}")
         verdict = await verdict_of(workload)
-    assert not verdict.sound
+    assert not verdict.is_consistent
     assert verdict.lost == (victim,)
     assert (verdict.duplicates, verdict.phantoms, verdict.imbalance) == ((), (), 0)

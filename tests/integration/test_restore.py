@@ -9,17 +9,17 @@ import pytest
 from psycopg import sql
 
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.errors import ArchiveUnreachable, MomentUnreachable
-from flightmode.model.archive import BackupKind, Segment, expected
-from flightmode.operations.backups.end_marker import have_marked
-from flightmode.operations.backups.restore import Restoring, Wanted
-from flightmode.operations.local.progress import ignore
-from flightmode.parts.staging.postgres.copy import Staging, Wishes
-from flightmode.postgres.restore.server import Scratch
-from flightmode.postgres.sql.raw_names import entering
-from flightmode.postgres.system.run import run
-from flightmode.postgres.wal.retention import Archiving
+from flightmode.model.backup_archive import BackupKind, WalSegment, expected_segments
+from flightmode.operations.backups.marker_commit import request_marker_commit
+from flightmode.operations.backups.restore import NodeRestore, RestoreTarget
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.parts.staging.postgres.copy import StagingContentOptions, StagingCopyBuilder
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.sql.raw_names import build_dbname_argument
+from flightmode.postgres.system.run_program import run_as_postgres
+from flightmode.postgres.wal.retention import LocalWal
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -34,7 +34,7 @@ class Scene:
     """A primary with a backup, and a task that archives its WAL."""
 
     primary: Node
-    restoring: Restoring
+    restoring: NodeRestore
     steward: "asyncio.Task[None]"
 
     async def now_s(self) -> float:
@@ -46,17 +46,17 @@ class Scene:
         return int(found)
 
 
-async def stores(archive: PgBackRest, server: Archiving, *but: str) -> None:
+async def stores(archive: PgBackRest, server: LocalWal, *but: str) -> None:
     """Archive WAL until cancelled, as the steward does.  `but`: segments to leave out."""
     stored = set(but)
     while True:
-        written = await server.written()
+        written = await server.read_wal_position()
         assert written is not None
         last = written.position // written.segment_bytes
-        for each in expected(written.history, 1, last, written.segment_bytes):
-            name = each.name(written.segment_bytes)
+        for each in expected_segments(written.history, 1, last, written.segment_bytes):
+            name = each.file_name(written.segment_bytes)
             if name not in stored and (server.wal / name).exists():
-                await archive.push(server.wal / name)
+                await archive.push_segment(server.wal / name)
                 stored.add(name)
         await asyncio.sleep(0.2)
 
@@ -71,7 +71,7 @@ async def scene() -> AsyncIterator[Scene]:
         archive = PgBackRest(
             ArchiveConfig(
                 stanza="main",
-                place=Backup(kind=Kind.DIRECTORY, path=str(room / "repository")),
+                place=Backup(kind=BackupStorageKind.DIRECTORY, path=str(room / "repository")),
                 secrets={PASSPHRASE: "open"},
                 secrets_dir=config.secrets_dir,
                 home=room / "backup",
@@ -84,14 +84,14 @@ async def scene() -> AsyncIterator[Scene]:
         )
         await archive.prepare()
         await archive.back_up(BackupKind.FULL)
-        server, scratch = Archiving(config), Scratch(config, room / "restored")
+        server, scratch = LocalWal(config), ScratchServer(config, room / "restored")
         steward = asyncio.create_task(stores(archive, server))
-        restoring = Restoring(archive, server, scratch, ignore)
+        restoring = NodeRestore(archive, server, scratch, ignore_progress)
 
         async def is_restorable() -> bool:
-            catalog = await restoring.catalog()
-            (backup,), size = catalog.contents.backups, catalog.contents.segment_bytes
-            return Segment(backup.timeline, (backup.stop - 1) // size).name(size) in catalog.files
+            catalog = await restoring.read_backup_catalog()
+            (backup,), size = catalog.contents.usable_backups, catalog.contents.segment_bytes
+            return WalSegment(backup.timeline, (backup.stop - 1) // size).file_name(size) in catalog.files
 
         await until(is_restorable, "the backup's WAL to be stored")
         yield Scene(primary, restoring, steward)
@@ -101,7 +101,7 @@ async def scene() -> AsyncIterator[Scene]:
 
 async def test_a_moment_before_the_first_backup_is_refused(scene: Scene) -> None:
     with pytest.raises(MomentUnreachable):
-        await scene.restoring.bring_back(Wanted(await scene.now_s() - 3600))
+        await scene.restoring.restore_tables(RestoreTarget(await scene.now_s() - 3600))
 
 
 ODD_NAMES = """
@@ -122,25 +122,23 @@ async def test_a_copy_is_looked_through_and_staged_whatever_its_names_are(scene:
     config = scene.primary.config
     psql, odd = (str(config.bin_dir / "psql"), "-XAt"), "zz\udce9"
     latin = "l='1"
-    await scene.primary.sql(
-        "CREATE DATABASE \"l='1\" ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0"
-    )
+    await scene.primary.sql("CREATE DATABASE \"l='1\" ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0")
     make = f"-cCREATE DATABASE \"{odd}\" ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0"
-    await run(config, (*psql, entering(config, latin), make))
+    await run_as_postgres(config, (*psql, build_dbname_argument(config, latin), make))
     await scene.primary.sql(ODD_NAMES)
-    await run(config, (*psql, entering(config, odd), f"-c{ODD_THINGS}"))
-    await scene.restoring.bring_up(None)
-    await scene.restoring.scratch.look_through()
-    copy = Staging(config, config.data_dir.with_name("staging"), config.user)
-    copy.make_room()
+    await run_as_postgres(config, (*psql, build_dbname_argument(config, odd), f"-c{ODD_THINGS}"))
+    await scene.restoring.start_scratch_server(None)
+    await scene.restoring.scratch.verify_all_data()
+    copy = StagingCopyBuilder(config, config.data_dir.with_name("staging"), config.user)
+    copy.prepare_directory()
     try:
-        await replace(scene.restoring, scratch=copy.scratch).bring_up(None)
-        ready = await copy.make(Wishes("CREATE TABLE scrubbed ()", odd), (), config.port, {})
+        await replace(scene.restoring, scratch=copy.scratch).start_scratch_server(None)
+        ready = await copy.build_copy(StagingContentOptions("CREATE TABLE scrubbed ()", odd), (), config.port, {})
         assert (odd, odd) in ready.logins.databases
         assert ready.logins.secrets == {"app": ready.password, odd: ready.password}
         single = (str(config.bin_dir / "postgres"), "--single", f"-D{copy.scratch.data_dir}")
         left = "SELECT 'left: ' || count(*) FROM pg_user_mappings"
-        assert "left: 0" in await run(config, (*single, "-cssl=off", odd), given=left)
+        assert "left: 0" in await run_as_postgres(config, (*single, "-cssl=off", odd), given=left)
     finally:
         copy.remove()
 
@@ -152,16 +150,16 @@ async def test_a_storage_that_takes_nothing_more_still_gives_back_what_it_has(sc
     last = await scene.restoring.server.finish_segment()
 
     async def is_stored() -> bool:
-        return last in await scene.restoring.archive.segments(last[:16])
+        return last in await scene.restoring.archive.list_segments(last[:16])
 
     await until(is_stored, "the last changes to be stored")
     scene.steward.cancel()
     await scene.primary.sql("DROP TABLE orders")
     restoring = replace(scene.restoring, stored_s=0.5)
-    (taken,) = (await restoring.bring_back(Wanted(moment_s, ("orders",))))[0].tables
+    (taken,) = (await restoring.restore_tables(RestoreTarget(moment_s, ("orders",))))[0].tables
     assert taken.rows == await scene.count("orders") == 10
     with pytest.raises(MomentUnreachable, match="ends before that moment"):
-        await restoring.bring_back(Wanted(await scene.now_s(), ("customers",)))
+        await restoring.restore_tables(RestoreTarget(await scene.now_s(), ("customers",)))
     assert not restoring.scratch.room.exists()
 
 
@@ -176,12 +174,12 @@ async def test_the_newest_moment_waits_for_a_segment_that_a_later_one_has_overta
     steward = asyncio.create_task(stores(restoring.archive, restoring.server, late))
     try:
         with pytest.raises(ArchiveUnreachable, match="were not archived within"):
-            await replace(restoring, stored_s=5.0).bring_back(Wanted(None))
-        await restoring.archive.push(restoring.server.wal / late)
-        await restoring.bring_back(Wanted(None))
+            await replace(restoring, stored_s=5.0).restore_tables(RestoreTarget(None))
+        await restoring.archive.push_segment(restoring.server.wal / late)
+        await restoring.restore_tables(RestoreTarget(None))
     finally:
         steward.cancel()
-    assert await restoring.scratch.tables.find("orders", None)
+    assert await restoring.scratch.tables.find_table("orders", None)
 
 
 async def test_a_quiet_moment_is_reached_once_the_primary_has_stored_a_commit_and_not_before(
@@ -194,29 +192,29 @@ async def test_a_quiet_moment_is_reached_once_the_primary_has_stored_a_commit_an
         last = await server.finish_segment()
 
         async def is_stored() -> bool:
-            return last in await scene.restoring.archive.segments(last[:16])
+            return last in await scene.restoring.archive.list_segments(last[:16])
 
         await until(is_stored, "the last changes to be stored")
 
     await marks(0)
     await scene.primary.sql("CREATE TABLE orders AS SELECT 1 AS id")
-    wanted = Wanted(await scene.now_s())
+    wanted = RestoreTarget(await scene.now_s())
     elsewhere = replace(
         scene.restoring,
-        server=Archiving(replace(config, socket_dir=config.data_dir)),
+        server=LocalWal(replace(config, socket_dir=config.data_dir)),
         stored_s=0.0,
-        mark=partial(have_marked, MemoryStore(MemoryCluster()), "main"),
+        mark=partial(request_marker_commit, MemoryStore(MemoryCluster()), "main"),
     )
     with pytest.raises(MomentUnreachable, match=r"last commit was at 2.*steward has not answered"):
-        await elsewhere.bring_back(wanted)
+        await elsewhere.restore_tables(wanted)
     assert not elsewhere.scratch.room.exists()
-    await replace(elsewhere, mark=marks).bring_back(wanted)
-    assert await elsewhere.scratch.tables.find("orders", None)
+    await replace(elsewhere, mark=marks).restore_tables(wanted)
+    assert await elsewhere.scratch.tables.find_table("orders", None)
 
 
 async def test_a_server_that_needs_huge_pages_is_restored_beside_itself(scene: Scene) -> None:
     """The running server may hold all huge pages.  A test machine has none, which is the same."""
     await scene.primary.sql("ALTER SYSTEM SET huge_pages = 'on'")
     await scene.restoring.archive.back_up(BackupKind.FULL)
-    await scene.restoring.bring_back(Wanted(None))
-    assert await scene.restoring.scratch.written()
+    await scene.restoring.restore_tables(RestoreTarget(None))
+    assert await scene.restoring.scratch.read_wal_position()

@@ -9,9 +9,9 @@ from datetime import UTC, datetime
 import pytest
 import pytest_asyncio
 
-from flightmode.demo.cluster.cluster import Picture
-from flightmode.demo.cluster.names import DATABASES
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.cluster.cluster import DemoClusterState
+from flightmode.demo.cluster.host_names import DATABASES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from tests.integration.live_cluster import Live, Shared, needs_servers
 from tests.integration.test_backups import listed
 from tests.wait import until
@@ -32,7 +32,7 @@ async def shared() -> AsyncIterator[Shared]:
     await made.close()
 
 
-async def written(here: Live) -> tuple[Picture, str]:
+async def written(here: Live) -> tuple[DemoClusterState, str]:
     """Write 1000 rows, and then 500 more.  Return the cluster's state and the moment between."""
     before = await here.whole()
     leader = before.state.leader
@@ -59,7 +59,7 @@ def kept(here: Live, node: str) -> list[str]:
 
 async def test_the_whole_cluster_goes_back_and_goes_on_from_there(here: Live) -> None:
     before, moment = await written(here)
-    leader, standby = before.state.leader, before.standby
+    leader, standby = before.state.leader, before.standby_name
     went = ("restore", "--in-place", "--node", leader, "--at", moment, "--yes", "--json")
     ran = await here.types(*went, within_s=200)
     assert ran.status == 0, f"{ran.err}\n{here.log(leader)[-3000:]}"
@@ -83,8 +83,8 @@ async def test_the_whole_cluster_goes_back_and_goes_on_from_there(here: Live) ->
         assert ran.status == 0, ran.err
 
     await here.whole()
-    await here.lab.power_loss(leader)
-    await here.cluster.until(lambda p: p.state.leader == standby, "the standby to take over")
+    await here.lab.power_off(leader)
+    await here.cluster.wait_until(lambda p: p.state.leader == standby, "the standby to take over")
     await until(lambda: accepts(here, standby), "it to serve")
     assert await rows(here, standby) == 1010
     await here.cluster.power_on(leader)
@@ -129,15 +129,15 @@ async def test_what_is_cut_off_in_the_middle_leaves_one_history(here: Live, at: 
         stdout=asyncio.subprocess.DEVNULL,
     )
 
-    def there(now: Picture) -> bool:
+    def there(now: DemoClusterState) -> bool:
         assert process.returncode is None, "it ended before"
         if at == "PostgreSQL has stopped":
-            return here.cluster.postmaster_or_none(leader) is None
+            return here.cluster.find_postmaster_pid(leader) is None
         return now.state.term > before.state.term
 
     try:
-        # This moment can pass between two looks of `until`, which slows down as it waits.
-        await here.cluster.until(there, at, within_s=120)
+        # This moment can pass between two looks of `wait_until`, which slows down as it waits.
+        await here.cluster.wait_until(there, at, within_s=120)
     finally:
         if process.returncode is None:
             process.kill()

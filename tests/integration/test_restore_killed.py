@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from flightmode.model.archive import BackupKind
+from flightmode.model.backup_archive import BackupKind
 from flightmode.postgres.system import postmaster
 from tests.integration.restore_bench import bench_of
 from tests.wait import WAIT_S, until
@@ -44,7 +44,7 @@ async def test_sigterm_during_the_recovery_leaves_no_server_and_no_copy() -> Non
         command = subprocess.Popen([sys.executable, "-c", COMMAND, order])  # noqa: ASYNC220
         try:
             await until(waiting.exists, "the server asks for WAL")
-            server = postmaster.processes(scratch.data_dir)
+            server = postmaster.list_processes(scratch.data_dir)
             assert server
             command.terminate()
             assert command.wait(WAIT_S) == 143

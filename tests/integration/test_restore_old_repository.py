@@ -10,10 +10,10 @@ from datetime import UTC, datetime
 
 import pytest
 
-from flightmode.model.server import Role
-from flightmode.postgres.restore.server import Scratch
-from flightmode.repository.program import run
-from flightmode.repository.settings import build_variables
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.repository.run_pgbackrest import run_pgbackrest
+from flightmode.repository.settings import build_environment
 from tests.integration.postgres_server import Node
 from tests.integration.restore_bench import Bench, bench_of
 
@@ -23,30 +23,30 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(400
 async def released(bench: Bench, *words: str) -> None:
     """That release had a file with the settings, which its `restore_command` named."""
     config = bench.config
-    path, variables = config.home / "released.conf", build_variables(config).items()
+    path, variables = config.home / "released.conf", build_environment(config).items()
     names = ((n.removeprefix("PGBACKREST_").lower().replace("_", "-"), v) for n, v in variables)
     path.write_text("[global]\n" + "".join(f"{name}={value}\n" for name, value in names))
     os.chown(path, config.uid, config.gid)
     argv = ("pgbackrest", f"--config={path}", "--stanza=main", *words)
-    await run(bench.config, argv, within_s=None)
+    await run_pgbackrest(bench.config, argv, within_s=None)
 
 
 async def old_restore(bench: Bench, name: str, wall_s: float | None) -> Node:
     """Restore into a new node, and start it as a primary."""
-    node = bench.machine.node(name)
-    scratch = Scratch(node.config, node.config.data_dir.with_name("restored"))
+    node = bench.machine.resolve_node(name)
+    scratch = ScratchServer(node.config, node.config.data_dir.with_name("restored"))
     words = [f"--pg1-path={scratch.data_dir}", "--archive-mode=off", "--target-timeline=latest"]
     if wall_s is not None:
         at = datetime.fromtimestamp(wall_s, UTC).strftime("%Y-%m-%d %H:%M:%S.%f+00")
         words += ["--type=time", f"--target={at}", "--target-action=promote"]
     try:
-        await scratch.make_room()
+        await scratch.reset_directories()
         await released(bench, *words, "restore")
         await scratch.start()
-        await scratch.become_database()
+        await scratch.move_into_data_dir()
     finally:
         await scratch.remove()
-    await node.start(Role.PRIMARY)
+    await node.start(PostgresRole.PRIMARY)
     return node
 
 
@@ -79,4 +79,4 @@ async def test_a_failover_an_exercise_and_a_restore_in_place_are_told_apart() ->
         await bench.store()
         assert await bench.batches() == [1, 2, 6]
         assert await bench.batches(noon_s) == [1, 2, 3]
-        assert await bench.archive.lineage() is None
+        assert await bench.archive.read_lineage() is None

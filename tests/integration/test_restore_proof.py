@@ -12,33 +12,33 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.backup.read_back import list_chains
-from flightmode.backup.times import moment
+from flightmode.backup.read_back import list_backup_chains
+from flightmode.backup.time_parsing import parse_past_time
 from flightmode.errors import ArchiveRefused, MomentUnreachable
-from flightmode.model.archive import (
+from flightmode.model.backup_archive import (
     BackupKind,
     BackupReport,
-    Branch,
     Lineage,
+    LineageBranch,
     RehearsalReport,
     RehearsalRequest,
     WalReport,
 )
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.server import Role, Run
-from flightmode.model.timeline import History
-from flightmode.operations.backups.choose_cluster import Choosing
-from flightmode.operations.backups.restore_as_database import as_database
-from flightmode.operations.local.progress import ignore
-from flightmode.postgres.restore.queries import ask
-from flightmode.postgres.restore.server import Scratch
+from flightmode.model.postgres_state import PostgresRole, PostgresRunState
+from flightmode.model.timeline import TimelineHistory
+from flightmode.operations.backups.choose_stanza import StanzaChooser
+from flightmode.operations.backups.restore_into_empty_node import restore_into_empty_node
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.postgres.restore.queries import query_catalogs
+from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.system import postmaster
-from flightmode.postgres.system.run import run
-from flightmode.postgres.wal.padding import Ending, pad
-from flightmode.postgres.wal.retention import Archiving
-from flightmode.repository.stanzas import Stanzas
-from flightmode.steward.backups.read_chain import find_unreadable
-from flightmode.steward.backups.rehearsal import Rehearse
+from flightmode.postgres.system.run_program import run_as_postgres
+from flightmode.postgres.wal.padding import SegmentDeadline, pad_segment
+from flightmode.postgres.wal.retention import LocalWal
+from flightmode.repository.stanzas import StanzaFinder
+from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
+from flightmode.steward.backups.verify_backup_chain import find_unreadable_backup
 from tests.integration.restore_bench import Bench, batches_in, bench_of
 from tests.unit.steward.backups.fake_restore import Reports
 from tests.wait import until
@@ -47,10 +47,8 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(400
 
 
 @pytest.fixture
-async def bench(
-    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[Bench]:
-    monkeypatch.setattr("flightmode.steward.backups.wal_feed._PAUSES_S", (0.0, 0.0))
+async def bench(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Bench]:
+    monkeypatch.setattr("flightmode.steward.backups.wal_prefetch._PAUSES_S", (0.0, 0.0))
     async with bench_of(getattr(request, "param", "15")) as made:
         await made.archive.prepare()
         yield made
@@ -74,10 +72,10 @@ async def three_segments(bench: Bench) -> list[str]:
 async def rehearsed(bench: Bench) -> str | None:
     """Run a rehearsal, and return its problem."""
     stored = WalReport("ams", 0.0, "", NOWHERE, time.time())
-    kept = BackupReport("ams", 0.0, (await bench.archive.contents()).backups)
+    kept = BackupReport("ams", 0.0, (await bench.archive.read_contents()).usable_backups)
     asked = RehearsalRequest("1", "operator")
     reports = Reports({WalReport: stored, BackupReport: kept, RehearsalRequest: asked})
-    await Rehearse(bench.archive, bench.restoring.scratch, 0.0).work(reports.context(time.time()))
+    await RehearsalDuty(bench.archive, bench.restoring.scratch, 0.0).work(reports.context(time.time()))
     done: RehearsalReport = reports.known[RehearsalReport]
     return done.problem
 
@@ -89,7 +87,7 @@ def flip(path: Path, at: int) -> None:
 
 
 async def damage(bench: Bench, name: str, how: str) -> None:
-    stored, local = bench.stored(name), Archiving(bench.primary.config).wal / name
+    stored, local = bench.stored(name), LocalWal(bench.primary.config).wal / name
     if how == "missing":
         stored.unlink()
     elif how == "refused":
@@ -99,7 +97,7 @@ async def damage(bench: Bench, name: str, how: str) -> None:
     else:
         stored.unlink()
         flip(local, 5000)
-        await bench.archive.push(local)
+        await bench.archive.push_segment(local)
 
 
 @pytest.mark.parametrize(
@@ -117,20 +115,22 @@ async def test_an_unreadable_segment_fails_a_restore_and_the_named_moment_works(
     assert not bench.restoring.scratch.room.exists()
     assert failure.value.message in str(await rehearsed(bench))
     (at,) = re.findall("--at '(.*)'", failure.value.message)
-    wall_s = moment(at, time.time(), UTC)
+    wall_s = parse_past_time(at, time.time(), UTC)
     assert await bench.batches(wall_s) == [1, 2][:intact]
 
-    fra = bench.machine.node("fra")
-    scratch = Scratch(fra.config, fra.config.data_dir.with_name("restored"))
-    stanzas = Stanzas(replace(bench.config, data_dir=fra.config.data_dir), scratch.data_dir)
+    fra = bench.machine.resolve_node("fra")
+    scratch = ScratchServer(fra.config, fra.config.data_dir.with_name("restored"))
+    stanzas = StanzaFinder(replace(bench.config, data_dir=fra.config.data_dir), scratch.data_dir)
     fill = partial(
-        as_database, replace(bench.restoring, scratch=scratch), Choosing(stanzas, ignore)
+        restore_into_empty_node,
+        replace(bench.restoring, scratch=scratch),
+        StanzaChooser(stanzas, ignore_progress),
     )
     with pytest.raises(MomentUnreachable, match=re.escape(at)):
         await fill(None, None)
     assert not fra.config.data_dir.exists()
     await fill(wall_s, None)
-    await fra.start(Role.PRIMARY)
+    await fra.start(PostgresRole.PRIMARY)
     assert await batches_in(fra.config) == [1, 2][:intact]
 
 
@@ -147,7 +147,7 @@ async def test_a_restore_is_exact_with_a_busy_storage_a_cut_record_and_the_users
     after_s = await bench.write(4)
     await bench.primary.sql("SELECT pg_logical_emit_message(true, '', repeat('x', 9000000))")
     await bench.store(finish=False)
-    fetch = bench.archive.fetch
+    fetch = bench.archive.fetch_segment
 
     async def is_busy(name: str, into: Path, checksum: str | None = None) -> None:
         if name in refusals:
@@ -155,8 +155,8 @@ async def test_a_restore_is_exact_with_a_busy_storage_a_cut_record_and_the_users
             raise ArchiveRefused("the backup storage says SlowDown")
         await fetch(name, into, checksum)
 
-    monkeypatch.setattr(bench.archive, "fetch", is_busy)
-    restored = await bench.restoring.bring_up(None)
+    monkeypatch.setattr(bench.archive, "fetch_segment", is_busy)
+    restored = await bench.restoring.start_scratch_server(None)
     assert await batches_in(bench.copy) == [1, 2, 3, 4]
     assert not refusals
     assert before_s < restored.wall_s < after_s
@@ -166,39 +166,39 @@ async def test_a_quiet_moment_needs_the_report_and_a_damaged_backup_gives_way(be
     await three_segments(bench)
     await back_up(bench)
     await until(lambda: _is_usable(bench), "the second in which the backup ended to pass")
-    newest = (await bench.archive.contents()).backups[-1]
+    newest = (await bench.archive.read_contents()).usable_backups[-1]
     bundles = bench.machine.base / "ams/repository/backup/main" / newest.label / "bundle"
     flip(bundles / "1", 5000)
-    written, quiet_s = await Archiving(bench.primary.config).written(), time.time()
+    written, quiet_s = await LocalWal(bench.primary.config).read_wal_position(), time.time()
     assert written is not None
     with pytest.raises(MomentUnreachable, match="ends before that moment"):
         await bench.batches(quiet_s)
 
     async def reported() -> Lineage:
         stored = Lsn(written.position // written.segment_bytes * written.segment_bytes)
-        return Lineage((Branch(History(1), until=stored, newest_wall_s=quiet_s),))
+        return Lineage((LineageBranch(TimelineHistory(1), until=stored, newest_wall_s=quiet_s),))
 
     said = list[str]()
     restoring = replace(bench.restoring, reported=reported, report=said.append)
-    assert (await restoring.bring_up(quiet_s)).backup != newest
+    assert (await restoring.start_scratch_server(quiet_s)).backup != newest
     assert f"backup {newest.label} can't be read" in said[1]
     assert await batches_in(bench.copy) == [1, 2, 3]
 
 
 async def _is_usable(bench: Bench) -> bool:
-    return time.time() > (await bench.archive.contents()).backups[-1].ended_wall_s + 1
+    return time.time() > (await bench.archive.read_contents()).usable_backups[-1].ended_wall_s + 1
 
 
 @pytest.mark.parametrize("bench", ["15", "18"], indirect=True)
 async def test_a_database_is_whole_a_moment_before_its_drop(bench: Bench) -> None:
     await bench.primary.sql("CREATE DATABASE shop")
     await back_up(bench)
-    await ask(bench.primary.config, "shop", "CREATE TABLE public.items AS SELECT 7 AS id")
+    await query_catalogs(bench.primary.config, "shop", "CREATE TABLE public.items AS SELECT 7 AS id")
     moment_s = await bench.write(1)
     await bench.primary.sql("DROP DATABASE shop")
     await bench.store()
     assert await bench.batches(moment_s) == [1]
-    assert await ask(bench.copy, "shop", "TABLE public.items") == [(7,)]
+    assert await query_catalogs(bench.copy, "shop", "TABLE public.items") == [(7,)]
 
 
 @pytest.mark.parametrize("bench", ["15", "18"], indirect=True)
@@ -214,8 +214,8 @@ async def test_a_server_without_checksums_passes_a_rehearsal(bench: Bench) -> No
     config = bench.primary.config
     await bench.primary.stop()
     disable = (str(config.bin_dir / "pg_checksums"), "--disable", str(config.data_dir))
-    await run(config, disable)
-    await bench.primary.start(Role.PRIMARY)
+    await run_as_postgres(config, disable)
+    await bench.primary.start(PostgresRole.PRIMARY)
     await back_up(bench)
     assert await rehearsed(bench) is None
 
@@ -230,10 +230,10 @@ async def test_a_restore_that_is_cancelled_while_its_server_starts_leaves_nothin
         asked.set()
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(bench.archive, "fetch", hangs)
+    monkeypatch.setattr(bench.archive, "fetch_segment", hangs)
     restore = asyncio.create_task(bench.batches())
     await asked.wait()
-    server = postmaster.processes(scratch.data_dir)
+    server = postmaster.list_processes(scratch.data_dir)
     assert server
     restore.cancel()
     with pytest.raises(asyncio.CancelledError):
@@ -251,41 +251,41 @@ async def test_a_restore_around_a_failover_keeps_to_its_history(bench: Bench) ->
     await bench.fail_over()
     await bench.write(3)
     first = await bench.store()
-    await bench.archive.push(Archiving(bench.primary.config).wal / f"00000001{first[8:]}")
+    await bench.archive.push_segment(LocalWal(bench.primary.config).wal / f"00000001{first[8:]}")
     bench.stored(first).chmod(0)
     with pytest.raises(MomentUnreachable, match=f"{first} can't be read"):
         await bench.batches()
     bench.stored(first).chmod(0o640)
 
-    fra = bench.machine.node("fra")
-    scratch = Scratch(fra.config, fra.config.data_dir.with_name("restored"))
+    fra = bench.machine.resolve_node("fra")
+    scratch = ScratchServer(fra.config, fra.config.data_dir.with_name("restored"))
     try:
-        await replace(bench.restoring, scratch=scratch).bring_up(early_s)
-        await scratch.become_database()
+        await replace(bench.restoring, scratch=scratch).start_scratch_server(early_s)
+        await scratch.move_into_data_dir()
     finally:
         await scratch.remove()
-    history = (await fra.start(Role.PRIMARY)).history
+    history = (await fra.start(PostgresRole.PRIMARY)).history
     assert history is not None
     assert history.timelines == (1, 2, 4)
     assert history.ancestors[1].end < history.ancestors[0].end
-    assert not history.contains(1, history.ancestors[0].end)
-    await fra.server.prepare(("ams", "lhr"))
+    assert not history.contains_position(1, history.ancestors[0].end)
+    await fra.server.prepare_primary(("ams", "lhr"))
     lhr = await bench.machine.standby("lhr", of=fra)
 
     # A failover, a rewind and a restore all cope with that history.
-    await Archiving(fra.config).hold(NOWHERE)
+    await LocalWal(fra.config).retain_wal(NOWHERE)
     bench.primary = fra
     await bench.store()
     await lhr.server.detach()
     await bench.write(4)
     await fra.stop(signal.SIGQUIT)
     await lhr.server.promote()
-    await lhr.until("it is promoted", lambda seen: seen.run is Run.PRIMARY)
-    await lhr.server.prepare(("ams", "fra"))
+    await lhr.until("it is promoted", lambda seen: seen.run is PostgresRunState.PRIMARY)
+    await lhr.server.prepare_primary(("ams", "fra"))
     bench.primary = lhr
     await bench.write(5)
     await fra.server.rewind("lhr")
-    await fra.start(Role.STANDBY, lhr)
+    await fra.start(PostgresRole.STANDBY, lhr)
     await until(lambda: batches_in(fra.config), "the rewound node to follow", equals=[1, 5])
     await bench.store()
     assert await bench.batches() == [1, 5]
@@ -295,12 +295,12 @@ async def test_a_restore_crosses_a_padded_segment(bench: Bench) -> None:
     await back_up(bench)
     await bench.machine.standby("fra", of=bench.primary)
     await bench.primary.server.set_sync_names(("fra",))
-    before_s, server = await bench.write(1), Archiving(bench.primary.config)
-    first = await server.written()
+    before_s, server = await bench.write(1), LocalWal(bench.primary.config)
+    first = await server.read_wal_position()
     assert first is not None
     number = first.position // first.segment_bytes
-    await pad(bench.primary.config, Ending(number, 0.0, 10.0), lambda: 9.0)
-    padded = await server.written()
+    await pad_segment(bench.primary.config, SegmentDeadline(number, 0.0, 10.0), lambda: 9.0)
+    padded = await server.read_wal_position()
     assert padded is not None
     assert padded.position // padded.segment_bytes == number + 1, "the padding has filled it"
     await bench.store(finish=False)
@@ -320,8 +320,8 @@ async def test_each_backup_of_a_chain_is_read_back(bench: Bench) -> None:
     for batch in (1, 2, 3):
         await bench.write(batch)
         await bench.archive.back_up(BackupKind.INCREMENTAL if batch > 1 else BackupKind.FULL)
-    (chain,) = list_chains(await bench.archive.contents())
-    read = partial(find_unreadable, bench.archive, bench.restoring.scratch, chain)
+    (chain,) = list_backup_chains(await bench.archive.read_contents())
+    read = partial(find_unreadable_backup, bench.archive, bench.restoring.scratch, chain)
     assert await read() is None
     folder = bench.machine.base / "ams/repository/backup/main" / chain[1].label
     bundle = next(folder.glob("bundle/*"))
@@ -333,18 +333,18 @@ async def test_each_backup_of_a_chain_is_read_back(bench: Bench) -> None:
 
 async def test_a_server_knows_since_when_it_runs_on_its_timeline(bench: Bench) -> None:
     async def read_since_s() -> float:
-        written = await Archiving(bench.primary.config).written()
+        written = await LocalWal(bench.primary.config).read_wal_position()
         assert written is not None
         return written.since_wall_s or 0.0
 
     await bench.primary.stop()
-    await bench.primary.start(Role.STANDBY)
+    await bench.primary.start(PostgresRole.STANDBY)
     # A file's time lags behind the clock by up to a tick.
     before_s = time.time() - 0.01
     await bench.primary.server.promote()
-    await bench.primary.until("it is promoted", lambda seen: seen.run is Run.PRIMARY)
+    await bench.primary.until("it is promoted", lambda seen: seen.run is PostgresRunState.PRIMARY)
     assert before_s <= await read_since_s() <= time.time()
     await bench.primary.stop()
     before_s = time.time()
-    await bench.primary.start(Role.PRIMARY)
+    await bench.primary.start(PostgresRole.PRIMARY)
     assert before_s <= await read_since_s() <= time.time()

@@ -7,12 +7,12 @@ import psycopg
 import pytest
 
 from flightmode.errors import PostgresError, UndoRefused
-from flightmode.parts.undo.repair.connect import Database
-from flightmode.postgres.restore.restorer import open_restorer
-from flightmode.postgres.restore.rights import Rights
+from flightmode.parts.undo.repair.connect import UndoDatabase
+from flightmode.postgres.restore.rights import StatementRights
 from flightmode.postgres.restore.type_owners import INCOMPLETE
+from flightmode.postgres.restore.unprivileged_session import open_restorer
 from flightmode.postgres.restore.user_code import RightsRefused
-from flightmode.postgres.sql.temporary_role import log_in_for
+from flightmode.postgres.sql.temporary_role import log_in_like_owner
 from tests.integration.postgres_server import Machine
 from tests.integration.test_undo_rows import Case
 from tests.wait import until
@@ -37,7 +37,7 @@ async def _check_inlined_functions(case: Case) -> None:
     await case.undo(await case.mistake("DELETE FROM later; DELETE FROM visits"))
     by_index = "SELECT count(*) FROM public.visits WHERE public.is_new(at)"
     settings = ("SET TimeZone = 'Europe/Berlin'", "SET enable_seqscan = off")
-    found = await case.live.ask(*settings, f"SELECT ({by_index}), count(*) FROM public.later")
+    found = await case.live.query_catalogs(*settings, f"SELECT ({by_index}), count(*) FROM public.later")
     assert found == [(1, 1)]
     await case.sql("GRANT CREATE ON SCHEMA public TO PUBLIC")
     with pytest.raises(UndoRefused, match=r"public\.is_new.* in the schema public"):
@@ -79,7 +79,7 @@ KINDS = (
 
 
 async def _open_owners(machine: Machine) -> Case:
-    case = Case(Database((await machine.primary()).config, "postgres"))
+    case = Case(UndoDatabase((await machine.primary()).config, "postgres"))
     await case.sql(OWNERS)
     await case.sql("INSERT INTO a VALUES (1); INSERT INTO b VALUES (1)")
     return case
@@ -156,15 +156,15 @@ _NOTE = "CREATE OR REPLACE FUNCTION note() RETURNS bool LANGUAGE sql AS '{}; SEL
 _WAITS = "SELECT FROM pg_locks WHERE NOT granted"
 
 
-async def _run_as_owner(case: Case, *steps: tuple[Rights, str]) -> None:
+async def _run_as_owner(case: Case, *steps: tuple[StatementRights, str]) -> None:
     async with open_restorer(case.live.config, "postgres") as restorer:
-        await restorer.session.ask("BEGIN")
+        await restorer.session.query("BEGIN")
         for rights, statement in steps:
-            await restorer.ask(rights, statement)
+            await restorer.query_with_rights(rights, statement)
 
 
-def _insert(table: str) -> tuple[Rights, str]:
-    return Rights(changes=(table,), uses_temp=True), f"INSERT INTO {table} VALUES (2)"
+def _insert(table: str) -> tuple[StatementRights, str]:
+    return StatementRights(changes=(table,), uses_temp=True), f"INSERT INTO {table} VALUES (2)"
 
 
 LOGGED = """
@@ -176,39 +176,42 @@ CREATE TYPE tag AS ENUM (); SET ROLE clerk; CREATE TABLE tagged (id int, tags ta
 _ADD = "ALTER DOMAIN public.plain ADD CONSTRAINT brief CHECK (public.log_caller()) NOT VALID"
 
 
-async def _insert_between(database: Database, table: str) -> None:
+async def _insert_between(database: UndoDatabase, table: str) -> None:
     """The domain has its check only between the two looks."""
     rights, statement = _insert(f"public.{table}")
-    async with open_restorer(database.config, database.name) as restorer, restorer.act(rights, {}):
-        await database.ask(_ADD)
-        await restorer.session.ask(statement)
-        await database.ask("ALTER DOMAIN public.plain DROP CONSTRAINT brief")
-
-
-async def _check_blocked(database: Database, table: str, change: str) -> None:
     async with (
         open_restorer(database.config, database.name) as restorer,
-        restorer.act(_insert(f"public.{table}")[0], {}),
+        restorer.use_rights(rights, {}),
+    ):
+        await database.query_catalogs(_ADD)
+        await restorer.session.query(statement)
+        await database.query_catalogs("ALTER DOMAIN public.plain DROP CONSTRAINT brief")
+
+
+async def _check_blocked(database: UndoDatabase, table: str, change: str) -> None:
+    async with (
+        open_restorer(database.config, database.name) as restorer,
+        restorer.use_rights(_insert(f"public.{table}")[0], {}),
         database.connect() as other,
     ):
         with pytest.raises(psycopg.errors.LockNotAvailable):
-            await other.ask("SET lock_timeout = '10ms'", change)
+            await other.query("SET lock_timeout = '10ms'", change)
 
 
 @pytest.mark.slow
 async def test_a_dropped_database_comes_back_with_other_roles_types(machine: Machine) -> None:
     case = await _open_owners(machine)
     await case.sql(f"{LENT}; RESET ROLE; {LOGGED}")
-    await Database(case.live.config, "template1").ask(
+    await UndoDatabase(case.live.config, "template1").query_catalogs(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'postgres'",
         f"CREATE DATABASE {INCOMPLETE} TEMPLATE postgres",
     )
-    database = Database(case.live.config, INCOMPLETE)
+    database = UndoDatabase(case.live.config, INCOMPLETE)
     cast = "CREATE CAST (public.tag AS text) WITH INOUT"
     for change in (_ADD, cast, "ALTER TYPE public.wrapped ADD ATTRIBUTE more public.marked"):
         await _check_blocked(database, "late", change)
     async with database.connect() as other:
-        await other.ask("BEGIN", _ADD)
+        await other.query("BEGIN", _ADD)
         with pytest.raises(RightsRefused, match=f"{_OF_SHOP} clerk"):
             await _insert_between(database, "late")
 
@@ -216,10 +219,10 @@ async def test_a_dropped_database_comes_back_with_other_roles_types(machine: Mac
 async def _check_late_definitions(case: Case) -> None:
     """One change is open while the restorer begins, and others would come after its look."""
     async with case.live.connect() as other:
-        await other.ask("BEGIN", "ALTER TABLE public.a ADD CHECK (public.mark(id)) NOT VALID")
+        await other.query("BEGIN", "ALTER TABLE public.a ADD CHECK (public.mark(id)) NOT VALID")
         work = asyncio.create_task(_run_as_owner(case, _insert("public.b"), _insert("public.a")))
-        await until(lambda: case.live.ask(_WAITS))
-        await other.ask("COMMIT")
+        await until(lambda: case.live.query_catalogs(_WAITS))
+        await other.query("COMMIT")
     with pytest.raises(RightsRefused, match=f"{_OF_SHOP} clerk"):
         await work
     assert await case.sql("SELECT is_called FROM calls") == ["False"]
@@ -228,10 +231,10 @@ async def _check_late_definitions(case: Case) -> None:
         with pytest.raises(RightsRefused, match=f"{_OF_SHOP} clerk"):
             await _insert_between(case.live, table)
     assert await case.sql("TABLE callers") == []
-    await _run_as_owner(case, (Rights(reads=("public.late",), uses_temp=True), "SELECT"))
+    await _run_as_owner(case, (StatementRights(reads=("public.late",), uses_temp=True), "SELECT"))
     await case.sql("ALTER TABLE late ADD UNIQUE (id)")
     with pytest.raises(RightsRefused, match="code of the role shop"):
-        await _run_as_owner(case, (Rights(reads=("public.late",), uses_temp=True), "SELECT"))
+        await _run_as_owner(case, (StatementRights(reads=("public.late",), uses_temp=True), "SELECT"))
     await _check_blocked(case.live, "b", "CREATE INDEX ON public.b (public.mark(id))")
     await _check_blocked(case.live, "b", "CREATE STATISTICS public.s ON (-id) FROM public.b")
 
@@ -249,7 +252,7 @@ async def test_code_gains_nothing_from_what_the_session_borrows(machine: Machine
     with pytest.raises(RightsRefused, match=r"written to public\.audited"):
         await _run_as_owner(case, _insert("public.t"))
     await case.sql("GRANT USAGE ON SCHEMA closed TO shop")
-    moves = Rights(changes=("public.t",), creates_in="closed")
+    moves = StatementRights(changes=("public.t",), creates_in="closed")
     await case.sql(_NOTE.format("ALTER DOMAIN public.marked SET SCHEMA closed"))
     with pytest.raises(RightsRefused, match=r"put type closed\.marked"):
         await _run_as_owner(case, (moves, _insert("public.t")[1]))
@@ -257,9 +260,9 @@ async def test_code_gains_nothing_from_what_the_session_borrows(machine: Machine
     await case.sql("ALTER DATABASE postgres OWNER TO clerk; ALTER ROLE shop SET search_path = own")
     async with (
         open_restorer(case.live.config, "postgres") as restorer,
-        restorer.act(_insert("public.a")[0], {}) as session,
+        restorer.use_rights(_insert("public.a")[0], {}) as session,
     ):
-        assert await session.value("SHOW search_path") == "own"
+        assert await session.query_value("SHOW search_path") == "own"
 
 
 SHADOWED = """
@@ -279,13 +282,16 @@ RESET ROLE; CREATE TABLE lookup (id int, a citext UNIQUE, b size, c age)
 """
 
 
-async def _insert_shadowed(database: Database) -> None:
+async def _insert_shadowed(database: UndoDatabase) -> None:
     """The shadowing function exists only between the two looks."""
     rights, statement = _insert("public.names")
-    async with open_restorer(database.config, database.name) as restorer, restorer.act(rights, {}):
-        await database.ask(_SHADOW)
-        await restorer.session.ask(statement)
-        await database.ask("DROP FUNCTION public.length(varchar)")
+    async with (
+        open_restorer(database.config, database.name) as restorer,
+        restorer.use_rights(rights, {}),
+    ):
+        await database.query_catalogs(_SHADOW)
+        await restorer.session.query(statement)
+        await database.query_catalogs("DROP FUNCTION public.length(varchar)")
 
 
 @pytest.mark.slow
@@ -317,24 +323,24 @@ async def test_no_role_shadows_a_name_in_a_superusers_function(machine: Machine)
 @pytest.mark.slow
 async def test_a_dropped_database_is_closed_for_a_superusers_function(machine: Machine) -> None:
     config = (await machine.primary()).config
-    home, database = Database(config, "postgres"), Database(config, INCOMPLETE)
-    await home.ask(f"CREATE DATABASE {INCOMPLETE}")
+    home, database = UndoDatabase(config, "postgres"), UndoDatabase(config, INCOMPLETE)
+    await home.query_catalogs(f"CREATE DATABASE {INCOMPLETE}")
     await Case(database).sql(f"{OWNERS}; RESET ROLE; {SHADOWED}")
     rights, statement = _insert("public.names")
     async with open_restorer(config, INCOMPLETE) as restorer:
-        async with restorer.act(rights, {}) as session:
-            await session.ask(statement)
+        async with restorer.use_rights(rights, {}) as session:
+            await session.query(statement)
             limit = f"SELECT datconnlimit FROM pg_database WHERE datname = '{INCOMPLETE}'"
-            assert await home.ask(limit) == [(0,)]
+            assert await home.query_catalogs(limit) == [(0,)]
             change = f"ALTER DATABASE {INCOMPLETE} CONNECTION LIMIT 5"
             with pytest.raises(PostgresError, match="lock timeout"):
-                await home.ask("SET lock_timeout = '10ms'", change)
-        await restorer.finish()
-        async with log_in_for(config, INCOMPLETE, await _find_oid(home, "shop")):
+                await home.query_catalogs("SET lock_timeout = '10ms'", change)
+        await restorer.drop_all_rights()
+        async with log_in_like_owner(config, INCOMPLETE, await _find_oid(home, "shop")):
             with pytest.raises(RightsRefused, match="another role has used it"):
-                async with restorer.act(rights, {}):
+                async with restorer.use_rights(rights, {}):
                     pytest.fail("the statement may run")
 
 
-async def _find_oid(database: Database, role: str) -> int:
-    return int((await database.ask(f"SELECT '{role}'::regrole::oid"))[0][0])
+async def _find_oid(database: UndoDatabase, role: str) -> int:
+    return int((await database.query_catalogs(f"SELECT '{role}'::regrole::oid"))[0][0])

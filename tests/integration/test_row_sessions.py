@@ -5,9 +5,9 @@ from itertools import combinations
 import psycopg
 import pytest
 
-from flightmode.parts.imports.postgres.contents import copy_table
-from flightmode.parts.imports.postgres.facts import Table
-from flightmode.parts.undo.repair.connect import Database
+from flightmode.parts.imports.postgres.facts import ImportedTable
+from flightmode.parts.imports.postgres.table_contents import copy_table
+from flightmode.parts.undo.repair.connect import UndoDatabase
 from tests.integration.postgres_server import Machine, Node
 
 pytestmark = pytest.mark.integration
@@ -35,9 +35,9 @@ async def _check_stored_settings(node: Node) -> None:
     """Each setting is stored at two levels.  A real login shows which one wins."""
     pairs = {f"shop.s{n}": pair for n, pair in enumerate(combinations(LEVELS, 2))}
     changes = (f"ALTER {x} SET {name} = '{x}'" for name, pair in pairs.items() for x in pair)
-    async with Database(node.config, "postgres").connect() as session:
-        await session.ask("; ".join(changes))
-        found = await session.read_own_settings("app")
+    async with UndoDatabase(node.config, "postgres").connect() as session:
+        await session.query("; ".join(changes))
+        found = await session.read_role_settings("app")
     async with await psycopg.AsyncConnection.connect(node.client()) as login:
         for name in pairs:
             cursor = await login.execute("SELECT current_setting(%s)", (name,))
@@ -47,12 +47,12 @@ async def _check_stored_settings(node: Node) -> None:
 async def _check_triggers(node: Node) -> None:
     """An import copies a table again.  Its triggers have already fired on the source."""
     async with (
-        Database(node.config, "template1").connect() as source,
-        Database(node.config, "postgres").connect() as copy,
+        UndoDatabase(node.config, "template1").connect() as source,
+        UndoDatabase(node.config, "postgres").connect() as copy,
     ):
-        await source.ask("CREATE TABLE public.log AS SELECT 1 AS n")
-        await copy.ask(TRIGGERS)
-        await copy_table(source.link, copy.link, Table("public", "log", columns=["n"]))
-        assert await copy.column("TABLE public.log") == [1]
+        await source.query("CREATE TABLE public.log AS SELECT 1 AS n")
+        await copy.query(TRIGGERS)
+        await copy_table(source.link, copy.link, ImportedTable("public", "log", columns=["n"]))
+        assert await copy.query_column("TABLE public.log") == [1]
         states = "SELECT tgenabled::text FROM pg_trigger ORDER BY tgname"
-        assert await copy.column(states) == ["A", "O", "R"]
+        assert await copy.query_column(states) == ["A", "O", "R"]

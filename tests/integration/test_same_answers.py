@@ -9,15 +9,15 @@ from itertools import count
 import pytest
 
 from flightmode.errors import RequestWrong, UndoRefused
-from flightmode.model.undo import chosen_states, find_gaps
-from flightmode.parts.undo.repair.connect import Database
-from flightmode.parts.undo.repair.database import DroppedDatabase
-from flightmode.parts.undo.repair.difference import look_after, look_before
-from flightmode.parts.undo.repair.repair import Repair
-from flightmode.postgres.restore.outcome import Outcome
-from flightmode.postgres.sql.raw_names import entering
+from flightmode.model.undo import describe_undo_caveats, row_states_to_undo
+from flightmode.parts.undo.repair.connect import UndoDatabase
+from flightmode.parts.undo.repair.dropped_database import DroppedDatabase
+from flightmode.parts.undo.repair.row_repair import RowRepair
+from flightmode.parts.undo.repair.transaction_diff import diff_with_before_state, export_after_state
+from flightmode.postgres.restore.outcome import TableRestoreOutcome
+from flightmode.postgres.sql.raw_names import build_dbname_argument
 from flightmode.postgres.system import files
-from flightmode.postgres.system.run import run
+from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.postgres_server import Node
 from tests.integration.test_table_objects import Pair, pair
 
@@ -43,28 +43,31 @@ class Shop:
         await self.pair.had(f"\\c shop\n{_AS_SHOP}{script}")
 
     async def dump(self, node: Node) -> list[str]:
-        program, where = str(node.config.bin_dir / "pg_dump"), entering(node.config, "shop")
-        text = await run(node.config, (program, "--create", where))
+        program, where = (
+            str(node.config.bin_dir / "pg_dump"),
+            build_dbname_argument(node.config, "shop"),
+        )
+        text = await run_as_postgres(node.config, (program, "--create", where))
         return sorted(each for each in text.splitlines() if "restrict " not in each[:12])
 
-    async def mistake(self, script: str, tables: str, *, overwrite: bool = False) -> Repair:
+    async def mistake(self, script: str, tables: str, *, overwrite: bool = False) -> RowRepair:
         """Commit a transaction that writes to these tables, and prepare its undo."""
-        old, live = (Database(each.config, "shop") for each in (self.pair.old, self.pair.today))
+        old, live = (UndoDatabase(each.config, "shop") for each in (self.pair.old, self.pair.today))
         room = live.config.data_dir.parent / f"undo-{next(_ROOMS)}"
-        files.fresh_directory(live.config, room)
+        files.create_empty_directory(live.config, room)
         said = await self.sql(f"BEGIN; {script}; SELECT txid_current(); COMMIT;")
         nodes = set(map(int, (await self.sql(_FILES.format(tables))).split()))
-        after = await look_after(live, room, {int(said.split()[-1])}, nodes)
-        found = await look_before(old, live, room, after)
-        chosen = chosen_states(merge=False, overwrite=overwrite)
+        after = await export_after_state(live, room, {int(said.split()[-1])}, nodes)
+        found = await diff_with_before_state(old, live, room, after)
+        chosen = row_states_to_undo(merge=False, overwrite=overwrite)
         rest = (found.counters, found.orphans, found.large)
-        return Repair(live, room, chosen, 1, found.changed, (), *rest)
+        return RowRepair(live, room, chosen, 1, found.changed, (), *rest)
 
-    async def undo_drop(self) -> Outcome:
+    async def undo_drop(self) -> TableRestoreOutcome:
         await self.pair.sql("DROP DATABASE shop")
-        old, live = (Database(each.config, "postgres") for each in (self.pair.old, self.pair.today))
+        old, live = (UndoDatabase(each.config, "postgres") for each in (self.pair.old, self.pair.today))
         dropped = DroppedDatabase("shop", old, live)
-        return await dropped.bring_back(old.config.data_dir.parent, await dropped.survey())
+        return await dropped.restore_into_cluster(old.config.data_dir.parent, await dropped.prepare_and_count_rows())
 
 
 @pytest.fixture
@@ -78,8 +81,8 @@ async def shop(pair: Pair) -> Shop:
     return Shop(pair)
 
 
-async def undo(repair: Repair) -> list[str]:
-    return find_gaps((await repair.apply())[0])
+async def undo(repair: RowRepair) -> list[str]:
+    return describe_undo_caveats((await repair.apply())[0])
 
 
 SALES = """
@@ -122,10 +125,10 @@ async def test_expressions_run_under_the_databases_own_settings_and_never_as_sup
     assert await undo(repair) == []
     assert await shop.sql(ANSWERS) == before
     await shop.sql("DROP TABLE sales, log CASCADE")
-    assert (await shop.pair.restore("s.sales", "s.log")).gaps == []
+    assert (await shop.pair.restore("s.sales", "s.log")).missing_descriptions == []
     assert await shop.sql(ANSWERS) == before
     outcome = await shop.undo_drop()
-    assert outcome.gaps == []
+    assert outcome.missing_descriptions == []
     assert await shop.sql(ANSWERS) == before
     assert await shop.dump(shop.pair.today) == dump
     assert await shop.pair.sql("SELECT to_regrole('flightmode_restore')") == ""
@@ -149,7 +152,7 @@ async def test_a_dropped_database_with_objects_of_the_superuser_is_the_same_agai
 ) -> None:
     await shop.had(WHOLE)
     before = await shop.dump(shop.pair.old)
-    assert (await shop.undo_drop()).gaps == []
+    assert (await shop.undo_drop()).missing_descriptions == []
     assert await shop.dump(shop.pair.today) == before
     assert await shop.sql("RESET ROLE; TABLE prices") == "3"
 
@@ -179,7 +182,7 @@ async def test_old_rows_that_break_a_not_valid_constraint_come_back(shop: Shop) 
     assert await undo(repair) == []
     assert await shop.dump(shop.pair.today) == before
     await shop.sql("DROP TABLE t")
-    assert (await shop.pair.restore("s.t")).gaps == []
+    assert (await shop.pair.restore("s.t")).missing_descriptions == []
     assert await shop.dump(shop.pair.today) == before
 
 
@@ -189,10 +192,8 @@ async def test_a_restarted_sequence_never_gives_a_used_value_again(shop: Shop) -
         CREATE TABLE a (id int DEFAULT nextval('a_seq'));
         INSERT INTO a SELECT FROM generate_series(1, 3); SELECT setval('apart', 7);
     """)
-    repair = await shop.mistake(
-        "DELETE FROM a; ALTER SEQUENCE a_seq RESTART; ALTER SEQUENCE apart RESTART", "a"
-    )
-    assert await repair.find_restarted() == ["s.a_seq", "s.apart"]
+    repair = await shop.mistake("DELETE FROM a; ALTER SEQUENCE a_seq RESTART; ALTER SEQUENCE apart RESTART", "a")
+    assert await repair.find_reset_sequences() == ["s.a_seq", "s.apart"]
     await undo(repair)
     assert await shop.sql("SELECT nextval('a_seq'), nextval('apart')") == "4|8"
 
@@ -222,9 +223,7 @@ async def test_large_objects_come_back_with_the_rows_that_point_to_them(shop: Sh
     await shop.sql("SELECT lo_unlink(1); INSERT INTO files VALUES (2)")
     assert await undo(await shop.mistake("DELETE FROM files", "files")) == []
     assert await shop.sql(lengths) == "5000\n5000"
-    await shop.sql(
-        "DROP TABLE files; SELECT lo_unlink(1), lo_unlink(2), lo_unlink(4), lo_put(3, 0, 'x')"
-    )
+    await shop.sql("DROP TABLE files; SELECT lo_unlink(1), lo_unlink(2), lo_unlink(4), lo_put(3, 0, 'x')")
     outcome = await shop.pair.restore("s.files")
     assert await shop.sql(lengths) == "5000\n5000"
     assert [each.what for each in outcome.missing] == ["old contents of the large objects 3"]
@@ -238,7 +237,7 @@ async def test_later_rows_move_from_the_default_partition_into_the_restored_one(
         CREATE TABLE rest PARTITION OF visits DEFAULT; INSERT INTO visits VALUES (1)
     """)
     await shop.sql("DROP TABLE early; INSERT INTO visits VALUES (2), (20)")
-    assert (await shop.pair.restore("s.early")).gaps == []
+    assert (await shop.pair.restore("s.early")).missing_descriptions == []
     rows = await shop.sql("SELECT tableoid::regclass, day FROM visits ORDER BY day")
     assert rows.split() == ["early|1", "early|2", "rest|20"]
 
@@ -285,7 +284,7 @@ async def test_a_superusers_view_does_not_run_the_check_of_a_domain_as_superuser
     await shop.had(CONSTANT)
     before = await shop.dump(shop.pair.old)
     await shop.sql("DROP TABLE t CASCADE")
-    assert (await shop.pair.restore("s.t")).gaps == []
+    assert (await shop.pair.restore("s.t")).missing_descriptions == []
     assert await shop.dump(shop.pair.today) == before
 
 
@@ -309,11 +308,14 @@ async def test_the_code_of_two_owners_never_shares_a_session(shop: Shop) -> None
     await shop.sql("DROP TABLE of_shop, of_clerk, plain_clerk")
     with pytest.raises(RequestWrong, match=r"nothing was changed.*get the rights of the role"):
         await shop.pair.restore("s.of_shop", "s.of_clerk")
-    assert (await shop.pair.restore("s.of_shop", "s.plain_clerk")).gaps == []
-    assert (await shop.pair.restore("s.of_clerk")).gaps == []
+    assert (await shop.pair.restore("s.of_shop", "s.plain_clerk")).missing_descriptions == []
+    assert (await shop.pair.restore("s.of_clerk")).missing_descriptions == []
     assert await shop.dump(shop.pair.today) == before
     outcome = await shop.undo_drop()
-    assert (outcome.gaps, [each for each in outcome.notes if "ANALYZE" in each]) == ([], [])
+    assert (
+        outcome.missing_descriptions,
+        [each for each in outcome.notes if "ANALYZE" in each],
+    ) == ([], [])
     assert await shop.dump(shop.pair.today) == before
 
 
@@ -341,18 +343,19 @@ async def test_indexes_are_built_with_functions_that_name_objects_without_a_sche
     await shop.had(PATHLESS)
     before = await shop.dump(shop.pair.old)
     await shop.sql("DROP TABLE a, b, sent")
-    assert (await shop.pair.restore("s.a", "s.b", "s.sent")).gaps == []
+    assert (await shop.pair.restore("s.a", "s.b", "s.sent")).missing_descriptions == []
     assert await shop.sql(BY_INDEX) == "1\n1"
     outcome = await shop.undo_drop()
-    assert (outcome.gaps, [each for each in outcome.notes if "ANALYZE" in each]) == ([], [])
+    assert (
+        outcome.missing_descriptions,
+        [each for each in outcome.notes if "ANALYZE" in each],
+    ) == ([], [])
     assert await shop.sql(BY_INDEX) == "1\n1"
     assert await shop.dump(shop.pair.today) == before
 
 
 @pytest.mark.parametrize("lost", ["visits", "early"])
-async def test_a_partition_gets_its_part_of_an_index_on_an_sql_function(
-    shop: Shop, lost: str
-) -> None:
+async def test_a_partition_gets_its_part_of_an_index_on_an_sql_function(shop: Shop, lost: str) -> None:
     """PostgreSQL compares two indexes as the session has cached them: inlined, or not."""
     await shop.had("""
         CREATE FUNCTION twice(x int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 2 * x';
@@ -363,5 +366,5 @@ async def test_a_partition_gets_its_part_of_an_index_on_an_sql_function(
     """)
     before = await shop.dump(shop.pair.old)
     await shop.sql(f"DROP TABLE {lost}")
-    assert (await shop.pair.restore(f"s.{lost}")).gaps == []
+    assert (await shop.pair.restore(f"s.{lost}")).missing_descriptions == []
     assert await shop.dump(shop.pair.today) == before

@@ -7,27 +7,21 @@ from dataclasses import dataclass, replace
 import pytest
 
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
-from flightmode.errors import (
-    ArchiveError,
-    ClusterUnclear,
-    DataInTheWay,
-    MomentUnreachable,
-    RequestWrong,
-)
-from flightmode.model.archive import BackupKind
-from flightmode.model.server import Role
-from flightmode.operations.backups.choose_cluster import Choosing
-from flightmode.operations.backups.restore import Restoring
-from flightmode.operations.backups.restore_as_database import NewDatabase, as_database
-from flightmode.operations.local.progress import ignore
-from flightmode.postgres.restore.queries import ask
-from flightmode.postgres.restore.server import Scratch
-from flightmode.postgres.wal.retention import Archiving
+from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.errors import ArchiveError, ClusterUnclear, DataDirNotEmpty, MomentUnreachable, RequestWrong
+from flightmode.model.backup_archive import BackupKind
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.operations.backups.choose_stanza import StanzaChooser
+from flightmode.operations.backups.restore import NodeRestore
+from flightmode.operations.backups.restore_into_empty_node import RestoredDatabase, restore_into_empty_node
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.postgres.restore.queries import query_catalogs
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.wal.retention import LocalWal
 from flightmode.repository import ancestry_file
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
-from flightmode.repository.stanzas import Stanzas
+from flightmode.repository.stanzas import StanzaFinder
 from tests.integration.object_storage import SECRETS
 from tests.integration.postgres_server import Machine, Node, need
 
@@ -41,10 +35,10 @@ class Site:
 
     def __init__(self, machine: Machine, node: Node, place: Backup | None = None) -> None:
         own, room = node.config, node.config.data_dir.parent
-        self.node, self.server = node, Archiving(own)
+        self.node, self.server = node, LocalWal(own)
         self.config = ArchiveConfig(
             stanza="main",
-            place=place or Backup(kind=Kind.DIRECTORY, path=str(machine.base / "repository")),
+            place=place or Backup(kind=BackupStorageKind.DIRECTORY, path=str(machine.base / "repository")),
             secrets={PASSPHRASE: "open", **SECRETS},
             secrets_dir=own.secrets_dir,
             home=room / "backup",
@@ -54,17 +48,17 @@ class Site:
             uid=own.uid,
             gid=own.gid,
         )
-        self.archive, self.scratch = PgBackRest(self.config), Scratch(own, room / "restored")
-        self.stanzas = Stanzas(self.config, self.scratch.data_dir)
+        self.archive, self.scratch = PgBackRest(self.config), ScratchServer(own, room / "restored")
+        self.stanzas = StanzaFinder(self.config, self.scratch.data_dir)
         self._stored = set[str]()
 
-    def restoring(self, named: str | None = None) -> tuple[Restoring, Choosing]:
-        choosing = Choosing(self.stanzas, ignore, named)
-        doing = Restoring(self.archive, self.server, self.scratch, ignore, stored_s=0)
-        return replace(doing, elsewhere=choosing.elsewhere), choosing
+    def restoring(self, named: str | None = None) -> tuple[NodeRestore, StanzaChooser]:
+        choosing = StanzaChooser(self.stanzas, ignore_progress, named)
+        doing = NodeRestore(self.archive, self.server, self.scratch, ignore_progress, stored_s=0)
+        return replace(doing, elsewhere=choosing.find_other_archive), choosing
 
-    async def fill(self, named: str | None = None, wall_s: float | None = None) -> NewDatabase:
-        return await as_database(*self.restoring(named), wall_s, None)
+    async def fill(self, named: str | None = None, wall_s: float | None = None) -> RestoredDatabase:
+        return await restore_into_empty_node(*self.restoring(named), wall_s, None)
 
     async def back_up(self) -> None:
         await self.archive.prepare()
@@ -77,7 +71,7 @@ class Site:
         last = await self.server.finish_segment()
         for path in sorted(self.server.wal.glob("0*")):
             if path.name not in self._stored and path.name <= last and path.suffix != ".backup":
-                await self.archive.push(path)
+                await self.archive.push_segment(path)
                 self._stored.add(path.name)
         return last
 
@@ -86,9 +80,9 @@ class Site:
 
     async def notes_at(self, wall_s: float | None, named: str | None = None) -> list[str]:
         """Restore beside the server, and return the copy's rows."""
-        await self.restoring(named)[0].bring_up(wall_s)
+        await self.restoring(named)[0].start_scratch_server(wall_s)
         copy = replace(self.node.config, socket_dir=self.scratch.room)
-        return [word for (word,) in await ask(copy, "postgres", _NOTES)]
+        return [word for (word,) in await query_catalogs(copy, "postgres", _NOTES)]
 
 
 @dataclass
@@ -104,7 +98,11 @@ class Scene:
 async def scene() -> AsyncIterator[Scene]:
     need("15")
     async with Machine("15") as machine:
-        nodes = (await machine.primary("ams"), machine.node("fra"), machine.node("lhr"))
+        nodes = (
+            await machine.primary("ams"),
+            machine.resolve_node("fra"),
+            machine.resolve_node("lhr"),
+        )
         sites = [Site(machine, each) for each in nodes]
         await sites[0].back_up()
         try:
@@ -121,10 +119,10 @@ async def test_an_exercise_leaves_production_s_backups_alone(scene: Scene) -> No
     made = await exercise.fill()
     assert (made.source, began_s < made.restored_wall_s < time.time()) == ("main", True)
     assert await exercise.fill() == made, "an interrupted command is typed again"
-    with pytest.raises(DataInTheWay, match="other options"):
+    with pytest.raises(DataDirNotEmpty, match="other options"):
         await exercise.fill(wall_s=began_s)
-    await exercise.node.start(Role.PRIMARY)
-    with pytest.raises(DataInTheWay, match="not empty"):
+    await exercise.node.start(PostgresRole.PRIMARY)
+    with pytest.raises(DataDirNotEmpty, match="not empty"):
         await exercise.fill()
     await exercise.back_up()
     segment = await exercise.note("exercise")
@@ -134,7 +132,7 @@ async def test_an_exercise_leaves_production_s_backups_alone(scene: Scene) -> No
     # Even without its file, as under an older release, the exercise can't write there.
     (exercise.config.data_dir / ancestry_file.NAME).unlink()
     with pytest.raises(ArchiveError, match="do not match"):
-        await PgBackRest(exercise.config).push(exercise.server.wal / segment)
+        await PgBackRest(exercise.config).push_segment(exercise.server.wal / segment)
     with pytest.raises(ClusterUnclear, match=f"(?s)main\n.*{made.stanza}\n.*from main as of"):
         await later.fill()
     assert await later.notes_at(None, "main") == ["before", "after"]
@@ -147,9 +145,9 @@ async def test_each_disaster_keeps_the_rows_of_the_one_before(scene: Scene) -> N
     early_s = time.time()
     await first.note("two")
     middle = (await second.fill()).stanza
-    await second.node.start(Role.PRIMARY)
+    await second.node.start(PostgresRole.PRIMARY)
     await second.archive.prepare()
-    assert await third.restoring()[1].for_new_cluster(None) == ("main", (middle,))
+    assert await third.restoring()[1].choose_for_new_cluster(None) == ("main", (middle,))
     await second.back_up()
     await second.note("three")
     middle_s = time.time()
@@ -158,12 +156,12 @@ async def test_each_disaster_keeps_the_rows_of_the_one_before(scene: Scene) -> N
 
     with pytest.raises(ClusterUnclear, match="no cluster 'mian'"):
         await third.fill("mian")
-    assert await third.restoring()[1].for_new_cluster(early_s) == ("main", ())
+    assert await third.restoring()[1].choose_for_new_cluster(early_s) == ("main", ())
     made = await third.fill(middle)
-    await third.node.start(Role.PRIMARY)
+    await third.node.start(PostgresRole.PRIMARY)
     assert await third.notes() == ["one", "two", "three", "four"]
     await third.back_up()
-    ancestry = (await third.archive.contents()).ancestry
+    ancestry = (await third.archive.read_contents()).ancestry
     assert [each.stanza for each in ancestry] == ["main", middle, made.stanza]
     await third.note("five")
     late_s = time.time()
@@ -172,7 +170,7 @@ async def test_each_disaster_keeps_the_rows_of_the_one_before(scene: Scene) -> N
     assert await third.notes_at(middle_s) == ["one", "two", "three"]
     assert (await third.notes_at(late_s))[3:] == ["four", "five"]
     with pytest.raises(RequestWrong, match=f"--from-backup --backups-of {middle} --at"):
-        third.restoring()[1].check_in_place(middle_s)
+        third.restoring()[1].check_in_place_restore(middle_s)
 
 
 @pytest.mark.slow
@@ -190,5 +188,5 @@ async def test_unreadable_wal_fails_the_restore_and_leaves_no_database(scene: Sc
     assert not new.scratch.room.exists()
     stored.write_bytes(whole)
     await new.fill()
-    await new.node.start(Role.PRIMARY)
+    await new.node.start(PostgresRole.PRIMARY)
     assert await new.notes() == ["one", "two", "three"]

@@ -10,7 +10,7 @@ import pytest
 import pytest_asyncio
 
 from flightmode.config import locations_of
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.model.node_users import POSTGRES_TLS
 from tests.integration.live_cluster import SLOW_DETECTION, Live, Shared, needs_servers
 

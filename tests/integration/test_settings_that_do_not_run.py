@@ -8,9 +8,9 @@ import psycopg
 import pytest
 
 from flightmode.errors import AgentOutdated, SettingsRefused
-from flightmode.model.server import Role, Run
+from flightmode.model.postgres_state import PostgresRole, PostgresRunState
 from flightmode.postgres import settings
-from flightmode.postgres.conf.validate import refusals
+from flightmode.postgres.conf.validate import find_conf_errors
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.settings import PostgresConfig
 from tests.integration.postgres_server import Machine, Node
@@ -25,7 +25,7 @@ async def judged(node: Node, **more: str) -> tuple[str, ...]:
     """Return PostgreSQL's errors about the node's settings with these added."""
     wanted = {**dict(node.config.parameters), **more}
     config = replace(node.config, parameters=tuple(wanted.items()))
-    return await refusals(config, settings.conf(config, settings.Changing(None, ()), 256))
+    return await find_conf_errors(config, settings.render_conf(config, settings.ReplicationSettings(None, ()), 256))
 
 
 async def test_what_it_could_not_run_with_is_refused_by_name(machine: Machine) -> None:
@@ -73,13 +73,13 @@ async def test_a_server_that_does_not_come_up_gets_its_old_settings_back(machine
     # The dry run doesn't read this file, so this is an error that only a real start shows.
     path.write_text(f"shared_preload_libraries = 'not_there'\n{path.read_text()}")
     ams.server = besides(ams, {"work_mem": "7MB"})
-    await ams.launch(Role.PRIMARY)
+    await ams.launch(PostgresRole.PRIMARY)
     await ams.gone()
     seen = await ams.observe()
-    assert seen.run is Run.STOPPED
+    assert seen.run is PostgresRunState.STOPPED
     assert seen.last_words == NOT_THERE
     path.write_text(path.read_text().partition("\n")[2])
-    seen = await ams.start(Role.PRIMARY)
+    seen = await ams.start(PostgresRole.PRIMARY)
     refused = f"work_mem in flightmode.toml: PostgreSQL failed to start: {NOT_THERE}"
     assert seen.refused_settings == (refused,)
     assert await ams.sql("SHOW work_mem") != [("7MB",)]
@@ -95,7 +95,7 @@ async def test_what_alter_system_has_set_keeps_no_server_down(machine: Machine) 
     await ams.sql("ALTER SYSTEM SET shared_preload_libraries = 'not_there'")
     await ams.sql("ALTER SYSTEM SET work_mem = '7MB'")
     await ams.stop()
-    seen = await ams.start(Role.PRIMARY)
+    seen = await ams.start(PostgresRole.PRIMARY)
     assert seen.refused_settings == (f"shared_preload_libraries: {NOT_THERE}",)
     assert await ams.sql("SHOW work_mem") == [("7MB",)]
     await ams.sql("ALTER SYSTEM SET shared_preload_libraries = 'not_there'")
@@ -110,11 +110,11 @@ async def test_a_logical_slot_keeps_its_wal_level_whoever_has_taken_it_back(
     ams = await machine.primary()
     await ams.sql("ALTER SYSTEM SET wal_level = 'logical'")
     await ams.stop()
-    await ams.start(Role.PRIMARY)
+    await ams.start(PostgresRole.PRIMARY)
     await ams.sql("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
     await ams.sql("ALTER SYSTEM RESET wal_level")
     await ams.stop()
-    await ams.start(Role.PRIMARY)
+    await ams.start(PostgresRole.PRIMARY)
     assert await ams.sql("SHOW wal_level") == [("logical",)]
 
 
@@ -129,12 +129,12 @@ async def test_corrected_settings_reach_a_server_that_lets_nobody_in(machine: Ma
     again = besides(ams, NOTHING)
     assert "auto_explian" in (await ams.observe(again)).last_words
     ams.server = again
-    await ams.until("it is a primary", lambda seen: seen.run is Run.PRIMARY)
+    await ams.until("it is a primary", lambda seen: seen.run is PostgresRunState.PRIMARY)
     assert await ams.sql("SHOW session_preload_libraries") == [("",)]
 
 
 class Edited:
-    """A `Reread` that returns the configuration of an edited flightmode.toml."""
+    """A `ConfigRereader` that returns the configuration of an edited flightmode.toml."""
 
     def __init__(self, config: PostgresConfig, *waits: str) -> None:
         self.config, self.waits = config, waits

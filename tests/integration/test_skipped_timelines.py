@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.server import Role, Run
+from flightmode.model.postgres_state import PostgresRole, PostgresRunState
 from flightmode.postgres.datadir import timeline_history
 from tests.integration.postgres_server import Machine, Node
 from tests.wait import until
@@ -27,8 +27,8 @@ async def promote(node: Node, *skipped: int) -> tuple[int, ...]:
     """Promote as the agent does, and return the timelines of the new history."""
     await detach(node)
     await node.server.promote(skipped)
-    seen = await node.until("it is a primary", lambda seen: seen.run is Run.PRIMARY)
-    await node.server.prepare(tuple(peer.name for peer in node.config.peers))
+    seen = await node.until("it is a primary", lambda seen: seen.run is PostgresRunState.PRIMARY)
+    await node.server.prepare_primary(tuple(peer.name for peer in node.config.peers))
     assert seen.history is not None
     return seen.history.timelines
 
@@ -48,7 +48,7 @@ async def test_a_promotion_skips_numbers_also_after_one_that_was_given_up(machin
     ams, fra = await start(machine, "fra")
     timeline_history.add_placeholders(fra.config, (2, 3, 4, 5))
     await fra.stop(signal.SIGQUIT)
-    await fra.start(Role.STANDBY, ams)
+    await fra.start(PostgresRole.STANDBY, ams)
     assert await promote(fra, 2, 3) == (1, 4)
     assert [path.name for path in placeholders(fra)] == ["00000002.history", "00000003.history"]
 
@@ -68,14 +68,14 @@ async def test_all_nodes_go_on_across_skipped_numbers(machine: Machine) -> None:
     # A directory that was restored in place, or cloned, has no placeholders.
     for path in placeholders(fra):
         path.unlink()
-    await fra.server.prepare(("ams", "lhr"))
+    await fra.server.prepare_primary(("ams", "lhr"))
     await lhr.server.follow("fra")
     await has_rows(lhr, 1, 2, 3)
     # Its control file may still name timeline 1.
     await lhr.stop(signal.SIGKILL)
-    await lhr.start(Role.STANDBY, fra)
+    await lhr.start(PostgresRole.STANDBY, fra)
     await ams.server.rewind("fra")
-    await ams.start(Role.STANDBY, fra)
+    await ams.start(PostgresRole.STANDBY, fra)
     await fra.sql("INSERT INTO rows VALUES (4)")
     for node in (ams, lhr):
         await has_rows(node, 1, 2, 3, 4)
@@ -85,7 +85,7 @@ async def test_all_nodes_go_on_across_skipped_numbers(machine: Machine) -> None:
     await lhr.sql("INSERT INTO rows VALUES (5)")
     await ams.server.follow("lhr")
     await fra.server.rewind("lhr")
-    await fra.start(Role.STANDBY, lhr)
+    await fra.start(PostgresRole.STANDBY, lhr)
     for node in (ams, fra):
         await has_rows(node, 1, 2, 3, 4, 5)
 
@@ -97,11 +97,11 @@ async def test_the_owner_of_a_skipped_number_rejoins_and_leads_again(machine: Ma
     assert await promote(fra) == (1, 2)
     await fra.sql("INSERT INTO rows VALUES (99)")
     await fra.stop(signal.SIGKILL)
-    await ams.start(Role.STANDBY)
+    await ams.start(PostgresRole.STANDBY)
     assert await promote(ams, 2, 3) == (1, 4)
     await ams.sql("INSERT INTO rows VALUES (2)")
     await fra.server.clone("ams")
-    await fra.start(Role.STANDBY, ams)
+    await fra.start(PostgresRole.STANDBY, ams)
     await ams.sql("INSERT INTO rows VALUES (3)")
     await has_rows(fra, 1, 2, 3)
 
@@ -109,5 +109,5 @@ async def test_the_owner_of_a_skipped_number_rejoins_and_leads_again(machine: Ma
     assert await promote(fra) == (1, 4, 5)
     await fra.sql("INSERT INTO rows VALUES (4)")
     await ams.server.rewind("fra")
-    await ams.start(Role.STANDBY, fra)
+    await ams.start(PostgresRole.STANDBY, fra)
     await has_rows(ams, 1, 2, 3, 4)

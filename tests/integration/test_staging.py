@@ -12,7 +12,7 @@ import pytest_asyncio
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flightmode.config import locations_of
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from tests.integration.live_cluster import SLOW_DETECTION, Live, Shared, needs_servers
 from tests.integration.test_backups import backed_up, listed
 from tests.wait import WAIT_S, until
@@ -52,13 +52,13 @@ async def customers(live: Live) -> str:
     written_s = time.time()
     what = "the table to be stored"
     await listed(live, lambda found: (found["newest_wall_s"] or 0) > written_s, what, 120)
-    return whole.standby
+    return whole.standby_name
 
 
 async def standby_with_a_backup(live: Live) -> str:
     """Wait until a backup can be restored, and return the standby's name."""
     await backed_up(live)
-    return (await live.whole()).standby
+    return (await live.whole()).standby_name
 
 
 async def asked(url: str, query: str) -> list[tuple[Any, ...]]:
@@ -72,11 +72,9 @@ def left_of(live: Live, node: str) -> list[str]:
     return [each.name for each in room.parent.glob(f"{room.name}*") if each.suffix != ".lock"]
 
 
-async def test_a_copy_is_scrubbed_is_nobody_elses_and_goes_when_its_time_is_over(
-    here: Live, tmp_path: Path
-) -> None:
+async def test_a_copy_is_scrubbed_is_nobody_elses_and_goes_when_its_time_is_over(here: Live, tmp_path: Path) -> None:
     async with await psycopg.AsyncConnection.connect(
-        here.cluster.local((await here.whole()).state.leader).replace("user=app", "user=postgres"),
+        here.cluster.socket_conninfo((await here.whole()).state.leader).replace("user=app", "user=postgres"),
         autocommit=True,
     ) as link:
         for each in KNOWS_OTHERS:
@@ -112,7 +110,7 @@ async def test_a_copy_is_scrubbed_is_nobody_elses_and_goes_when_its_time_is_over
     assert (await here.done("backup", "list", "--json")).json["rehearsed_wall_s"] is None
     assert list((await here.done("staging", "list", "--json")).json["copies"]) == [node]
 
-    await here.lab.power_loss(node)
+    await here.lab.power_off(node)
     await here.cluster.power_on(node)
 
     async def answers() -> bool:
@@ -122,7 +120,7 @@ async def test_a_copy_is_scrubbed_is_nobody_elses_and_goes_when_its_time_is_over
             return False
 
     await until(answers, "the copy to be back after a reboot", 60)
-    await here.lab.power_loss(node)
+    await here.lab.power_off(node)
     over(here, node)
     await here.cluster.power_on(node)
     await until(lambda: left_of(here, node) == [], "the copy to be deleted", 60)

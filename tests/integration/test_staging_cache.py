@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.model.cache import QUEUE_DATABASE
 from flightmode.parts.app.operations.staging_install import render_cache_command
 from tests.unit.provision.test_staging_site import WITH_CACHE
@@ -24,7 +24,7 @@ async def test_a_full_staging_cache_drops_pages_and_no_job(tmp_path: Path) -> No
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     # Without -I, PYTHONPATH may choose the checkout.
-    command = render_cache_command(parse(WITH_CACHE), port, sys.executable).replace(" -I ", " ")
+    command = render_cache_command(parse_config(WITH_CACHE), port, sys.executable).replace(" -I ", " ")
     server = await asyncio.create_subprocess_shell(
         command, cwd=tmp_path, stdout=subprocess.PIPE, start_new_session=True
     )

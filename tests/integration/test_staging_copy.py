@@ -23,19 +23,19 @@ import pytest
 from ports import free_port
 from psycopg.conninfo import make_conninfo
 
-from flightmode.config import parse
-from flightmode.daemon.staging_copy import RunCopy
+from flightmode.config import parse_config
+from flightmode.daemon.staging_copy import StagingCopyRunner
 from flightmode.errors import MomentUnreachable, PostgresError, RequestWrong
-from flightmode.model.archive import BackupKind
-from flightmode.model.server import Role
-from flightmode.model.staging import HOME, SETTINGS
-from flightmode.operations.backups.restore import Restoring
-from flightmode.operations.local.progress import ignore
-from flightmode.parts.staging.operations.copy import Copying, Order
-from flightmode.parts.staging.postgres.copy import Ready, Staging, Wishes
-from flightmode.parts.staging.postgres.credentials import in_database
-from flightmode.parts.staging.proxy.settings import USERS, settings_beside, users_text
-from flightmode.parts.staging.steward.copy import Book, KeepStaging
+from flightmode.model.backup_archive import BackupKind
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.staging_copy import HOME, SETTINGS
+from flightmode.operations.backups.restore import NodeRestore
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.parts.staging.operations.copy import StagingCopyManager, StagingUpOptions
+from flightmode.parts.staging.postgres.copy import ReadyStagingCopy, StagingContentOptions, StagingCopyBuilder
+from flightmode.parts.staging.postgres.credentials import run_psql_script
+from flightmode.parts.staging.proxy.settings import USERS, build_proxy_settings, render_user_list
+from flightmode.parts.staging.steward.staging_duty import StagingDuty, StagingRecordFile
 from flightmode.postgres.system import postmaster
 from tests.integration.postgres_server import HOST, SMALL, Machine, Node
 from tests.integration.restore_bench import bench_of
@@ -96,17 +96,17 @@ OF_PRODUCTION = (
 
 @dataclass
 class FromDirectory:
-    """Takes the place of `Restoring`.  It restarts production, to copy its directory."""
+    """Takes the place of `NodeRestore`.  It restarts production, to copy its directory."""
 
     node: Node
-    copy: Staging
+    copy: StagingCopyBuilder
 
     async def bring_up(self, wall_s: float | None) -> None:
         await self.node.stop()
-        await self.copy.scratch.make_room()
+        await self.copy.scratch.reset_directories()
         argv = ["cp", "-aT", self.node.config.data_dir, self.copy.scratch.data_dir]
         await asyncio.to_thread(subprocess.run, argv, check=True)
-        await self.node.start(Role.PRIMARY)
+        await self.node.start(PostgresRole.PRIMARY)
         await self.copy.scratch.start()
 
 
@@ -137,32 +137,32 @@ async def socket_unit(node: Node) -> AsyncIterator[Path]:
 
 
 @asynccontextmanager
-async def staged(node: Node, unit: Path | None = None) -> AsyncIterator[Copying]:
+async def staged(node: Node, unit: Path | None = None) -> AsyncIterator[StagingCopyManager]:
     """Yield the command's side of a copy, while a steward's duty runs."""
     config = node.config
     user = "nobody" if os.geteuid() == 0 else config.user
-    copy = Staging(config, config.data_dir.with_name("data.staging"), user)
+    copy = StagingCopyBuilder(config, config.data_dir.with_name("data.staging"), user)
     book, runner = (
-        Book(copy.room, (config.uid, config.gid)),
-        RunCopy(copy.room, config.bin_dir, unit),
+        StagingRecordFile(copy.room, (config.uid, config.gid)),
+        StagingCopyRunner(copy.room, config.bin_dir, unit),
     )
-    keeper = KeepStaging(runner, book, user, time.time)
-    toml = parse(TOML.replace("10.9.0.0/16", "127.0.0.0/8"), base=copy.room)
+    keeper = StagingDuty(runner, book, user, time.time)
+    toml = parse_config(TOML.replace("10.9.0.0/16", "127.0.0.0/8"), base=copy.room)
 
-    def proxy(ready: Ready, port: int, at: int) -> Mapping[str, str]:
-        settings = settings_beside(toml, HOST, port, at, copy.home)
-        return {USERS: users_text(ready.logins.secrets), SETTINGS: json.dumps(settings)}
+    def proxy(ready: ReadyStagingCopy, port: int, at: int) -> Mapping[str, str]:
+        settings = build_proxy_settings(toml, HOST, port, at, copy.home)
+        return {USERS: render_user_list(ready.logins.secrets), SETTINGS: json.dumps(settings)}
 
     async def steward() -> None:
         while True:
-            await keeper.alone()
+            await keeper.run_without_etcd()
             await asyncio.sleep(0.2)
 
-    restoring = cast("Restoring", FromDirectory(node, copy))
+    restoring = cast("NodeRestore", FromDirectory(node, copy))
     duty = asyncio.create_task(steward())
     try:
         ports = (free_port(), free_port())
-        yield Copying(HOST, *ports, proxy, (), lambda: restoring, copy, book, ignore)
+        yield StagingCopyManager(HOST, *ports, proxy, (), lambda: restoring, copy, book, ignore_progress)
     finally:
         duty.cancel()
         await asyncio.wait({duty})
@@ -183,9 +183,9 @@ def holding(room: Path, text: str) -> list[Path]:
 
 async def production(machine: Machine) -> Node:
     node = await machine.primary(parameters=(*SMALL, *OF_PRODUCTION))
-    await in_database(node.config, "postgres", f"SET search_path = public; {CLUSTER}")
+    await run_psql_script(node.config, "postgres", f"SET search_path = public; {CLUSTER}")
     for name, script in (("shop", FAR + SHOP), ("mould", FAR), ("wiki", FAR)):
-        await in_database(node.config, name, f"SET search_path = public; {script}")
+        await run_psql_script(node.config, name, f"SET search_path = public; {script}")
     await node.sql("ALTER DATABASE wiki ALLOW_CONNECTIONS false")
     return node
 
@@ -196,7 +196,9 @@ async def test_nothing_of_production_is_left_in_a_scrubbed_copy(
 ) -> None:
     node = await production(machine)
     async with socket_unit(node) as unit, staged(node, unit) as copying:
-        made = await copying.up(Order(time.time() + 600, wishes=Wishes(SCRUB, None, ("ada",))))
+        made = await copying.create_copy(
+            StagingUpOptions(time.time() + 600, wishes=StagingContentOptions(SCRUB, None, ("ada",)))
+        )
         (url,), (pooled,) = made["urls"], made["pooled_urls"]
         assert holding(node.config.data_dir, SECRET) != []
         assert holding(copying.copy.room, SECRET) == [], "rows, statistics, WAL, logs, settings"
@@ -218,7 +220,7 @@ async def test_nothing_of_production_is_left_in_a_scrubbed_copy(
         if os.geteuid() == 0:
             check_user(node, copying.copy)
         # As on a host, the steward can't delete the files itself, and orders the runner to.
-        monkeypatch.setattr("flightmode.parts.staging.postgres.copy.is_ours", lambda home: False)
+        monkeypatch.setattr("flightmode.parts.staging.postgres.copy.can_delete_copy", lambda home: False)
         record = copying.book.read()
         assert record is not None
         copying.book.write(replace(record, until_wall_s=time.time()))
@@ -245,9 +247,9 @@ async def check_roles(url: str, major: int) -> None:
     assert await asked(url, creates) == [(major >= 16,)]
 
 
-def check_user(node: Node, copy: Staging) -> None:
+def check_user(node: Node, copy: StagingCopyBuilder) -> None:
     """Check that the server and the proxy's process have a user who can't enter production."""
-    servers = postmaster.processes(copy.scratch.data_dir)
+    servers = postmaster.list_processes(copy.scratch.data_dir)
     runner = next(each for each in psutil.Process().children() if str(copy.home) in each.cmdline())
     # The backend of the last query may end at any moment.  `process_iter` skips it then.
     users = {each.pid: each.info["username"] for each in psutil.process_iter(["username"])}
@@ -265,18 +267,18 @@ def check_user(node: Node, copy: Staging) -> None:
 async def test_any_failure_leaves_no_copy(machine: Machine) -> None:
     node = await machine.primary()
     async with staged(node) as copying:
-        order = Order(time.time() + 600)
+        order = StagingUpOptions(time.time() + 600)
         with pytest.raises(RequestWrong, match="--role 'postgres'"):
-            await copying.up(replace(order, wishes=Wishes(roles=("postgres",))))
+            await copying.create_copy(replace(order, wishes=StagingContentOptions(roles=("postgres",))))
         with pytest.raises(RequestWrong, match="not committed"):
-            await copying.up(replace(order, wishes=Wishes("BEGIN; CREATE TABLE scrubbed ();")))
+            await copying.create_copy(replace(order, wishes=StagingContentOptions("BEGIN; CREATE TABLE scrubbed ();")))
         await node.sql(TWO_OWNERS)
         with pytest.raises(RequestWrong, match="ran or dropped the function"):
-            await copying.up(replace(order, wishes=Wishes("UPDATE carts SET note = NULL")))
+            await copying.create_copy(replace(order, wishes=StagingContentOptions("UPDATE carts SET note = NULL")))
         assert (copying.copy.room.exists(), copying.book.read()) == (False, None)
         broken = replace(copying, proxy=lambda *_: {SETTINGS: "{}"}, opens_s=2.0)
         with pytest.raises(PostgresError, match="the copy was deleted"):
-            await broken.up(order)
+            await broken.create_copy(order)
         assert (copying.copy.room.exists(), copying.book.read()) == (False, None)
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection((HOST, copying.port))
@@ -296,7 +298,7 @@ async def test_unreadable_wal_gives_no_copy() -> None:
         bench.stored(names[1]).chmod(0)
         restoring = replace(bench.restoring, scratch=copying.copy.scratch)
         with pytest.raises(MomentUnreachable, match=f"{names[1]} can't be read"):
-            await replace(copying, restoring=lambda: restoring).up(Order(time.time() + 600))
+            await replace(copying, restoring=lambda: restoring).create_copy(StagingUpOptions(time.time() + 600))
         assert (copying.copy.room.exists(), copying.book.read()) == (False, None)
 
 
@@ -307,7 +309,7 @@ async def test_root_follows_no_link_that_the_copys_user_has_made(machine: Machin
     node = await machine.primary()
     config = node.config
     async with staged(node) as copying:
-        copy, opens = copying.copy, Staging._open
+        copy, opens = copying.copy, StagingCopyBuilder._configure_for_clients
 
         def linked(*arguments: Any) -> None:
             copy.scratch.data_dir.rename(copy.home / "moved")
@@ -316,7 +318,7 @@ async def test_root_follows_no_link_that_the_copys_user_has_made(machine: Machin
 
         before = (config.data_dir / "postgresql.conf").read_text()
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(Staging, "_open", linked)
+            patch.setattr(StagingCopyBuilder, "_configure_for_clients", linked)
             with pytest.raises(PermissionError):
-                await replace(copying, opens_s=1.0).up(Order(time.time() + 600))
+                await replace(copying, opens_s=1.0).create_copy(StagingUpOptions(time.time() + 600))
         assert (config.data_dir / "postgresql.conf").read_text() == before

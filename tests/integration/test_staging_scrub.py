@@ -3,10 +3,10 @@
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.parts.staging.postgres.credentials import in_database
-from flightmode.parts.staging.postgres.foreign_code import check_suspects, list_suspects
-from flightmode.parts.staging.postgres.role_changes import check_roles, take_snapshot
-from flightmode.parts.staging.postgres.scrub import drop_if_it_has_data, erase_traces, run_file
+from flightmode.parts.staging.postgres.credentials import run_psql_script
+from flightmode.parts.staging.postgres.role_changes import refuse_gained_rights, take_snapshot
+from flightmode.parts.staging.postgres.scrub import drop_if_it_has_data, erase_traces, run_scrub_file
+from flightmode.parts.staging.postgres.untrusted_code import list_untrusted_code, refuse_if_untrusted_ran
 from tests.integration.postgres_server import SMALL, Machine
 
 pytestmark = pytest.mark.integration
@@ -48,11 +48,11 @@ async def test_a_file_is_refused_unless_all_of_it_is_committed(machine: Machine)
     await node.sql("CREATE SCHEMA admin; CREATE FUNCTION admin.far() RETURNS int RETURN 1")
     for text, why in REFUSED.items():
         with pytest.raises(RequestWrong, match=why):
-            await run_file(node.config, "postgres", text)
+            await run_scrub_file(node.config, "postgres", text)
         assert await node.sql("TABLE people") == [("Jörg",)], text
     await node.sql("ROLLBACK PREPARED 'later'")
     for text in ACCEPTED:
-        await run_file(node.config, "postgres", text)
+        await run_scrub_file(node.config, "postgres", text)
         assert await node.sql("TABLE people") == [("nobody",)], text
         await node.sql("UPDATE people SET name = 'Jörg'")
 
@@ -74,9 +74,9 @@ async def test_no_owners_code_may_run_where_it_could_read_anothers_rows(machine:
     await node.sql(f"ALTER DATABASE template0 ALLOW_CONNECTIONS true; {TWO_OWNERS}")
 
     async def scrub(before: str) -> None:
-        suspects = await list_suspects(node.config)
-        await run_file(node.config, "postgres", f"{before}; UPDATE carts SET note = NULL")
-        await check_suspects(node.config, "postgres", suspects)
+        suspects = await list_untrusted_code(node.config)
+        await run_scrub_file(node.config, "postgres", f"{before}; UPDATE carts SET note = NULL")
+        await refuse_if_untrusted_ran(node.config, "postgres", suspects)
 
     with pytest.raises(RequestWrong, match=r"public\.peek.* shop, which may not read public\.acc"):
         await scrub("")
@@ -108,10 +108,10 @@ async def test_a_trigger_gives_no_role_a_right(machine: Machine) -> None:
     await node.sql(f"ALTER DATABASE template0 ALLOW_CONNECTIONS true; {STAMPED}")
 
     async def scrub(text: str) -> None:
-        suspects, before = await list_suspects(node.config), await take_snapshot(node.config)
-        await run_file(node.config, "postgres", text)
-        await check_suspects(node.config, "postgres", suspects)
-        await check_roles(node.config, before, text)
+        suspects, before = await list_untrusted_code(node.config), await take_snapshot(node.config)
+        await run_scrub_file(node.config, "postgres", text)
+        await refuse_if_untrusted_ran(node.config, "postgres", suspects)
+        await refuse_gained_rights(node.config, before, text)
 
     await scrub(f"UPDATE carts SET note = 'SELECT'; {OWN_CHANGES}")
     await scrub("SELECT format('ALTER ROLE %I CREATEDB', 'ba' || 'nk') \\gexec")
@@ -119,9 +119,7 @@ async def test_a_trigger_gives_no_role_a_right(machine: Machine) -> None:
         ("GRANT bank TO shop", "'shop' got a membership"),
         ("ALTER ROLE bank PASSWORD ''known''", "'bank' got an attribute"),
     ):
-        await node.sql(
-            f"SET session_replication_role = replica; UPDATE public.carts SET note = '{planted}'"
-        )
+        await node.sql(f"SET session_replication_role = replica; UPDATE public.carts SET note = '{planted}'")
         with pytest.raises(RequestWrong, match=why):
             await scrub("UPDATE carts SET updated_at = NULL; ALTER ROLE shop PASSWORD 'new'")
 
@@ -147,8 +145,8 @@ async def test_erasing_runs_no_operator_of_a_user_and_leaves_no_samples(machine:
     node = await machine.primary()
     await node.sql("ALTER DATABASE template0 ALLOW_CONNECTIONS true")
     await node.sql("CREATE DATABASE reports")
-    assert await in_database(node.config, "reports", REPORTS + SAMPLES) == "{a@b}\n"
+    assert await run_psql_script(node.config, "reports", REPORTS + SAMPLES) == "{a@b}\n"
     assert not await drop_if_it_has_data(node.config, "reports")
-    assert await in_database(node.config, "reports", SAMPLES) == ""
-    await in_database(node.config, "postgres", SHADOWED)
+    assert await run_psql_script(node.config, "reports", SAMPLES) == ""
+    await run_psql_script(node.config, "postgres", SHADOWED)
     assert await erase_traces(node.config, "postgres") == []

@@ -10,13 +10,13 @@ from playwright.async_api import expect
 
 from flightmode.config.status_page import StatusPage
 from flightmode.errors import StatusPageNotPushed
-from flightmode.model.customers import Verdict
+from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.status_page import KEY, KEY_ID
-from flightmode.parts.history.rules.status_page import page
-from flightmode.pki.files import write_private
+from flightmode.parts.history.rules.status_page import render_status_page
 from flightmode.pki.passwords import read_secret
-from flightmode.repository.bucket import Answer, Bucket, ask
-from flightmode.repository.status_bucket import StatusBucket
+from flightmode.pki.private_files import write_private
+from flightmode.repository.s3_client import S3Bucket, S3Response, send_request
+from flightmode.repository.status_page_bucket import StatusBucket
 from tests.browser import browser
 from tests.integration.object_storage import SECRETS, ObjectStorage
 
@@ -32,8 +32,8 @@ def give_key(directory: Path) -> None:
         write_private(directory / name, value)
 
 
-def stored(section: StatusPage) -> Answer:
-    return ask(Bucket(section, *SECRETS.values()), "GET", "index.html", "", {}, 30)
+def stored(section: StatusPage) -> S3Response:
+    return send_request(S3Bucket(section, *SECRETS.values()), "GET", "index.html", "", {}, 30)
 
 
 def test_the_bucket_takes_the_page_and_a_refusal_says_why(tmp_path: Path) -> None:
@@ -41,10 +41,10 @@ def test_the_bucket_takes_the_page_and_a_refusal_says_why(tmp_path: Path) -> Non
     with ObjectStorage() as storage:
         section = section_of(storage).model_copy(update={"public_read": True})
         bucket = StatusBucket(section, tmp_path, read_secret)
-        assert (bucket.probe(), bucket.age_s()) == (None, math.inf)
+        assert (bucket.probe_upload(), bucket.age_s()) == (None, math.inf)
         bucket.put("<p>für alle")
-        assert bucket.probe() is None
-        uploads = ask(Bucket(section, *SECRETS.values()), "GET", "", "uploads=", {}, 30)
+        assert bucket.probe_upload() is None
+        uploads = send_request(S3Bucket(section, *SECRETS.values()), "GET", "", "uploads=", {}, 30)
         assert (uploads.status, b"<Upload>" in uploads.body) == (200, False)
         answer, age_s = stored(section), bucket.age_s()
         assert answer.body.decode() == "<p>für alle"
@@ -56,7 +56,7 @@ def test_the_bucket_takes_the_page_and_a_refusal_says_why(tmp_path: Path) -> Non
         with pytest.raises(StatusPageNotPushed, match=r"403 \(SignatureDoesNotMatch\)"):
             bucket.put("other")
         with pytest.raises(StatusPageNotPushed, match="403"):
-            bucket.probe()
+            bucket.probe_upload()
         assert bucket.age_s() is None
     with pytest.raises(StatusPageNotPushed, match=r"the request to .* failed"):
         bucket.put("other")
@@ -64,7 +64,7 @@ def test_the_bucket_takes_the_page_and_a_refusal_says_why(tmp_path: Path) -> Non
 
 async def test_an_open_page_stops_being_green_when_its_updates_stop(tmp_path: Path) -> None:
     path = tmp_path / "status.html"
-    await asyncio.to_thread(path.write_text, page("Shop", Verdict.SERVED, [], time.time(), 120))
+    await asyncio.to_thread(path.write_text, render_status_page("Shop", CustomerVerdict.SERVED, [], time.time(), 120))
     async with browser("http://127.0.0.1") as tab:
         await tab.set_viewport_size({"width": 390, "height": 800})
         await tab.clock.install()

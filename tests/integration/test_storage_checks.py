@@ -10,16 +10,16 @@ from dataclasses import replace
 import pytest
 
 from chaos.storage import BUCKET
-from flightmode.backup.protection import judge_protection
+from flightmode.backup.deletion_protection import judge_protection
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveRefused
-from flightmode.model.archive import Trial
-from flightmode.model.protection import Protection
-from flightmode.postgres.wal.retention import Archiving
-from flightmode.repository import bucket
+from flightmode.model.backup_archive import StorageTrial
+from flightmode.model.backup_protection import StorageProtection
+from flightmode.postgres.wal.retention import LocalWal
+from flightmode.repository import s3_client
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.program import installed
+from flightmode.repository.run_pgbackrest import installed_version
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 from flightmode.repository.upload import upload
 from tests.integration.object_storage import SECRETS, ObjectStorage
@@ -53,7 +53,7 @@ def config_of(node: Node, place: Backup | None = None) -> ArchiveConfig:
     config, room = node.config, node.config.data_dir.parent
     return ArchiveConfig(
         stanza="main",
-        place=place or Backup(kind=Kind.DIRECTORY, path=str(room / "repository")),
+        place=place or Backup(kind=BackupStorageKind.DIRECTORY, path=str(room / "repository")),
         secrets={PASSPHRASE: "open", **SECRETS},
         secrets_dir=config.secrets_dir,
         home=room / "backup",
@@ -66,33 +66,31 @@ def config_of(node: Node, place: Backup | None = None) -> ArchiveConfig:
     )
 
 
-async def test_a_certificate_that_does_not_fit_is_named_as_the_cause(
-    machine: Machine, storage: ObjectStorage
-) -> None:
-    config = config_of(machine.node("ams"), storage.section())
+async def test_a_certificate_that_does_not_fit_is_named_as_the_cause(machine: Machine, storage: ObjectStorage) -> None:
+    config = config_of(machine.resolve_node("ams"), storage.section())
     for change, why in (
         ({"ca_file": None}, "is not trusted.*set `ca_file`"),
         ({"endpoint": f"127.0.0.1:{storage.port}"}, "does not name 127.0.0.1.*IP address"),
     ):
         wrong = replace(config, place=config.place.model_copy(update=change))
         with pytest.raises(ArchiveRefused, match=why):
-            await PgBackRest(wrong, answer_s=CHECK_S).contents()
+            await PgBackRest(wrong, answer_s=CHECK_S).read_contents()
 
 
 async def test_a_key_that_deletes_versions_is_found_and_so_is_object_lock(
     machine: Machine, storage: ObjectStorage
 ) -> None:
-    config = config_of(machine.node("ams"), storage.section())
+    config = config_of(machine.resolve_node("ams"), storage.section())
     archive = PgBackRest(config)
     storage.keep_versions(True)
-    deleting = Protection(keeps_versions=True, deletes_new_versions=True)
-    assert await archive.try_out() == Trial(True, deleting)
+    deleting = StorageProtection(keeps_versions=True, deletes_new_versions=True)
+    assert await archive.check_read_write() == StorageTrial(True, deleting)
     manifest = "backup/main/{}/backup.manifest"
     await upload(config, manifest.format("before"), b"a backup", CHECK_S)
     storage.lock_objects(days=8)
     await upload(config, manifest.format("after"), b"a backup", CHECK_S)
     for full, answer in ((None, "unknown"), ("before", "yes"), ("after", "no")):
-        found = await archive.try_protection(full)
+        found = await archive.check_delete_protection(full)
         assert judge_protection(found, time.time())[0] == answer, found
         assert (found.keeps_versions, found.locks_new_files) == (True, True)
         assert found.open_settings == ("versioning", "lifecycle", "policy")
@@ -106,8 +104,8 @@ async def test_a_key_without_rights_to_versions_and_settings_can_t_destroy(
     settings = ["s3:PutBucketVersioning", "s3:PutLifecycleConfiguration"]
     with ObjectStorage() as storage:
         storage.keep_versions(True)
-        config = config_of(machine.node("ams"), storage.section())
-        key, answers = bucket.of_backups(config), []
+        config = config_of(machine.resolve_node("ams"), storage.section())
+        key, answers = s3_client.backup_bucket(config), []
         for more in ([], settings, [*settings, "s3:PutBucketPolicy"]):
             rule = {
                 "Effect": "Deny",
@@ -116,38 +114,41 @@ async def test_a_key_without_rights_to_versions_and_settings_can_t_destroy(
                 "Resource": [f"arn:aws:s3:::{BUCKET}", f"arn:aws:s3:::{BUCKET}/*"],
             }
             policy = json.dumps({"Version": "2012-10-17", "Statement": [rule]}).encode()
-            assert bucket.ask(key, "PUT", "", "policy=", {}, 60, policy).status in (200, 204)
-            found = await PgBackRest(config).try_protection(None)
+            assert s3_client.send_request(key, "PUT", "", "policy=", {}, 60, policy).status in (
+                200,
+                204,
+            )
+            found = await PgBackRest(config).check_delete_protection(None)
             answers.append((judge_protection(found, time.time())[0], found.open_settings))
         assert answers == [
             ("unknown", ("versioning", "lifecycle", "policy")),
             ("unknown", ("policy",)),
             ("no", ()),
         ]
-        assert bucket.ask(key, "GET", "", "versions=", {}, 60).body.count(b"<Key>") == 1
+        assert s3_client.send_request(key, "GET", "", "versions=", {}, 60).body.count(b"<Key>") == 1
 
 
 async def test_a_directory_does_not_protect_its_files_from_a_node(machine: Machine) -> None:
-    config = config_of(machine.node("ams"))
-    assert await PgBackRest(config).try_protection(None) == Protection(deletes_files=True)
+    config = config_of(machine.resolve_node("ams"))
+    assert await PgBackRest(config).check_delete_protection(None) == StorageProtection(deletes_files=True)
     assert os.listdir(config.place.path) == []
 
 
 async def test_a_damaged_segment_is_not_taken_for_a_wrong_passphrase(machine: Machine) -> None:
     primary = await machine.primary()
-    archive, server = PgBackRest(config_of(primary)), Archiving(primary.config)
+    archive, server = PgBackRest(config_of(primary)), LocalWal(primary.config)
     await archive.prepare()
     name = await server.finish_segment()
-    await archive.push(server.wal / name)
+    await archive.push_segment(server.wal / name)
     (stored,) = primary.config.data_dir.parent.glob(f"repository/archive/**/{name}-*")
     stored.write_bytes(stored.read_bytes()[:-3])
     with pytest.raises(ArchiveError, match=f"segment {name} is damaged"):
-        await archive.fetch(name, primary.config.data_dir / "fetched")
+        await archive.fetch_segment(name, primary.config.data_dir / "fetched")
 
 
 async def test_a_pgbackrest_that_is_too_old_for_the_server_is_named() -> None:
     need("18")
-    if await installed() != "2.45":
+    if await installed_version() != "2.45":
         pytest.skip("needs the pgBackRest of Debian 12")
     async with Machine("18") as machine:
         archive = PgBackRest(config_of(await machine.primary()))

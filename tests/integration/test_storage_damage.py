@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from flightmode.api.routes.backups import ask_for_rehearsal
-from flightmode.model.archive import REHEARSAL_DUTY
-from flightmode.steward.backups.rehearsal import Rehearse
-from flightmode.steward.duty import Duty, Where
+from flightmode.api.routes.backups import request_rehearsal
+from flightmode.model.backup_archive import REHEARSAL_DUTY
+from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
+from flightmode.steward.duty import Duty, DutyPlacement
 from tests.integration.test_damaged_page import Leader, labels, leader
 from tests.wait import until
 
@@ -38,15 +38,15 @@ async def shows(leader: Leader, what: str, holds: Callable[[dict[str, Any]], obj
 
 async def looks_again(leader: Leader, what: str, holds: Callable[[dict[str, Any]], object]) -> Any:
     """A request for a rehearsal makes the leader list the storage, and read it back."""
-    await ask_for_rehearsal(leader.store, "main", "operator")
+    await request_rehearsal(leader.store, "main", "operator")
     return await shows(leader, what, holds)
 
 
 async def rehearsal_problem(leader: Leader) -> str:
-    work = Rehearse(leader.archive, leader.scratch, 0.0).work
-    fra = leader.world.steward("fra", Duty(REHEARSAL_DUTY, Where.STANDBY, 0.0, work))
-    asked = await ask_for_rehearsal(leader.store, "main", "operator")
-    await fra.look()
+    work = RehearsalDuty(leader.archive, leader.scratch, 0.0).work
+    fra = leader.world.steward("fra", Duty(REHEARSAL_DUTY, DutyPlacement.STANDBY, 0.0, work))
+    asked = await request_rehearsal(leader.store, "main", "operator")
+    await fra.run_round()
     found = await shows(leader, "the rehearsal", lambda x: x["rehearsal_wish"] == asked.id)
     return str(found["rehearsal_problem"])
 

@@ -9,10 +9,10 @@ from typing import TypeVar
 
 import pytest
 
-from flightmode.backup.lineage import FIRST
-from flightmode.model.archive import BackupKind
-from flightmode.postgres.restore.server import Scratch
-from flightmode.postgres.wal.retention import Archiving
+from flightmode.backup.timeline_lineage import FIRST
+from flightmode.model.backup_archive import BackupKind
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.wal.retention import LocalWal
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 from tests.integration.object_storage import SECRETS, ObjectStorage
@@ -71,24 +71,22 @@ async def test_no_call_makes_more_requests_than_the_daily_count_assumes() -> Non
             place = storage.section().model_copy(update={"endpoint": endpoint})
             secrets, home = {PASSPHRASE: "open", **SECRETS}, config.data_dir.parent
             where = (config.data_dir, config.socket_dir, config.port, config.uid, config.gid)
-            archive = PgBackRest(
-                ArchiveConfig("main", place, secrets, config.secrets_dir, home / "backup", *where)
-            )
-            server, scratch = Archiving(config), Scratch(config, home / "restored")
+            archive = PgBackRest(ArchiveConfig("main", place, secrets, config.secrets_dir, home / "backup", *where))
+            server, scratch = LocalWal(config), ScratchServer(config, home / "restored")
             await relay.counts("prepare", archive.prepare())
-            await relay.counts("record", archive.record(FIRST))
+            await relay.counts("record", archive.store_lineage(FIRST))
             for kind in (BackupKind.FULL, BackupKind.FULL, BackupKind.INCREMENTAL):
                 await relay.counts("back_up", archive.back_up(kind))
                 name = await server.finish_segment()
-                await relay.counts("push", archive.push(server.wal / name))
-            await relay.counts("lineage", archive.lineage())
-            await relay.counts("segments", archive.segments())
-            await relay.counts("size", archive.size())
-            await relay.counts("fetch", archive.fetch(name, home / name))
-            first, _, last = (await relay.counts("contents", archive.contents())).backups
-            await scratch.make_room()
+                await relay.counts("push", archive.push_segment(server.wal / name))
+            await relay.counts("lineage", archive.read_lineage())
+            await relay.counts("segments", archive.list_segments())
+            await relay.counts("size", archive.total_bytes())
+            await relay.counts("fetch", archive.fetch_segment(name, home / name))
+            first, _, last = (await relay.counts("contents", archive.read_contents())).usable_backups
+            await scratch.reset_directories()
             await relay.counts("restore", archive.restore(scratch.data_dir, last.label))
-            await relay.counts("expire", archive.expire([first.label]))
+            await relay.counts("expire", archive.expire_backups([first.label]))
             await scratch.remove()
     assert relay.most.keys() == REQUESTS.keys()
     assert {x: n for x, n in relay.most.items() if not 0 < n <= REQUESTS[x]} == {}

@@ -5,10 +5,10 @@ import re
 import pytest
 
 from flightmode.errors import UpgradeBlocked
-from flightmode.model.major_directory import LEFT
-from flightmode.postgres.major import probes, search_indexes
-from flightmode.postgres.major.probe_verdict import judge_probe
-from flightmode.postgres.system.run import run
+from flightmode.model.upgrade_disk_state import LEFT
+from flightmode.postgres.major_upgrade import compatibility_probes, search_indexes
+from flightmode.postgres.major_upgrade.probe_verdict import compare_probe_results
+from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.major_steps import of, rehearse
 from tests.integration.postgres_server import Machine, need
 from tests.integration.test_major_answers import STREETS, ask, open_shop
@@ -56,9 +56,9 @@ async def test_nothing_is_left_to_the_owner_of_an_ordinary_database() -> None:
 async def test_only_words_that_no_table_yields_are_left_to_the_owner() -> None:
     async with Machine("15") as machine:
         ams = await open_shop(machine, f"{UNLINKED};{FOLDED}")
-        asked = await probes.plan_probes(ams.config, 18)
-        answers = await probes.run_probes(ams.config, asked)
-        judged = (judge_probe(x, said, said, 18) for x, said in zip(asked, answers, strict=True))
+        asked = await compatibility_probes.plan_probes(ams.config, 18)
+        answers = await compatibility_probes.run_probes(ams.config, asked)
+        judged = (compare_probe_results(x, said, said, 18) for x, said in zip(asked, answers, strict=True))
         (doubt,) = filter(None, judged)
         assert "yields 2 of the words in shop.public.files.kept" in str(doubt)
 
@@ -78,12 +78,12 @@ async def test_an_index_that_is_still_marked_refuses_the_next_upgrade() -> None:
     need("18")
     async with Machine("15") as machine:
         ams = await open_shop(machine, STREETS)
-        await search_indexes.mark_indexes(ams.config)
+        await search_indexes.mark_for_rebuild(ams.config)
         own = ams.config
         dump = (str(own.bin_dir / "pg_dump"), "-s", "--binary-upgrade", f"-h{own.socket_dir}")
-        schema = await run(own, (*dump, f"-p{own.port}", "-Upostgres", "shop"))
+        schema = await run_as_postgres(own, (*dump, f"-p{own.port}", "-Upostgres", "shop"))
         assert ("INDEX plain" in schema, "INDEX words" in schema) == (True, False)
-        (found,) = await of(ams).obstacles(18)
+        (found,) = await of(ams).find_obstacles(18)
         assert (found.name, "shop.public.words" in found.problem) == ("marked_index", True)
         await ask(ams, "REINDEX TABLE streets")
-        assert await of(ams).obstacles(18) == ()
+        assert await of(ams).find_obstacles(18) == ()

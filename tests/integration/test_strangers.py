@@ -13,13 +13,13 @@ import pytest
 import pytest_asyncio
 
 from flightmode.config import etcd_endpoints, locations_of
-from flightmode.config.derive import api_url
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.config.derived_values import api_url
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.errors import FenceError
 from flightmode.fence.client import FenceClient
 from flightmode.pki import client_context
-from flightmode.proxy.cluster_watch import Watcher
-from flightmode.proxy.topology import News
+from flightmode.proxy.cluster_watch import ClusterWatcher
+from flightmode.proxy.topology import TopologyUpdate
 from flightmode.store.etcd import EtcdStore
 from tests.integration.live_cluster import Live, Shared, needs_servers
 from tests.wait import until
@@ -121,9 +121,9 @@ async def hearing(here: Live, urls: tuple[str, ...]) -> AsyncIterator[dict[str, 
     """Watch these URLs as a proxy does.  Yield when it first saw each node as the primary."""
     heard: dict[str, float] = {}
 
-    def hear(news: News) -> None:
-        if news.serving is not None:
-            heard.setdefault(news.serving, time.monotonic())
+    def hear(news: TopologyUpdate) -> None:
+        if news.writable_node is not None:
+            heard.setdefault(news.writable_node, time.monotonic())
 
     tls = client_context(here.cluster.directory / "operator", "client")
     connect = partial(EtcdStore, urls, tls, clock=time.monotonic)
@@ -131,7 +131,7 @@ async def hearing(here: Live, urls: tuple[str, ...]) -> AsyncIterator[dict[str, 
     def now_s() -> float:
         return time.clock_gettime(time.CLOCK_BOOTTIME)
 
-    watcher = Watcher(connect, "demo", here.cluster.policy, now_s, hear)
+    watcher = ClusterWatcher(connect, "demo", here.cluster.policy, now_s, hear)
     watching = asyncio.create_task(watcher.run())
     try:
         await until(lambda: bool(heard), "the first news")
@@ -147,13 +147,11 @@ async def test_a_proxy_hears_of_a_new_primary_as_soon_from_a_node_as_from_etcd(h
     nodes = tuple(api_url(config, name) for name in config.nodes)
     async with hearing(here, nodes) as by_nodes, hearing(here, etcd_endpoints(config)) as by_etcd:
         for _ in range(SWITCHOVERS):
-            standby = (await here.whole()).standby
+            standby = (await here.whole()).standby_name
             by_nodes.clear()
             by_etcd.clear()
             await here.done("switchover", "--to", standby)
             await until(lambda to=standby: to in by_nodes and to in by_etcd, "both to hear of it")
             later_s.append(by_nodes[standby] - by_etcd[standby])
-    print(
-        "heard from a node later than from etcd by", [f"{1000 * each:.0f} ms" for each in later_s]
-    )
+    print("heard from a node later than from etcd by", [f"{1000 * each:.0f} ms" for each in later_s])
     assert statistics.median(later_s) < 0.1

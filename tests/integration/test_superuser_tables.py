@@ -2,11 +2,11 @@
 
 import pytest
 
-from flightmode.postgres.limits.session import session
-from flightmode.postgres.major import catalogs, probes, search_indexes
-from flightmode.postgres.major.probe_verdict import judge_probe
-from flightmode.postgres.major.survey import SUPERUSER_TABLES
-from flightmode.postgres.sql.temporary_role import log_in_for, run_statement
+from flightmode.postgres.limits.session import open_short_session
+from flightmode.postgres.major_upgrade import catalogs, compatibility_probes, search_indexes
+from flightmode.postgres.major_upgrade.gather_facts import SUPERUSER_TABLES
+from flightmode.postgres.major_upgrade.probe_verdict import compare_probe_results
+from flightmode.postgres.sql.temporary_role import log_in_like_owner, run_statement
 from tests.integration.postgres_server import Machine
 
 pytestmark = pytest.mark.integration
@@ -35,7 +35,7 @@ EXPOSED = ["built", "counted", "domain", "named", "nested", "viewed"]
 
 async def test_a_call_in_a_string_counts_before_and_after_the_upgrade(machine: Machine) -> None:
     config = (await machine.primary()).config
-    async with session(config) as link:
+    async with open_short_session(config) as link:
         await run_statement(link, TABLES)
         for name, body in BODIES.items():
             await run_statement(
@@ -48,12 +48,12 @@ async def test_a_call_in_a_string_counts_before_and_after_the_upgrade(machine: M
         found = await run_statement(link, SUPERUSER_TABLES)
         assert found == [(f"postgres.public.{each}",) for each in EXPOSED]
 
-        await search_indexes.mark_indexes(config)
-        assert len(await search_indexes.rebuild_marked(config)) == len(BODIES) - 1
+        await search_indexes.mark_for_rebuild(config)
+        assert len(await search_indexes.rebuild_marked_indexes(config)) == len(BODIES) - 1
         await run_statement(link, "UPDATE pg_index SET indisvalid = true WHERE NOT indisvalid")
-        assert len(await catalogs.analyze(config)) == len(EXPOSED)
+        assert len(await catalogs.analyze_databases(config)) == len(EXPOSED)
         assert await run_statement(link, "SELECT is_called FROM public.calls") == [(False,)]
-    async with log_in_for(config, "postgres", 10) as link:
+    async with log_in_like_owner(config, "postgres", 10) as link:
         assert await run_statement(link, "SELECT FROM pg_auth_members WHERE roleid = 10") == []
 
 
@@ -68,12 +68,15 @@ INSERT INTO computed VALUES (1); ALTER SEQUENCE calls RESTART; GRANT ALL ON call
 
 async def test_a_rehearsal_lets_no_other_roles_code_read_all_data(machine: Machine) -> None:
     config = (await machine.primary()).config
-    async with session(config) as link:
+    async with open_short_session(config) as link:
         await run_statement(link, f"{TABLES}; {VIEWS}")
-        asked = [*await probes.plan_schema_checks(config), *await probes.plan_probes(config, 18)]
-        answers = dict(zip(asked, await probes.run_probes(config, asked), strict=True))
+        asked = [
+            *await compatibility_probes.plan_schema_checks(config),
+            *await compatibility_probes.plan_probes(config, 18),
+        ]
+        answers = dict(zip(asked, await compatibility_probes.run_probes(config, asked), strict=True))
         assert await run_statement(link, "SELECT is_called FROM calls") == [(False,)]
-    told = {e.name: judge_probe(e, a, a, 18) for e, a in answers.items() if e.kind == "refresh"}
+    told = {e.name: compare_probe_results(e, a, a, 18) for e, a in answers.items() if e.kind == "refresh"}
     assert told.pop("postgres.public.report") is None
     assert ["call another role's code" in str(each) for each in told.values()] == [True, True]
 
@@ -110,10 +113,10 @@ CREATE DOMAIN text AS pg_catalog.text CHECK (note())
 
 async def test_the_databases_owner_chooses_no_function_of_a_probe(machine: Machine) -> None:
     config = (await machine.primary()).config
-    async with session(config) as link:
+    async with open_short_session(config) as link:
         await run_statement(link, CHOSEN)
-    asked = await probes.plan_probes(config, 18)
-    answers = zip(asked, await probes.run_probes(config, asked), strict=True)
+    asked = await compatibility_probes.plan_probes(config, 18)
+    answers = zip(asked, await compatibility_probes.run_probes(config, asked), strict=True)
     errors = {(e.name.removeprefix("postgres.public."), a.error) for e, a in answers}
     tried = {name for name, error in errors if not error}
     assert tried == {"kept", "notes.g", "notes.words", "memos.words"}

@@ -10,13 +10,13 @@ from dataclasses import dataclass
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.model.server import Role
-from flightmode.operations.backups.restore_tables import take
-from flightmode.postgres.restore.outcome import Outcome
-from flightmode.postgres.restore.restorer import Restorer
-from flightmode.postgres.restore.tables import Tables
-from flightmode.postgres.sql.raw_names import entering
-from flightmode.postgres.system.run import run
+from flightmode.model.postgres_state import PostgresRole
+from flightmode.operations.backups.restore_tables import copy_restored_tables
+from flightmode.postgres.restore.outcome import TableRestoreOutcome
+from flightmode.postgres.restore.tables import TableRestore
+from flightmode.postgres.restore.unprivileged_session import Restorer
+from flightmode.postgres.sql.raw_names import build_dbname_argument
+from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.postgres_server import SMALL, Machine, Node, need
 
 pytestmark = pytest.mark.integration
@@ -30,16 +30,21 @@ class Pair:
     old: Node
 
     @property
-    def tables(self) -> Tables:
-        return Tables(self.today.config, self.old.config, self.old.config.data_dir.parent)
+    def tables(self) -> TableRestore:
+        return TableRestore(self.today.config, self.old.config, self.old.config.data_dir.parent)
 
     async def sql(self, script: str, node: Node | None = None) -> str:
         """Run a script as a user who pastes it into psql does."""
         config = (node or self.today).config
-        psql = (config.bin_dir / "psql", entering(config, "postgres"), "-XqAt", "-vON_ERROR_STOP=1")
+        psql = (
+            config.bin_dir / "psql",
+            build_dbname_argument(config, "postgres"),
+            "-XqAt",
+            "-vON_ERROR_STOP=1",
+        )
         file = config.data_dir.parent / "script.sql"
         await asyncio.to_thread(file.write_text, script)
-        return (await run(config, [*map(str, psql), f"-f{file}"])).strip()
+        return (await run_as_postgres(config, [*map(str, psql), f"-f{file}"])).strip()
 
     async def had(self, script: str) -> None:
         await self.sql(script, self.old)
@@ -48,11 +53,13 @@ class Pair:
     async def dump(self) -> list[str]:
         """Return today's schema and rows, without the lines that differ in each dump."""
         config = self.today.config
-        text = await run(config, (str(config.bin_dir / "pg_dump"), entering(config, "postgres")))
+        text = await run_as_postgres(
+            config, (str(config.bin_dir / "pg_dump"), build_dbname_argument(config, "postgres"))
+        )
         return [each for each in text.splitlines() if "restrict " not in each[:12]]
 
-    async def restore(self, *names: str, into: str | None = None) -> Outcome:
-        (outcome,) = await take(self.tables, names, None, into)
+    async def restore(self, *names: str, into: str | None = None) -> TableRestoreOutcome:
+        (outcome,) = await copy_restored_tables(self.tables, names, None, into)
         return outcome
 
 
@@ -61,10 +68,10 @@ async def pair(request: pytest.FixtureRequest) -> AsyncIterator[Pair]:
     need(request.param)
     async with Machine(request.param) as machine:
         logical = (*SMALL, ("wal_level", "logical"))
-        nodes = [machine.node(name, parameters=logical) for name in ("ams", "fra")]
+        nodes = [machine.resolve_node(name, parameters=logical) for name in ("ams", "fra")]
         for node in nodes:
             await machine.unpack(node.config.data_dir)
-            await node.start(Role.PRIMARY)
+            await node.start(PostgresRole.PRIMARY)
         made = Pair(*nodes)
         await made.had("CREATE ROLE shop; CREATE ROLE clerk; CREATE ROLE temp;")
         yield made
@@ -135,9 +142,7 @@ async def test_the_database_is_the_same_again_after_each_kind_of_drop(pair: Pair
         assert outcome.missing == (), drop
         assert await pair.dump() == before, drop
     assert {"schema s", "view public.outside", "type s.state"} < set(outcome.objects)
-    assert (
-        await pair.sql("SET ROLE clerk; SELECT count(*) FROM s.orders; TABLE outside") == "19\n210"
-    )
+    assert await pair.sql("SET ROLE clerk; SELECT count(*) FROM s.orders; TABLE outside") == "19\n210"
 
     await pair.sql("DROP SCHEMA s, public CASCADE")
     plan = await pair.tables.plan("postgres", schemas=["s", "public"])
@@ -253,9 +258,7 @@ async def test_rows_arrive_unchanged_or_not_at_all_and_do_not_reach_subscribers(
         CREATE DOMAIN price AS numeric(5, 0);
         SELECT pg_create_logical_replication_slot('subscriber', 'pgoutput');
     """)
-    with pytest.raises(
-        RequestWrong, match=r"rows that arrived in t2.notes differ.*--into restored"
-    ):
+    with pytest.raises(RequestWrong, match=r"rows that arrived in t2.notes differ.*--into restored"):
         await pair.restore("t2.notes")
     for into in ("restored", "t1"):
         outcome = await pair.restore("t1.notes", "t2.notes", into=into)

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.backup.restorable import usable_from
+from flightmode.backup.restorable_periods import earliest_restore_time
 from flightmode.errors import MomentUnreachable
-from flightmode.model.archive import BackupKind
-from flightmode.operations.backups.restore import Wanted
-from flightmode.postgres.datadir.tablespaces import links
+from flightmode.model.backup_archive import BackupKind
+from flightmode.operations.backups.restore import RestoreTarget
+from flightmode.postgres.datadir.tablespaces import read_tablespace_dirs
 from flightmode.repository.pgbackrest import PgBackRest
 from tests.integration.postgres_server import Machine, Node
 from tests.integration.test_postgres_replication import follows_again
@@ -46,7 +46,7 @@ async def test_a_copy_has_tablespaces_of_its_own(machine: Machine) -> None:
 
     await until(there, "the new rows")
     (kept,) = fra.config.data_dir.parent.glob("data.old-*")
-    places = [links(each) for each in (ams.config.data_dir, fra.config.data_dir, kept)]
+    places = [read_tablespace_dirs(each) for each in (ams.config.data_dir, fra.config.data_dir, kept)]
     assert len({place for each in places for place in each.values()}) == 3
     assert all(place.is_dir() for each in places for place in each.values())
 
@@ -58,22 +58,22 @@ async def test_restored_data_write_into_no_tablespace_of_the_server_that_runs(
     await space(primary, "fast")
     await primary.sql("CREATE TABLE orders TABLESPACE fast AS SELECT generate_series(1, 100)")
     with pytest.raises(MomentUnreachable, match="fast is newer than the last backup"):
-        await restoring.bring_back(Wanted(await scene.now_s()))
+        await restoring.restore_tables(RestoreTarget(await scene.now_s()))
     assert isinstance(restoring.archive, PgBackRest)
     await restoring.archive.back_up(BackupKind.INCREMENTAL)
-    first_s = usable_from((await restoring.archive.contents()).backups[-1])
+    first_s = earliest_restore_time((await restoring.archive.read_contents()).usable_backups[-1])
     await until(scene.now_s, "the backup's last second to end", holds=lambda x: x >= first_s)
     moment_s = await scene.now_s()
     await primary.sql("DELETE FROM orders")
-    (outcome,) = await restoring.bring_back(Wanted(moment_s, ("orders",), into="restored"))
+    (outcome,) = await restoring.restore_tables(RestoreTarget(moment_s, ("orders",), into="restored"))
     (taken,) = outcome.tables
     assert taken.rows == 100
     assert await scene.count("orders") == 0
-    await restoring.bring_back(Wanted(moment_s))
+    await restoring.restore_tables(RestoreTarget(moment_s))
     scratch = restoring.scratch
-    (there,) = links(scratch.data_dir).values()
+    (there,) = read_tablespace_dirs(scratch.data_dir).values()
     assert there.is_relative_to(scratch.room)
-    await scratch.settle()
-    (settled,) = links(scratch.data_dir).values()
+    await scratch.stop_and_prepare_data()
+    (settled,) = read_tablespace_dirs(scratch.data_dir).values()
     assert settled.is_dir()
     assert not settled.is_relative_to(scratch.room)

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from flightmode.cli.undo_report import outcome_lines, plan_lines
+from flightmode.cli.undo_report import format_undo_outcome, format_undo_plan
 from flightmode.errors import UndoRefused
 from tests.integration.mistakes import Shop, backed_up
 from tests.integration.postgres_server import Machine, need
@@ -69,7 +69,7 @@ async def test_a_transaction_is_undone_and_later_writes_stay_and_the_undo_can_be
     assert {*after} - {*before} == later
     assert await shop.psql("SELECT nextval('serials_id_seq') > 9") == "t"
     assert await shop.psql("SELECT tgenabled FROM pg_trigger WHERE tgname = 'audit'") == "A"
-    said = [*plan_lines(done), *outcome_lines(done)]
+    said = [*format_undo_plan(done), *format_undo_outcome(done)]
     counts = "78 updated rows to change back, 20 deleted rows to put back, 1 inserted row to remove"
     assert f"public.orders: {counts}" in said
     assert "    id=1: referrer is NULL, was 1; price is 77, was 1" in said
@@ -102,8 +102,7 @@ async def test_a_dropped_schema_comes_back_with_the_rows_that_its_transaction_ch
     tables = ("büro.größen", "notes", "migrätions")
     before = await contents(shop, *tables, database="l")
     mistake = await shop.mistake(
-        "DROP SCHEMA büro CASCADE; DROP TABLE notes; DROP FUNCTION apart; "
-        "INSERT INTO migrätions VALUES ('ä')",
+        "DROP SCHEMA büro CASCADE; DROP TABLE notes; DROP FUNCTION apart; INSERT INTO migrätions VALUES ('ä')",
         database="l",
     )
     done = await shop.undo(mistake)
@@ -139,7 +138,7 @@ async def test_a_dropped_table_comes_back_once_and_not_in_a_dry_run(shop: Shop) 
     before = await contents(shop, "customers", "names", "audit")
     mistake = await shop.mistake("DROP TABLE customers, t CASCADE")
     plan = await shop.undo(mistake, yes=False)
-    assert '"public"."customers" comes back with 5 rows.' in plan_lines(plan)
+    assert '"public"."customers" comes back with 5 rows.' in format_undo_plan(plan)
     assert await shop.psql("SELECT to_regclass('customers')") == ""
     done = await shop.undo(mistake)
     assert done.dropped is not None

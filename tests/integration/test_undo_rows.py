@@ -12,11 +12,11 @@ from itertools import count
 import pytest
 
 from flightmode.errors import UndoBlocked, UndoRefused
-from flightmode.model.undo import TableRepair, chosen_states
-from flightmode.parts.undo.repair.connect import Database
-from flightmode.parts.undo.repair.difference import Difference, look_after, look_before
-from flightmode.parts.undo.repair.repair import Repair
-from flightmode.postgres.sql.session import Session
+from flightmode.model.undo import TableRepair, row_states_to_undo
+from flightmode.parts.undo.repair.connect import UndoDatabase
+from flightmode.parts.undo.repair.row_repair import RowRepair
+from flightmode.parts.undo.repair.transaction_diff import TransactionDiff, diff_with_before_state, export_after_state
+from flightmode.postgres.sql.data_session import DataSession
 from flightmode.postgres.system import files
 from tests.integration.postgres_server import Machine
 
@@ -27,13 +27,13 @@ _AS_CLIENT = "SET search_path = public; SET session_replication_role = origin"
 
 
 @dataclass(frozen=True, slots=True)
-class Within(Database):
+class Within(UndoDatabase):
     """A database that has one given session."""
 
-    session: Session
+    session: DataSession
 
     @asynccontextmanager
-    async def connect(self) -> AsyncIterator[Session]:
+    async def connect(self) -> AsyncIterator[DataSession]:
         yield self.session
 
 
@@ -41,47 +41,47 @@ class Within(Database):
 class Case:
     """The mistakes of one test."""
 
-    live: Database
+    live: UndoDatabase
 
     async def sql(self, text: str) -> list[str]:
-        return [str(row[0]) for row in await self.live.ask(_AS_CLIENT, text)]
+        return [str(row[0]) for row in await self.live.query_catalogs(_AS_CLIENT, text)]
 
     async def rows(self, table: str) -> list[str]:
         return sorted(await self.sql(f"SELECT t::text FROM {table} t"))
 
-    async def mistake(self, text: str) -> Difference:
+    async def mistake(self, text: str) -> TransactionDiff:
         """Commit a transaction, and return its old and new rows."""
         config = self.live.config
         room = config.data_dir.parent / f"undo-{next(_ROOMS)}"
-        files.fresh_directory(config, room)
+        files.create_empty_directory(config, room)
         every = "SELECT relfilenode FROM pg_class WHERE relnamespace = 'public'::regnamespace"
         async with self.live.connect() as session:
             words = ("BEGIN", _AS_CLIENT, text, "RESET search_path", "SET TimeZone = UTC")
-            ((xid,),) = await session.ask(*words, "SELECT txid_current()")
+            ((xid,),) = await session.query(*words, "SELECT txid_current()")
             written = f"{every} AND oid IN (SELECT relation FROM pg_locks WHERE mode ~ '^RowEx')"
-            nodes = set(await session.column(written))
-            after = await look_after(Within(config, "postgres", session), room, {xid}, nodes)
-            difference = await look_before(self.live, self.live, room, after)
-            await session.ask("COMMIT")
+            nodes = set(await session.query_column(written))
+            after = await export_after_state(Within(config, "postgres", session), room, {xid}, nodes)
+            difference = await diff_with_before_state(self.live, self.live, room, after)
+            await session.query("COMMIT")
         return difference
 
-    def repair(self, tables: Difference, *, merge: bool = False, overwrite: bool = False) -> Repair:
-        chosen = chosen_states(merge=merge, overwrite=overwrite)
+    def repair(self, tables: TransactionDiff, *, merge: bool = False, overwrite: bool = False) -> RowRepair:
+        chosen = row_states_to_undo(merge=merge, overwrite=overwrite)
         room, rest = tables.changed[0].images.room, (tables.counters, tables.orphans, tables.large)
-        return Repair(self.live, room, chosen, 1, tables.changed, (), *rest)
+        return RowRepair(self.live, room, chosen, 1, tables.changed, (), *rest)
 
-    async def undo(self, tables: Difference, **how: bool) -> list[TableRepair]:
+    async def undo(self, tables: TransactionDiff, **how: bool) -> list[TableRepair]:
         return (await self.repair(tables, **how).apply())[0]
 
-    async def refused(self, tables: Difference, why: str, **how: bool) -> None:
-        before = [await self.rows(each.images.table.source) for each in tables.changed]
+    async def refused(self, tables: TransactionDiff, why: str, **how: bool) -> None:
+        before = [await self.rows(each.images.table.from_clause_name) for each in tables.changed]
         with pytest.raises(UndoRefused, match=why):
             await self.undo(tables, **how)
-        assert [await self.rows(each.images.table.source) for each in tables.changed] == before
+        assert [await self.rows(each.images.table.from_clause_name) for each in tables.changed] == before
 
 
 async def test_rows_go_back_exactly_or_nothing_changes(machine: Machine) -> None:
-    case = Case(Database((await machine.primary()).config, "postgres"))
+    case = Case(UndoDatabase((await machine.primary()).config, "postgres"))
     await _later_changes(case)
     await _doubtful_changes(case)
     await _odd_tables(case)
@@ -102,7 +102,7 @@ async def _later_changes(case: Case) -> None:
     (plan,) = await case.repair(mistake).preview()
     assert (plan.updated, plan.left_alone, plan.mergeable, plan.already_back) == (1, 3, 1, 0)
     async with case.live.connect() as session:
-        await session.ask("BEGIN", "UPDATE public.t SET b = 1 WHERE id = 6")
+        await session.query("BEGIN", "UPDATE public.t SET b = 1 WHERE id = 6")
         with pytest.raises(UndoBlocked):
             await case.undo(mistake)
     assert await case.rows("t") == damaged
@@ -139,7 +139,7 @@ MOVES = (
 
 
 async def test_only_moved_keys_stop_a_merge(machine: Machine) -> None:
-    case = Case(Database((await machine.primary()).config, "postgres"))
+    case = Case(UndoDatabase((await machine.primary()).config, "postgres"))
     fresh = """DROP TABLE IF EXISTS d;
         CREATE TABLE d (id int PRIMARY KEY DEFERRABLE, name text, place int, paid int, seen int);
         INSERT INTO d VALUES (1, 'ann', 1, 0, 0), (2, 'bob', 2, 0, 0), (3, 'cy', 3, 0, 0)"""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.parts.undo.repair.connect import Database
+from flightmode.parts.undo.repair.connect import UndoDatabase
 from tests.integration.postgres_server import Machine
 from tests.integration.test_undo_rows import Case
 
@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 @pytest.fixture
 async def case(machine: Machine) -> Case:
-    return Case(Database((await machine.primary()).config, "postgres"))
+    return Case(UndoDatabase((await machine.primary()).config, "postgres"))
 
 
 async def test_columns_may_have_the_names_that_the_repair_uses(case: Case) -> None:

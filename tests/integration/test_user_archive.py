@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import Role
+from flightmode.model.postgres_state import PostgresRole
 from flightmode.postgres.wal.user_archive import UserArchive
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import until
@@ -35,24 +35,24 @@ async def test_the_new_primary_stores_what_the_old_one_had_not(machine: Machine)
     await until(lambda: there(store, last), "the archive works")
     away.touch()
     theirs, ours = UserArchive(ams.config), UserArchive(fra.config)
-    place = await theirs.place()
+    place = await theirs.read_position()
     assert place is not None
-    await theirs.leads(1)
-    await ours.hold(await theirs.waits_since(place))
+    await theirs.record_leadership(1)
+    await ours.retain_wal(await theirs.oldest_unarchived_lsn(place))
     await fill(ams, 3)
     ((end,),) = await ams.sql("SELECT pg_current_wal_flush_lsn()::text")
     await fra.until("it has all of that", lambda seen: seen.replayed >= Lsn.parse(end))
     await ams.stop()
     await fra.server.promote()
     await fra.until("it leads", lambda seen: seen.run.value == "primary")
-    await fra.server.prepare(("ams",))
+    await fra.server.prepare_primary(("ams",))
     away.unlink()
-    await ams.start(Role.STANDBY, fra)
+    await ams.start(PostgresRole.STANDBY, fra)
     assert await theirs.has_led(1)
-    left, new = await theirs.place(), await ours.place()
+    left, new = await theirs.read_position(), await ours.read_position()
     assert left is not None
     assert new is not None
-    assert await ours.store_again(new, await theirs.waits_since(left)) == ()
+    assert await ours.mark_for_rearchiving(new, await theirs.oldest_unarchived_lsn(left)) == ()
     await fill(fra, 2)
     await until(lambda: whole(store, fra), "all is stored")
 

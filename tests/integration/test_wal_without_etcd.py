@@ -8,14 +8,14 @@ from contextlib import asynccontextmanager
 import pytest
 
 from flightmode.errors import StoreUnknown
-from flightmode.model.archive import ARCHIVE_DUTY, BackupKind
-from flightmode.postgres.wal.idle import ProbedPrimary
-from flightmode.postgres.wal.retention import Archiving
+from flightmode.model.backup_archive import ARCHIVE_DUTY, BackupKind
+from flightmode.postgres.wal.idle_detection import IdleAwarePrimary
+from flightmode.postgres.wal.retention import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.steward.backups.archive_wal import KeepArchive
-from flightmode.steward.duty import Duty, Where
-from flightmode.steward.loop import Clocks, Steward
+from flightmode.steward.backups.archive_wal import WalArchiveDuty
+from flightmode.steward.duty import Duty, DutyPlacement
+from flightmode.steward.loop import Steward, StewardClocks
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
@@ -37,9 +37,16 @@ async def steward_of(bench: Bench, store: EtcdStore) -> AsyncIterator[None]:
     """Run a new steward whose only duty is to store WAL."""
     config = bench.primary.config
     reader = SegmentReader(config, config.data_dir.with_name("read"))
-    keep = KeepArchive(ProbedPrimary(config), PgBackRest(bench.config), reader)
-    duty = Duty(ARCHIVE_DUTY, Where.LEADER, 0.0, keep.work, alone=keep.alone, urgent=lambda _: True)
-    steward = Steward("ams", "main", store, [duty], Clocks(time.monotonic, time.time))
+    keep = WalArchiveDuty(IdleAwarePrimary(config), PgBackRest(bench.config), reader)
+    duty = Duty(
+        ARCHIVE_DUTY,
+        DutyPlacement.LEADER,
+        0.0,
+        keep.work,
+        alone=keep.work_without_etcd,
+        urgent=lambda _: True,
+    )
+    steward = Steward("ams", "main", store, [duty], StewardClocks(time.monotonic, time.time))
     running = asyncio.create_task(steward.run())
     try:
         yield
@@ -51,8 +58,8 @@ async def steward_of(bench: Bench, store: EtcdStore) -> AsyncIterator[None]:
 async def is_stored(bench: Bench, batch: int) -> None:
     """Write a batch, and wait until the steward has stored its segment."""
     await bench.write(batch)
-    name = await Archiving(bench.primary.config).finish_segment()
-    await until(bench.archive.segments, f"batch {batch} is stored", holds=lambda got: name in got)
+    name = await LocalWal(bench.primary.config).finish_segment()
+    await until(bench.archive.list_segments, f"batch {batch} is stored", holds=lambda got: name in got)
 
 
 async def test_a_running_and_a_new_steward_store_wal_while_etcd_is_full_or_dead() -> None:

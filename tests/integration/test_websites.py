@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import NODES
-from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.cluster.host_names import NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.errors import FlightmodeError
-from flightmode.notify.addresses import HEARTBEAT_SECRET
-from flightmode.operations.flight import preflight
-from flightmode.operations.local.cluster_dir import place
-from flightmode.pki.files import write_private
+from flightmode.notify.build_channels import HEARTBEAT_SECRET
+from flightmode.operations.flight import run_preflight_checks
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.pki.private_files import write_private
 from tests.contract.notify_servers import NtfyServer
 from tests.contract.test_outside_heartbeat import Service
 from tests.integration.flight_bed import Website
@@ -31,7 +31,7 @@ async def _give_heartbeat(cluster: DemoCluster, url: str) -> None:
         secrets = cluster.directory / name / "secrets"
         write_private(secrets / HEARTBEAT_SECRET, url)
         os.chown(secrets / HEARTBEAT_SECRET, secrets.stat().st_uid, secrets.stat().st_gid)
-        steward = cluster.process(name, "steward")
+        steward = cluster.find_process(name, "steward")
         steward.terminate()
         await steward.wait()
         await cluster.start_steward(name)
@@ -60,17 +60,15 @@ async def test_an_http_500_rings_within_a_minute_and_fails_the_heartbeat(
     ):
         await cluster.start()
         await _give_heartbeat(cluster, f"{checks.make_url('/c')}?key=s3cret")
-        here = place(cluster.operator_toml())
+        here = load_cluster_dir(cluster.write_operator_toml())
 
         async def goes() -> list[str]:
-            found = await preflight(here, time.time() + 86400)
+            found = await run_preflight_checks(here, time.time() + 86400)
             watched = ("customers", "heartbeat", "websites")
             return sorted(each.name for each in found if each.go and each.name in watched)
 
         async def rings() -> bool:
-            return any(
-                "website shop is down: HTTP 500" in each["message"] for each in phones.messages
-            )
+            return any("website shop is down: HTTP 500" in each["message"] for each in phones.messages)
 
         async def last_ping() -> str:
             return outside.pings[-1][1]

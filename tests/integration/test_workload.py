@@ -18,9 +18,9 @@ import psycopg
 import pytest
 from ports import free_port
 
-from flightmode.demo.load.connection import Link
-from flightmode.demo.load.direct import Workload
-from flightmode.demo.load.ledger import Attempt, Outcome, check, write_gap
+from flightmode.demo.load.connection import DeadlineConnection
+from flightmode.demo.load.direct_workload import DirectWorkload
+from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome, check_ledger, longest_write_gap
 from flightmode.errors import RehearsalFailed
 from tests.integration.server_dirs import room
 from tests.wait import WAIT_S, until
@@ -79,9 +79,7 @@ class Server:
 
     def start(self) -> None:
         with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
-                [*as_postgres(), BIN / "postgres", "-D", self.data], stdout=log, stderr=log
-            )
+            self.process = subprocess.Popen([*as_postgres(), BIN / "postgres", "-D", self.data], stdout=log, stderr=log)
 
     def send(self, number: signal.Signals) -> None:
         assert self.process is not None
@@ -127,35 +125,35 @@ def server() -> Iterator[Server]:
 
 
 @contextlib.asynccontextmanager
-async def writing(server: Server, clients: int = 8) -> AsyncIterator[Workload]:
+async def writing(server: Server, clients: int = 8) -> AsyncIterator[DirectWorkload]:
     # The second node is always dead: the finder must not wait for it.
     with socket.create_server(("127.0.0.1", 0)) as probe:
         dead = f"host=127.0.0.1 port={probe.getsockname()[1]} user=postgres dbname=postgres"
         nodes = {"fra": dead, "ams": server.conninfo}
-        async with Workload(nodes, clients=clients, pause_s=0.005) as workload:
-            await workload.prepare()
+        async with DirectWorkload(nodes, clients=clients, pause_s=0.005) as workload:
+            await workload.create_tables()
             workload.start()
             # The first clients can write hundreds of rows before the last one has logged in.
             await until(lambda: clients_of(workload), "each client writes", equals=clients)
             yield workload
 
 
-def clients_of(workload: Workload, error: str = "") -> int:
+def clients_of(workload: DirectWorkload, error: str = "") -> int:
     """Count the clients that have ended a transaction, with `error` in its error if given."""
     return len({one.row.client for one in workload.history if error in one.error})
 
 
-async def more_answers(workload: Workload, count: int = 100) -> None:
+async def more_answers(workload: DirectWorkload, count: int = 100) -> None:
     goal = count + answers(workload)
     await until(lambda: answers(workload) >= goal)
 
 
-def ended_after(workload: Workload, moment_s: float) -> list[Attempt]:
+def ended_after(workload: DirectWorkload, moment_s: float) -> list[CommitAttempt]:
     return [one for one in workload.history if one.ended_s > moment_s]
 
 
-def answers(workload: Workload) -> int:
-    return sum(one.outcome is Outcome.ACKNOWLEDGED for one in workload.history)
+def answers(workload: DirectWorkload) -> int:
+    return sum(one.outcome is CommitOutcome.ACKNOWLEDGED for one in workload.history)
 
 
 async def test_every_acknowledged_row_is_there_when_nothing_happens(server: Server) -> None:
@@ -164,10 +162,10 @@ async def test_every_acknowledged_row_is_there_when_nothing_happens(server: Serv
         assert workload.primary == "ams"
         assert workload.acknowledged_per_s(WAIT_S) > 0
         await workload.stop()
-        verdict = check(workload.history, await workload.rows())
-        assert verdict.sound
+        verdict = check_ledger(workload.history, await workload.read_ledger_rows())
+        assert verdict.is_consistent
         assert verdict.acknowledged == verdict.attempted >= 300
-        assert await workload.imbalance() == 0
+        assert await workload.read_imbalance() == 0
 
 
 async def test_what_is_noted_is_true_after_a_kill_and_a_restart(server: Server) -> None:
@@ -179,14 +177,14 @@ async def test_what_is_noted_is_true_after_a_kill_and_a_restart(server: Server) 
         await more_answers(workload)
         await workload.stop()
 
-        verdict = check(workload.history, await workload.rows())
-        assert verdict.sound, verdict
+        verdict = check_ledger(workload.history, await workload.read_ledger_rows())
+        assert verdict.is_consistent, verdict
         assert verdict.acknowledged < verdict.attempted
-        assert await workload.imbalance() == 0
+        assert await workload.read_imbalance() == 0
         # Look no further than the first new commit: a later stall may outlast the restart.
         later = ended_after(workload, down_s)
-        back_s = next(one.ended_s for one in later if one.outcome is Outcome.ACKNOWLEDGED)
-        gap = write_gap(workload.history, fault_s=down_s, until_s=back_s)
+        back_s = next(one.ended_s for one in later if one.outcome is CommitOutcome.ACKNOWLEDGED)
+        gap = longest_write_gap(workload.history, fault_s=down_s, until_s=back_s)
         assert gap.from_s <= down_s < gap.to_s
 
 
@@ -196,8 +194,10 @@ async def test_a_row_that_is_deleted_behind_the_clients_backs_is_found(server: S
         await workload.stop()
         server.query("DELETE FROM ledger WHERE client = 3 AND sequence = 0")
         server.query("UPDATE account SET balance = balance - 5 WHERE client = 1 AND number = 1")
-        verdict = check(
-            workload.history, await workload.rows(), imbalance=await workload.imbalance()
+        verdict = check_ledger(
+            workload.history,
+            await workload.read_ledger_rows(),
+            imbalance=await workload.read_imbalance(),
         )
         assert [(row.client, row.sequence) for row in verdict.lost] == [(3, 0)]
         assert verdict.imbalance == -5
@@ -217,12 +217,10 @@ async def test_a_frozen_server_leaves_commits_unknown_and_clients_come_back(
         finally:
             for child in children:
                 child.resume()
-        assert not any(
-            one.outcome is Outcome.ACKNOWLEDGED for one in ended_after(workload, begun + 1.0)[:4]
-        )
+        assert not any(one.outcome is CommitOutcome.ACKNOWLEDGED for one in ended_after(workload, begun + 1.0)[:4])
         await more_answers(workload)
         await workload.stop()
-        assert check(workload.history, await workload.rows()).sound
+        assert check_ledger(workload.history, await workload.read_ledger_rows()).is_consistent
 
 
 async def test_a_commit_whose_wait_for_the_standby_is_cancelled_is_unknown(server: Server) -> None:
@@ -232,9 +230,7 @@ async def test_a_commit_whose_wait_for_the_standby_is_cancelled_is_unknown(serve
         server.query("SELECT pg_reload_conf()")
 
         def cancel() -> bool:
-            server.query(
-                "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
-            )
+            server.query("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
             return any("warning" in one.error for one in workload.history)
 
         await until(cancel)
@@ -243,8 +239,8 @@ async def test_a_commit_whose_wait_for_the_standby_is_cancelled_is_unknown(serve
         await more_answers(workload, 20)
         await workload.stop()
         (*_, warned) = (one for one in workload.history if "warning" in one.error)
-        assert warned.outcome is Outcome.UNKNOWN
-        assert check(workload.history, await workload.rows()).sound
+        assert warned.outcome is CommitOutcome.UNKNOWN
+        assert check_ledger(workload.history, await workload.read_ledger_rows()).is_consistent
 
 
 async def test_a_server_that_turns_read_only_rejects_and_is_no_primary(server: Server) -> None:
@@ -261,7 +257,7 @@ async def test_a_server_that_turns_read_only_rejects_and_is_no_primary(server: S
         server.query("SELECT pg_reload_conf()")
         await more_answers(workload, 20)
         await workload.stop()
-        assert check(workload.history, await workload.rows()).sound
+        assert check_ledger(workload.history, await workload.read_ledger_rows()).is_consistent
 
 
 @pytest.mark.timing
@@ -273,7 +269,7 @@ async def test_clients_write_again_soon_after_the_server_takes_writes(server: Se
         async with asyncio.timeout(WAIT_S):
             while True:
                 with contextlib.suppress(psycopg.Error):
-                    link = await Link.open("ams", server.conninfo, deadline_s=0.5)
+                    link = await DeadlineConnection.open("ams", server.conninfo, deadline_s=0.5)
                     await link.close()
                     break
                 await asyncio.sleep(0.005)
@@ -285,9 +281,9 @@ async def test_clients_write_again_soon_after_the_server_takes_writes(server: Se
 
 async def test_a_workload_without_a_primary_says_so_and_ends(tmp_path: Path) -> None:
     nodes = {"ams": f"host=127.0.0.1 port={free_port()} user=postgres dbname=postgres"}
-    async with Workload(nodes, clients=2) as workload:
+    async with DirectWorkload(nodes, clients=2) as workload:
         with pytest.raises(RehearsalFailed, match="took writes"):
-            await workload.prepare(within_s=0.3)
+            await workload.create_tables(within_s=0.3)
         workload.start()
         await workload.stop()
     assert workload.history == []

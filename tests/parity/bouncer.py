@@ -145,9 +145,7 @@ class Bouncer:
                 return head + await reader.readexactly(length - 8)
             writer.write(b"N")
 
-    async def console(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, user: bytes
-    ) -> None:
+    async def console(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, user: bytes) -> None:
         there, to = await asyncio.open_unix_connection(str(self.admin))
         body = struct.pack("!i", 196608) + b"user\0" + user + b"\0database\0flightmode\0\0"
         to.write(struct.pack("!i", len(body) + 4) + body)

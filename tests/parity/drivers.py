@@ -69,9 +69,7 @@ def main(
     driver: Annotated[str, typer.Argument(help="psycopg or asyncpg")],
     checkout: Path,
     python: Annotated[Path, typer.Option(help="Of an environment that has the driver.")],
-    through: Annotated[str, typer.Option(help="session, transaction, pgbouncer")] = (
-        "session,transaction"
-    ),
+    through: Annotated[str, typer.Option(help="session, transaction, pgbouncer")] = ("session,transaction"),
     pgbouncer: Annotated[Path, typer.Option()] = Path("/usr/sbin/pgbouncer"),
     keep: Annotated[Path | None, typer.Option(help="For each run's own output.")] = None,
     select: Annotated[str, typer.Option(help="pytest -k")] = "",
@@ -85,9 +83,7 @@ def main(
             run = _Run(SUITES[driver], checkout.resolve(), python, select, keep)
             direct = run.outcomes("direct", server.port)
             for way in through.split(","):
-                peer = _peer(
-                    way, Front(base, {"ams": server.port}, "ams", secrets=SECRETS), pgbouncer
-                )
+                peer = _peer(way, Front(base, {"ams": server.port}, "ams", secrets=SECRETS), pgbouncer)
                 try:
                     peer.start()
                     _tell(way, direct, run.outcomes(way, peer.port))

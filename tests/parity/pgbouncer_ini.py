@@ -173,9 +173,7 @@ def translate(
     files: dict[Path, str] = {}
     settings = THEIR_OWN | ini.settings
     port = int(settings.get("listen_port", "6432"))
-    listen: list[dict[str, Any]] = [
-        {"host": settings.get("listen_addr", "127.0.0.1"), "port": port}
-    ]
+    listen: list[dict[str, Any]] = [{"host": settings.get("listen_addr", "127.0.0.1"), "port": port}]
     if clients is not None:
         listen.append({"unix": str(clients), "mode": "0666"})
     nodes, databases = _databases(ini, settings, sockets, files, unknown)
@@ -224,9 +222,7 @@ def _databases(
     ini: Ini, settings: Words, sockets: Path, files: dict[Path, str], unknown: list[str]
 ) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return our nodes and databases.  We have one cluster, at the address that most lines name."""
-    defaults = {
-        ours: _number(ours, settings[its]) for its, ours in DEFAULTS.items() if its in settings
-    }
+    defaults = {ours: _number(ours, settings[its]) for its, ours in DEFAULTS.items() if its in settings}
     addresses = [_address(words) for words in ini.databases.values()]
     node = max(set(addresses), key=addresses.count, default=("127.0.0.1", 5432))
     databases: dict[str, Any] = {}
@@ -249,20 +245,14 @@ def _databases(
 
 
 def _address(words: Words) -> tuple[str, int]:
-    return words.get("host", "127.0.0.1").split(",")[0], int(
-        words.get("port", "5432").split(",")[0]
-    )
+    return words.get("host", "127.0.0.1").split(",")[0], int(words.get("port", "5432").split(",")[0])
 
 
 def _users(ini: Ini, unknown: list[str]) -> dict[str, Any]:
     words = USER
     users: dict[str, Any] = {}
     for name, settings in ini.users.items():
-        users[name] = {
-            words[word]: _number(words[word], value)
-            for word, value in settings.items()
-            if word in words
-        }
+        users[name] = {words[word]: _number(words[word], value) for word, value in settings.items() if word in words}
         unknown += [f"user {name}: {word}" for word in settings if word not in words]
     return users
 

@@ -123,9 +123,7 @@ def _run(
             "FLIGHTMODE_SERVE": str(base / "serve"),
         }
     )
-    done = subprocess.run(
-        argv, cwd=base, env=environment, user="postgres", capture_output=True, text=True
-    )
+    done = subprocess.run(argv, cwd=base, env=environment, user="postgres", capture_output=True, text=True)
     if keep is not None:
         with keep.open("a") as log:
             log.write(done.stdout + done.stderr)

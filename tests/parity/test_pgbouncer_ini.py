@@ -49,9 +49,7 @@ def test_a_password_in_a_line_becomes_a_file_of_its_own():
 
 def test_who_is_not_listed_is_trusted_only_where_others_are_asked_for():
     text = "[databases]\np = host=h\nq = host=h auth_user=asker\n[pgbouncer]\nauth_type = trust\n"
-    made = translate(
-        read(text), Path("/s"), Path("/a"), users=read_users('"ada" "x"\n"asker" "y"\n')
-    )
+    made = translate(read(text), Path("/s"), Path("/a"), users=read_users('"ada" "x"\n"asker" "y"\n'))
     auth = made.config["auth"]
     named = [(rule["database"], rule["user"]) for rule in auth["rules"] if rule["type"] == "host"]
     assert named == [("all", "ada,asker"), ("q", "all")]

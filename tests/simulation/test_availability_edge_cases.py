@@ -21,9 +21,7 @@ def is_slow(client: store.SimStore) -> bool:
 
 
 @pytest.mark.parametrize("takes_s", [0.65, 0.95])
-def test_a_store_that_answers_late_and_always_fences_nobody(
-    monkeypatch: pytest.MonkeyPatch, takes_s: float
-) -> None:
+def test_a_store_that_answers_late_and_always_fences_nobody(monkeypatch: pytest.MonkeyPatch, takes_s: float) -> None:
     """The fence must get a confirmed renewal's deadline before the next slow renewal is sent."""
 
     def travels_s(self: store.SimStore) -> float:
@@ -41,9 +39,7 @@ def test_a_store_that_answers_no_commit_in_time_and_carries_each_out_fences_nobo
     """Reading the write back from etcd confirms it as well as the lost reply would have."""
     as_before = store.SimStore._commit
 
-    async def answers_late(
-        self: store.SimStore, compares: tuple[Compare, ...], ops: tuple[Put | Delete, ...]
-    ) -> Txn:
+    async def answers_late(self: store.SimStore, compares: tuple[Compare, ...], ops: tuple[Put | Delete, ...]) -> Txn:
         txn = await as_before(self, compares, ops)
         if is_slow(self):
             await self._etcd.loop.sleep(store.DEADLINE_S)
@@ -129,18 +125,14 @@ def test_of_two_standbys_the_one_that_can_take_over_is_counted_on(harm: str) -> 
 
 @pytest.mark.parametrize("harm", ["hang agent", "kill agent"])
 def test_no_switchover_begins_to_a_node_whose_agent_is_dead(harm: str) -> None:
-    result = play(
-        Fault(AT_S, harm, "fra", 40.0), Fault(AT_S + 5.0, "ask", other="switchover"), lasts_s=60.0
-    )
+    result = play(Fault(AT_S, harm, "fra", 40.0), Fault(AT_S + 5.0, "ask", other="switchover"), lasts_s=60.0)
     assert leaders(result) == ["ams"]
     assert gap_s(result, AT_S) < 1.0
 
 
 @pytest.mark.parametrize("lasts_s", [0.3, 0.45])
 @pytest.mark.parametrize("apart_s", [0.55, 0.75])
-def test_a_leader_that_stands_still_again_and_again_renews_and_is_not_fenced(
-    lasts_s: float, apart_s: float
-) -> None:
+def test_a_leader_that_stands_still_again_and_again_renews_and_is_not_fenced(lasts_s: float, apart_s: float) -> None:
     """The fence adds up short suspensions, and then refuses deadlines computed before them.
 
     The agent must still renew, although no single suspension is long enough for it to notice.
@@ -187,7 +179,7 @@ def test_a_restart_whose_end_etcd_did_not_take_is_not_made_again(
     async def loses_the_first_end(
         self: store.SimStore, compares: tuple[Compare, ...], ops: tuple[Put | Delete, ...]
     ) -> Txn:
-        if not lost and any(op.key.startswith(keys.events(CLUSTER)) for op in ops):
+        if not lost and any(op.key.startswith(keys.events_prefix(CLUSTER)) for op in ops):
             lost.append(self._etcd.loop.time())
             raise StoreUnknown("no answer in time")
         return await as_before(self, compares, ops)

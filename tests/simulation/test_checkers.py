@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cluster import ClusterState, Handover, Mode, Pause, RequestKind
+from flightmode.model.cluster_state import ClusterPause, ClusterState, CommitMode, Handover, RequestKind
 from simulator.checkers import Violation
 from simulator.checkers.checker import Checker
 from simulator.checkers.guards import crashes_do_not_go_round, no_primary_is_killed_in_vain
@@ -46,8 +46,8 @@ from simulator.loop import VirtualLoop
 from simulator.wal import Data, Wal
 from simulator.world import POLICY, World
 
-LEADS = ClusterState("7", 1, "ams", Mode.SYNC, ("fra",), 5, "the first", WALL_S)
-PAUSED = replace(LEADS, pause=Pause(WALL_S + 100.0, "a person"))
+LEADS = ClusterState("7", 1, "ams", CommitMode.SYNC, ("fra",), 5, "the first", WALL_S)
+PAUSED = replace(LEADS, pause=ClusterPause(WALL_S + 100.0, "a person"))
 KNOWN = StateKnown(20.0, "ams", PAUSED)
 FENCED = PermissionEnded(
     at_s=40.0,
@@ -64,7 +64,7 @@ TAKEN_OVER = StateChanged(
     node="fra",
     revision=9,
     old=PAUSED,
-    new=replace(LEADS, term=2, leader="fra", mode=Mode.SOLO, sync=()),
+    new=replace(LEADS, term=2, leader="fra", mode=CommitMode.SOLO, sync=()),
     sent_s=40.0,
     life=0,
     compared=True,
@@ -120,7 +120,7 @@ def test_who_takes_over_in_a_pause_is_found() -> None:
 
 @pytest.mark.parametrize("why", ["deadline", "void"])
 def test_who_is_fenced_alone_is_found(why: str) -> None:
-    alone = replace(LEADS, mode=Mode.SOLO, sync=())
+    alone = replace(LEADS, mode=CommitMode.SOLO, sync=())
     known = StateKnown(20.0, "ams", alone)
     (broken,) = found(who_is_alone_is_not_fenced, known, replace(FENCED, state=alone, why=why))
     assert broken.invariant == "I6"
@@ -179,9 +179,7 @@ def test_a_stop_that_nobody_was_told_of_is_found() -> None:
     parted = Parted(20.0, "ams", LEADS, said=False, asked=False)
     (broken,) = found(a_stop_is_said_before, parted)
     assert broken.invariant == "S7"
-    (early,) = found(
-        a_stop_is_said_before, replace(parted, asked=True), Published(20.01, "ams", 0.02)
-    )
+    (early,) = found(a_stop_is_said_before, replace(parted, asked=True), Published(20.01, "ams", 0.02))
     assert early.at_s == 20.0
     assert not found(a_stop_is_said_before, replace(parted, said=True))
 
@@ -210,7 +208,7 @@ def test_a_third_failover_by_a_crash_is_found() -> None:
 
 
 def test_a_primary_that_is_killed_although_it_is_alone_is_found() -> None:
-    alone = replace(LEADS, mode=Mode.SOLO, sync=())
+    alone = replace(LEADS, mode=CommitMode.SOLO, sync=())
     known = StateKnown(20.0, "ams", alone)
     (broken,) = found(no_primary_is_killed_in_vain, known, Killed(30.0, "ams", alone))
     assert broken.invariant == "S10"
@@ -221,7 +219,7 @@ def test_a_primary_that_is_killed_although_it_is_alone_is_found() -> None:
 
 
 def test_an_agent_is_not_held_to_what_the_one_before_it_knew() -> None:
-    alone = replace(LEADS, mode=Mode.SOLO, sync=())
+    alone = replace(LEADS, mode=CommitMode.SOLO, sync=())
     known, killed = StateKnown(20.0, "ams", alone), Killed(30.0, "ams", alone)
     fenced = replace(FENCED, state=alone)
     assert found(no_primary_is_killed_in_vain, known, Began(25.0, "fra"), killed)
@@ -291,7 +289,7 @@ STARTED = BecamePrimary(40.0, "ams", 1, promoted=False, holds=frozenset(), state
 
 
 def test_what_happens_by_itself_in_a_calm_cluster_is_found() -> None:
-    alone = replace(TAKEN_OVER, old=LEADS, new=replace(LEADS, mode=Mode.SOLO, sync=()))
+    alone = replace(TAKEN_OVER, old=LEADS, new=replace(LEADS, mode=CommitMode.SOLO, sync=()))
     for happens in (alone, TAKEN_OVER, STARTED):
         (broken,) = found(nothing_happens_by_itself, CALM, happens)
         assert broken.invariant == "I9"

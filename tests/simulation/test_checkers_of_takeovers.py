@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cluster import ClusterState, Mode, Pause
+from flightmode.model.cluster_state import ClusterPause, ClusterState, CommitMode
 from simulator.checkers.checker import FORCED
 from simulator.checkers.no_false_failover import the_ttl_is_waited_for
 from simulator.checkers.nothing_lost import nothing_acknowledged_is_lost
@@ -15,7 +15,7 @@ from simulator.history import Acknowledged, BecamePrimary, PermissionEnded, RanB
 from tests.simulation.test_checkers import LEADS, PAUSED, TAKEN_OVER, found
 
 OLD = replace(LEADS, ttl_s=5.0)
-NEW = ClusterState("7", 2, "fra", Mode.SOLO, (), 6, "ams is lost: …", 0.0, passed_over=("ams",))
+NEW = ClusterState("7", 2, "fra", CommitMode.SOLO, (), 6, "ams is lost: …", 0.0, passed_over=("ams",))
 BESIDE = RanBeside(45.2, "ams", NEW, for_s=5.2, heard_s=0.0, bound=True)
 
 
@@ -30,7 +30,7 @@ def test_one_without_a_deadline_is_found_when_it_could_have_heard() -> None:
     alone = replace(BESIDE, bound=False, heard_s=3.2)
     (broken,) = found(who_is_replaced_stops, alone)
     assert broken.invariant == "I3"
-    paused = replace(NEW, pause=Pause(1e9, "a person"))
+    paused = replace(NEW, pause=ClusterPause(1e9, "a person"))
     assert found(who_is_replaced_stops, replace(alone, state=paused))
     assert not found(who_is_replaced_stops, replace(alone, state=replace(paused, passed_over=())))
 
@@ -52,13 +52,13 @@ def test_who_is_forced_while_the_old_primary_has_a_deadline_and_runs_is_found() 
     forced = changed(OLD, f"ada {FORCED}", 25.0, ran=True)
     (broken,) = found(permission_ends_in_time, forced)
     assert broken.invariant == "I8"
-    alone = replace(OLD, mode=Mode.SOLO, sync=())
+    alone = replace(OLD, mode=CommitMode.SOLO, sync=())
     for old in (alone, PAUSED):
         assert not found(permission_ends_in_time, replace(forced, old=old))
 
 
 def test_only_who_was_cut_off_may_acknowledge_beside_who_was_forced() -> None:
-    alone = replace(OLD, mode=Mode.SOLO, sync=())
+    alone = replace(OLD, mode=CommitMode.SOLO, sync=())
     forced = changed(alone, f"ada {FORCED}", 25.0)
     told = Acknowledged(26.0, "ams", 7)
     assert not found(nothing_acknowledged_is_lost, forced, told)
@@ -77,12 +77,12 @@ def test_what_a_forced_node_was_counted_on_for_must_not_be_missing() -> None:
     primary = BecamePrimary(25.2, "fra", 2, True, frozenset({1}), forced.new)
     (broken,) = found(nothing_acknowledged_is_lost, *rows, forced, primary)
     assert broken.invariant == "I2"
-    alone = changed(replace(OLD, mode=Mode.SOLO, sync=()), f"ada {FORCED}", 25.0)
+    alone = changed(replace(OLD, mode=CommitMode.SOLO, sync=()), f"ada {FORCED}", 25.0)
     assert not found(nothing_acknowledged_is_lost, *rows, alone, primary)
 
 
 def test_a_third_node_that_becomes_a_primary_after_a_forced_failover_is_found() -> None:
-    forced = changed(replace(OLD, mode=Mode.SOLO, sync=()), f"ada {FORCED}", 25.0)
+    forced = changed(replace(OLD, mode=CommitMode.SOLO, sync=()), f"ada {FORCED}", 25.0)
     late = BecamePrimary(30.0, "ams", 3, True, frozenset(), forced.new)
     assert not found(one_holder_per_term, forced, late)
     (broken,) = found(one_holder_per_term, forced, replace(late, node="ber"))

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cluster import Mode
-from flightmode.model.distance import FARTHEST_S
+from flightmode.model.cluster_state import CommitMode
+from flightmode.model.network_latency import FARTHEST_S
 from simulator.fault import Fault
 from simulator.history import Acknowledged
 from simulator.run import Result, plan_of, run
@@ -31,7 +31,7 @@ def test_the_longest_distance_and_lost_packets_are_no_failure() -> None:
     result = play(far(FARTHEST_S), *lossy, lasts_s=40.0)
     assert leaders(result) == ["ams"]
     assert fenced(result) == []
-    assert [state.mode for at_s, state in states(result) if at_s > 10.0] in ([], [Mode.SYNC])
+    assert [state.mode for at_s, state in states(result) if at_s > 10.0] in ([], [CommitMode.SYNC])
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.parts.entry.rules import health, ledger, records
-from flightmode.parts.entry.steward import records as writer
+from flightmode.parts.entry.rules import address_health, dns_changes, dns_steps
+from flightmode.parts.entry.steward import dns_duty as writer
 from simulator.entry.checkers import RETURNS_S, violations
 from simulator.entry.plan import Fault, Kind, Plan, many_faults, single_fault
 from simulator.entry.run import run
@@ -79,9 +79,7 @@ LATER = Fault(Kind.ROUTE, 45, 1, node="wit", machine="ams")
 def test_a_preflight_removes_and_adds_one_address_at_one_name_after_another() -> None:
     world = run(Plan(1, (LATER,), domains=2, preflights_s=(25.0,)), 0.0)
     assert violations(world) == []
-    writer = next(
-        a for a, machine in world.site.addresses.items() if machine == world.ledger().node
-    )
+    writer = next(a for a, machine in world.site.machine_by_address.items() if machine == world.ledger().node)
     assert [(each.name, each.address, each.adds) for each in world.writes[4:]] == [
         (name, writer, adds) for name in world.zone for adds in (False, True)
     ]
@@ -106,9 +104,7 @@ def test_an_address_returns_although_the_provider_fails_in_the_middle_of_a_trial
 @pytest.mark.slow
 def test_a_trial_that_leaves_only_a_dead_address_is_found() -> None:
     world = run(Plan(1, (LATER,), preflights_s=(25.0,)), 0.0)
-    world.plan = replace(
-        world.plan, faults=tuple(Fault(Kind.ENTRY, -60, 99, machine=e) for e in ("ams", "fra"))
-    )
+    world.plan = replace(world.plan, faults=tuple(Fault(Kind.ENTRY, -60, 99, machine=e) for e in ("ams", "fra")))
     assert "E7" in {text[:2] for text in violations(world)}
 
 
@@ -125,10 +121,10 @@ def test_seeds(seed: int) -> None:
     [
         (writer, "DOUBT_S", 0.0, LATE_REMOVAL, "E1"),
         (writer, "_LASTS_S", 30.0, (DEAD,), "E2"),
-        (health, "VOTES", 1, ONE_BAD_ROUTE, "E3"),
-        (records, "_is_better", lambda *_: True, APPLICATION_DOWN, "E3"),
-        (ledger, "CALM_S", 10.0, (DEAD,), "E4"),
-        (ledger, "CALM_S", 600.0, (DEAD,), "E5"),
+        (address_health, "VOTES", 1, ONE_BAD_ROUTE, "E3"),
+        (dns_steps, "_is_better", lambda *_: True, APPLICATION_DOWN, "E3"),
+        (dns_changes, "CALM_S", 10.0, (DEAD,), "E4"),
+        (dns_changes, "CALM_S", 600.0, (DEAD,), "E5"),
     ],
 )
 def test_a_planted_bug_is_found(

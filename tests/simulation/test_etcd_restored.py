@@ -17,8 +17,6 @@ def test_the_newer_primary_is_not_stopped_and_no_other_takes_writes(name: str) -
     ended = [each for each in history.of(PermissionEnded) if each.at_s > restored.at_s]
     assert not [each for each in ended if each.primary]
     during = [
-        each.node
-        for each in history.of(Acknowledged)
-        if restored.at_s < each.at_s < restored.at_s + restored.lasts_s
+        each.node for each in history.of(Acknowledged) if restored.at_s < each.at_s < restored.at_s + restored.lasts_s
     ]
     assert set(during) == {"fra"}

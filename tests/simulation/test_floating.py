@@ -6,9 +6,8 @@ import pytest
 
 from flightmode.errors import HookFailed
 from flightmode.model.entry import EntryMachine
-from flightmode.parts.entry.rules import floating as rule
-from flightmode.parts.entry.rules import health
-from flightmode.parts.entry.steward import floating as duty
+from flightmode.parts.entry.rules import address_health, floating_address
+from flightmode.parts.entry.steward import floating_duty as duty
 from simulator.entry.floating import TROUBLED_S, violations
 from simulator.entry.plan import Fault, Kind, Plan, many_faults, single_fault
 from simulator.entry.run import run
@@ -81,8 +80,14 @@ def test_seeds(seed: int) -> None:
     ("home", "name", "value", "faults", "code"),
     [
         (duty, "_LASTS_S", 30.0, DEAD, "F1"),
-        (health, "VOTES", 1, BAD_ROUTE, "F3"),
-        (rule, "pause_s", lambda r, *_, **__: 2.0 if r.problem else 9e9, LATE_CALL, "F5"),
+        (address_health, "VOTES", 1, BAD_ROUTE, "F3"),
+        (
+            floating_address,
+            "pause_s",
+            lambda r, *_, **__: 2.0 if r.problem else 9e9,
+            LATE_CALL,
+            "F5",
+        ),
     ],
 )
 def test_a_planted_bug_is_found(

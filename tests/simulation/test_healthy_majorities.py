@@ -19,9 +19,7 @@ def test_an_etcd_that_reads_and_refuses_writes_costs_no_commit(later_s: float) -
 
 @pytest.mark.parametrize("paused", [(), (PAUSE,)], ids=["running", "paused"])
 @pytest.mark.parametrize("later_s", [0.3, 0.5, 0.6, 0.7, 0.8, 0.9, 1.0])
-def test_a_restart_ends_although_its_agent_dies_in_the_middle(
-    later_s: float, paused: tuple[Fault, ...]
-) -> None:
+def test_a_restart_ends_although_its_agent_dies_in_the_middle(later_s: float, paused: tuple[Fault, ...]) -> None:
     """Only the request in etcd tells the next agent that PostgreSQL must start again."""
     result = play(
         *paused,

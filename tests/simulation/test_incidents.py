@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.model.cluster import Mode
+from flightmode.model.cluster_state import CommitMode
 from simulator.conditions import Weather
 from simulator.fault import Fault
 from simulator.history import BecamePrimary, StateChanged
@@ -21,9 +21,7 @@ def test_row_01_a_leader_of_etcd_whose_disk_stalls_holds_up_no_primary(member: s
 
 def test_row_02_an_election_of_etcd_gives_a_lost_leader_no_more_time() -> None:
     """The waiting node times the silence itself.  A lease would restart at each election."""
-    result = play(
-        Fault(AT_S - 0.5, "etcd member", "wit", 0.4), Fault(AT_S, "power", "ams", 20.0), fast=False
-    )
+    result = play(Fault(AT_S - 0.5, "etcd member", "wit", 0.4), Fault(AT_S, "power", "ams", 20.0), fast=False)
     assert leaders(result) == ["ams", "fra"]
     assert 3.0 < began_s(result, 2) - AT_S < 6.0
 
@@ -76,7 +74,7 @@ def test_row_20_writes_do_not_wait_for_the_primary_that_was_lost() -> None:
     assert leaders(result) == ["ams", "fra"]
     since_s = began_s(result, 2)
     alone = [state for at_s, state in states(result) if since_s <= at_s < AT_S + 25.0]
-    assert [state.mode for state in alone] == [Mode.SOLO]
+    assert [state.mode for state in alone] == [CommitMode.SOLO]
     assert gap_s(result, AT_S) < 4.0
 
 

@@ -6,14 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.jobs import GRACE_S, LEASE_S, Job, State
+from flightmode.model.jobs import GRACE_S, LEASE_S, JobRunState, ScheduledJob
 from flightmode.parts.jobs.runner import supervisor
 from simulator.jobs.database import Link
 from simulator.jobs.stories import HOURLY, failover, lost_machine
 from simulator.jobs.world import DUE_S, DUE_WALL_S, World, run
 
 
-def played(job: Job, *steps: tuple[Callable[[World], object], float]) -> World:
+def played(job: ScheduledJob, *steps: tuple[Callable[[World], object], float]) -> World:
     """Do each thing, and let that much time pass."""
 
     async def story(world: World) -> None:
@@ -30,7 +30,7 @@ def command(takes_s: float, status: int = 0, *, obeys: bool = True) -> Callable[
     return lambda world: vars(world).update(takes_s=takes_s, status=status, obeys=obeys)
 
 
-def states(world: World) -> list[tuple[int, State]]:
+def states(world: World) -> list[tuple[int, JobRunState]]:
     return [(each.due_wall_s - DUE_WALL_S, each.state) for each in world.runs]
 
 
@@ -48,7 +48,7 @@ def test_reading_a_claim_back_would_not_be_enough(monkeypatch: pytest.MonkeyPatc
     async def read(link: Link, token: str, _: bytes) -> bool:
         return await link.ask(lambda server: token in server.rows)
 
-    monkeypatch.setattr(Link, "renew", read)
+    monkeypatch.setattr(Link, "renew_claim", read)
     assert any("a due time ran twice" in failover(seed)[1] for seed in range(300))
 
 
@@ -57,24 +57,26 @@ def test_a_longer_lease_would_overlap_with_the_repeat(monkeypatch: pytest.Monkey
     assert any("two runs overlap" in lost_machine(seed)[1] for seed in range(0, 60, 2))
 
 
-@pytest.mark.parametrize(
-    ("obeys", "status", "took_s"), [(True, -15, 20), (False, -9, 20 + GRACE_S)]
-)
+@pytest.mark.parametrize(("obeys", "status", "took_s"), [(True, -15, 20), (False, -9, 20 + GRACE_S)])
 def test_a_command_is_stopped_at_its_time_limit(obeys: bool, status: int, took_s: float) -> None:
     world = played(replace(HOURLY, timeout_s=20), (command(1000, obeys=obeys), 80))
     ((one,), (row,)) = world.executions, world.runs
-    assert (row.state, row.exit_status) == (State.TIMED_OUT, status)
+    assert (row.state, row.exit_status) == (JobRunState.TIMED_OUT, status)
     assert one.ended_s - one.began_s == pytest.approx(took_s, abs=2.1)
 
 
 def test_a_failed_run_is_not_repeated() -> None:
     world = played(replace(HOURLY, repeat_if_cut_off=True), (command(1, 3), 30))
-    assert [(each.state, each.exit_status) for each in world.runs] == [(State.FAILED, 3)]
+    assert [(each.state, each.exit_status) for each in world.runs] == [(JobRunState.FAILED, 3)]
 
 
 def test_a_run_longer_than_the_lease_holds_back_the_next_and_the_rest_are_missed() -> None:
     world = played(replace(HOURLY, schedule="* * * * *"), (command(400), 20), (command(1), 400))
-    assert states(world) == [(0, State.SUCCEEDED), (60, State.MISSED), (360, State.SUCCEEDED)]
+    assert states(world) == [
+        (0, JobRunState.SUCCEEDED),
+        (60, JobRunState.MISSED),
+        (360, JobRunState.SUCCEEDED),
+    ]
 
 
 def test_after_an_outage_of_all_runners_one_run_follows() -> None:
@@ -83,11 +85,11 @@ def test_after_an_outage_of_all_runners_one_run_follows() -> None:
             machine.power_off()
 
     def on(world: World) -> None:
-        assert states(world) == [(0, State.MISSED)]
+        assert states(world) == [(0, JobRunState.MISSED)]
         world.machines["two"].restart_runner()
 
     world = played(replace(HOURLY, schedule="* * * * *"), (off, 620), (on, 20))
-    assert states(world) == [(0, State.MISSED), (600, State.SUCCEEDED)]
+    assert states(world) == [(0, JobRunState.MISSED), (600, JobRunState.SUCCEEDED)]
 
 
 def test_a_drained_machine_and_one_without_a_release_claim_nothing() -> None:
@@ -109,7 +111,7 @@ def test_a_shutdown_cuts_a_run_off_and_the_repeat_follows_at_once() -> None:
 
     job = replace(HOURLY, repeat_if_cut_off=True)
     world = played(job, (command(100), 15), (command(1), 0), (stop, 15))
-    assert states(world) == [(0, State.CUT_OFF), (0, State.SUCCEEDED)]
+    assert states(world) == [(0, JobRunState.CUT_OFF), (0, JobRunState.SUCCEEDED)]
 
 
 def test_a_claim_that_a_forced_failover_has_lost_is_put_back() -> None:
@@ -117,7 +119,7 @@ def test_a_claim_that_a_forced_failover_has_lost_is_put_back() -> None:
         world.cluster.primary.rows.clear()
 
     world = played(replace(HOURLY, late_s=30), (command(80), DUE_S + 37), (lose, 70))
-    assert states(world) == [(0, State.SUCCEEDED)]
+    assert states(world) == [(0, JobRunState.SUCCEEDED)]
 
 
 def test_a_claim_that_is_confirmed_too_late_starts_nothing() -> None:
@@ -131,4 +133,4 @@ def test_a_claim_that_is_confirmed_too_late_starts_nothing() -> None:
         await asyncio.sleep(20)
 
     world = run(replace(HOURLY, late_s=30), 1, story)
-    assert (states(world), world.executions) == ([(0, State.MISSED)], [])
+    assert (states(world), world.executions) == ([(0, JobRunState.MISSED)], [])

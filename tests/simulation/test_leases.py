@@ -6,16 +6,9 @@ from typing import Any
 import pytest
 
 from flightmode.model.worker_lease import LEASE_S, LeaseMemory, LeaseRow
-from flightmode.parts.app.rules import lease
-from flightmode.parts.app.rules.lease import note_claim, note_row
-from simulator.leases.stories import (
-    STORIES,
-    Story,
-    fail_over_and_move,
-    inject_faults,
-    play_story,
-    restore_old_row,
-)
+from flightmode.parts.app.rules import worker_lease
+from flightmode.parts.app.rules.worker_lease import record_claim, record_lease_row
+from simulator.leases.stories import STORIES, Story, fail_over_and_move, inject_faults, play_story, restore_old_row
 
 
 @pytest.mark.parametrize("seeds", [6, pytest.param(300, marks=pytest.mark.slow)])
@@ -27,17 +20,17 @@ def test_the_worker_runs_once_under_faults(story: Story, seeds: int) -> None:
 def ignore_the_server(memory: LeaseMemory, row: LeaseRow, now_s: float) -> LeaseMemory:
     if memory.row is not None:
         memory = replace(memory, row=replace(memory.row, server=row.server))
-    return note_row(memory, row, now_s)
+    return record_lease_row(memory, row, now_s)
 
 
 def keep_the_token(memory: LeaseMemory, row: LeaseRow, now_s: float) -> LeaseMemory:
     if memory.token and row.token == memory.token:
-        return note_claim(memory, memory.token, now_s)
-    return note_row(memory, row, now_s)
+        return record_claim(memory, memory.token, now_s)
+    return record_lease_row(memory, row, now_s)
 
 
 def trust_the_claim(memory: LeaseMemory, token: str, sent_s: float) -> LeaseMemory:
-    return replace(note_claim(memory, token, sent_s), permission_ends_s=sent_s + LEASE_S)
+    return replace(record_claim(memory, token, sent_s), permission_ends_s=sent_s + LEASE_S)
 
 
 @pytest.mark.parametrize(
@@ -51,8 +44,6 @@ def trust_the_claim(memory: LeaseMemory, token: str, sent_s: float) -> LeaseMemo
         ("may_claim", lambda memory, _: not memory.row.token, fail_over_and_move, "not moved"),
     ],
 )
-def test_a_planted_bug_is_found(
-    monkeypatch: pytest.MonkeyPatch, name: str, bug: Any, story: Story, said: str
-) -> None:
-    monkeypatch.setattr(lease, name, bug)
+def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str, bug: Any, story: Story, said: str) -> None:
+    monkeypatch.setattr(worker_lease, name, bug)
     assert any(said in text for seed in range(300) for text in play_story(story, seed))

@@ -8,8 +8,8 @@ from functools import cache
 
 import pytest
 
-from flightmode.model.cluster import ClusterState, Mode
-from flightmode.model.major_upgrade import ENDED, Phase, Upgrade
+from flightmode.model.cluster_state import ClusterState, CommitMode
+from flightmode.model.major_upgrade import ENDED, MajorUpgradeRecord, UpgradePhase
 from simulator.fault import Fault
 from simulator.history import Acknowledged, Answered, BecamePrimary, CopyBegan, StateChanged
 from simulator.run import Result
@@ -29,14 +29,14 @@ def undisturbed(*, three: bool = False) -> Result:
     return upgraded(three=three)
 
 
-def last(result: Result) -> tuple[ClusterState, Upgrade]:
+def last(result: Result) -> tuple[ClusterState, MajorUpgradeRecord]:
     state = list(result.history.of(StateChanged))[-1].new
     assert state is not None
     assert state.upgrade is not None, story(result)
     return state, state.upgrade
 
 
-def began_s(phase: Phase) -> float:
+def began_s(phase: UpgradePhase) -> float:
     changes = undisturbed().history.of(StateChanged)
     return next(c.at_s for c in changes if c.new and c.new.upgrade and c.new.upgrade.phase is phase)
 
@@ -48,18 +48,18 @@ def copied(result: Result) -> list[str]:
 def test_clients_return_to_the_same_leader_when_the_new_standby_is_synchronous() -> None:
     result = undisturbed()
     state, upgrade = last(result)
-    assert (upgrade.phase, upgrade.why, state.major(15)) == (Phase.DONE, "", 16)
+    assert (upgrade.phase, upgrade.why, state.postgres_major(15)) == (UpgradePhase.DONE, "", 16)
     assert (leaders(result), copied(result)) == (["ams"], [])
     changes = [each.new for each in result.history.of(StateChanged) if each.at_s > ASKED_S]
-    assert {each.mode for each in changes if each} == {Mode.SYNC}
+    assert {each.mode for each in changes if each} == {CommitMode.SYNC}
     (served,) = [each for each in result.history.of(BecamePrimary) if each.at_s > ASKED_S]
-    assert served.at_s > began_s(Phase.STARTING)
+    assert served.at_s > began_s(UpgradePhase.STARTING)
     assert gap_s(result, ASKED_S) < 8.0
 
 
 def test_a_third_database_node_comes_back_by_a_copy() -> None:
     result = undisturbed(three=True)
-    assert last(result)[1].phase is Phase.DONE
+    assert last(result)[1].phase is UpgradePhase.DONE
     assert len(copied(result)) == 1
 
 
@@ -67,16 +67,22 @@ def test_a_second_upgrade_follows_a_failed_one_and_a_successful_one() -> None:
     again = (Fault(at_s, "upgrade", amount=WITHIN_S) for at_s in (12.0, 28.0))
     result = upgraded(Fault(0.0, "fail step", "ams", 10.0, "prepare"), *again, lasts_s=42.0)
     state, upgrade = last(result)
-    assert (upgrade.phase, upgrade.old_major, state.major(15)) == (Phase.DONE, 16, 17)
+    assert (upgrade.phase, upgrade.old_major, state.postgres_major(15)) == (
+        UpgradePhase.DONE,
+        16,
+        17,
+    )
 
 
-@pytest.mark.parametrize(
-    ("node", "step"), [("ams", "prepare"), ("fra", "prepare"), ("ams", "note_slots")]
-)
+@pytest.mark.parametrize(("node", "step"), [("ams", "prepare"), ("fra", "prepare"), ("ams", "note_slots")])
 def test_a_failed_check_changes_nothing(node: str, step: str) -> None:
     result = upgraded(Fault(0.0, "fail step", node, other=step), lasts_s=12.0)
     state, upgrade = last(result)
-    assert (upgrade.phase, state.major(15), leaders(result)) == (Phase.FAILED, 15, ["ams"])
+    assert (upgrade.phase, state.postgres_major(15), leaders(result)) == (
+        UpgradePhase.FAILED,
+        15,
+        ["ams"],
+    )
     assert f"{step} failed" in upgrade.why
     assert gap_s(result, ASKED_S) < 1.0
 
@@ -92,12 +98,10 @@ def test_a_failed_check_changes_nothing(node: str, step: str) -> None:
         ("hang step", "fra", "build_standby"),
     ],
 )
-def test_a_failure_or_the_deadline_brings_the_old_version_back(
-    how: str, node: str, step: str
-) -> None:
+def test_a_failure_or_the_deadline_brings_the_old_version_back(how: str, node: str, step: str) -> None:
     result = upgraded(Fault(0.0, how, node, other=step), lasts_s=26.0)
     state, upgrade = last(result)
-    assert (upgrade.phase, state.major(15)) == (Phase.FAILED, 15)
+    assert (upgrade.phase, state.postgres_major(15)) == (UpgradePhase.FAILED, 15)
     assert (f"{step} failed" if how == "fail step" else "within 12 s") in upgrade.why
     assert (leaders(result), copied(result)) == (["ams", "fra"], ["ams"])
     assert gap_s(result, ASKED_S) < WITHIN_S + 3.0
@@ -113,8 +117,8 @@ def test_a_person_can_force_a_third_node_if_pg_upgrade_and_the_standby_fail() ->
         lasts_s=32.0,
         three=True,
     )
-    assert (leaders(result), last(result)[1].phase) == (["ams", third], Phase.FAILED)
-    assert "may lack" in last(result)[1].keeps
+    assert (leaders(result), last(result)[1].phase) == (["ams", third], UpgradePhase.FAILED)
+    assert "may lack" in last(result)[1].failure_outcome_text
     assert any("leading: give way" in each for each in rules(result, "ams"))
 
 
@@ -130,21 +134,32 @@ def test_a_person_can_restore_the_backups_if_pg_upgrade_and_the_standby_fail(thr
     lost = Fault(ASKED_S + 2.5, "power", "standby", 36.0)
     result = upgraded(*STRANDED, lost, lasts_s=46.0, three=three)
     state, upgrade = last(result)
-    assert (leaders(result), upgrade.phase, state.major(15)) == (["ams"], Phase.FAILED, 15)
+    assert (leaders(result), upgrade.phase, state.postgres_major(15)) == (
+        ["ams"],
+        UpgradePhase.FAILED,
+        15,
+    )
     assert sorted(copied(result)) == (["fra", "wit"] if three else ["fra"])
-    assert (state.mode, "may lack" in upgrade.keeps) == (Mode.SYNC, True)
+    assert (state.mode, "may lack" in upgrade.failure_outcome_text) == (CommitMode.SYNC, True)
 
 
 def test_a_standby_that_returns_during_the_restore_takes_over_with_every_commit() -> None:
     """It is back just before the restore ends, and must outwait a promise before it claims."""
     result = upgraded(*STRANDED, Fault(ASKED_S + 2.5, "power", "fra", 28.0), lasts_s=46.0)
-    assert (leaders(result), "every commit" in last(result)[1].keeps) == (["ams", "fra"], True)
+    assert (leaders(result), "every commit" in last(result)[1].failure_outcome_text) == (
+        ["ams", "fra"],
+        True,
+    )
 
 
 def test_without_its_standby_the_primary_goes_on_to_the_new_version() -> None:
-    result = upgraded(Fault(began_s(Phase.UPGRADING) + 1.0, "power", "fra"))
+    result = upgraded(Fault(began_s(UpgradePhase.UPGRADING) + 1.0, "power", "fra"))
     state, upgrade = last(result)
-    assert (upgrade.phase, upgrade.standby_built, state.major(15)) == (Phase.DONE, False, 16)
+    assert (upgrade.phase, upgrade.standby_built, state.postgres_major(15)) == (
+        UpgradePhase.DONE,
+        False,
+        16,
+    )
     assert copied(result) == ["fra"]
     assert gap_s(result, ASKED_S) < 10.0
 
@@ -154,24 +169,31 @@ def test_a_later_timeline_of_the_old_version_does_not_keep_the_new_one_down() ->
     before = (Fault(6.0, "ask", other="switchover"), Fault(16.0, "upgrade", amount=WITHIN_S))
     cuts = (Fault(19.0, "power", "ams", 16.0), Fault(33.0, "power", "fra", 10.0))
     state, upgrade = last(play(*before, *cuts, lasts_s=55.0))
-    assert (upgrade.phase, upgrade.standby_built, state.leader) == (Phase.DONE, False, "fra")
+    assert (upgrade.phase, upgrade.standby_built, state.leader) == (UpgradePhase.DONE, False, "fra")
 
 
 def test_the_new_standby_takes_over_if_the_primary_is_lost_just_after_the_swap() -> None:
-    result = upgraded(Fault(began_s(Phase.STARTING) + 0.001, "power", "ams"), lasts_s=26.0)
+    result = upgraded(Fault(began_s(UpgradePhase.STARTING) + 0.001, "power", "ams"), lasts_s=26.0)
     state, upgrade = last(result)
-    assert (upgrade.phase, state.major(15), leaders(result)) == (Phase.DONE, 16, ["ams", "fra"])
+    assert (upgrade.phase, state.postgres_major(15), leaders(result)) == (
+        UpgradePhase.DONE,
+        16,
+        ["ams", "fra"],
+    )
 
 
 def test_clients_wait_for_a_slow_standby_after_the_swap() -> None:
-    result = upgraded(Fault(began_s(Phase.COPYING), "hang step", "fra", 6.0, "switch"))
+    result = upgraded(Fault(began_s(UpgradePhase.COPYING), "hang step", "fra", 6.0, "switch"))
     changes = [each.new for each in result.history.of(StateChanged) if each.at_s > ASKED_S]
-    assert {each.mode for each in changes if each} == {Mode.SYNC}
+    assert {each.mode for each in changes if each} == {CommitMode.SYNC}
 
 
 def test_a_failure_of_the_last_work_does_not_stop_clients_and_is_told() -> None:
     result = upgraded(Fault(0.0, "fail step", "ams", other="finish"))
-    assert (last(result)[1].phase, "finish failed" in last(result)[1].why) == (Phase.DONE, True)
+    assert (last(result)[1].phase, "finish failed" in last(result)[1].why) == (
+        UpgradePhase.DONE,
+        True,
+    )
 
 
 @pytest.mark.parametrize(
@@ -191,7 +213,7 @@ def test_it_is_refused_with_the_reason(fault: Fault, why: str) -> None:
 
 def test_a_switchover_during_the_checks_ends_the_upgrade() -> None:
     result = upgraded(Fault(ASKED_S + 0.2, "ask", other="switchover"), lasts_s=10.0)
-    assert (last(result)[1].phase, leaders(result)) == (Phase.FAILED, ["ams", "fra"])
+    assert (last(result)[1].phase, leaders(result)) == (UpgradePhase.FAILED, ["ams", "fra"])
 
 
 def moments(*, three: bool) -> list[float]:
@@ -213,8 +235,8 @@ def survives(fault: Fault, *, three: bool = False, serves_meanwhile: bool = Fals
 
 
 @pytest.mark.parametrize("node", ["ams", "fra"])
-@pytest.mark.parametrize("phase", [Phase.STOPPING, Phase.UPGRADING, Phase.COPYING])
-def test_a_power_cut_in_each_phase(node: str, phase: Phase) -> None:
+@pytest.mark.parametrize("phase", [UpgradePhase.STOPPING, UpgradePhase.UPGRADING, UpgradePhase.COPYING])
+def test_a_power_cut_in_each_phase(node: str, phase: UpgradePhase) -> None:
     survives(Fault(began_s(phase) + 0.05, "power", node), serves_meanwhile=True)
 
 

@@ -46,9 +46,7 @@ def test_a_permission_ends_as_if_the_machine_had_not_stood_still() -> None:
 def test_a_deadline_that_was_on_its_way_meanwhile_is_not_taken() -> None:
     """The machine is suspended after the agent computes a deadline and before the fence gets it."""
     heard = deadlines(Fault(AT_S, "suspend as told", "ams", 3.0))
-    woke, renewed = next(
-        (one, other) for one, other in pairwise(heard) if other.at_s - one.at_s < 0.5
-    )
+    woke, renewed = next((one, other) for one, other in pairwise(heard) if other.at_s - one.at_s < 0.5)
     assert woke.deadline_s - woke.now_s < 2.0, "what it goes by as it wakes"
     assert renewed.deadline_s - renewed.now_s > 4.4
     assert renewed.at_s > woke.at_s + 0.001, "that is of a renewal that was sent since"

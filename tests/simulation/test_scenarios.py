@@ -5,18 +5,10 @@ from itertools import pairwise
 
 import pytest
 
-from flightmode.model.cluster import Mode
+from flightmode.model.cluster_state import CommitMode
 from simulator.conditions import Weather, fair
 from simulator.fault import Fault
-from simulator.history import (
-    Acknowledged,
-    Answered,
-    BecamePrimary,
-    CopyBegan,
-    Parted,
-    PermissionEnded,
-    StateChanged,
-)
+from simulator.history import Acknowledged, Answered, BecamePrimary, CopyBegan, Parted, PermissionEnded, StateChanged
 from simulator.run import Plan, Result, run
 from tests.simulation.stories import AT_S, began_s, gap_s, leaders, play, rules, states, story
 
@@ -29,7 +21,7 @@ def _seeds(count: int, *, in_core: int) -> list[object]:
 
 def test_a_cluster_comes_up_in_mode_sync_and_stays_there() -> None:
     result = play(lasts_s=30.0)
-    assert [state.mode for _, state in states(result)] == [Mode.SOLO, Mode.SYNC]
+    assert [state.mode for _, state in states(result)] == [CommitMode.SOLO, CommitMode.SYNC]
     begun = [each for each in rules(result, "ams") if each.startswith("leading: start:")]
     assert len(begun) == 1, "a job that ended during a look was begun twice"
 
@@ -132,9 +124,7 @@ def test_a_standby_takes_over_beside_the_last_processes_of_the_dead_primary(seed
 
 @pytest.mark.parametrize("etcd_slow_s", [0.0, 0.3])
 @pytest.mark.parametrize("seed", _seeds(10, in_core=3))
-def test_a_postmaster_that_dies_under_a_look_is_handed_over_too(
-    seed: int, etcd_slow_s: float
-) -> None:
+def test_a_postmaster_that_dies_under_a_look_is_handed_over_too(seed: int, etcd_slow_s: float) -> None:
     """The walsenders die before the agent's session does.  The standby must not count as lost.
 
     This holds even if etcd is slow just then: waiting for etcd doesn't count as time between two
@@ -193,12 +183,12 @@ def test_a_lost_standby_costs_a_moment_and_no_change_of_leader(later_s: float) -
 def test_a_cut_between_the_database_nodes_is_a_degrade_and_no_failover() -> None:
     result = play(Fault(AT_S, "cut", "ams", 15.0, other="fra"))
     assert leaders(result) == ["ams"]
-    assert Mode.SOLO in [state.mode for at_s, state in states(result) if at_s > AT_S]
+    assert CommitMode.SOLO in [state.mode for at_s, state in states(result) if at_s > AT_S]
 
 
 def test_a_lost_witness_costs_nothing() -> None:
     result = play(Fault(AT_S, "cut", "wit", 15.0))
-    assert [state.mode for _, state in states(result)] == [Mode.SOLO, Mode.SYNC]
+    assert [state.mode for _, state in states(result)] == [CommitMode.SOLO, CommitMode.SYNC]
     assert gap_s(result, AT_S) < 1.5
 
 
@@ -233,10 +223,7 @@ def test_a_degrade_that_arrives_before_a_claim_prevents_it() -> None:
 
 
 def test_all_three_lose_power_and_come_back() -> None:
-    off = [
-        Fault(AT_S, "power", name, lasts_s)
-        for name, lasts_s in (("ams", 9.0), ("fra", 3.0), ("wit", 5.0))
-    ]
+    off = [Fault(AT_S, "power", name, lasts_s) for name, lasts_s in (("ams", 9.0), ("fra", 3.0), ("wit", 5.0))]
     result = play(*off)
     assert set(leaders(result)) <= {"ams", "fra"}
 
@@ -268,7 +255,7 @@ def test_a_standby_that_flaps_waits_before_it_is_promotable_again() -> None:
     cuts = [Fault(AT_S + 4 * i, "cut", "ams", 2.6, other="fra") for i in range(3)]
     result = play(*cuts, lasts_s=60.0)
     assert leaders(result) == ["ams"]
-    added = [at_s for at_s, state in states(result) if state.mode is Mode.SYNC]
+    added = [at_s for at_s, state in states(result) if state.mode is CommitMode.SYNC]
     assert all(late - early > 10.0 for early, late in pairwise(added))
 
 
@@ -387,23 +374,19 @@ def test_one_observer_is_not_enough() -> None:
     """Packets from ams reach wit but not fra.  ams continues in mode solo, with no failover."""
     result = play(Fault(AT_S, "one way", "ams", 12.0, other="fra"))
     assert leaders(result) == ["ams"]
-    assert Mode.SOLO in [state.mode for at_s, state in states(result) if at_s > AT_S]
+    assert CommitMode.SOLO in [state.mode for at_s, state in states(result) if at_s > AT_S]
 
 
 def test_the_death_of_agent_and_witness_link_is_no_loss_of_the_host() -> None:
     """wit gets no sign of life, but fra still hears the fence.  So fra must wait for the ttl."""
-    result = play(
-        Fault(AT_S, "hang agent", "ams", 20.0), Fault(AT_S, "cut", "ams", 20.0, other="wit")
-    )
+    result = play(Fault(AT_S, "hang agent", "ams", 20.0), Fault(AT_S, "cut", "ams", 20.0, other="wit"))
     assert 4.0 < began_s(result, 2) - AT_S < 6.5
     assert "silent" in states(result)[-1][1].reason
 
 
 def test_streaming_wal_is_a_sign_of_life() -> None:
     """The leader's heartbeats and all of etcd are gone, but WAL still streams."""
-    result = play(
-        Fault(AT_S, "mute", "ams", 4.0), Fault(AT_S, "etcd all", lasts_s=3.0), lasts_s=40.0
-    )
+    result = play(Fault(AT_S, "mute", "ams", 4.0), Fault(AT_S, "etcd all", lasts_s=3.0), lasts_s=40.0)
     assert leaders(result) == ["ams"]
 
 
@@ -431,9 +414,7 @@ def test_an_outage_of_all_of_etcd_costs_no_commit_while_the_database_nodes_talk(
 
 def test_without_etcd_and_without_its_standby_a_primary_stops() -> None:
     """The leader can't record mode solo, and can't rule out that the standby takes over."""
-    result = play(
-        Fault(AT_S, "etcd all", lasts_s=20.0), Fault(AT_S + 5.0, "cut", "fra", 15.0), lasts_s=60.0
-    )
+    result = play(Fault(AT_S, "etcd all", lasts_s=20.0), Fault(AT_S + 5.0, "cut", "fra", 15.0), lasts_s=60.0)
     (ended,) = (each for each in result.history.of(PermissionEnded) if each.primary)
     assert 4.0 < ended.at_s - (AT_S + 5.0) < 5.0
 
@@ -467,9 +448,7 @@ def test_a_disk_that_stalls_for_a_moment_is_waited_for() -> None:
 
 
 def test_a_hung_postmaster_without_a_standby_is_left_alone() -> None:
-    result = play(
-        Fault(AT_S - 6, "power", "fra", 40.0), Fault(AT_S, "hang postmaster", "ams", 10.0)
-    )
+    result = play(Fault(AT_S - 6, "power", "fra", 40.0), Fault(AT_S, "hang postmaster", "ams", 10.0))
     assert leaders(result) == ["ams"]
     assert len(list(result.history.of(BecamePrimary))) == 1
 
@@ -510,4 +489,4 @@ def test_the_only_standby_is_not_let_go_before_another_one_is_there() -> None:
     result = play(exchange)
     assert leaders(result) == ["ams"]
     assert states(result)[-1][1].sync == ("fra",)
-    assert all(state.mode is Mode.SYNC for at_s, state in states(result) if at_s > AT_S)
+    assert all(state.mode is CommitMode.SYNC for at_s, state in states(result) if at_s > AT_S)

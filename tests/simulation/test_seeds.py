@@ -18,9 +18,7 @@ OTHER_SEEDS = range(_FIRST_OTHER, _FIRST_OTHER + 30)
 """Each CI slice runs different seeds."""
 
 
-@pytest.mark.parametrize(
-    "seed", [*CORE_SEEDS, *(pytest.param(seed, marks=pytest.mark.slow) for seed in OTHER_SEEDS)]
-)
+@pytest.mark.parametrize("seed", [*CORE_SEEDS, *(pytest.param(seed, marks=pytest.mark.slow) for seed in OTHER_SEEDS)])
 def test_no_promise_is_broken(seed: int) -> None:
     result = run(plan_of(seed))
     assert result.violations == [], f"python -m simulator --seed {seed} --trace"

@@ -9,9 +9,7 @@ from tests.simulation.stories import play, story
 
 def test_a_leader_alone_whose_fence_hangs_goes_on_to_renew_while_its_standby_returns() -> None:
     """Adding the standby now would fail the invariant check (FM698), and block the renewals too."""
-    plan = regression_plans.load(
-        regression_plans.KEPT / "a-standby-returns-while-the-fence-hangs.json"
-    )
+    plan = regression_plans.load(regression_plans.KEPT / "a-standby-returns-while-the-fence-hangs.json")
     history = run(plan).history
     (hangs,) = (fault for fault in plan.faults if fault.kind == "hang fence")
     assert not [what for _, _, what in history.story if "FM698" in what]

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cluster import Mode
+from flightmode.model.cluster_state import CommitMode
 from simulator import regression_plans
 from simulator.checkers.checker import FORCED
 from simulator.checkers.timeline_used_once import a_timeline_is_used_once
@@ -31,6 +31,6 @@ def test_a_number_that_is_used_twice_is_found() -> None:
 
 
 def test_a_forced_failover_that_skips_no_number_is_found() -> None:
-    forced = changed(replace(OLD, mode=Mode.SOLO, sync=()), f"ada {FORCED}", 25.0)
+    forced = changed(replace(OLD, mode=CommitMode.SOLO, sync=()), f"ada {FORCED}", 25.0)
     assert found(a_timeline_is_used_once, forced, TimelineBegan(30.0, "fra", 2, 1))
     assert not found(a_timeline_is_used_once, forced, TimelineBegan(30.0, "fra", 3, 1))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.preflight import client_errors
+from flightmode.health import client_errors
 from simulator.traffic.__main__ import false_alarms
 from simulator.traffic.ordinary import EVENTS, periods
 

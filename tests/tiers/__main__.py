@@ -138,9 +138,7 @@ def run(
     return status
 
 
-def _runs(
-    parts: Sequence[Part], for_pytest: Sequence[str], reports: Path
-) -> Iterator[tuple[Part, int, float]]:
+def _runs(parts: Sequence[Part], for_pytest: Sequence[str], reports: Path) -> Iterator[tuple[Part, int, float]]:
     """Run the parts until one is interrupted.  Yield each with its exit status and its seconds."""
 
     def command(part: Part) -> list[str]:

@@ -59,9 +59,7 @@ def updated(old: Seconds, outcomes: Iterable[Outcome], root: Path) -> Seconds:
         measured[each.tier][unit_of(f"{each.file}::{each.name}")] += each.seconds
     merged = {tier: {**old.get(tier, {}), **measured[tier]} for tier in {*old, *measured}}
     return {
-        tier: {
-            unit: round(took) for unit, took in units.items() if (root / file_of(unit)).is_file()
-        }
+        tier: {unit: round(took) for unit, took in units.items() if (root / file_of(unit)).is_file()}
         for tier, units in merged.items()
     }
 

@@ -15,8 +15,7 @@ CORE, EXTENDED, STORY = TIERS = ("core", "extended", "story")
 PARALLEL = "parallel"
 
 _NOT_IN_CORE = frozenset(
-    {"chromium", "debootstrap", "go", "java", "node", "pgbouncer", "php", "ruby"}
-    | {"sshd", "strace", "systemd-nspawn"}
+    {"chromium", "debootstrap", "go", "java", "node", "pgbouncer", "php", "ruby"} | {"sshd", "strace", "systemd-nspawn"}
 )
 """`./dev test` does not install these programs."""
 

@@ -40,13 +40,13 @@ TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
     ("flightmode/postgres/restore/tables/",): (f"{_IN}test_restore_tables.py",),
     (
         "flightmode/parts/imports/postgres/",
-        "flightmode/parts/imports/exports/",
+        "flightmode/parts/exports/",
         "flightmode/parts/undo/repair/",
         "flightmode/postgres/restore/",
-        "flightmode/postgres/major/",
+        "flightmode/postgres/major_upgrade/",
         "bench/schemas.py",
     ): (f"{_IN}test_generated_schemas.py",),
-    ("flightmode/alert/", "flightmode/notify/", "flightmode/preflight/"): (
+    ("flightmode/alert/", "flightmode/notify/", "flightmode/health/"): (
         f"{_IN}test_alerts.py",
         f"{_IN}test_flight.py",
     ),
@@ -71,9 +71,7 @@ TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
         "tests/unit/provision/release/test_dependencies.py",
     ),
     ("flightmode/parts/drills/rules/", "flightmode/parts/drills/fault/"): (f"{_IN}test_drills.py",),
-    ("flightmode/parts/history/recorder/", "flightmode/parts/history/rules/"): (
-        f"{_IN}test_incident.py",
-    ),
+    ("flightmode/parts/history/recorder/", "flightmode/parts/history/rules/"): (f"{_IN}test_incident.py",),
     ("client/",): (f"{_IN}client/test_behind_the_proxy.py", f"{_IN}client/test_wheel.py"),
     ("bench/",): (f"{_IN}proxy/test_bench.py",),
 }

@@ -44,9 +44,7 @@ async def call(
         "headers": [(k.lower().encode(), v.encode()) for k, v in (headers or {}).items()],
         "client": ("10.0.0.9", 1234),
         "server": ("10.0.0.1", 8008),
-        "extensions": {
-            "tls": {"client_cert_name": certificate, "client_cert_fingerprint": fingerprint}
-        },
+        "extensions": {"tls": {"client_cert_name": certificate, "client_cert_fingerprint": fingerprint}},
     }
     sent: list[Message] = []
 

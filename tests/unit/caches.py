@@ -3,21 +3,19 @@
 from dataclasses import replace
 from typing import Any
 
-from flightmode.model.cache import Cache, CacheNode, CacheSeen, SentinelSeen, ServerSeen
+from flightmode.model.cache import CacheNode, CacheObservation, CacheServerState, CacheTopology, SentinelState
 
 AMS, FRA, WIT = "10.0.0.1", "10.0.0.2", "10.0.0.3"
 NODES = CacheNode("ams", AMS, True), CacheNode("fra", FRA, True), CacheNode("wit", WIT, False)
-CACHE = Cache(NODES, 6380, 26379)
-PRIMARY = ServerSeen(AMS)
-REPLICA = ServerSeen(FRA, follows=AMS, is_synced=True, is_promotable=True)
+CACHE = CacheTopology(NODES, 6380, 26379)
+PRIMARY = CacheServerState(AMS)
+REPLICA = CacheServerState(FRA, follows=AMS, is_synced=True, is_promotable=True)
 
 
-def seen(*servers: ServerSeen, names: tuple[str, ...] = (AMS,) * 3, **more: Any) -> CacheSeen:
+def seen(*servers: CacheServerState, names: tuple[str, ...] = (AMS,) * 3, **more: Any) -> CacheObservation:
     """The Sentinels of ams, fra and wit name these addresses.  Those beyond `names` are silent."""
-    told = (
-        SentinelSeen(n.host, one, candidates=(FRA,)) for n, one in zip(NODES, names, strict=False)
-    )
-    return CacheSeen(CACHE, servers, tuple(replace(each, **more) for each in told))
+    told = (SentinelState(n.host, one, candidates=(FRA,)) for n, one in zip(NODES, names, strict=False))
+    return CacheObservation(CACHE, servers, tuple(replace(each, **more) for each in told))
 
 
 WHOLE = seen(PRIMARY, REPLICA)

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.agent.replay import replay
-from flightmode.config import parse, policy_of
-from flightmode.model.cluster import ClusterState, Mode, Outcome, RequestKind
-from flightmode.model.server import Run
-from flightmode.postgres.settings import Changing, Peer, changing_of
+from flightmode.agent.journal_replay import replay_journal
+from flightmode.config import parse_config, policy_of
+from flightmode.model.cluster_state import ClusterState, CommitMode, RequestKind, RequestOutcome
+from flightmode.model.postgres_state import PostgresRunState
+from flightmode.postgres.settings import PostgresPeer, ReplicationSettings, parse_replication_settings
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
-from flightmode.store.tracker import Tracker
+from flightmode.store.view_tracker import StoreViewTracker
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.postgres.sample_node import CONFIG
 
@@ -30,15 +30,23 @@ async def test_what_stands_in_etcd_is_read_whole(room: Path) -> None:
     store = MemoryStore(cluster)
     entries = json.loads((room / "etcd.json").read_text())
     await store.commit((), tuple(Put(key, value.encode()) for key, value in entries.items()))
-    view = await Tracker(store, "demo", lambda: 0.0).read()
+    view = await StoreViewTracker(store, "demo", lambda: 0.0).read()
     assert view.unreadable == ()
     assert view.state is not None
-    assert (view.state.leader, view.state.mode, view.state.sync) == ("ams", Mode.SYNC, ("fra",))
+    assert (view.state.leader, view.state.mode, view.state.sync) == (
+        "ams",
+        CommitMode.SYNC,
+        ("fra",),
+    )
     found = {seen.member.name: seen.member.run for seen in view.members}
-    assert found == {"ams": Run.PRIMARY, "fra": Run.STANDBY, "wit": Run.ABSENT}
+    assert found == {
+        "ams": PostgresRunState.PRIMARY,
+        "fra": PostgresRunState.STANDBY,
+        "wit": PostgresRunState.ABSENT,
+    }
     assert {each.kind for each in view.requests} == {RequestKind.SWITCHOVER, RequestKind.PAUSE}
-    ended = entries[keys.event("demo", RequestKind.RESTART, "ams")]
-    assert codec.load(Outcome, ended.encode()).ok
+    ended = entries[keys.request_outcome("demo", RequestKind.RESTART, "ams")]
+    assert codec.load(RequestOutcome, ended.encode()).ok
 
 
 def test_a_pause_and_a_handover_that_were_begun_go_on(room: Path) -> None:
@@ -49,7 +57,7 @@ def test_a_pause_and_a_handover_that_were_begun_go_on(room: Path) -> None:
 
 
 def test_its_journal_tells_and_each_moment_can_be_decided_on(room: Path) -> None:
-    again = list(replay(room / "journal.jsonl"))
+    again = list(replay_journal(room / "journal.jsonl"))
     assert len(again) == 6
     for each in again:
         assert each.now.rule == each.record.decision.rule
@@ -57,11 +65,11 @@ def test_its_journal_tells_and_each_moment_can_be_decided_on(room: Path) -> None
 
 
 def test_its_settings_hold(room: Path) -> None:
-    config = parse((room / "flightmode.toml").read_text(), base=room)
-    assert policy_of(config).databases == ("ams", "fra")
+    config = parse_config((room / "flightmode.toml").read_text(), base=room)
+    assert policy_of(config).database_nodes == ("ams", "fra")
 
 
 def test_postgres_goes_on_waiting_for_whom_it_waited(room: Path) -> None:
-    peers = (Peer("fra", "198.18.32.2", 5432),)
+    peers = (PostgresPeer("fra", "198.18.32.2", 5432),)
     text = (room / "flightmode.conf").read_text()
-    assert changing_of(text, replace(CONFIG, peers=peers)) == Changing(None, ("fra",))
+    assert parse_replication_settings(text, replace(CONFIG, peers=peers)) == ReplicationSettings(None, ("fra",))

@@ -100,9 +100,7 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:
         ("test_second_user", "of the shared one"),
     ],
 )
-def test_the_report_names_a_folder_with_just_the_logs_of_that_test(
-    run: tuple[Path, str], test: str, says: str
-) -> None:
+def test_the_report_names_a_folder_with_just_the_logs_of_that_test(run: tuple[Path, str], test: str, says: str) -> None:
     (kept,) = re.findall(rf"^kept in (\S+-{test}-\w+)$", run[1], re.MULTILINE)
     files = [path for path in Path(kept).rglob("*") if path.is_file()]
     assert [(path.name, path.read_text()) for path in files] == [("agent.log", says)]

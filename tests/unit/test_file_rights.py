@@ -13,12 +13,12 @@ import pytest
 from flightmode.errors import FileMissing
 from flightmode.operations.logs import local
 from flightmode.operations.logs.sources import LogPeriod
-from flightmode.parts.history.bundle import machines
+from flightmode.parts.history.bundle import collect_logs
 from flightmode.parts.staging.postgres import directory
-from flightmode.process.file_rights import limit_command
+from flightmode.process.file_rights import limit_writes_to_user
 from flightmode.process.guarded_path import GuardedPath
-from flightmode.provision.desired import Owned
-from flightmode.provision.safe_paths import render_beside_data, render_give_directory
+from flightmode.provision.desired_state import Ownership
+from flightmode.provision.symlink_safe_commands import render_in_data_parent, render_safe_chown_dir
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="it needs root")
 USER = pwd.getpwnam("nobody")
@@ -43,7 +43,7 @@ def home() -> Iterator[Path]:
 
 def test_a_command_and_its_threads_change_only_the_user_s_files(home: Path) -> None:
     marker = home / "link/marker"
-    with limit_command(USER.pw_uid, USER.pw_gid):
+    with limit_writes_to_user(USER.pw_uid, USER.pw_gid):
         for work in (
             marker.unlink,
             lambda: marker.write_text("changed"),
@@ -62,15 +62,15 @@ def test_a_command_and_its_threads_change_only_the_user_s_files(home: Path) -> N
 
 
 def test_staging_gives_away_and_empties_nothing_behind_a_link(home: Path) -> None:
-    with limit_command(USER.pw_uid, USER.pw_gid):
+    with limit_writes_to_user(USER.pw_uid, USER.pw_gid):
         with pytest.raises(PermissionError, match="another user"):
-            directory.hand_over(home / "link/inner", USER.pw_uid, 1, 1)
+            directory.change_owner(home / "link/inner", USER.pw_uid, 1, 1)
         with pytest.raises(NotADirectoryError):
             directory.empty_as_owner(home / "link/inner")
 
 
 def test_provision_gives_away_no_directory_behind_a_link(home: Path) -> None:
-    owned = Owned(0o750, f"{USER.pw_name}:{USER.pw_gid}")
+    owned = Ownership(0o750, f"{USER.pw_name}:{USER.pw_gid}")
     for name, status in (
         ("link", 1),
         ("link/inner", 1),
@@ -78,7 +78,7 @@ def test_provision_gives_away_no_directory_behind_a_link(home: Path) -> None:
         ("new/below", 0),
         ("new", 0),
     ):
-        command = render_give_directory(str(home / name), owned)
+        command = render_safe_chown_dir(str(home / name), owned)
         assert subprocess.run(["sh", "-c", command], check=False).returncode == status
     made = (home / "new").stat()
     assert (made.st_uid, made.st_mode & 0o777) == (USER.pw_uid, 0o750)
@@ -87,7 +87,7 @@ def test_provision_gives_away_no_directory_behind_a_link(home: Path) -> None:
 def test_destroy_removes_nothing_behind_a_link(home: Path) -> None:
     (home / "marker").touch()
     for name, status in (("link/marker", 1), ("marker", 0), ("gone/marker", 0)):
-        command = render_beside_data(str(home / name), USER.pw_name, 'rm "$data"')
+        command = render_in_data_parent(str(home / name), USER.pw_name, 'rm "$data"')
         assert subprocess.run(["sh", "-c", command], check=False).returncode == status
     assert [each.name for each in home.iterdir()] == ["link"]
 
@@ -104,5 +104,5 @@ def test_logs_shows_no_file_behind_a_link(home: Path) -> None:
 
 def test_a_bundle_reads_logs_as_their_owner(home: Path) -> None:
     (home / "log").write_text("own")
-    script = machines._as_owner(str(home), f"cat {home}/log {home}/link/marker")
+    script = collect_logs._wrap_to_run_as_owner(str(home), f"cat {home}/log {home}/link/marker")
     assert subprocess.run(["sh", "-c", script], capture_output=True, check=False).stdout == b"own"

@@ -28,19 +28,16 @@ def key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.mark.skipif(not has_landlock(), reason="this kernel has no Landlock")
 async def test_a_program_of_postgres_reads_only_the_secrets_that_it_is_given(key: Path) -> None:
     async def run_script(script: str, *reads: Path) -> str:
-        user = process.User(os.geteuid(), os.getegid(), reads)
+        user = process.ProgramUser(os.geteuid(), os.getegid(), reads)
         argv = ("/bin/sh", "-c", f"cd $0 && {script}", str(key.parents[1]))
-        return (await process.run(argv, {"PATH": os.defpath}, user=user)).output
+        return (await process.run_program(argv, {"PATH": os.defpath}, user=user)).output
 
     for way in ("secrets/key", "data/link", f"/proc/{os.getpid()}/root{key}"):
         assert await run_script(f"cat {way}") == ""
     assert await run_script("ln secrets/key data/hard; cat data/hard") == ""
-    assert (
-        await run_script("mkdir data/d; echo own >data/f; ln data/f data/d; cat data/d/f")
-        == "own\n"
-    )
+    assert await run_script("mkdir data/d; echo own >data/f; ln data/f data/d; cat data/d/f") == "own\n"
     assert await run_script("cat secrets/key", key) == "marker"
-    assert (await process.run(("/bin/cat", str(key)), {})).output == "marker"
+    assert (await process.run_program(("/bin/cat", str(key)), {})).output == "marker"
 
 
 def test_a_link_in_the_data_directory_opens_no_secret(key: Path) -> None:

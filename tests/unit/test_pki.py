@@ -13,11 +13,11 @@ from cryptography import x509
 from flightmode.errors import CertificateInvalid, FileMissing, FileUnsafe
 from flightmode.pki import (
     SECRETS,
-    Authority,
+    CertificateAuthority,
     check_certificate,
     client_context,
-    make_secrets,
-    private_text,
+    create_missing_secrets,
+    read_private_text,
     read_secret,
     server_context,
     write_private,
@@ -26,12 +26,12 @@ from tests.wait import WAIT_S
 
 
 @pytest.fixture(scope="module")
-def authority() -> Authority:
-    return Authority.create("test")
+def authority() -> CertificateAuthority:
+    return CertificateAuthority.create("test")
 
 
 @pytest.fixture
-def node(authority: Authority, tmp_path: Path) -> Path:
+def node(authority: CertificateAuthority, tmp_path: Path) -> Path:
     authority.issue_node("ams", ["10.0.0.1", "ams.example.org"]).save(tmp_path, "node")
     return tmp_path
 
@@ -51,15 +51,15 @@ def test_a_node_serves_at_its_addresses_and_locally(node: Path) -> None:
     assert set(names.get_values_for_type(x509.DNSName)) == {"ams.example.org", "ams", "localhost"}
 
 
-def test_keys_are_readable_by_their_owner_only(authority: Authority, node: Path) -> None:
+def test_keys_are_readable_by_their_owner_only(authority: CertificateAuthority, node: Path) -> None:
     authority.save(node)
     assert mode(node / "node.key") == mode(node / "ca.key") == 0o600
     assert mode(node / "node.crt") == 0o644
 
 
-def test_an_authority_is_loaded_as_it_was_saved(authority: Authority, tmp_path: Path) -> None:
+def test_an_authority_is_loaded_as_it_was_saved(authority: CertificateAuthority, tmp_path: Path) -> None:
     authority.save(tmp_path)
-    again = Authority.load(tmp_path)
+    again = CertificateAuthority.load(tmp_path)
     again.issue_client("operator").save(tmp_path, "client")
     assert check_certificate(tmp_path, "client").name == "operator"
 
@@ -68,12 +68,12 @@ def test_a_good_certificate_says_how_long_it_lasts(node: Path) -> None:
     standing = check_certificate(node, "node")
     assert standing.name == "ams"
     assert 824 < standing.days_left < 826
-    assert not standing.ends_soon
+    assert not standing.expires_soon
 
 
 def test_a_certificate_warns_before_it_ends(node: Path) -> None:
     in_800_days_s = time.time() + 800 * 86400
-    assert check_certificate(node, "node", wall_s=in_800_days_s).ends_soon
+    assert check_certificate(node, "node", wall_s=in_800_days_s).expires_soon
 
 
 def test_an_expired_certificate_is_refused_with_its_date(node: Path) -> None:
@@ -89,12 +89,12 @@ def test_a_certificate_of_the_future_asks_for_the_clock(node: Path) -> None:
 
 
 def test_a_certificate_of_another_cluster_is_refused(node: Path) -> None:
-    Authority.create("test").save(node)
+    CertificateAuthority.create("test").save(node)
     with pytest.raises(CertificateInvalid, match=r"not signed by .*ca\.crt"):
         check_certificate(node, "node")
 
 
-def test_a_certificate_with_another_key_is_refused(authority: Authority, node: Path) -> None:
+def test_a_certificate_with_another_key_is_refused(authority: CertificateAuthority, node: Path) -> None:
     write_private(node / "node.key", authority.issue_client("x").key)
     with pytest.raises(CertificateInvalid, match="does not match the key"):
         server_context(node, client_required=True)
@@ -150,7 +150,7 @@ def handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> dict
     return seen[0]
 
 
-def test_two_nodes_trust_each_other(authority: Authority, node: Path, tmp_path: Path) -> None:
+def test_two_nodes_trust_each_other(authority: CertificateAuthority, node: Path, tmp_path: Path) -> None:
     other = tmp_path / "fra"
     other.mkdir()
     authority.issue_node("fra", ["10.0.0.2"]).save(other, "node")
@@ -168,7 +168,7 @@ def test_a_node_at_another_address_is_not_believed(node: Path) -> None:
 def test_a_client_of_another_authority_is_turned_away(node: Path, tmp_path: Path) -> None:
     other = tmp_path / "foreign"
     other.mkdir()
-    Authority.create("other").issue_client("eve").save(other, "client")
+    CertificateAuthority.create("other").issue_client("eve").save(other, "client")
     client = client_context(other, "client")
     client.load_verify_locations(node / "ca.crt")
     with pytest.raises(ssl.SSLError):
@@ -182,9 +182,7 @@ def test_a_client_without_a_certificate_gets_in_only_where_it_may(node: Path) ->
         handshake(server_context(node, client_required=True), client, "10.0.0.1")
 
 
-def test_an_operators_certificate_cannot_pose_as_a_server(
-    authority: Authority, tmp_path: Path
-) -> None:
+def test_an_operators_certificate_cannot_pose_as_a_server(authority: CertificateAuthority, tmp_path: Path) -> None:
     authority.issue_client("operator").save(tmp_path, "client")
     server = server_context(tmp_path, "client", client_required=False)
     client = ssl.create_default_context(cafile=tmp_path / "ca.crt")
@@ -198,10 +196,10 @@ def test_an_operators_certificate_cannot_pose_as_a_server(
 
 def test_secrets_are_made_once_and_kept(tmp_path: Path) -> None:
     directory = tmp_path / "secrets"
-    assert make_secrets(directory) == SECRETS
+    assert create_missing_secrets(directory) == SECRETS
     first = {name: read_secret(directory, name) for name in SECRETS}
     (directory / "app").unlink()
-    assert make_secrets(directory) == ("app",)
+    assert create_missing_secrets(directory) == ("app",)
     assert read_secret(directory, "rewind") == first["rewind"]
     assert read_secret(directory, "app") != first["app"]
     assert len(set(first.values())) == len(SECRETS)
@@ -209,7 +207,7 @@ def test_secrets_are_made_once_and_kept(tmp_path: Path) -> None:
 
 
 def test_secrets_and_their_directory_are_private(tmp_path: Path) -> None:
-    make_secrets(tmp_path / "secrets")
+    create_missing_secrets(tmp_path / "secrets")
     assert mode(tmp_path / "secrets") == 0o700
     assert {mode(tmp_path / "secrets" / name) for name in SECRETS} == {0o600}
 
@@ -221,7 +219,7 @@ def test_an_empty_or_open_secret_is_refused(tmp_path: Path) -> None:
     write_private(tmp_path / "app", "word")
     (tmp_path / "app").chmod(0o644)
     with pytest.raises(FileUnsafe):
-        private_text(tmp_path / "app")
+        read_private_text(tmp_path / "app")
 
 
 def test_a_private_file_is_replaced_as_a_whole(tmp_path: Path) -> None:

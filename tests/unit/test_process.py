@@ -1,4 +1,4 @@
-"""A cancelled or timed-out `process.run` ends the program and all its children."""
+"""A cancelled or timed-out `process.run_program` ends the program and all its children."""
 
 import asyncio
 import time
@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from flightmode import process
-from flightmode.demo.lab.kill import alive
+from flightmode.demo.lab.kill_processes import is_alive
 from tests.wait import WAIT_S, until_blocking
 
 ENVIRONMENT = {"LC_ALL": "C", "PATH": "/usr/bin:/bin"}
@@ -24,31 +24,31 @@ def child_in(note: Path) -> int:
 
 
 async def test_what_a_program_says_and_how_it_ends_is_told() -> None:
-    said = await process.run(["/bin/sh", "-c", "echo out; echo no >&2; exit 3"], ENVIRONMENT)
-    assert said == process.Ended(3, "out\n", "no\n")
+    said = await process.run_program(["/bin/sh", "-c", "echo out; echo no >&2; exit 3"], ENVIRONMENT)
+    assert said == process.ProgramResult(3, "out\n", "no\n")
 
 
 async def test_who_is_cancelled_leaves_no_program_behind(tmp_path: Path) -> None:
     note = tmp_path / "child"
-    running = asyncio.create_task(process.run(leaving_a_child(note), ENVIRONMENT))
+    running = asyncio.create_task(process.run_program(leaving_a_child(note), ENVIRONMENT))
     child = await asyncio.to_thread(child_in, note)
     running.cancel()
     with pytest.raises(asyncio.CancelledError):
         await running
-    until_blocking(lambda: not alive(child))
+    until_blocking(lambda: not is_alive(child))
 
 
 async def test_a_cancel_during_the_start_leaves_no_program_behind(tmp_path: Path) -> None:
     """On a busy machine the program has children before asyncio has connected its pipes."""
     note = tmp_path / "child"
-    running = asyncio.create_task(process.run(leaving_a_child(note), ENVIRONMENT))
+    running = asyncio.create_task(process.run_program(leaving_a_child(note), ENVIRONMENT))
     while not note.exists():
         await asyncio.sleep(0)
         time.sleep(0.2)  # noqa: ASYNC251 - simulates a busy machine
     running.cancel()
     await asyncio.wait({running}, timeout=WAIT_S)
     assert running.cancelled(), "it waits for a child that has its pipes"
-    until_blocking(lambda: not alive(child_in(note)))
+    until_blocking(lambda: not is_alive(child_in(note)))
 
 
 async def test_a_deadline_ends_the_program_and_its_children(tmp_path: Path) -> None:
@@ -57,12 +57,12 @@ async def test_a_deadline_ends_the_program_and_its_children(tmp_path: Path) -> N
     # On a busy machine the deadline may come before the program has a child.
     while not note.exists():
         with pytest.raises(TimeoutError):
-            await process.run(leaving_a_child(note), ENVIRONMENT, within_s=within_s)
+            await process.run_program(leaving_a_child(note), ENVIRONMENT, within_s=within_s)
         within_s *= 2
     child = child_in(note)
-    until_blocking(lambda: not alive(child))
+    until_blocking(lambda: not is_alive(child))
 
 
 async def test_a_program_that_is_not_there_is_an_error() -> None:
     with pytest.raises(FileNotFoundError):
-        await process.run(["/nowhere/program"], ENVIRONMENT)
+        await process.run_program(["/nowhere/program"], ENVIRONMENT)

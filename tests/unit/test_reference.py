@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.errors import FlightmodeError, from_answer
+from flightmode.errors import FlightmodeError, error_from_code
 from tests.house.reference import known_errors, pages
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -46,7 +46,7 @@ def test_an_error_is_whole(kind: type[FlightmodeError]) -> None:
 
 @pytest.mark.parametrize("kind", known_errors(), ids=lambda kind: kind.__name__)
 def test_an_error_survives_the_way_through_the_api(kind: type[FlightmodeError]) -> None:
-    again = from_answer(kind.code, "a message", "a hint")
+    again = error_from_code(kind.code, "a message", "a hint")
     assert (again.code, again.exit_status, again.retry) == (
         kind.code,
         kind.exit_status,
@@ -56,4 +56,4 @@ def test_an_error_survives_the_way_through_the_api(kind: type[FlightmodeError]) 
 
 
 def test_an_error_of_a_newer_version_is_still_one() -> None:
-    assert from_answer("FM999", "what?", "x").message == "what?"
+    assert error_from_code("FM999", "what?", "x").message == "what?"

@@ -31,9 +31,7 @@ with contextlib.suppress(SystemExit), contextlib.redirect_stdout(io.StringIO()):
     [(COMMAND, {signal.SIGHUP}), ("import tests.conftest", set())],
     ids=["the product keeps only nohup", "the tests keep nothing"],
 )
-def test_children_get_default_signals_and_their_status_is_seen(
-    start: str, ignored: set[int]
-) -> None:
+def test_children_get_default_signals_and_their_status_is_seen(start: str, ignored: set[int]) -> None:
     argv = ["env", "--default-signal", *HOSTILE, sys.executable, "-c", f"{start}\n{REPORT}"]
     said = subprocess.check_output(argv, cwd=ROOT, text=True, timeout=WAIT_S).split()
     assert said[:2] == ["True", "1"]

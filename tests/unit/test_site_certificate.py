@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives import serialization as pem
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 
 from flightmode.errors import SiteCertificateInvalid
-from flightmode.pki.site_certificate import Facts, checked, facts_of
+from flightmode.pki.site_certificate import SiteCertificateFacts, describe_certificate, validate_and_order_pem
 
 BEGINS = datetime(2027, 1, 1, tzinfo=UTC)
 ENDS = BEGINS + timedelta(days=90)
@@ -56,16 +56,16 @@ SAVED = {
 
 @pytest.mark.parametrize("how", SAVED)
 def test_each_way_to_save_it_gives_the_same_result(how: str) -> None:
-    assert checked(SAVED[how], DOMAINS, NOW) == CLEAN
+    assert validate_and_order_pem(SAVED[how], DOMAINS, NOW) == CLEAN
 
 
 def test_openssl_loads_the_result_with_an_rsa_key(tmp_path: Path) -> None:
     leaf, key = issued(trustme.KeyType.RSA)
-    result = checked(key + leaf, DOMAINS, NOW)
+    result = validate_and_order_pem(key + leaf, DOMAINS, NOW)
     (tmp_path / "site.pem").write_bytes(result)
     ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(tmp_path / "site.pem")
     fingerprint = hashlib.sha256(ssl.PEM_cert_to_DER_cert(leaf.decode())).hexdigest()
-    assert facts_of(result) == Facts(fingerprint, BEGINS.timestamp(), ENDS.timestamp())
+    assert describe_certificate(result) == SiteCertificateFacts(fingerprint, BEGINS.timestamp(), ENDS.timestamp())
 
 
 WRONG: list[tuple[str, Callable[[], bytes]]] = [
@@ -87,18 +87,18 @@ WRONG: list[tuple[str, Callable[[], bytes]]] = [
 @pytest.mark.parametrize(("why", "text"), WRONG)
 def test_a_wrong_file_is_explained_and_not_quoted(why: str, text: Callable[[], bytes]) -> None:
     with pytest.raises(SiteCertificateInvalid, match=why) as caught:
-        checked(text(), DOMAINS, NOW)
+        validate_and_order_pem(text(), DOMAINS, NOW)
     assert KEY.splitlines()[1].decode() not in caught.value.message
 
 
 def test_a_wildcard_covers_one_label() -> None:
     with pytest.raises(SiteCertificateInvalid, match=r"not valid for a\.b\.shop\.test, test\. "):
-        checked(CLEAN, ("a.shop.test", "a.b.shop.test", "test"), NOW)
+        validate_and_order_pem(CLEAN, ("a.shop.test", "a.b.shop.test", "test"), NOW)
 
 
 def test_it_must_be_valid_now() -> None:
-    assert checked(CLEAN, DOMAINS, BEGINS.timestamp() - 60)
+    assert validate_and_order_pem(CLEAN, DOMAINS, BEGINS.timestamp() - 60)
     with pytest.raises(SiteCertificateInvalid, match="not valid before 2027-01-01"):
-        checked(CLEAN, DOMAINS, BEGINS.timestamp() - 3600)
+        validate_and_order_pem(CLEAN, DOMAINS, BEGINS.timestamp() - 3600)
     with pytest.raises(SiteCertificateInvalid, match="expired on 2027-04-01"):
-        checked(CLEAN, DOMAINS, ENDS.timestamp())
+        validate_and_order_pem(CLEAN, DOMAINS, ENDS.timestamp())

@@ -14,10 +14,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from flightmode.errors import SiteCertificateInvalid
-from flightmode.model.entry import Site
+from flightmode.model.entry import EntrySite
 from flightmode.parts.entry.steward.https_probe import HttpsProbe
-from flightmode.pki.site_certificate import checked
-from flightmode.pki.site_trust import find_distrust, find_pin, merge_pins
+from flightmode.pki.site_certificate import validate_and_order_pem
+from flightmode.pki.site_trust import certificate_to_pin, find_distrust_reason, merge_pins
 from tests.wait import NEVER_S
 
 STAR, HOST = "*.shop.example", "flightmode-probe.shop.example"
@@ -27,7 +27,7 @@ ROOTS = ROOT.cert_pem.bytes().decode()
 
 def issue(authority: trustme.CA = ROOT) -> bytes:
     pem = authority.issue_cert(STAR).private_key_and_cert_chain_pem.bytes()
-    return checked(pem, [STAR], time.time())
+    return validate_and_order_pem(pem, [STAR], time.time())
 
 
 def sign_itself(*extensions: x509.ExtensionType) -> bytes:
@@ -49,9 +49,7 @@ async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> 
 
 
 @pytest.mark.parametrize("kind", ["leaf", "chain", "self-signed", "self-signed authority"])
-async def test_the_probes_accept_the_old_and_the_new_certificate_and_no_other(
-    kind: str, tmp_path: Path
-) -> None:
+async def test_the_probes_accept_the_old_and_the_new_certificate_and_no_other(kind: str, tmp_path: Path) -> None:
     make = {
         "leaf": issue,
         "chain": lambda: issue(ROOT.create_child_ca()),
@@ -59,9 +57,9 @@ async def test_the_probes_accept_the_old_and_the_new_certificate_and_no_other(
         "self-signed authority": lambda: sign_itself(x509.BasicConstraints(True, None)),
     }[kind]
     old, new, other = make(), make(), make()
-    tls, pins = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), find_pin(old, HOST, "")
+    tls, pins = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), certificate_to_pin(old, HOST, "")
     async with await asyncio.start_server(answer, "127.0.0.1", 0, ssl=tls) as server:
-        site = Site((STAR,), (), https_port=server.sockets[0].getsockname()[1])
+        site = EntrySite((STAR,), (), https_port=server.sockets[0].getsockname()[1])
         with closing(HttpsProbe(site, lambda: pins.decode(), NEVER_S)) as probe:
 
             async def passes(pem: bytes) -> bool:
@@ -71,12 +69,12 @@ async def test_the_probes_accept_the_old_and_the_new_certificate_and_no_other(
                 return found is not None and found.is_healthy
 
             assert [await passes(each) for each in (old, new)] == [True, False]
-            pins = merge_pins(pins, find_pin(new, HOST, ""))
+            pins = merge_pins(pins, certificate_to_pin(new, HOST, ""))
             assert [await passes(each) for each in (old, new, other)] == [True, True, False]
 
 
 def test_a_certificate_whose_root_is_known_needs_no_pin() -> None:
-    assert find_pin(issue(), HOST, ROOTS) == b""
+    assert certificate_to_pin(issue(), HOST, ROOTS) == b""
 
 
 def test_a_public_certificate_is_pinned_because_the_nodes_may_lack_its_root(
@@ -86,16 +84,19 @@ def test_a_public_certificate_is_pinned_because_the_nodes_may_lack_its_root(
     (tmp_path / "browser.pem").write_text(ROOTS)
     monkeypatch.setattr("requests.utils.DEFAULT_CA_BUNDLE_PATH", str(tmp_path / "browser.pem"))
     pem = issue()
-    assert (find_distrust(pem, HOST, ""), bool(find_distrust(sign_itself(), HOST, ""))) == (
+    assert (
+        find_distrust_reason(pem, HOST, ""),
+        bool(find_distrust_reason(sign_itself(), HOST, "")),
+    ) == (
         "",
         True,
     )
-    pin = x509.load_pem_x509_certificate(find_pin(pem, HOST, ""))
+    pin = x509.load_pem_x509_certificate(certificate_to_pin(pem, HOST, ""))
     assert pin == x509.load_pem_x509_certificate(pem)
 
 
 def test_only_the_latest_pins_are_kept() -> None:
-    pins = [find_pin(issue(), HOST, "") for _ in range(4)]
+    pins = [certificate_to_pin(issue(), HOST, "") for _ in range(4)]
     assert merge_pins(b"".join(pins[:3]), pins[3]) == b"".join(pins[1:])
     assert merge_pins(b"".join(pins[:2]), pins[1]) == merge_pins(b"".join(pins[:2]), b"")
 
@@ -106,10 +107,10 @@ def test_a_public_certificate_without_its_chain_is_refused() -> None:
         b"\x04\x02\x00\x00",
     )
     with pytest.raises(SiteCertificateInvalid, match="Add its chain"):
-        find_pin(sign_itself(x509.UnrecognizedExtension(oid, empty_list)), HOST, "")
+        certificate_to_pin(sign_itself(x509.UnrecognizedExtension(oid, empty_list)), HOST, "")
 
 
 def test_a_certificate_that_is_only_for_clients_is_refused() -> None:
     usage = x509.ExtendedKeyUsage([x509.oid.ExtendedKeyUsageOID.CLIENT_AUTH])
     with pytest.raises(SiteCertificateInvalid, match="Get one for a web server"):
-        find_pin(sign_itself(usage), HOST, "")
+        certificate_to_pin(sign_itself(usage), HOST, "")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from packaging.version import Version
 
-from flightmode.version import NEXT, of_source
+from flightmode.version import NEXT, version_from_source
 from tests.operator_machine import ROOT, git
 
 
@@ -41,14 +41,14 @@ def test_a_build_between_releases_has_its_commit_and_sorts_between_them(checkout
     git(checkout, "tag", "v0.1.0")
     git(checkout, "tag", f"v{NEXT}1")
     expected = f"{NEXT}.dev202601020304+g{git(checkout, 'rev-parse', 'HEAD')[:8]}"
-    assert [of_source(each) for each in copies(checkout)] == [expected] * 3
+    assert [version_from_source(each) for each in copies(checkout)] == [expected] * 3
     assert str(Version(expected)) == expected
     assert Version("0.1.0") < Version(expected) < Version(NEXT)
 
 
 def test_the_tagged_commit_is_the_release(checkout: Path) -> None:
     git(checkout, "tag", "--annotate", "--message", "release", f"v{NEXT}")
-    assert [of_source(each) for each in copies(checkout)] == [NEXT] * 3
+    assert [version_from_source(each) for each in copies(checkout)] == [NEXT] * 3
 
 
 @pytest.mark.parametrize(
@@ -58,24 +58,24 @@ def test_the_tagged_commit_is_the_release(checkout: Path) -> None:
 def test_the_settings_of_git_do_not_change_the_version(checkout: Path, setting: str) -> None:
     git(checkout, "tag", f"v{NEXT}")
     git(checkout, "config", *setting.split("="))
-    assert of_source(checkout) == NEXT
+    assert version_from_source(checkout) == NEXT
     (checkout / "flightmode" / "more.py").write_text("shipped")
-    assert of_source(checkout).endswith(".dirty")
+    assert version_from_source(checkout).endswith(".dirty")
 
 
 def test_an_edited_release_is_no_release(checkout: Path) -> None:
     git(checkout, "tag", f"v{NEXT}")
     (checkout / "notes.txt").write_text("not shipped")
-    assert of_source(checkout) == NEXT
+    assert version_from_source(checkout) == NEXT
     (checkout / "flightmode" / "more.py").write_text("shipped")
-    assert re.fullmatch(rf"{NEXT}\.dev\d{{12}}\+g[0-9a-f]{{8}}\.dirty", of_source(checkout))
+    assert re.fullmatch(rf"{NEXT}\.dev\d{{12}}\+g[0-9a-f]{{8}}\.dirty", version_from_source(checkout))
 
 
 def test_a_copy_inside_another_repository_does_not_take_that_one_s_commit(checkout: Path) -> None:
     shutil.copy(ROOT / ".git_archival.txt", checkout / "flightmode")
-    assert of_source(checkout / "flightmode") == f"{NEXT}.dev0+unknown"
+    assert version_from_source(checkout / "flightmode") == f"{NEXT}.dev0+unknown"
 
 
 def test_without_git_the_commit_is_unknown(checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(checkout))
-    assert of_source(checkout) == f"{NEXT}.dev0+unknown"
+    assert version_from_source(checkout) == f"{NEXT}.dev0+unknown"

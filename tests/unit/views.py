@@ -2,37 +2,47 @@
 
 from dataclasses import replace
 
-from flightmode.model.cluster import ClusterState, Mode
+from flightmode.model.cluster_state import ClusterState, CommitMode
+from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.lsn import Lsn
-from flightmode.model.member import Member, MemberSeen, Node, NodeKind
-from flightmode.model.memory import Memory
+from flightmode.model.member import ClusterNode, MemberRecord, NodeKind, ObservedMember
 from flightmode.model.policy import Policy
-from flightmode.model.server import FenceView, Receiver, Replica, Role, Run, Server, Slot
-from flightmode.model.survey import Readiness, Survey, Votes
-from flightmode.model.timeline import History
-from flightmode.model.view import Renewed, StoreView, View
+from flightmode.model.postgres_state import (
+    FenceView,
+    PhysicalSlot,
+    PostgresRole,
+    PostgresRunState,
+    PostgresView,
+    ReplicationRow,
+    WalReceiver,
+)
+from flightmode.model.readiness_survey import EtcdMemberHealth, NodeReadiness, ReadinessSurvey
+from flightmode.model.timeline import TimelineHistory
+from flightmode.model.view import LastRenewal, StoreView, View
 
 NOW_S = 1000.0
 WALL_S = 1_800_000_000.0
 POSITION = Lsn.parse("0/5000000")
 
 NODES = (
-    Node("ams", NodeKind.DATABASE, "10.0.0.1"),
-    Node("fra", NodeKind.DATABASE, "10.0.0.2"),
-    Node("wit", NodeKind.WITNESS, "10.0.0.3"),
+    ClusterNode("ams", NodeKind.DATABASE, "10.0.0.1"),
+    ClusterNode("fra", NodeKind.DATABASE, "10.0.0.2"),
+    ClusterNode("wit", NodeKind.WITNESS, "10.0.0.3"),
 )
 POLICY = Policy(NODES, bootstrap="ams", pg_major=15)
-READY = Readiness(
-    room=0.5, settings=("work_mem=5b1c",), connections=8, connections_max=97, clients=("10.0.0.9",)
-)
-STATE = ClusterState("7001", 4, "ams", Mode.SYNC, ("fra",), 17, "bootstrap", WALL_S - 60)
+READY = NodeReadiness(room=0.5, settings=("work_mem=5b1c",), connections=8, connections_max=97, clients=("10.0.0.9",))
+STATE = ClusterState("7001", 4, "ams", CommitMode.SYNC, ("fra",), 17, "bootstrap", WALL_S - 60)
 
 
-def member(name: str, **changes: object) -> Member:
+def member(name: str, **changes: object) -> MemberRecord:
     """Return the record that this node publishes when healthy: ams leads, and fra follows."""
     kind = next(node.kind for node in NODES if node.name == name)
-    run = {"ams": Run.PRIMARY, "fra": Run.STANDBY, "wit": Run.ABSENT}[name]
-    healthy = Member(
+    run = {
+        "ams": PostgresRunState.PRIMARY,
+        "fra": PostgresRunState.STANDBY,
+        "wit": PostgresRunState.ABSENT,
+    }[name]
+    healthy = MemberRecord(
         name=name,
         kind=kind,
         version="1.0",
@@ -40,7 +50,7 @@ def member(name: str, **changes: object) -> Member:
         term=4,
         run=run,
         system_identifier="7001",
-        history=History(2),
+        history=TimelineHistory(2),
         position=POSITION,
         replayed=POSITION,
         following="ams" if name == "fra" else None,
@@ -53,19 +63,19 @@ def member(name: str, **changes: object) -> Member:
         fence_level="cgroup",
         pending_restart=(),
         takes_up=True,
-        readiness=READY if run is not Run.ABSENT else Readiness(room=0.5),
+        readiness=READY if run is not PostgresRunState.ABSENT else NodeReadiness(room=0.5),
         certificate_ends_wall_s=WALL_S + 900 * 86400,
         wall_s=WALL_S,
     )
     return replace(healthy, **changes)  # type: ignore[arg-type]
 
 
-def seen(about: Member, ago_s: float = 0.5) -> MemberSeen:
+def seen(about: MemberRecord, ago_s: float = 0.5) -> ObservedMember:
     """Return the member's record as seen in etcd, last changed `ago_s` seconds ago."""
-    return MemberSeen(about, 10, NOW_S - ago_s)
+    return ObservedMember(about, 10, NOW_S - ago_s)
 
 
-def store(*members: MemberSeen, state: ClusterState | None = STATE, **changes: object) -> StoreView:
+def store(*members: ObservedMember, state: ClusterState | None = STATE, **changes: object) -> StoreView:
     """Return the view of a reachable etcd.  Without `members`, all three have just published."""
     about = members or tuple(seen(member(node.name)) for node in NODES)
     healthy = StoreView(True, NOW_S, state, 50, NOW_S - 0.3, None, about)
@@ -73,29 +83,27 @@ def store(*members: MemberSeen, state: ClusterState | None = STATE, **changes: o
 
 
 _SERVERS = {
-    "ams": Server(
-        Run.PRIMARY,
-        history=History(2),
+    "ams": PostgresView(
+        PostgresRunState.PRIMARY,
+        history=TimelineHistory(2),
         position=POSITION,
         sync_names=("fra",),
-        replicas=(
-            Replica("fra", True, "quorum", POSITION, Lsn(POSITION - 100), POSITION, "t", 70),
-        ),
-        slots=(Slot("fra", True, "reserved"),),
+        replicas=(ReplicationRow("fra", True, "quorum", POSITION, Lsn(POSITION - 100), POSITION, "t", 70),),
+        slots=(PhysicalSlot("fra", True, "reserved"),),
     ),
-    "fra": Server(
-        Run.STANDBY,
-        history=History(2),
+    "fra": PostgresView(
+        PostgresRunState.STANDBY,
+        history=TimelineHistory(2),
         position=POSITION,
         replayed=Lsn(POSITION - 1000),
         following="ams",
-        receiver=Receiver(True, "10.0.0.1", POSITION, 2),
+        receiver=WalReceiver(True, "10.0.0.1", POSITION, 2),
     ),
-    "wit": Server(Run.ABSENT),
+    "wit": PostgresView(PostgresRunState.ABSENT),
 }
 _FENCES = {
-    "ams": FenceView(True, True, False, Role.PRIMARY, 4, NOW_S + 4),
-    "fra": FenceView(True, True, False, Role.STANDBY, 4),
+    "ams": FenceView(True, True, False, PostgresRole.PRIMARY, 4, NOW_S + 4),
+    "fra": FenceView(True, True, False, PostgresRole.STANDBY, 4),
     "wit": FenceView(False),
 }
 
@@ -114,10 +122,10 @@ def view(me: str = "ams", **changes: object) -> View:
         store=store(),
         server=_SERVERS[me],
         fence=_FENCES[me],
-        renewed=Renewed(4, NOW_S - 0.3, False) if me == "ams" else None,
+        renewed=LastRenewal(4, NOW_S - 0.3, False) if me == "ams" else None,
         job=None,
         results=(),
-        memory=Memory(term=4),
-        survey=Survey(READY, NOW_S - 5, Votes(NOW_S - 2, ("ams", "fra", "wit"))),
+        memory=DecisionMemory(term=4),
+        survey=ReadinessSurvey(READY, NOW_S - 5, EtcdMemberHealth(NOW_S - 2, ("ams", "fra", "wit"))),
     )
     return replace(healthy, **changes)  # type: ignore[arg-type]

@@ -13,70 +13,70 @@ from string import Template
 from starlette.requests import Request
 from starlette.responses import HTMLResponse
 
-from flightmode.alert.book import Alert
-from flightmode.alert.links import LASTS_S, opened
-from flightmode.api.routes.alerts import Sources, write_acknowledgement
-from flightmode.api.state.agent import AgentFace
+from flightmode.alert.ack_links import LASTS_S, verify_link
+from flightmode.alert.alert_book import Alert
+from flightmode.api.routes.alerts import AlertSources, write_acknowledgement
+from flightmode.api.state.agent_state import AgentStateReader
 
 _PAGE = Template(Path(__file__).with_name("link.html").read_text(encoding="utf-8"))
 _BUTTON = '<form method="post"><button>I\'m on it</button></form>'
 
 
 @dataclass(frozen=True, slots=True)
-class Linked:
+class AckLinkRoutes:
     """Handles the signed links.
 
     `secrets` are the keys with which stewards sign.
     """
 
-    face: AgentFace
-    sources: Sources
+    face: AgentStateReader
+    sources: AlertSources
     secrets: tuple[str, ...]
     people: Mapping[str, float]
     """Each person's display name, and the time before which their links are void."""
 
     async def link(self, request: Request) -> HTMLResponse:
-        found = await self._alert(request)
+        found = await self._find_linked_alert(request)
         if found is None:
-            return _no_such()
+            return _render_not_found()
         alert, _ = found
         if alert.acknowledged_by is not None:
-            return _page(alert, f"{alert.acknowledged_by} is taking care of it.")
-        if not alert.open:
-            return _page(alert, "This alarm is resolved.")
-        return _page(alert, alert.signal.cause, _BUTTON)
+            return _render_alert_page(alert, f"{alert.acknowledged_by} is taking care of it.")
+        if not alert.is_open:
+            return _render_alert_page(alert, "This alarm is resolved.")
+        return _render_alert_page(alert, alert.signal.cause, _BUTTON)
 
     async def follow(self, request: Request) -> HTMLResponse:
         """Acknowledge the alarm, because the button was pressed."""
-        found = await self._alert(request)
+        found = await self._find_linked_alert(request)
         if found is None:
-            return _no_such()
+            return _render_not_found()
         alert, who = found
         if alert.acknowledged_by is None:
             await write_acknowledgement(self.sources, alert, who, self.face.wall_s())
-        return _page(alert, "Thank you: nobody else is called.")
+        return _render_alert_page(alert, "Thank you: nobody else is called.")
 
-    async def _alert(self, request: Request) -> tuple[Alert, str] | None:
+    async def _find_linked_alert(self, request: Request) -> tuple[Alert, str] | None:
         """Return the link's alarm and its person, or None if the link is invalid or outdated."""
         given = request.path_params["link"]
-        tries = (opened(each, given, self.face.wall_s()) for each in self.secrets)
+        tries = (verify_link(each, given, self.face.wall_s()) for each in self.secrets)
         link = next(filter(None, tries), None)
         if link is None or link.until_wall_s - LASTS_S < self.people.get(link.who, math.inf):
             return None
-        book = await self.sources.book()
-        found = [] if book is None else [a for a in book.alerts if a.question == link.question]
+        book = await self.sources.read_book()
+        found = [] if book is None else [a for a in book.alerts if a.acknowledgement_id == link.question]
         return (found[0], link.who) if found else None
 
 
-def _page(alert: Alert, text: str, button: str = "", status: int = 200) -> HTMLResponse:
-    return _html(alert.signal.customers, text, button, status)
+def _render_alert_page(alert: Alert, text: str, button: str = "", status: int = 200) -> HTMLResponse:
+    return _render_html(alert.signal.customers, text, button, status)
 
 
-def _no_such() -> HTMLResponse:
+def _render_not_found() -> HTMLResponse:
     text = "This link has expired or is incomplete. Open the link in the newest message."
-    return _html("There is no such alarm", text, "", 404)
+    return _render_html("There is no such alarm", text, "", 404)
 
 
-def _html(title: str, text: str, button: str, status: int) -> HTMLResponse:
+def _render_html(title: str, text: str, button: str, status: int) -> HTMLResponse:
     page = _PAGE.substitute(title=html.escape(title), text=html.escape(text), button=button)
     return HTMLResponse(page, status)

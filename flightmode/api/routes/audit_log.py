@@ -6,17 +6,17 @@ from typing import Final
 import structlog
 from pydantic import Field
 
-from flightmode.alert.acknowledgements import deeds_in
-from flightmode.alert.book import Book
-from flightmode.alert.requests import DUTY
-from flightmode.api.routes.status import Answer
+from flightmode.alert.acknowledgements import list_ack_audit_entries
+from flightmode.alert.alert_book import AlertBook
+from flightmode.alert.user_requests import DUTY
+from flightmode.api.routes.status import ApiAnswer
 from flightmode.errors import NotAllowed, StoreError
-from flightmode.model.cluster import Request, RequestKind
-from flightmode.model.deeds import Deed, Deeds
-from flightmode.model.deputy import person_of
-from flightmode.model.duration import duration
+from flightmode.model.audit_log import AuditEntry, AuditLogRecord
+from flightmode.model.cluster_state import ClusterRequest, RequestKind
+from flightmode.model.deputy_certificate import person_from_common_name
+from flightmode.model.duration import humanize_duration
 from flightmode.store import codec, keys
-from flightmode.store.deeds import read_log, record
+from flightmode.store.audit_log import append_audit_entries, read_audit_log
 from flightmode.store.port import Store
 
 _log = structlog.get_logger("api")
@@ -27,7 +27,7 @@ _BETWEEN_S: Final = 6 * 3600.0
 so at most one hour in six is paused."""
 
 
-class DeedStatus(Answer):
+class DeedStatus(ApiAnswer):
     """Something that a person did."""
 
     who: str = Field(
@@ -38,51 +38,46 @@ class DeedStatus(Answer):
     wall_s: float
 
 
-def deed_of(request: Request, wall_s: float) -> Deed:
+def build_audit_entry(request: ClusterRequest, wall_s: float) -> AuditEntry:
     """Return the record of a request."""
     node = "" if request.node is None else f" {request.node}"
-    return Deed(request.asked_by, f"{request.kind}{node}", wall_s)
+    return AuditEntry(request.asked_by, f"{request.kind}{node}", wall_s)
 
 
-async def noted(store: Store, cluster: str, deed: Deed) -> None:
+async def append_audit_entry(store: Store, cluster: str, deed: AuditEntry) -> None:
     """Add a deed to the log.  It is already under way, so a failure is only logged."""
     try:
-        await record(store, cluster, (deed,))
+        await append_audit_entries(store, cluster, (deed,))
     except StoreError as failure:
-        _log.warning(
-            "could not add the request to the history",
-            who=deed.who,
-            what=deed.what,
-            why=failure.message,
-        )
+        _log.warning("could not add the request to the history", who=deed.who, what=deed.what, why=failure.message)
 
 
-async def deeds_of(store: Store, cluster: str) -> tuple[DeedStatus, ...]:
+async def read_audit_entries(store: Store, cluster: str) -> tuple[DeedStatus, ...]:
     """Return the log, oldest first.  Raises StoreUnknown.
 
     It includes the acknowledgements that no steward has copied from the alert book yet.
     """
-    key = keys.report(cluster, DUTY)
-    book = codec.load_at(Book, await store.read(key), key) or Book()
-    found = (await read_log(store, cluster)).deeds.with_all(deeds_in(book))
+    key = keys.duty_report(cluster, DUTY)
+    book = codec.load_from_snapshot(AlertBook, await store.read(key), key) or AlertBook()
+    found = (await read_audit_log(store, cluster)).deeds.add_missing_entries(list_ack_audit_entries(book))
     return tuple(DeedStatus(who=e.who, what=e.what, wall_s=e.wall_s) for e in found.deeds)
 
 
-def check_pause(log: Deeds, for_s: float, wall_s: float, owner: str) -> None:
+def check_deputy_may_pause(log: AuditLogRecord, for_s: float, wall_s: float, owner: str) -> None:
     """Raise NotAllowed unless a deputy may pause now.  `owner` is the person to call instead.
 
     No standby takes over during a pause.  So all deputies share the limit, even removed ones.
     """
     if for_s > _PAUSE_S:
         raise NotAllowed("a deputy may pause for at most an hour")
-    pauses = [e for e in log.deeds if e.what == RequestKind.PAUSE and person_of(e.who) is not None]
+    pauses = [e for e in log.deeds if e.what == RequestKind.PAUSE and person_from_common_name(e.who) is not None]
     if not pauses or wall_s >= pauses[-1].wall_s + _BETWEEN_S:
         return
     last, again_s = pauses[-1], pauses[-1].wall_s + _BETWEEN_S
     at = datetime.fromtimestamp(again_s, UTC).strftime("%H:%M UTC")
     text = (
         f"deputies may pause failovers once in six hours, and {last.who} did so "
-        f"{duration(wall_s - last.wall_s)} ago. The next pause is allowed at {at}, in "
-        f"{duration(again_s - wall_s)}. If it can't wait, call {owner}"
+        f"{humanize_duration(wall_s - last.wall_s)} ago. The next pause is allowed at {at}, in "
+        f"{humanize_duration(again_s - wall_s)}. If it can't wait, call {owner}"
     )
     raise NotAllowed(text, hint="flightmode pause --help")

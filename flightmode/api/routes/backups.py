@@ -5,28 +5,28 @@ from dataclasses import asdict
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from flightmode.api.routes.status import Answer
-from flightmode.backup.gaps import reported_damage
-from flightmode.backup.page_damage import current, damage_text
-from flightmode.backup.protection import judge_report
+from flightmode.api.routes.status import ApiAnswer
+from flightmode.backup.deletion_protection import judge_protection_report
+from flightmode.backup.page_damage import current_page_reports, describe_page_damage
 from flightmode.backup.read_back import describe_unreadable
-from flightmode.backup.restorable import branches_of, last_rehearsal, proven, spans
-from flightmode.model.archive import (
+from flightmode.backup.restorable_periods import last_rehearsal, reported_branches, restorable_spans, usable_backups
+from flightmode.backup.wal_gaps import describe_reported_damage
+from flightmode.model.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
-    Backup,
     BackupKind,
     BackupReport,
     BackupRequest,
+    BaseBackup,
     RehearsalReport,
     RehearsalRequest,
     WalReport,
 )
-from flightmode.model.pages import PAGES_DUTY, PageReport
-from flightmode.model.protection import PROTECTION_DUTY, ProtectionReport
+from flightmode.model.backup_protection import PROTECTION_DUTY, ProtectionReport
+from flightmode.model.damaged_pages import PAGES_DUTY, PageReport
 from flightmode.store import codec, keys
-from flightmode.store.port import Put, Snapshot, Store
+from flightmode.store.port import Put, Store, StoreSnapshot
 
 
 class BackupWish(BaseModel):
@@ -43,13 +43,13 @@ class RehearsalBody(BaseModel):
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
 
-class BackupAccepted(Answer):
+class BackupAccepted(ApiAnswer):
     """The request was recorded."""
 
     id: str
 
 
-class BackupStatus(Answer):
+class BackupStatus(ApiAnswer):
     """One backup."""
 
     label: str
@@ -60,18 +60,17 @@ class BackupStatus(Answer):
     stored_bytes: int = Field(description="The backup's size in the storage.")
 
 
-class SpanStatus(Answer):
+class SpanStatus(ApiAnswer):
     """A period in which every point in time can be restored."""
 
     from_wall_s: float
     to_wall_s: float
     abandoned: bool = Field(
-        description="true: the cluster has left this history since, by a forced failover or a "
-        "restore in place."
+        description="true: the cluster has left this history since, by a forced failover or a restore in place."
     )
 
 
-class BirthStatus(Answer):
+class BirthStatus(ApiAnswer):
     """A cluster that has its own backups in the storage."""
 
     stanza: str = Field(description="The name of its folders in the storage.")
@@ -79,58 +78,45 @@ class BirthStatus(Answer):
         description="When it was made from the backups of the previous one; null: it is the first."
     )
     upgraded_from: int | None = Field(
-        default=None,
-        description="If a major upgrade made it from the previous one: the old version.",
+        default=None, description="If a major upgrade made it from the previous one: the old version."
     )
     has_new_passphrase: bool = Field(
         default=False, description="Whether it is the previous one, with a new passphrase."
     )
 
 
-class DutyStatus(Answer):
+class DutyStatus(ApiAnswer):
     """The steward that makes backups, or the one that rehearses them."""
 
     sign_of_life: int = Field(
-        description="Changes about every 10 s while a steward does this work; 0: no steward ever "
-        "has."
+        description="Changes about every 10 s while a steward does this work; 0: no steward ever has."
     )
     asked: str | None = Field(
-        description="The id of the newest request. It replaces an earlier request that has not "
-        "started."
+        description="The id of the newest request. It replaces an earlier request that has not started."
     )
 
 
-class Backups(Answer):
+class Backups(ApiAnswer):
     """The answer of GET /backups."""
 
     wall_s: float = Field(description="The time of this answer.")
-    newest_wall_s: float | None = Field(
-        description="The newest point in time that can be restored; null: none."
-    )
-    spans: tuple[SpanStatus, ...] = Field(
-        description="Oldest first. There is a gap between any two spans."
-    )
+    newest_wall_s: float | None = Field(description="The newest point in time that can be restored; null: none.")
+    spans: tuple[SpanStatus, ...] = Field(description="Oldest first. There is a gap between any two spans.")
     backups: tuple[BackupStatus, ...] = Field(
         description="Those that lead to the present and whose WAL is stored, oldest first."
     )
     stored_bytes: int | None = Field(
-        description="The total size in the storage after the last backup, including WAL; null: not "
-        "known yet."
+        description="The total size in the storage after the last backup, including WAL; null: not known yet."
     )
     running: str | None = Field(description="The kind of the backup in progress.")
     problem: str | None = Field(description="Why backups or WAL do not reach the storage.")
     wish: str | None = Field(description="The id of the last finished backup request.")
-    rehearsed_wall_s: float | None = Field(
-        description="When the backups were last rehearsed; null: never."
-    )
+    rehearsed_wall_s: float | None = Field(description="When the backups were last rehearsed; null: never.")
     rehearsal_took_s: float | None
-    rehearsal_problem: str | None = Field(
-        description="Why the rehearsal could not restore the backups."
-    )
+    rehearsal_problem: str | None = Field(description="Why the rehearsal could not restore the backups.")
     rehearsal_wish: str | None = Field(description="The id of the last finished rehearsal request.")
     heard_wall_s: float | None = Field(
-        description="When the leader's steward last reported; null: never, or [backup] is not "
-        "configured."
+        description="When the leader's steward last reported; null: never, or [backup] is not configured."
     )
     hindrance: str | None = Field(description="Why no backup can start now.")
     damage: str | None = Field(
@@ -138,8 +124,7 @@ class Backups(Answer):
         "copy is sound (FM977); null: no damage is known."
     )
     damaged_backup: str | None = Field(
-        description="The label of the newest backup, if it has damaged pages. `backups` does not "
-        "list damaged backups."
+        description="The label of the newest backup, if it has damaged pages. `backups` does not list damaged backups."
     )
     wal_damage: str | None = Field(
         description="Says which stored WAL or backup was found missing or damaged within the last "
@@ -152,37 +137,35 @@ class Backups(Answer):
         description="If this cluster was upgraded, or made from backups: its ancestors, oldest "
         "first, and then itself. The other fields only describe its own backups."
     )
-    destroyable: str = Field(
-        description="Whether a node's key could destroy the backups: `yes`, `no` or `unknown`."
-    )
+    destroyable: str = Field(description="Whether a node's key could destroy the backups: `yes`, `no` or `unknown`.")
     destroyable_reason: str = Field(description="What the daily trial of that key has seen.")
     backup_duty: DutyStatus
     rehearsal_duty: DutyStatus
 
 
-async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
+async def build_backups_answer(store: Store, cluster: str, wall_s: float) -> Backups:
     """Build the answer of GET /backups from the stewards' reports.  Raises StoreUnknown."""
-    taken = await store.read(keys.steward(cluster))
-    stored = codec.load_at(WalReport, taken, keys.report(cluster, ARCHIVE_DUTY))
-    kept = codec.load_at(BackupReport, taken, keys.report(cluster, BACKUP_DUTY))
-    tried = codec.load_at(RehearsalReport, taken, keys.report(cluster, REHEARSAL_DUTY))
+    taken = await store.read(keys.steward_prefix(cluster))
+    stored = codec.load_from_snapshot(WalReport, taken, keys.duty_report(cluster, ARCHIVE_DUTY))
+    kept = codec.load_from_snapshot(BackupReport, taken, keys.duty_report(cluster, BACKUP_DUTY))
+    tried = codec.load_from_snapshot(RehearsalReport, taken, keys.duty_report(cluster, REHEARSAL_DUTY))
     ours, others = ((), ()) if kept is None else (kept.backups, kept.abandoned)
-    branches = () if stored is None else branches_of(stored, ours)
-    offered = spans((*others, *ours), branches)
+    branches = () if stored is None else reported_branches(stored, ours)
+    offered = restorable_spans((*others, *ours), branches)
     # An older release finishes a request before the backup's WAL is stored.  The command that
     # waits for it must still see the new backup.
     lineage = None if stored is None else stored.lineage
-    backups = ours if lineage is None else proven(lineage.live, ours)
+    backups = ours if lineage is None else usable_backups(lineage.live_branch, ours)
     present = [each.to_wall_s for each in offered if not each.abandoned]
     hindrance = (stored.problem if stored else None) or (kept.hindrance if kept else None)
     last = last_rehearsal(tried, kept)
-    trial = codec.load_at(ProtectionReport, taken, keys.report(cluster, PROTECTION_DUTY))
-    destroyable, reason = judge_report(trial, wall_s)
+    trial = codec.load_from_snapshot(ProtectionReport, taken, keys.duty_report(cluster, PROTECTION_DUTY))
+    destroyable, reason = judge_protection_report(trial, wall_s)
     return Backups(
         wall_s=wall_s,
         newest_wall_s=present[-1] if present else None,
         spans=tuple(SpanStatus(**asdict(each)) for each in offered),
-        backups=tuple(map(_status, backups)),
+        backups=tuple(map(_build_backup_status, backups)),
         stored_bytes=None if kept is None else kept.stored_bytes,
         running=None if kept is None or kept.running is None else kept.running.value,
         problem=hindrance or (kept.problem if kept else None),
@@ -193,9 +176,9 @@ async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
         rehearsal_wish=None if tried is None else tried.wish,
         heard_wall_s=None if stored is None else stored.wall_s,
         hindrance=hindrance,
-        damage=damage_text(kept, _pages(taken, cluster, wall_s), wall_s),
+        damage=describe_page_damage(kept, _load_page_reports(taken, cluster, wall_s), wall_s),
         damaged_backup=None if kept is None else kept.damaged,
-        wal_damage=reported_damage(stored, wall_s) or describe_unreadable(tried, wall_s),
+        wal_damage=describe_reported_damage(stored, wall_s) or describe_unreadable(tried, wall_s),
         pinned=None if kept is None else kept.pinned,
         ancestry=tuple(
             BirthStatus(
@@ -208,29 +191,26 @@ async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
         ),
         destroyable=destroyable.value,
         destroyable_reason=reason,
-        backup_duty=_duty(BackupRequest, taken, cluster, BACKUP_DUTY),
-        rehearsal_duty=_duty(RehearsalRequest, taken, cluster, REHEARSAL_DUTY),
+        backup_duty=_build_duty_status(BackupRequest, taken, cluster, BACKUP_DUTY),
+        rehearsal_duty=_build_duty_status(RehearsalRequest, taken, cluster, REHEARSAL_DUTY),
     )
 
 
-def _pages(taken: Snapshot, cluster: str, wall_s: float) -> tuple[PageReport, ...]:
-    below = keys.report(cluster, PAGES_DUTY)
+def _load_page_reports(taken: StoreSnapshot, cluster: str, wall_s: float) -> tuple[PageReport, ...]:
+    below = keys.duty_report(cluster, PAGES_DUTY)
     names = sorted(key for key in taken.entries if key.startswith(below))
-    return current((codec.load_at(PageReport, taken, key) for key in names), wall_s)
+    return current_page_reports((codec.load_from_snapshot(PageReport, taken, key) for key in names), wall_s)
 
 
-def _duty(
-    kind: type[BackupRequest | RehearsalRequest], taken: Snapshot, cluster: str, name: str
+def _build_duty_status(
+    kind: type[BackupRequest | RehearsalRequest], taken: StoreSnapshot, cluster: str, name: str
 ) -> DutyStatus:
-    held = taken.entries.get(keys.duty(cluster, name))
-    wish = codec.load_at(kind, taken, keys.wish(cluster, name))
-    return DutyStatus(
-        sign_of_life=0 if held is None else held.mod_revision,
-        asked=None if wish is None else wish.id,
-    )
+    held = taken.entries.get(keys.duty_holder(cluster, name))
+    wish = codec.load_from_snapshot(kind, taken, keys.duty_request(cluster, name))
+    return DutyStatus(sign_of_life=0 if held is None else held.mod_revision, asked=None if wish is None else wish.id)
 
 
-def _status(backup: Backup) -> BackupStatus:
+def _build_backup_status(backup: BaseBackup) -> BackupStatus:
     return BackupStatus(
         label=backup.label,
         kind=backup.kind.value,
@@ -241,18 +221,16 @@ def _status(backup: Backup) -> BackupStatus:
     )
 
 
-async def ask_for_backup(
-    store: Store, cluster: str, wish: BackupWish, caller: str
-) -> BackupAccepted:
+async def request_backup(store: Store, cluster: str, wish: BackupWish, caller: str) -> BackupAccepted:
     """Request a backup, replacing any earlier request.  Raises StoreUnknown."""
     kind = BackupKind.FULL if wish.full else BackupKind.INCREMENTAL
     asked = BackupRequest(uuid.uuid4().hex, kind, caller)
-    await store.commit((), (Put(keys.wish(cluster, BACKUP_DUTY), codec.dump(asked)),))
+    await store.commit((), (Put(keys.duty_request(cluster, BACKUP_DUTY), codec.dump(asked)),))
     return BackupAccepted(id=asked.id)
 
 
-async def ask_for_rehearsal(store: Store, cluster: str, caller: str) -> BackupAccepted:
+async def request_rehearsal(store: Store, cluster: str, caller: str) -> BackupAccepted:
     """Request a rehearsal, replacing any earlier request.  Raises StoreUnknown."""
     asked = RehearsalRequest(uuid.uuid4().hex, caller)
-    await store.commit((), (Put(keys.wish(cluster, REHEARSAL_DUTY), codec.dump(asked)),))
+    await store.commit((), (Put(keys.duty_request(cluster, REHEARSAL_DUTY), codec.dump(asked)),))
     return BackupAccepted(id=asked.id)

@@ -4,8 +4,8 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field, RootModel, ValidationError
 
-from flightmode.api.routes.requests import Standing
-from flightmode.api.routes.status import Answer
+from flightmode.api.routes.operator_requests import RequestProgress
+from flightmode.api.routes.status import ApiAnswer
 from flightmode.errors import FlightmodeError, RequestWrong
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ _LARGEST: Final = 2**63
 Kind = TypeVar("Kind", bound=BaseModel)
 
 
-async def read(request: "Request", kind: type[Kind]) -> Kind:
+async def parse_body(request: "Request", kind: type[Kind]) -> Kind:
     """The request's JSON; an empty one counts as {}.  Raises RequestWrong."""
     data = b""
     async for chunk in request.stream():
@@ -30,18 +30,18 @@ async def read(request: "Request", kind: type[Kind]) -> Kind:
         first = wrong.errors(include_url=False)[0]
         where = ".".join(map(str, first["loc"])) or "the body"
         raise RequestWrong(f"{where}: {first['msg']}") from None
-    _check_numbers(body.model_dump(), "the body")
+    _reject_extreme_numbers(body.model_dump(), "the body")
     return body
 
 
-def _check_numbers(value: object, where: str) -> None:
+def _reject_extreme_numbers(value: object, where: str) -> None:
     """Raise RequestWrong for NaN, or for a number so large that later answers would fail on it."""
     if isinstance(value, dict):
         for key, each in value.items():
-            _check_numbers(each, key)
+            _reject_extreme_numbers(each, key)
     elif isinstance(value, list | tuple):
         for each in value:
-            _check_numbers(each, where)
+            _reject_extreme_numbers(each, where)
     elif isinstance(value, int | float) and not abs(value) < _LARGEST:
         raise RequestWrong(f"{where}: the number is out of range")
 
@@ -50,13 +50,13 @@ class Ignored(RootModel[object]):
     """The body of a request that needs none: any JSON."""
 
 
-class Body(BaseModel):
+class StrictBody(BaseModel):
     """A request body.  Unknown fields and wrong types are rejected."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
 
-class Switchover(Body):
+class Switchover(StrictBody):
     """Make another node the leader, without data loss."""
 
     to: str | None = Field(None, description="The new leader; null: the synchronous standby.")
@@ -69,26 +69,26 @@ class Switchover(Body):
     )
 
 
-class Failover(Body):
+class Failover(StrictBody):
     """Promote a node even if it may lack acknowledged commits."""
 
     to: str
     accept_data_loss: bool = Field(False, description="Must be true.")
 
 
-class Pause(Body):
+class Pause(StrictBody):
     """Suspend role changes and fencing for `for_s` seconds. The pause ends by itself."""
 
     for_s: float = Field(gt=0, le=86400, description="At most a day.")
 
 
-class OneNode(Body):
+class OneNode(StrictBody):
     """The node that the request applies to."""
 
     node: str
 
 
-class Accepted(Answer):
+class Accepted(ApiAnswer):
     """The request was recorded. `GET /requests/{id}` reports the outcome."""
 
     id: str
@@ -96,7 +96,7 @@ class Accepted(Answer):
     expires_wall_s: float
 
 
-class OutcomeAnswer(Answer):
+class OutcomeAnswer(ApiAnswer):
     """The status of a request."""
 
     id: str
@@ -106,39 +106,35 @@ class OutcomeAnswer(Answer):
     wall_s: float | None
 
 
-class PrimaryAnswer(Answer):
+class PrimaryAnswer(ApiAnswer):
     """200: this node holds the term and accepts writes; 503: it does not."""
 
     node: str
     term: int | None
 
 
-class ReplicaAnswer(Answer):
+class ReplicaAnswer(ApiAnswer):
     """200: this node is a streaming standby within the lag limit; 503: it is not."""
 
     node: str
     lag_bytes: int | None
 
 
-class HealthAnswer(Answer):
+class HealthAnswer(ApiAnswer):
     """200: the agent is alive and PostgreSQL is in the expected state; 503: see `reason`."""
 
     node: str
     reason: str | None
     green: bool = Field(
-        description="Whether this node sees the whole cluster as green: the next single failure "
-        "costs nothing."
+        description="Whether this node sees the whole cluster as green: the next single failure costs nothing."
     )
-    lacking: tuple[str, ...] = Field(
-        description="The codes of the findings, if the cluster is not green."
-    )
+    lacking: tuple[str, ...] = Field(description="The codes of the findings, if the cluster is not green.")
     speaks: bool | None = Field(
-        description="Whether this node's steward checks for alerts and can deliver them; null: "
-        "unknown."
+        description="Whether this node's steward checks for alerts and can deliver them; null: unknown."
     )
 
 
-class ErrorDetail(Answer):
+class ErrorDetail(ApiAnswer):
     """An error, as the command line shows it."""
 
     code: str
@@ -147,25 +143,20 @@ class ErrorDetail(Answer):
     hint: str = Field(description="A command to run next.")
 
 
-class ErrorAnswer(Answer):
+class ErrorAnswer(ApiAnswer):
     """The body of every error response."""
 
     error: ErrorDetail
 
 
-def error_of(failure: FlightmodeError) -> ErrorAnswer:
+def build_error_body(failure: FlightmodeError) -> ErrorAnswer:
     """The body for an error."""
     return ErrorAnswer(
-        error=ErrorDetail(
-            code=failure.code,
-            message=failure.message,
-            retry=failure.retry,
-            hint=failure.hint_text,
-        )
+        error=ErrorDetail(code=failure.code, message=failure.message, retry=failure.retry, hint=failure.hint_text)
     )
 
 
-def outcome_of(standing: Standing) -> OutcomeAnswer:
+def build_outcome_body(standing: RequestProgress) -> OutcomeAnswer:
     """The body for a request."""
     outcome = standing.outcome
     return OutcomeAnswer(

@@ -12,24 +12,24 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from flightmode.api.state.agent import AgentFace
-from flightmode.api.state.findings import STALL_S, at, facts_of
-from flightmode.decide.route import holds_primary, route, unwell
-from flightmode.model.cluster import Mode
+from flightmode.api.state.agent_state import AgentStateReader
+from flightmode.api.state.health_findings import STALL_S, advance_view, collect_health_facts
+from flightmode.decide.client_routing import compute_route, is_writable_primary, unhealthy_reason
+from flightmode.health.collect_findings import collect_findings
+from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence
+from flightmode.health.customer_impact import judge_customer_impact
+from flightmode.model.cluster_state import CommitMode
 from flightmode.model.member import NodeKind
-from flightmode.model.server import Run
+from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import View
 from flightmode.parts.entry.api.metrics import ENTRY_METRICS, entry_metrics
-from flightmode.preflight.customers import verdict
-from flightmode.preflight.evidence import NO_EVIDENCE, Evidence
-from flightmode.preflight.needs import lacking
 
 Sample = tuple[tuple[str, ...], float]
 Values = Callable[[View], Iterable[Sample]]
 
 
 @dataclass(frozen=True, slots=True)
-class Gauge:
+class GaugeSpec:
     """One metric: its name, meaning, labels, and how it is read from a view."""
 
     name: str
@@ -43,51 +43,51 @@ class Gauge:
     """Whether it drops to 0 when the agent's last observation is too old."""
 
 
-def _one(value: float) -> tuple[Sample, ...]:
+def _single_sample(value: float) -> tuple[Sample, ...]:
     return (((), float(value)),)
 
 
-def _term(view: View) -> Iterable[Sample]:
-    return () if view.store.state is None else _one(view.store.state.term)
+def _sample_term(view: View) -> Iterable[Sample]:
+    return () if view.store.state is None else _single_sample(view.store.state.term)
 
 
-def _leader(view: View) -> Iterable[Sample]:
+def _sample_is_leader(view: View) -> Iterable[Sample]:
     state = view.store.state
-    return _one(state is not None and state.leader == view.me.name)
+    return _single_sample(state is not None and state.leader == view.me.name)
 
 
-def _sync(view: View) -> Iterable[Sample]:
+def _sample_sync_mode(view: View) -> Iterable[Sample]:
     state = view.store.state
-    return () if state is None else _one(state.mode is Mode.SYNC)
+    return () if state is None else _single_sample(state.mode is CommitMode.SYNC)
 
 
-def _paused(view: View) -> Iterable[Sample]:
+def _sample_is_paused(view: View) -> Iterable[Sample]:
     state = view.store.state
-    return _one(state is not None and state.pause is not None)
+    return _single_sample(state is not None and state.pause is not None)
 
 
-def _run(view: View) -> Iterable[Sample]:
-    return (((run.value,), float(view.server.run is run)) for run in Run)
+def _sample_postgres_state(view: View) -> Iterable[Sample]:
+    return (((run.value,), float(view.server.run is run)) for run in PostgresRunState)
 
 
-def _replicas(view: View) -> Iterable[Sample]:
+def _sample_replica_lag(view: View) -> Iterable[Sample]:
     for row in view.server.replicas:
         yield (row.name,), float(max(int(view.server.position) - int(row.flushed), 0))
 
 
-def _slots(view: View) -> Iterable[Sample]:
+def _sample_lost_slots(view: View) -> Iterable[Sample]:
     for slot in view.server.slots:
         yield (slot.name,), float(slot.wal_status == "lost")
 
 
-def _fence_left(view: View) -> Iterable[Sample]:
+def _sample_permission_left(view: View) -> Iterable[Sample]:
     fence = view.fence
     if not fence.reachable or fence.lifted or fence.deadline_s is None:
         return ()
-    return _one(fence.deadline_s - view.now_s)
+    return _single_sample(fence.deadline_s - view.now_s)
 
 
-def _silence(view: View) -> Iterable[Sample]:
+def _sample_member_silence(view: View) -> Iterable[Sample]:
     """Yield each member's silence, including those that were gone before this agent started.
 
     Skips removed nodes, whose records stay in etcd.
@@ -95,18 +95,18 @@ def _silence(view: View) -> Iterable[Sample]:
     began_s = view.store.first_read_s
     for seen in view.store.members:
         since_s = max(seen.changed_s, -1.0 if began_s is None else began_s)
-        if since_s >= 0 and view.policy.node(seen.member.name) is not None:
+        if since_s >= 0 and view.policy.find_node(seen.member.name) is not None:
             yield (seen.member.name,), max(view.now_s - since_s, 0.0)
 
 
-def _disk_free(view: View) -> Iterable[Sample]:
+def _sample_disk_free(view: View) -> Iterable[Sample]:
     if view.me.kind is not NodeKind.WITNESS:
-        return _one(view.server.disk_free)
-    known = view.survey.readiness_at(view.now_s)
-    return () if known is None else _one(known.room)
+        return _single_sample(view.server.disk_free)
+    known = view.survey.readiness_if_fresh(view.now_s)
+    return () if known is None else _single_sample(known.room)
 
 
-def _certificates(view: View) -> Iterable[Sample]:
+def _sample_cert_expiry(view: View) -> Iterable[Sample]:
     ends_s = {"node": view.certificate_ends_s, "authority": view.authority_ends_s}
     for name, wall_s in ends_s.items():
         if wall_s is not None:
@@ -114,90 +114,86 @@ def _certificates(view: View) -> Iterable[Sample]:
 
 
 GAUGES: Final = (
-    Gauge("flightmode_term", "The latest term that this node has seen.", _term),
-    Gauge("flightmode_leader", "1 while the cluster state names this node as leader.", _leader),
-    Gauge(
+    GaugeSpec("flightmode_term", "The latest term that this node has seen.", _sample_term),
+    GaugeSpec("flightmode_leader", "1 while the cluster state names this node as leader.", _sample_is_leader),
+    GaugeSpec(
         "flightmode_primary",
         "1 while this node holds the term and accepts writes; same as /primary.",
-        lambda view: _one(holds_primary(view)),
+        lambda view: _single_sample(is_writable_primary(view)),
         is_verdict=True,
     ),
-    Gauge(
+    GaugeSpec(
         "flightmode_healthy",
         "1 while this node is healthy in its role; same as /health.",
-        lambda view: _one(unwell(view) is None),
+        lambda view: _single_sample(unhealthy_reason(view) is None),
         is_verdict=True,
     ),
-    Gauge("flightmode_sync", "1 while every commit is also stored on a second node.", _sync),
-    Gauge("flightmode_paused", "1 while the cluster is paused.", _paused),
-    Gauge(
+    GaugeSpec("flightmode_sync", "1 while every commit is also stored on a second node.", _sample_sync_mode),
+    GaugeSpec("flightmode_paused", "1 while the cluster is paused.", _sample_is_paused),
+    GaugeSpec(
         "flightmode_postgres_run",
         "1 for the current state of the local PostgreSQL.",
-        _run,
+        _sample_postgres_state,
         ("state",),
         of_database=True,
     ),
-    Gauge(
+    GaugeSpec(
         "flightmode_postgres_position_bytes",
         "The local WAL position.",
-        lambda view: _one(view.server.position),
+        lambda view: _single_sample(view.server.position),
         of_database=True,
     ),
-    Gauge(
+    GaugeSpec(
         "flightmode_postgres_replayed_bytes",
         "The WAL position up to which the local standby has replayed.",
-        lambda view: _one(view.server.replayed),
+        lambda view: _single_sample(view.server.replayed),
         of_database=True,
     ),
-    Gauge(
+    GaugeSpec(
         "flightmode_replica_lag_bytes",
         "On the primary: WAL that a standby has not flushed yet.",
-        _replicas,
+        _sample_replica_lag,
         ("replica",),
     ),
-    Gauge(
+    GaugeSpec(
         "flightmode_slot_lost",
         "1 for a slot whose WAL is gone. Its standby is copied again or gets the WAL from backups.",
-        _slots,
+        _sample_lost_slots,
         ("slot",),
     ),
-    Gauge(
+    GaugeSpec(
         "flightmode_postgres_pending_restart",
         "The number of settings that are waiting for a PostgreSQL restart.",
-        lambda view: _one(len(view.server.pending_restart)),
+        lambda view: _single_sample(len(view.server.pending_restart)),
         of_database=True,
     ),
-    Gauge(
+    GaugeSpec(
         "flightmode_disk_free_ratio",
         "The free fraction of the file system with the data directory (on a witness: etcd's data).",
-        _disk_free,
+        _sample_disk_free,
     ),
-    Gauge(
-        "flightmode_store_reachable",
-        "1 while etcd answers.",
-        lambda view: _one(view.store.reachable),
-    ),
-    Gauge(
+    GaugeSpec("flightmode_store_reachable", "1 while etcd answers.", lambda view: _single_sample(view.store.reachable)),
+    GaugeSpec(
         "flightmode_fence_reachable",
         "1 while the fence answers.",
-        lambda view: _one(view.fence.reachable),
+        lambda view: _single_sample(view.fence.reachable),
         of_database=True,
     ),
-    Gauge(
+    GaugeSpec(
         "flightmode_fence_seconds_left",
         "Time until the primary's permission ends; absent while the fence has no deadline.",
-        _fence_left,
+        _sample_permission_left,
     ),
-    Gauge(
+    GaugeSpec(
         "flightmode_member_silent_seconds",
         "Time since a member's report last changed, or since the agent started.",
-        _silence,
+        _sample_member_silence,
         ("member",),
     ),
-    Gauge(
+    GaugeSpec(
         "flightmode_certificate_ends_timestamp_seconds",
         "When this node's certificate and its CA's certificate expire, in Unix time.",
-        _certificates,
+        _sample_cert_expiry,
         ("certificate",),
     ),
 )
@@ -206,16 +202,14 @@ LOOP_AGE: Final = "flightmode_loop_age_seconds"
 LOOP_AGE_HELP: Final = "Age of the agent's last observation. More than a few seconds is a fault."
 DROPPED: Final = "flightmode_journal_dropped"
 DROPPED_HELP: Final = (
-    "Decisions that could not be written to the journal since the agent started, "
-    "because the disk was full or stalled."
+    "Decisions that could not be written to the journal since the agent started, because the disk was full or stalled."
 )
 PROBLEM: Final = "flightmode_problem"
 PROBLEM_HELP: Final = "1 while a problem needs a person; the label is the error code."
 
 GREEN: Final = "flightmode_green"
 GREEN_HELP: Final = (
-    "1 while customers are served, and the next single failure costs nothing. It does not cover "
-    "the backups."
+    "1 while customers are served, and the next single failure costs nothing. It does not cover the backups."
 )
 HURT: Final = "flightmode_customers_hurt"
 HURT_HELP: Final = "1 while customers get errors, have to wait, or can't save anything."
@@ -224,29 +218,29 @@ LACKING_HELP: Final = "1 for each problem that hurts customers or the next failo
 _OF_LACKING: Final = ("code", "level", "node")
 
 
-def _of_findings(view: View, now_s: float, evidence: Evidence) -> Iterator[Metric]:
-    current = at(view, now_s)
-    facts = facts_of(current, route(current), evidence)
-    findings = lacking(facts)
+def _build_finding_metrics(view: View, now_s: float, evidence: CustomerEvidence) -> Iterator[Metric]:
+    current = advance_view(view, now_s)
+    facts = collect_health_facts(current, compute_route(current), evidence)
+    findings = collect_findings(facts)
     is_green = not findings and now_s - view.now_s <= STALL_S
     yield GaugeMetricFamily(GREEN, GREEN_HELP, float(is_green))
-    yield GaugeMetricFamily(HURT, HURT_HELP, float(verdict(facts, findings).hurts))
+    yield GaugeMetricFamily(HURT, HURT_HELP, float(judge_customer_impact(facts, findings).hurts_customers))
     family = GaugeMetricFamily(LACKING, LACKING_HELP, labels=_OF_LACKING)
     for labels in dict.fromkeys((e.code, e.level.value, e.node or "") for e in findings):
         family.add_metric(labels, 1.0)
     yield family
 
 
-def _samples(gauge: Gauge, view: View, now_s: float) -> Iterable[Sample]:
+def _sample_gauge(gauge: GaugeSpec, view: View, now_s: float) -> Iterable[Sample]:
     if gauge.of_database and view.me.kind is NodeKind.WITNESS:
         return ()
     if gauge.is_verdict and now_s - view.now_s > STALL_S:
-        return _one(0)
-    return gauge.values(at(view, now_s))
+        return _single_sample(0)
+    return gauge.values(advance_view(view, now_s))
 
 
 class _AgentCollector(Collector):
-    def __init__(self, face: AgentFace, evidence: Evidence) -> None:
+    def __init__(self, face: AgentStateReader, evidence: CustomerEvidence) -> None:
         self._face, self._evidence = face, evidence
 
     def collect(self) -> Iterator[Metric]:
@@ -258,10 +252,10 @@ class _AgentCollector(Collector):
         yield GaugeMetricFamily(DROPPED, DROPPED_HELP, float(self._face.dropped))
         for gauge in GAUGES:
             family = GaugeMetricFamily(gauge.name, gauge.help, labels=gauge.labels)
-            for labels, value in _samples(gauge, view, now_s):
+            for labels, value in _sample_gauge(gauge, view, now_s):
                 family.add_metric(labels, value)
             yield family
-        yield from _of_findings(view, now_s, self._evidence)
+        yield from _build_finding_metrics(view, now_s, self._evidence)
         if self._evidence.entry is not None:
             yield from entry_metrics(self._evidence.entry)
         problem = GaugeMetricFamily(PROBLEM, PROBLEM_HELP, labels=("code",))
@@ -270,29 +264,26 @@ class _AgentCollector(Collector):
         yield problem
 
 
-class Metrics:
+class NodeMetrics:
     """Renders the metrics from a private registry,
     without those of the process or other libraries."""
 
-    def __init__(self, face: AgentFace, evidence: Evidence = NO_EVIDENCE) -> None:
+    def __init__(self, face: AgentStateReader, evidence: CustomerEvidence = NO_EVIDENCE) -> None:
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(_AgentCollector(face, evidence))
 
-    def text(self) -> bytes:
+    def render(self) -> bytes:
         """Render the metrics in Prometheus' text format 0.0.4."""
         return generate_latest(self._registry)
 
 
-def reference() -> str:
+def render_metrics_docs() -> str:
     """Render docs/reference/metrics.md."""
     rows = [(gauge.name, ", ".join(gauge.labels), gauge.help) for gauge in GAUGES]
     rows += [(LOOP_AGE, "", LOOP_AGE_HELP), (DROPPED, "", DROPPED_HELP)]
     rows += [(PROBLEM, "code", PROBLEM_HELP), (LACKING, ", ".join(_OF_LACKING), LACKING_HELP)]
     rows += [(GREEN, "", GREEN_HELP), (HURT, "", HURT_HELP), *ENTRY_METRICS]
-    table = "\n".join(
-        f"- `{name}`{f' ({labels})' if labels else ''}: {text}"
-        for name, labels, text in sorted(rows)
-    )
+    table = "\n".join(f"- `{name}`{f' ({labels})' if labels else ''}: {text}" for name, labels, text in sorted(rows))
     return (
         "# Metrics\n\n"
         "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->\n\n"

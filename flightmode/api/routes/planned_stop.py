@@ -8,8 +8,8 @@ from starlette.responses import Response
 
 from flightmode.api.routes import bodies
 from flightmode.api.server.auth import caller_of
-from flightmode.api.state.evidence import Inbox
-from flightmode.model.planned_stop import Confirmation
+from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.model.planned_stop import StopConfirmation
 
 
 class ConfirmationBody(BaseModel):
@@ -24,13 +24,13 @@ class ConfirmationBody(BaseModel):
 
 
 @dataclass(frozen=True, slots=True)
-class PlannedStop:
+class PlannedStopRoutes:
     """Handles /planned-stop."""
 
-    inbox: Inbox
+    inbox: ReportInbox
 
     async def confirm_stop(self, request: Request) -> Response:
-        body = await bodies.read(request, ConfirmationBody)
-        said = Confirmation(body.process, body.term, body.revision, body.idle)
-        self.inbox.hear_confirmation(caller_of(request).name, said)
+        body = await bodies.parse_body(request, ConfirmationBody)
+        said = StopConfirmation(body.process, body.term, body.revision, body.idle)
+        self.inbox.record_stop_confirmation(caller_of(request).name, said)
         return Response(status_code=204)

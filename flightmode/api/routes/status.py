@@ -4,30 +4,30 @@ from typing import Any
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from flightmode.api.state.findings import at, facts_of
-from flightmode.decide.route import route
-from flightmode.model.cluster import ClusterState
+from flightmode.api.state.health_findings import advance_view, collect_health_facts
+from flightmode.decide.client_routing import compute_route
+from flightmode.health.collect_findings import collect_findings, summarize_health
+from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence
+from flightmode.health.customer_impact import judge_customer_impact
+from flightmode.health.finding import Finding
+from flightmode.health.major_upgrade_status import describe_upgrade_phase, has_just_failed, is_planned_wait
+from flightmode.model.cluster_state import ClusterState
 from flightmode.model.decision import Decision
-from flightmode.model.member import Member, MemberSeen, Node
-from flightmode.model.server import Run
+from flightmode.model.member import ClusterNode, MemberRecord, ObservedMember
+from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import View
 from flightmode.parts.app.api.status import AppMachineStatus, build_app_status
 from flightmode.parts.entry.api.status import EntryStatus, entry_status
-from flightmode.preflight.customers import verdict
-from flightmode.preflight.evidence import NO_EVIDENCE, Evidence
-from flightmode.preflight.finding import Finding
-from flightmode.preflight.major_upgrade import has_just_failed, is_planned_wait, sentence
-from flightmode.preflight.needs import headline, lacking
 from flightmode.store import codec
 
 
-class Answer(BaseModel):
+class ApiAnswer(BaseModel):
     """An answer of the API."""
 
     model_config = ConfigDict(frozen=True)
 
 
-class StateStatus(Answer):
+class StateStatus(ApiAnswer):
     """What the cluster has agreed on."""
 
     term: int = Field(description="Increases by one with each leader change.")
@@ -45,7 +45,7 @@ class StateStatus(Answer):
     paused_by: str | None
 
 
-class NodeStatus(Answer):
+class NodeStatus(ApiAnswer):
     """A node's latest report about itself."""
 
     name: str
@@ -55,15 +55,11 @@ class NodeStatus(Answer):
         description="leader | primary (of an older term!) | standby | witness | stopped | … | "
         "silent: the node has stopped reporting, and `run` is from its last report"
     )
-    run: str | None = Field(
-        description="The state of its PostgreSQL; null: the node has never reported."
-    )
+    run: str | None = Field(description="The state of its PostgreSQL; null: the node has never reported.")
     term: int | None
     timeline: int | None
     position: str | None = Field(description="Its WAL position, as PostgreSQL prints it.")
-    lag_bytes: int | None = Field(
-        description="How far the node is behind the leader, according to the latest reports."
-    )
+    lag_bytes: int | None = Field(description="How far the node is behind the leader, according to the latest reports.")
     following: str | None
     streaming: bool
     sync: bool = Field(description="Whether the node has every acknowledged commit.")
@@ -75,9 +71,7 @@ class NodeStatus(Answer):
     pending_restart: tuple[str, ...]
     warnings: tuple[str, ...]
     heard: bool = Field(description="Whether the node reported within `member_fresh_s`.")
-    silent_s: float | None = Field(
-        description="Seconds since the node last reported; null: unknown."
-    )
+    silent_s: float | None = Field(description="Seconds since the node last reported; null: unknown.")
     version: str | None
     certificate_ends_wall_s: float | None = Field(
         description="When the node's certificate expires. After that it can't open new connections."
@@ -89,7 +83,7 @@ class NodeStatus(Answer):
     )
 
 
-class FindingStatus(Answer):
+class FindingStatus(ApiAnswer):
     """A problem that hurts customers, or puts the next failover at risk."""
 
     level: str = Field(
@@ -99,13 +93,11 @@ class FindingStatus(Answer):
     code: str = Field(description="A stable code, listed in reference/errors.md.")
     what: str
     remedy: str = Field(description="The command to run next.")
-    node: str | None = Field(
-        description="The node on which to run `remedy`; null: your own machine."
-    )
+    node: str | None = Field(description="The node on which to run `remedy`; null: your own machine.")
     hurts: bool = Field(description="Whether this is evidence that customers are hurt now.")
 
 
-class RequestStatus(Answer):
+class RequestStatus(ApiAnswer):
     """A request that is not finished yet."""
 
     id: str
@@ -115,7 +107,7 @@ class RequestStatus(Answer):
     expires_wall_s: float
 
 
-class MajorStatus(Answer):
+class MajorStatus(ApiAnswer):
     """The cluster's PostgreSQL major, and its last upgrade."""
 
     major: int = Field(description="The cluster's major. flightmode.toml may be behind.")
@@ -131,11 +123,11 @@ class MajorStatus(Answer):
 def major_status(view: View, wall_s: float) -> MajorStatus:
     """Describe the cluster's major.  Pure."""
     state, configured = view.store.state, view.policy.pg_major
-    major = configured if state is None else state.major(configured)
+    major = configured if state is None else state.postgres_major(configured)
     upgrade = None if state is None else state.upgrade
     says = f"the cluster runs PostgreSQL {major}"
     if upgrade is not None:
-        says = sentence(upgrade) + (f": {upgrade.why}" if upgrade.why else "")
+        says = describe_upgrade_phase(upgrade) + (f": {upgrade.why}" if upgrade.why else "")
     return MajorStatus(
         major=major,
         upgrade=None if upgrade is None else codec.to_data(upgrade),
@@ -145,16 +137,14 @@ def major_status(view: View, wall_s: float) -> MajorStatus:
     )
 
 
-class ClusterStatus(Answer):
+class ClusterStatus(ApiAnswer):
     """The answer of /status."""
 
     node: str = Field(description="The node that answers.")
     version: str
     wall_s: float
     age_s: float = Field(description="The age of this information, in seconds.")
-    store_reachable: bool = Field(
-        description="Whether etcd answered. If not, the other fields may be stale."
-    )
+    store_reachable: bool = Field(description="Whether etcd answered. If not, the other fields may be stale.")
     store_age_s: float | None
     system_identifier: str | None
     state: StateStatus | None
@@ -181,8 +171,7 @@ class ClusterStatus(Answer):
     headline: str = Field(description="The effect on customers, in one sentence.")
     findings: tuple[FindingStatus, ...] = Field(description="The problems found, alarms first.")
     entry: EntryStatus | None = Field(
-        default=None,
-        description="The web entries; null without `[entry]`, or for a caller without credentials.",
+        default=None, description="The web entries; null without `[entry]`, or for a caller without credentials."
     )
     app: tuple[AppMachineStatus, ...] | None = Field(
         default=None,
@@ -190,19 +179,18 @@ class ClusterStatus(Answer):
         "caller without credentials.",
     )
     major_upgrade: MajorStatus | None = Field(
-        default=None,
-        description="As `GET /major-upgrade`; null for a caller without credentials.",
+        default=None, description="As `GET /major-upgrade`; null for a caller without credentials."
     )
 
 
-def status_of(
-    view: View, decision: Decision | None, now_s: float, evidence: Evidence = NO_EVIDENCE
+def build_cluster_status(
+    view: View, decision: Decision | None, now_s: float, evidence: CustomerEvidence = NO_EVIDENCE
 ) -> ClusterStatus:
     """Build the status from the agent's last observation.  Pure."""
-    current = at(view, now_s)
-    state, way = view.store.state, route(current)
-    facts = facts_of(current, way, evidence)
-    findings = lacking(facts)
+    current = advance_view(view, now_s)
+    state, way = view.store.state, compute_route(current)
+    facts = collect_health_facts(current, way, evidence)
+    findings = collect_findings(facts)
     return ClusterStatus(
         node=view.me.name,
         version=view.version,
@@ -211,18 +199,14 @@ def status_of(
         store_reachable=view.store.reachable,
         store_age_s=None if view.store.read_s < 0 else round(now_s - view.store.read_s, 3),
         system_identifier=None if state is None else state.system_identifier,
-        state=None if state is None else _state(state),
+        state=None if state is None else _build_state_status(state),
         writes=way.writes,
         reads=way.reads,
         route=way.reason,
-        nodes=tuple(_node(current, node, findings) for node in view.policy.nodes),
+        nodes=tuple(_build_node_status(current, node, findings) for node in view.policy.nodes),
         requests=tuple(
             RequestStatus(
-                id=each.id,
-                kind=each.kind,
-                node=each.node,
-                asked_by=each.asked_by,
-                expires_wall_s=each.expires_wall_s,
+                id=each.id, kind=each.kind, node=each.node, asked_by=each.asked_by, expires_wall_s=each.expires_wall_s
             )
             for each in view.store.requests
         ),
@@ -230,16 +214,11 @@ def status_of(
         why=None if decision is None else decision.why,
         problem=None if decision is None else decision.problem,
         green=not findings,
-        customers=verdict(facts, findings),
-        headline=headline(facts, findings),
+        customers=judge_customer_impact(facts, findings),
+        headline=summarize_health(facts, findings),
         findings=tuple(
             FindingStatus(
-                level=each.level,
-                code=each.code,
-                what=each.what,
-                remedy=each.remedy,
-                node=each.node,
-                hurts=each.hurts,
+                level=each.level, code=each.code, what=each.what, remedy=each.remedy, node=each.node, hurts=each.hurts
             )
             for each in findings
         ),
@@ -249,14 +228,12 @@ def status_of(
     )
 
 
-def without_names(status: ClusterStatus) -> ClusterStatus:
+def redact_status(status: ClusterStatus) -> ClusterStatus:
     """Hide warnings, findings, entries and workers from a client without credentials.
 
     They may name roles, databases and domains.
     """
-    nodes = tuple(
-        each.model_copy(update={"warnings": _counted(each.warnings)}) for each in status.nodes
-    )
+    nodes = tuple(each.model_copy(update={"warnings": _redact_warnings(each.warnings)}) for each in status.nodes)
     findings = tuple(each.model_copy(update={"what": _CLOSED}) for each in status.findings)
     hidden = dict.fromkeys(("entry", "app", "major_upgrade"))
     return status.model_copy(update={"nodes": nodes, "findings": findings, **hidden})
@@ -265,11 +242,11 @@ def without_names(status: ClusterStatus) -> ClusterStatus:
 _CLOSED = "visible only with a cluster certificate or the token"
 
 
-def _counted(warnings: tuple[str, ...]) -> tuple[str, ...]:
+def _redact_warnings(warnings: tuple[str, ...]) -> tuple[str, ...]:
     return (f"{len(warnings)}: {_CLOSED}",) if warnings else ()
 
 
-def _state(state: ClusterState) -> StateStatus:
+def _build_state_status(state: ClusterState) -> StateStatus:
     return StateStatus(
         term=state.term,
         leader=state.leader,
@@ -284,10 +261,10 @@ def _state(state: ClusterState) -> StateStatus:
     )
 
 
-def _node(view: View, node: Node, findings: tuple[Finding, ...]) -> NodeStatus:
+def _build_node_status(view: View, node: ClusterNode, findings: tuple[Finding, ...]) -> NodeStatus:
     seen = next((each for each in view.store.members if each.member.name == node.name), None)
     if seen is None:
-        return _never_heard(node)
+        return _unknown_node_status(node)
     member, state = seen.member, view.store.state
     silent_s = _silent_s(view, seen)
     heard = silent_s is not None and silent_s <= view.policy.member_fresh_s
@@ -295,7 +272,7 @@ def _node(view: View, node: Node, findings: tuple[Finding, ...]) -> NodeStatus:
         name=node.name,
         kind=node.kind,
         host=node.host,
-        role=_role(member, state, heard=heard),
+        role=_describe_role(member, state, heard=heard),
         run=member.run,
         term=member.term,
         timeline=None if member.history is None else member.history.timeline,
@@ -310,7 +287,7 @@ def _node(view: View, node: Node, findings: tuple[Finding, ...]) -> NodeStatus:
         job=member.job,
         problem=member.problem,
         pending_restart=member.pending_restart,
-        warnings=_warnings(member, findings),
+        warnings=_list_node_warnings(member, findings),
         heard=heard,
         silent_s=silent_s,
         version=member.version,
@@ -319,7 +296,7 @@ def _node(view: View, node: Node, findings: tuple[Finding, ...]) -> NodeStatus:
     )
 
 
-def _never_heard(node: Node) -> NodeStatus:
+def _unknown_node_status(node: ClusterNode) -> NodeStatus:
     return NodeStatus(
         name=node.name,
         kind=node.kind,
@@ -347,7 +324,7 @@ def _never_heard(node: Node) -> NodeStatus:
     )
 
 
-def _role(member: Member, state: ClusterState | None, *, heard: bool) -> str:
+def _describe_role(member: MemberRecord, state: ClusterState | None, *, heard: bool) -> str:
     if member.kind == "witness":
         return "witness"
     if state is not None and member.name == state.leader:
@@ -360,12 +337,12 @@ _OF_ITS_RECORD = ("FM663", "FM664", "FM665", "FM666")
 and that are now derived from its record."""
 
 
-def _warnings(member: Member, findings: tuple[Finding, ...]) -> tuple[str, ...]:
+def _list_node_warnings(member: MemberRecord, findings: tuple[Finding, ...]) -> tuple[str, ...]:
     judged = (each for each in findings if each.node == member.name)
     return (*member.warnings, *(f"{f.code}: {f.what}" for f in judged if f.code in _OF_ITS_RECORD))
 
 
-def _silent_s(view: View, seen: MemberSeen) -> float | None:
+def _silent_s(view: View, seen: ObservedMember) -> float | None:
     """Return how long the member has been silent.
 
     None if it has not written since this agent started.
@@ -373,13 +350,13 @@ def _silent_s(view: View, seen: MemberSeen) -> float | None:
     return None if seen.changed_s < 0 else round(max(view.now_s - seen.changed_s, 0.0), 3)
 
 
-def _lag_bytes(view: View, member: Member) -> int | None:
+def _lag_bytes(view: View, member: MemberRecord) -> int | None:
     """Return the lag between the published positions.
 
     They are about a second old, so a standby may seem ahead.
     """
     state = view.store.state
-    leader = None if state is None else view.store.member(state.leader)
-    if leader is None or leader.run is not Run.PRIMARY or member.name == leader.name:
+    leader = None if state is None else view.store.find_member(state.leader)
+    if leader is None or leader.run is not PostgresRunState.PRIMARY or member.name == leader.name:
         return None
     return max(int(leader.position) - int(member.position), 0) if member.position else None

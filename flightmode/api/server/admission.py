@@ -36,11 +36,11 @@ _AGAIN_S: Final = 0.1
 Network = IPv4Network | IPv6Network
 
 
-class Speaker(Protocol):
+class HttpConnection(Protocol):
     """The protocol of a connection, behind TLS."""
 
     @property
-    def silent_since_s(self) -> float | None:
+    def idle_since_s(self) -> float | None:
         """Since when the connection is idle, on the loop's clock.  None while a request is open."""
 
     def hang_up(self) -> None:
@@ -48,7 +48,7 @@ class Speaker(Protocol):
 
 
 @dataclass(eq=False, slots=True)
-class Guest:
+class ClientConnection:
     """One connection."""
 
     address: str
@@ -57,21 +57,21 @@ class Guest:
     """The task that runs the TLS handshake, until it is done."""
     greeted_s: float | None = None
     """When the handshake began, on the loop's clock.  None while it waits for its turn."""
-    speaker: Speaker | None = None
+    speaker: HttpConnection | None = None
 
-    def is_silent(self, now_s: float) -> bool:
+    def is_idle(self, now_s: float) -> bool:
         """Whether it has been idle for longer than `SILENT_S`."""
-        since_s = self.greeted_s if self.speaker is None else self.speaker.silent_since_s
+        since_s = self.greeted_s if self.speaker is None else self.speaker.idle_since_s
         return since_s is not None and now_s - since_s > SILENT_S
 
-    def leave(self) -> None:
+    def disconnect(self) -> None:
         if self.speaker is not None:
             self.speaker.hang_up()
         elif self.greeting is not None:
             self.greeting.cancel()
 
 
-class _Turns:
+class _RateLimiter:
     """Lets callers through one at a time, with a pause between them.
 
     A cancelled one uses no turn.
@@ -90,7 +90,7 @@ class _Turns:
 
 
 @dataclass
-class Door:
+class ConnectionGate:
     """Admits or refuses connections.
 
     `known` are the addresses of the cluster's machines.  `admits` are the other allowed networks.
@@ -99,26 +99,23 @@ class Door:
 
     known: frozenset[str] = frozenset()
     admits: tuple[Network, ...] = ()
-    guests: dict[Guest, None] = field(default_factory=dict)
+    guests: dict[ClientConnection, None] = field(default_factory=dict)
     """The connections from unknown addresses, oldest first."""
-    _greetings: _Turns = field(default_factory=lambda: _Turns(BETWEEN_HANDSHAKES_S))
-    _answers: dict[str, _Turns] = field(default_factory=dict)
+    _greetings: _RateLimiter = field(default_factory=lambda: _RateLimiter(BETWEEN_HANDSHAKES_S))
+    _answers: dict[str, _RateLimiter] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, known: Iterable[str], admits: Iterable[str] = ()) -> "Door":
+    def from_addresses(cls, known: Iterable[str], admits: Iterable[str] = ()) -> "ConnectionGate":
         """Build it from addresses and networks as text.  Host names in `known` are ignored."""
-        addresses = frozenset(filter(None, map(_normal, known)))
+        addresses = frozenset(filter(None, map(_normalize_ip, known)))
         return cls(addresses, tuple(ip_network(each, strict=False) for each in admits))
 
-    async def receive(
-        self,
-        listening: socket.socket,
-        tls: ssl.SSLContext,
-        make: Callable[[Guest], asyncio.Protocol],
+    async def accept_connections(
+        self, listening: socket.socket, tls: ssl.SSLContext, make: Callable[[ClientConnection], asyncio.Protocol]
     ) -> None:
         """Accept connections until cancelled.
 
-        `make` builds each one's protocol, which must call `left`.
+        `make` builds each one's protocol, which must call `forget_connection`.
         """
         loop = asyncio.get_running_loop()
         while True:
@@ -128,50 +125,50 @@ class Door:
                 _log.warning("can't accept connections", why=str(failure))
                 await asyncio.sleep(_AGAIN_S)
                 continue
-            address = _normal(where[0]) or ""
-            guest = Guest(address, address in self.known)
-            if not (self.may_come(guest) and self.has_room(guest)):
+            address = _normalize_ip(where[0]) or ""
+            guest = ClientConnection(address, address in self.known)
+            if not (self.is_address_allowed(guest) and self.has_room(guest)):
                 link.close()
                 continue
             if not guest.is_known:
                 self.guests[guest] = None
-            guest.greeting = loop.create_task(self._greet(guest, link, tls, make))
+            guest.greeting = loop.create_task(self._run_tls_handshake(guest, link, tls, make))
             guest.greeting.add_done_callback(partial(_close_unless_served, guest, link))
 
-    def may_come(self, guest: Guest) -> bool:
+    def is_address_allowed(self, guest: ClientConnection) -> bool:
         """Whether the connection's address is allowed."""
         if guest.is_known or not self.admits:
             return True
         address = ip_address(guest.address)
         return address.is_loopback or any(address in network for network in self.admits)
 
-    def has_room(self, guest: Guest) -> bool:
+    def has_room(self, guest: ClientConnection) -> bool:
         """Whether the connection fits within the limits, after closing another one if necessary."""
         if guest.is_known:
             return True
         mine = [each for each in self.guests if each.address == guest.address]
         if len(mine) >= FROM_ONE_ADDRESS:
-            return self._sends_away(_silent(mine))
+            return self._evict_first(_idle_connections(mine))
         if len(self.guests) < IN_ALL:
             return True
         # Without an idle one, the address with the most connections loses one, even a busy one.
         ((address, count),) = Counter(each.address for each in self.guests).most_common(1)
         most = [each for each in self.guests if each.address == address]
-        return self._sends_away(_silent(self.guests) or (most if count > 1 else []))
+        return self._evict_first(_idle_connections(self.guests) or (most if count > 1 else []))
 
-    def _sends_away(self, some: Sequence[Guest]) -> bool:
+    def _evict_first(self, some: Sequence[ClientConnection]) -> bool:
         if not some:
             return False
-        self.left(some[0])
-        some[0].leave()
+        self.forget_connection(some[0])
+        some[0].disconnect()
         return True
 
-    async def _greet(
+    async def _run_tls_handshake(
         self,
-        guest: Guest,
+        guest: ClientConnection,
         link: socket.socket,
         tls: ssl.SSLContext,
-        make: Callable[[Guest], asyncio.Protocol],
+        make: Callable[[ClientConnection], asyncio.Protocol],
     ) -> None:
         try:
             if not guest.is_known:
@@ -182,24 +179,24 @@ class Door:
             )
         except OSError:
             # The client left, or the handshake failed.  Not logged, because anybody can cause this.
-            self.left(guest)
+            self.forget_connection(guest)
         except asyncio.CancelledError:
-            self.left(guest)
+            self.forget_connection(guest)
             raise
 
-    async def wait_for_answer(self, guest: Guest) -> None:
+    async def throttle_if_unknown(self, guest: ClientConnection) -> None:
         """Wait for this connection's turn, if its address is unknown."""
         if not guest.is_known:
-            await self._answers.setdefault(guest.address, _Turns(BETWEEN_ANSWERS_S)).wait()
+            await self._answers.setdefault(guest.address, _RateLimiter(BETWEEN_ANSWERS_S)).wait()
 
-    def left(self, guest: Guest) -> None:
+    def forget_connection(self, guest: ClientConnection) -> None:
         """Forget a connection that is closed or closing.  May be repeated."""
         self.guests.pop(guest, None)
         if all(each.address != guest.address for each in self.guests):
             self._answers.pop(guest.address, None)
 
 
-def _close_unless_served(guest: Guest, link: socket.socket, _: asyncio.Task[None]) -> None:
+def _close_unless_served(guest: ClientConnection, link: socket.socket, _: asyncio.Task[None]) -> None:
     """Close the socket unless its handshake succeeded,
     even if the task was cancelled before it ran."""
     guest.greeting = None
@@ -207,12 +204,12 @@ def _close_unless_served(guest: Guest, link: socket.socket, _: asyncio.Task[None
         link.close()
 
 
-def _silent(guests: Iterable[Guest]) -> list[Guest]:
+def _idle_connections(guests: Iterable[ClientConnection]) -> list[ClientConnection]:
     now_s = asyncio.get_running_loop().time()
-    return [each for each in guests if each.is_silent(now_s)]
+    return [each for each in guests if each.is_idle(now_s)]
 
 
-def _normal(address: str) -> str | None:
+def _normalize_ip(address: str) -> str | None:
     """Normalize an IP address, and unwrap IPv4-mapped IPv6.  Returns None for a host name."""
     try:
         found = ip_address(address.partition("%")[0])

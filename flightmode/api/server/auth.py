@@ -14,8 +14,8 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
 from flightmode.errors import NotAllowed, RequestWrong
-from flightmode.model.deeds import BY_TOKEN
-from flightmode.model.deputy import person_of
+from flightmode.model.audit_log import BY_TOKEN
+from flightmode.model.deputy_certificate import person_from_common_name
 from flightmode.model.member import OPERATOR
 from flightmode.model.node_users import PROXY_OF
 from flightmode.pki.metrics_token import derive_metrics_token
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
 
-class Kind(StrEnum):
+class CallerKind(StrEnum):
     """A kind of caller.  Its value is the credential, as the API's reference names it."""
 
     OPERATOR = "the operator's certificate"
@@ -38,30 +38,30 @@ class Kind(StrEnum):
     ANYBODY = "nothing"
 
 
-ANYBODY: Final = frozenset(Kind)
-OWNER: Final = frozenset((Kind.OPERATOR, Kind.NODE, Kind.TOKEN))
-OWNER_OR_DEPUTY: Final = OWNER | {Kind.DEPUTY}
-OWNER_OR_PROXY: Final = OWNER | {Kind.PROXY}
-WITNESS: Final = frozenset((Kind.WITNESS,))
+ANYBODY: Final = frozenset(CallerKind)
+OWNER: Final = frozenset((CallerKind.OPERATOR, CallerKind.NODE, CallerKind.TOKEN))
+OWNER_OR_DEPUTY: Final = OWNER | {CallerKind.DEPUTY}
+OWNER_OR_PROXY: Final = OWNER | {CallerKind.PROXY}
+WITNESS: Final = frozenset((CallerKind.WITNESS,))
 """It reads what its steward and its web page need, and may ask for no change."""
-KNOWN: Final = ANYBODY - {Kind.ANYBODY, Kind.ENTRY, Kind.METRICS}
+KNOWN: Final = ANYBODY - {CallerKind.ANYBODY, CallerKind.ENTRY, CallerKind.METRICS}
 """An entry faces the internet, so it may read no more than a stranger."""
-ENTRIES: Final = frozenset((Kind.ENTRY,))
-PROXIES: Final = OWNER_OR_PROXY - {Kind.TOKEN}
+ENTRIES: Final = frozenset((CallerKind.ENTRY,))
+PROXIES: Final = OWNER_OR_PROXY - {CallerKind.TOKEN}
 """A proxy may also run with a database node's or the operator's certificate."""
 
 
 @dataclass(frozen=True, slots=True)
-class Caller:
+class ApiCaller:
     """The sender of a request."""
 
-    kind: Kind
+    kind: CallerKind
     name: str
     """The name on the certificate, or the address from which the token was used."""
 
 
 @dataclass(frozen=True, slots=True)
-class Access:
+class AccessControl:
     """The lists of those who may call."""
 
     token: str | None
@@ -95,52 +95,52 @@ class Access:
         """What may have signed a link.  The steward of an older release signs with the token."""
         return tuple(each for each in (self.node_secret, self.token) if each is not None)
 
-    def kind_of(self, name: str | None, fingerprint: str | None) -> Kind:
+    def classify_certificate(self, name: str | None, fingerprint: str | None) -> CallerKind:
         """Classify a certificate that the TLS layer has verified against the cluster's CAs."""
         if name is None:
-            return Kind.ANYBODY
+            return CallerKind.ANYBODY
         if name in self.fingerprints and fingerprint not in self.fingerprints[name]:
-            return Kind.ANYBODY
+            return CallerKind.ANYBODY
         if name in self.deputies:
-            return Kind.DEPUTY
+            return CallerKind.DEPUTY
         if name in self.witnesses:
-            return Kind.WITNESS
+            return CallerKind.WITNESS
         if name in self.names:
-            return Kind.OPERATOR if name == OPERATOR else Kind.NODE
+            return CallerKind.OPERATOR if name == OPERATOR else CallerKind.NODE
         if name in self.apps or name.removeprefix(PROXY_OF) in self.names:
-            return Kind.PROXY
-        return Kind.ENTRY if name in self.entries else Kind.ANYBODY
+            return CallerKind.PROXY
+        return CallerKind.ENTRY if name in self.entries else CallerKind.ANYBODY
 
-    def knows(self, name: str | None, fingerprint: str | None) -> bool:
+    def is_known_certificate(self, name: str | None, fingerprint: str | None) -> bool:
         """Whether that certificate is on a list."""
-        return self.kind_of(name, fingerprint) is not Kind.ANYBODY
+        return self.classify_certificate(name, fingerprint) is not CallerKind.ANYBODY
 
-    def admit(self, request: "Request", kinds: frozenset[Kind], *, changes: bool) -> None:
+    def authorize(self, request: "Request", kinds: frozenset[CallerKind], *, changes: bool) -> None:
         """Check that the caller is of one of these kinds, and note it for `caller_of`.
 
         Raises NotAllowed, or RequestWrong if the `Content-Type` of a change is not JSON.
         """
-        callers = tuple(self._callers(request))
+        callers = tuple(self._identify_callers(request))
         caller = next((each for each in callers if each.kind in kinds), None)
         if caller is None:
-            offered = kinds if self.token is not None else kinds - {Kind.TOKEN}
-            raise _refusal(callers[0], _certificate(request)[0], offered)
-        if changes and caller.kind is not Kind.TOKEN:
-            _is_no_page_s(request)
+            offered = kinds if self.token is not None else kinds - {CallerKind.TOKEN}
+            raise _build_denied_error(callers[0], _read_client_certificate(request)[0], offered)
+        if changes and caller.kind is not CallerKind.TOKEN:
+            _reject_cross_site(request)
         request.state.caller = caller
 
-    def _callers(self, request: "Request") -> Iterator[Caller]:
+    def _identify_callers(self, request: "Request") -> Iterator[ApiCaller]:
         """Yield everything that the request proves."""
-        name, fingerprint = _certificate(request)
-        kind = self.kind_of(name, fingerprint)
-        if kind is not Kind.ANYBODY:
-            yield Caller(kind, str(name).removeprefix(PROXY_OF))
+        name, fingerprint = _read_client_certificate(request)
+        kind = self.classify_certificate(name, fingerprint)
+        if kind is not CallerKind.ANYBODY:
+            yield ApiCaller(kind, str(name).removeprefix(PROXY_OF))
         if self.token is not None and _has_bearer(request, self.token):
             host = request.client.host if request.client else "somewhere"
-            yield Caller(Kind.TOKEN, f"{BY_TOKEN}{host}")
+            yield ApiCaller(CallerKind.TOKEN, f"{BY_TOKEN}{host}")
         if self.node_secret and _has_bearer(request, derive_metrics_token(self.node_secret)):
-            yield Caller(Kind.METRICS, "")
-        yield Caller(Kind.ANYBODY, "")
+            yield ApiCaller(CallerKind.METRICS, "")
+        yield ApiCaller(CallerKind.ANYBODY, "")
 
 
 def _has_bearer(request: "Request", token: str) -> bool:
@@ -149,32 +149,32 @@ def _has_bearer(request: "Request", token: str) -> bool:
     return is_same and scheme.lower() == "bearer"
 
 
-def caller_of(request: "Request") -> Caller:
-    """Return the caller that `Access.admit` has admitted."""
-    caller: Caller = request.state.caller
+def caller_of(request: "Request") -> ApiCaller:
+    """Return the caller that `AccessControl.authorize` has admitted."""
+    caller: ApiCaller = request.state.caller
     return caller
 
 
-def is_known(request: "Request") -> bool:
+def is_authenticated(request: "Request") -> bool:
     """Whether the caller may read the names of roles and databases."""
     return caller_of(request).kind in KNOWN
 
 
-def needs(kinds: Iterable[Kind]) -> str:
+def describe_credentials(kinds: Iterable[CallerKind]) -> str:
     """Name the credentials of these kinds, like "a node's certificate or the token"."""
-    *first, last = (each.value for each in Kind if each in kinds)
+    *first, last = (each.value for each in CallerKind if each in kinds)
     return f"{', '.join(first)} or {last}" if first else last
 
 
-def _refusal(caller: Caller, shown: str | None, kinds: frozenset[Kind]) -> NotAllowed:
-    if caller.kind is Kind.DEPUTY and Kind.OPERATOR in kinds:
+def _build_denied_error(caller: ApiCaller, shown: str | None, kinds: frozenset[CallerKind]) -> NotAllowed:
+    if caller.kind is CallerKind.DEPUTY and CallerKind.OPERATOR in kinds:
         return NotAllowed("a deputy may not do this: it needs the owner's certificate")
     if shown is None:
-        return NotAllowed(f"this needs {needs(kinds)}")
-    text = f"this needs {needs(kinds)}; the certificate presented belongs to {shown}"
-    if caller.kind not in (Kind.ANYBODY, Kind.METRICS):
+        return NotAllowed(f"this needs {describe_credentials(kinds)}")
+    text = f"this needs {describe_credentials(kinds)}; the certificate presented belongs to {shown}"
+    if caller.kind not in (CallerKind.ANYBODY, CallerKind.METRICS):
         return NotAllowed(text)
-    if person_of(shown) is not None:
+    if person_from_common_name(shown) is not None:
         return NotAllowed(f"this file of {shown} is not admitted: ask the owner for a new one")
     text += ", which this node's flightmode.toml does not list"
     return NotAllowed(text, hint="flightmode provision")
@@ -183,7 +183,7 @@ def _refusal(caller: Caller, shown: str | None, kinds: frozenset[Kind]) -> NotAl
 _OF_FORMS: Final = ("application/x-www-form-urlencoded", "multipart/form-data", "text/plain")
 
 
-def _is_no_page_s(request: "Request") -> None:
+def _reject_cross_site(request: "Request") -> None:
     """Raise NotAllowed or RequestWrong for a request that another site's page could have caused."""
     headers = request.headers
     origin = headers.get("origin")
@@ -196,7 +196,7 @@ def _is_no_page_s(request: "Request") -> None:
         raise RequestWrong(text, hint="flightmode --help")
 
 
-def _certificate(request: "Request") -> tuple[str | None, str | None]:
+def _read_client_certificate(request: "Request") -> tuple[str | None, str | None]:
     """Return the name and the fingerprint of the client's certificate, if there is one.
 
     The server puts them into the ASGI scope.  No header can fake them.

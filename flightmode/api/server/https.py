@@ -13,8 +13,8 @@ import uvicorn
 from starlette.types import ASGIApp, Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol, RequestResponseCycle
 
-from flightmode.api.server.admission import Door, Guest
-from flightmode.model.deputy import fingerprint_of
+from flightmode.api.server.admission import ClientConnection, ConnectionGate
+from flightmode.model.deputy_certificate import fingerprint_of
 from flightmode.model.node_users import PROXY_OF, PROXY_UNIT_NAME
 
 _GRACE_S = 1
@@ -33,7 +33,7 @@ class ApiServer:
         app: ASGIApp,
         listening: socket.socket,
         tls: ssl.SSLContext,
-        door: Door | None = None,
+        door: ConnectionGate | None = None,
         knows: Knows = lambda name, _: name is not None,
     ) -> None:
         """`door` limits the connections.  The default admits all addresses, and knows none.
@@ -54,7 +54,7 @@ class ApiServer:
         )
         self._config.load()
         self._server = _QuietServer(self._config)
-        self._listening, self._tls, self._door = listening, tls, door or Door()
+        self._listening, self._tls, self._door = listening, tls, door or ConnectionGate()
         self._receiving: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
@@ -64,7 +64,7 @@ class ApiServer:
         """
         serving = asyncio.ensure_future(self._server.serve(sockets=[]))
         self._receiving = asyncio.create_task(
-            self._door.receive(self._listening, self._tls, self._meet)
+            self._door.accept_connections(self._listening, self._tls, self._create_protocol)
         )
         self._receiving.add_done_callback(lambda _: self._listening.close())
         try:
@@ -77,7 +77,7 @@ class ApiServer:
             self.stop()
             await asyncio.gather(self._receiving, return_exceptions=True)
 
-    def _meet(self, guest: Guest) -> "PeerProtocol":
+    def _create_protocol(self, guest: ClientConnection) -> "PeerProtocol":
         protocol = PeerProtocol(self._config, self._server.server_state, {})
         protocol.door, protocol.guest, protocol.knows = self._door, guest, self._knows
         return protocol
@@ -103,8 +103,8 @@ class PeerProtocol(H11Protocol):
     uvicorn itself only closes a connection that stays silent after a response.
     """
 
-    door: Door
-    guest: Guest
+    door: ConnectionGate
+    guest: ClientConnection
     knows: Knows
     _deadline: asyncio.TimerHandle | None = None
 
@@ -114,7 +114,7 @@ class PeerProtocol(H11Protocol):
         der = transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
         fingerprint = None if der is None else fingerprint_of(der)
         tls = {"client_cert_name": name, "client_cert_fingerprint": fingerprint}
-        self.app = _WithPeer(self.app, tls, self.knows(name, fingerprint), self.door, self.guest)
+        self.app = _ClientCertMiddleware(self.app, tls, self.knows(name, fingerprint), self.door, self.guest)
         self._silent_s = self.loop.time()
         self.guest.speaker = self
         self._set_deadline()
@@ -132,7 +132,7 @@ class PeerProtocol(H11Protocol):
     def _set_deadline(self) -> None:
         """Start the clock when a request begins to arrive.  More bytes don't extend its time."""
         is_idle = self.conn.their_state is h11.IDLE and not self.conn.trailing_data[0]
-        if self._is_served():
+        if self._is_request_received():
             self._clear_deadline()
         elif is_idle and self.cycle is not None:
             # Between two requests.  uvicorn stops its own timer if a body ends after its response.
@@ -142,18 +142,18 @@ class PeerProtocol(H11Protocol):
                 self.timeout_keep_alive, self.timeout_keep_alive_handler
             )
         elif self._deadline is None:
-            self._deadline = self.loop.call_later(REQUEST_S, self._time_is_up)
+            self._deadline = self.loop.call_later(REQUEST_S, self._on_request_timeout)
 
-    def _is_served(self) -> bool:
+    def _is_request_received(self) -> bool:
         """Whether it is our turn: the request is complete, or is a watch that is being answered."""
         asked: RequestResponseCycle | None = self.cycle
         if asked is None or asked.response_complete:
             return False
         return asked.response_started or not asked.more_body
 
-    def _time_is_up(self) -> None:
+    def _on_request_timeout(self) -> None:
         self._deadline = None
-        if not self._is_served():
+        if not self._is_request_received():
             self.hang_up()
 
     def _clear_deadline(self) -> None:
@@ -164,10 +164,10 @@ class PeerProtocol(H11Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
         self._clear_deadline()
-        self.door.left(self.guest)
+        self.door.forget_connection(self.guest)
 
     @property
-    def silent_since_s(self) -> float | None:
+    def idle_since_s(self) -> float | None:
         asked: RequestResponseCycle | None = self.cycle
         return self._silent_s if asked is None or asked.response_complete else None
 
@@ -176,18 +176,18 @@ class PeerProtocol(H11Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class _WithPeer:
+class _ClientCertMiddleware:
     """Wraps the application, and adds the client's certificate to each request."""
 
     app: Any
     tls: dict[str, str | None]
     is_known: bool
-    door: Door
-    guest: Guest
+    door: ConnectionGate
+    guest: ClientConnection
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if not self.is_known:
-            await self.door.wait_for_answer(self.guest)
+            await self.door.throttle_if_unknown(self.guest)
         extensions = {**scope.get("extensions", {}), "tls": self.tls}
         await self.app({**scope, "extensions": extensions}, receive, send)
 

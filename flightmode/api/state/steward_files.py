@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.alert.book import Book
-from flightmode.alert.offline import OfflineBook
-from flightmode.alert.requests import ANSWER, COPY, LOOKS, Acknowledgement
+from flightmode.alert.alert_book import AlertBook
+from flightmode.alert.offline_merge import OfflineBook
+from flightmode.alert.user_requests import ANSWER, COPY, LOOKS, Acknowledgement
 from flightmode.errors import FlightmodeError
-from flightmode.pki.files import make_directory, write_private
+from flightmode.pki.private_files import make_private_directory, write_private
 from flightmode.store import codec
 
 _LOOKED_S: Final = 60.0
@@ -20,28 +20,28 @@ _LOOKED_S: Final = 60.0
 
 
 @dataclass(frozen=True, slots=True)
-class Beside:
+class StewardFiles:
     """The steward's directory."""
 
     room: Path
 
-    def book(self) -> Book | None:
+    def read_alert_book(self) -> AlertBook | None:
         """Return the steward's copy of the book, or None if it has no readable one."""
         try:
-            return codec.load(Book, (self.room / COPY).read_bytes())
+            return codec.load(AlertBook, (self.room / COPY).read_bytes())
         except (OSError, FlightmodeError):
             return None
 
-    def copy(self, node: str) -> OfflineBook | None:
+    def export_alert_book(self, node: str) -> OfflineBook | None:
         """Return the book in the form that other nodes' stewards fetch.  `node` is this node."""
         try:
             written_s = (self.room / COPY).stat().st_mtime
         except OSError:
             return None
-        book = self.book()
+        book = self.read_alert_book()
         return None if book is None else OfflineBook(node, written_s, book)
 
-    def speaks(self) -> bool:
+    def can_send_alerts(self) -> bool:
         """Whether the steward could alert people: it has run recently, and can deliver messages."""
         try:
             looked_s = (self.room / LOOKS).stat().st_mtime
@@ -49,12 +49,12 @@ class Beside:
             return False
         return abs(time.time() - looked_s) < _LOOKED_S
 
-    def leave(self, answer: Acknowledgement) -> None:
+    def save_acknowledgement(self, answer: Acknowledgement) -> None:
         """Save an acknowledgement for the steward's next round."""
-        make_directory(self.room)
+        make_private_directory(self.room)
         path = self.room / ANSWER
         try:
             before = codec.load(Acknowledgement, path.read_bytes())
         except (OSError, FlightmodeError):
             before = None
-        write_private(path, codec.dump(answer.after(before)))
+        write_private(path, codec.dump(answer.merge_with_previous(before)))

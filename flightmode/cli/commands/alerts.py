@@ -7,14 +7,14 @@ from typing import Annotated, Any
 import typer
 from rich.text import Text
 
-from flightmode.alert.signal import reassures
+from flightmode.alert.signal import says_customers_are_fine
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
-from flightmode.cli.show import as_json, out, when
-from flightmode.cli.terminal import Hanging
-from flightmode.operations.clients.best_answer import alerts_of
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.flight import ended_s
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.cli.output import format_time, out, print_json
+from flightmode.cli.terminal import HangingText
+from flightmode.operations.clients.best_answer import fetch_alerts
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.flight import alert_ended_s
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
 _STYLE = {"alarm": "bold red", "warning": "yellow", "news": "dim"}
 
@@ -29,40 +29,40 @@ def alerts(
 
     Exit status: 0 no unacknowledged alarm; 1 an alarm is unacknowledged.
     """
-    here = place(config)
+    here = load_cluster_dir(config)
 
     async def look() -> dict[str, Any]:
-        async with by_operator(here, here.tls(tls, None)) as cluster:
-            return await alerts_of(cluster)
+        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+            return await fetch_alerts(cluster)
 
     found = asyncio.run(look())
     current = [each for each in found["alerts"] if each["cleared_wall_s"] is None]
     shown = found["alerts"] if every else current
     if json:
-        as_json({**found, "alerts": shown})
+        print_json({**found, "alerts": shown})
     else:
-        _show(found, shown)
+        _print_alerts(found, shown)
     if any(each["level"] == "alarm" and not each["acknowledged_by"] for each in current):
         raise typer.Exit(1)
 
 
-def _heading(each: dict[str, Any]) -> Text:
+def _render_alert_heading(each: dict[str, Any]) -> Text:
     line = Text(f"{each['id']:>4}  ", style="bold")
     line.append(f"{each['level']:<8}", style=_STYLE[each["level"]])
-    began = when(each.get("began_wall_s", each["raised_wall_s"]))
+    began = format_time(each.get("began_wall_s", each["raised_wall_s"]))
     part = "  part of the outage" if each.get("held") else ""
     return line.append(f"{began}  {each['code']}{part}", "not bold")
 
 
-def _details(each: dict[str, Any]) -> Iterator[str]:
+def _describe_alert(each: dict[str, Any]) -> Iterator[str]:
     """Describe an alert.  The book may be old, so only `status` says that customers are fine."""
-    until_s, by = ended_s(each), each["acknowledged_by"]
+    until_s, by = alert_ended_s(each), each["acknowledged_by"]
     if until_s is not None:
         if each.get("outage"):
             yield each["outage"]
         state = "Ended at" if each["cleared_wall_s"] is not None else "Last seen at"
-        yield f"{state} {when(until_s)}. It said:"
-    elif each["customers"] and not reassures(each["customers"]):
+        yield f"{state} {format_time(until_s)}. It said:"
+    elif each["customers"] and not says_customers_are_fine(each["customers"]):
         yield each["customers"]
     yield each["cause"]
     yield from (f"- {cause}" for cause in each.get("causes", ()))
@@ -72,11 +72,11 @@ def _details(each: dict[str, Any]) -> Iterator[str]:
         yield f"type: {each['command']}"
 
 
-def _show(found: dict[str, Any], shown: list[dict[str, Any]]) -> None:
+def _print_alerts(found: dict[str, Any], shown: list[dict[str, Any]]) -> None:
     for each in shown:
-        out.print(_heading(each))
-        for line in _details(each):
-            out.print(Hanging(Text(f"{'':6}{line}"), 8))
+        out.print(_render_alert_heading(each))
+        for line in _describe_alert(each):
+            out.print(HangingText(Text(f"{'':6}{line}"), 8))
     if not found["people"]:
         out.print("nobody gets alerts yet: flightmode people add owner")
     elif not found["heard"]:
@@ -92,17 +92,15 @@ def ack(
     json: AsJson = False,
 ) -> None:
     """Acknowledge an alarm: you handle it, and nobody else is called."""
-    here = place(config)
+    here = load_cluster_dir(config)
 
     async def go() -> dict[str, Any]:
-        async with by_operator(here, here.tls(tls, None)) as cluster:
-            done: dict[str, Any] = (
-                await cluster.post("/alerts/acknowledge", {"alert": alert})
-            ).body
+        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+            done: dict[str, Any] = (await cluster.post("/alerts/acknowledge", {"alert": alert})).body
             return done
 
     done = asyncio.run(go())
     if json:
-        as_json(done)
+        print_json(done)
     else:
         out.print(f"{done['id']} is yours: nobody else is called")

@@ -8,20 +8,25 @@ import typer
 from rich.table import Table
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, backups_view, err, out, size, when
-from flightmode.cli.terminal import wraps
-from flightmode.model.duration import duration
-from flightmode.operations.backups.backup import back_up, backups_of, check_configured, rehearse
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
-from flightmode.operations.local.formatting import cost_of
+from flightmode.cli.output import err, format_size, format_time, out, print_json, render_backup_status
+from flightmode.cli.progress import make_progress_printer
+from flightmode.cli.terminal import is_wrapping_enabled
+from flightmode.model.duration import humanize_duration
+from flightmode.operations.backups.backup import (
+    fetch_backups,
+    request_backup,
+    request_rehearsal,
+    require_backups_configured,
+)
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
+from flightmode.operations.local.formatting import describe_backup_cost
 
 backup = typer.Typer(name="backup", help="List, make or test backups.", no_args_is_help=True)
 
 
 @backup.callback()
-def _backups() -> None:
+def _backup_group() -> None:
     """List, make or test backups.
 
     The cluster makes backups automatically, as set in the `backup` section of flightmode.toml.
@@ -29,62 +34,54 @@ def _backups() -> None:
 
 
 @backup.command("list")
-def listed(
-    config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: AsJson = False
-) -> None:
+def listed(config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: AsJson = False) -> None:
     """List the backups, and the time ranges in which any second can be restored.
 
     Exit status: 0 a backup exists; 1 there is no backup yet; 78 backups are not configured.
     """
-    here = place(config)
-    check_configured(here)
+    here = load_cluster_dir(config)
+    require_backups_configured(here)
 
     async def look() -> dict[str, Any]:
-        async with by_operator(here, here.tls(tls, None)) as cluster:
-            return await backups_of(cluster)
+        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+            return await fetch_backups(cluster)
 
     found = asyncio.run(look())
     if json:
-        as_json(found)
+        print_json(found)
     else:
-        _show(found, here.config.backup.price_per_gb)
+        _print_backups(found, here.config.backup.price_per_gb)
     if not found["backups"]:
         raise typer.Exit(1)
 
 
 @backup.command()
 def now(
-    full: Annotated[
-        bool, typer.Option("--full", help="Back up the whole database, not only the changes.")
-    ] = False,
-    wait: Annotated[
-        float, typer.Option("--wait", help="Seconds to wait. The work continues after that.")
-    ] = 3600.0,
+    full: Annotated[bool, typer.Option("--full", help="Back up the whole database, not only the changes.")] = False,
+    wait: Annotated[float, typer.Option("--wait", help="Seconds to wait. The work continues after that.")] = 3600.0,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
     json: AsJson = False,
 ) -> None:
     """Make a backup now, and wait until it is complete."""
-    here = place(config)
-    check_configured(here)
+    here = load_cluster_dir(config)
+    require_backups_configured(here)
 
     async def go() -> dict[str, Any]:
-        async with by_operator(here, here.tls(tls, None)) as cluster:
-            report = reporter(json=json, words=err)
-            return await back_up(cluster, full=full, wait_s=wait, report=report)
+        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+            report = make_progress_printer(json=json, words=err)
+            return await request_backup(cluster, full=full, wait_s=wait, report=report)
 
     found = asyncio.run(go())
     if json:
-        as_json(found)
+        print_json(found)
     else:
-        _show(found, here.config.backup.price_per_gb)
+        _print_backups(found, here.config.backup.price_per_gb)
 
 
 @backup.command("rehearse")
 def rehearsed(
-    wait: Annotated[
-        float, typer.Option("--wait", help="Seconds to wait. The work continues after that.")
-    ] = 3600.0,
+    wait: Annotated[float, typer.Option("--wait", help="Seconds to wait. The work continues after that.")] = 3600.0,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
     json: AsJson = False,
@@ -93,28 +90,28 @@ def rehearsed(
 
     The cluster also does this automatically: see rehearse_every_days in flightmode.toml.
     """
-    here = place(config)
-    check_configured(here)
+    here = load_cluster_dir(config)
+    require_backups_configured(here)
 
     async def go() -> dict[str, Any]:
-        async with by_operator(here, here.tls(tls, None)) as cluster:
-            return await rehearse(cluster, wait_s=wait, report=reporter(json=json, words=err))
+        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+            return await request_rehearsal(cluster, wait_s=wait, report=make_progress_printer(json=json, words=err))
 
     found = asyncio.run(go())
     if json:
-        as_json(found)
+        print_json(found)
     else:
-        _show(found, here.config.backup.price_per_gb)
+        _print_backups(found, here.config.backup.price_per_gb)
 
 
-def _show(found: dict[str, Any], price: float) -> None:
+def _print_backups(found: dict[str, Any], price: float) -> None:
     if found["backups"]:
-        out.print(_table(found["backups"]))
+        out.print(_build_backups_table(found["backups"]))
     for abandoned, spans in groupby(found["spans"], lambda each: each.get("abandoned")):
         if abandoned:
             out.print("abandoned by a restore in place or a forced failover:")
         for span in spans:
-            begin, end = (when(span[key]) for key in ("from_wall_s", "to_wall_s"))
+            begin, end = (format_time(span[key]) for key in ("from_wall_s", "to_wall_s"))
             indent = "  " if abandoned else ""
             out.print(f"{indent}any second from {begin} to {end} can be restored")
     if found.get("pinned") is not None:
@@ -122,17 +119,17 @@ def _show(found: dict[str, Any], price: float) -> None:
             f"backup {found['pinned']} and the WAL since then stay until a newer backup passes: "
             "flightmode backup rehearse"
         )
-    for words in _ancestors(found.get("ancestry", [])):
+    for words in _describe_earlier_backups(found.get("ancestry", [])):
         out.print(words)
-    for line in backups_view(found):
+    for line in render_backup_status(found):
         out.print(line)
     # An older node doesn't report this.
     stored = found.get("stored_bytes")
     if stored:
-        out.print(cost_of(stored, price))
+        out.print(describe_backup_cost(stored, price))
 
 
-def _ancestors(ancestry: list[dict[str, Any]]) -> list[str]:
+def _describe_earlier_backups(ancestry: list[dict[str, Any]]) -> list[str]:
     """Say where the earlier backups of a cluster are that was upgraded, or made from backups."""
     if not ancestry:
         return []
@@ -140,21 +137,18 @@ def _ancestors(ancestry: list[dict[str, Any]]) -> list[str]:
     names = ", ".join(each["stanza"] for each in earlier)
     if own.get("has_new_passphrase"):
         return [
-            f"the backups got a new passphrase at {when(own['wall_s'])}, and are stored as "
-            f"{own['stanza']}",
-            f"`flightmode restore --at` reads earlier moments from the backups of {names}, until "
-            "those expire",
+            f"the backups got a new passphrase at {format_time(own['wall_s'])}, and are stored as {own['stanza']}",
+            f"`flightmode restore --at` reads earlier moments from the backups of {names}, until those expire",
         ]
     if (old := own.get("upgraded_from")) is not None:
         return [
-            f"this cluster was upgraded from PostgreSQL {old} at {when(own['wall_s'])}, and stores "
+            f"this cluster was upgraded from PostgreSQL {old} at {format_time(own['wall_s'])}, and stores "
             f"its backups as {own['stanza']}",
             f"`flightmode restore --at` reads earlier moments from the backups of {names}, until "
             f"those expire. It needs the programs of PostgreSQL {old} for that",
         ]
     return [
-        f"this cluster was made from backups at {when(own['wall_s'])}, and stores its own as "
-        f"{own['stanza']}",
+        f"this cluster was made from backups at {format_time(own['wall_s'])}, and stores its own as {own['stanza']}",
         f"`flightmode restore --at` reads earlier moments from the backups of {names}. This "
         "cluster does not check or expire those: they stay until you delete them",
     ]
@@ -164,7 +158,7 @@ _OTHERS = 60
 """The width of the table without the labels."""
 
 
-def _table(backups: list[dict[str, Any]]) -> Table:
+def _build_backups_table(backups: list[dict[str, Any]]) -> Table:
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     for title in ("backup", "kind", "made", "took", "database", "stored"):
         table.add_column(title, header_style="dim")
@@ -172,12 +166,12 @@ def _table(backups: list[dict[str, Any]]) -> Table:
         table.add_row(
             each["label"],
             "full" if each["kind"] == "full" else "changes",
-            when(each["ended_wall_s"]),
-            duration(each["ended_wall_s"] - each["began_wall_s"]),
-            size(each["database_bytes"]),
-            size(each["stored_bytes"]),
+            format_time(each["ended_wall_s"]),
+            humanize_duration(each["ended_wall_s"] - each["began_wall_s"]),
+            format_size(each["database_bytes"]),
+            format_size(each["stored_bytes"]),
         )
-    if wraps() and out.width < _OTHERS + max(len(each["label"]) for each in backups):
+    if is_wrapping_enabled() and out.width < _OTHERS + max(len(each["label"]) for each in backups):
         # Leave out `took` and `database`, so that each backup keeps one line.
         del table.columns[3:5]
     return table

@@ -9,40 +9,34 @@ from typing import Annotated, Final
 import typer
 from rich.text import Text
 
-from flightmode.backup.times import moment, told
+from flightmode.backup.time_parsing import format_full_time, parse_past_time
 from flightmode.cli.options import AsJson, ConfigPath, NodeName
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, err, out
+from flightmode.cli.output import err, out, print_json
+from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.signals import run_cancellable
-from flightmode.cli.terminal import wraps
+from flightmode.cli.terminal import is_wrapping_enabled
 from flightmode.daemon.factories import postgres_config
-from flightmode.daemon.restore import limit_to_postgres, reading_on, this_machine
+from flightmode.daemon.restore_factories import act_as_postgres_user, build_read_only_restore, local_node_name
 from flightmode.errors import ChangesIncomplete
-from flightmode.model.printable import printable
-from flightmode.model.transaction import Change, Loss, Transaction
-from flightmode.operations.backups.backup import check_configured
-from flightmode.operations.backups.parse_time import my_zone
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
-from flightmode.parts.undo.changes.ranking import Question
-from flightmode.parts.undo.operations.changes import Answer, Wal
+from flightmode.model.printable import escape_unprintable
+from flightmode.model.transaction import ObjectChange, ObjectLoss, TransactionSummary
+from flightmode.operations.backups.backup import require_backups_configured
+from flightmode.operations.backups.parse_time import local_zone
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
+from flightmode.parts.undo.changes.ranking import ChangesQuery
+from flightmode.parts.undo.operations.changes import ChangesResult, PrimaryWal
 
 _LINES: Final = 12
 """How many lines one transaction gets.  A dropped schema may have hundreds of tables."""
 
 
 def changes(
-    table: Annotated[
-        str | None, typer.Option("--table", metavar="NAME", help="Only changes of this table.")
-    ] = None,
+    table: Annotated[str | None, typer.Option("--table", metavar="NAME", help="Only changes of this table.")] = None,
     since: Annotated[
         str, typer.Option("--since", metavar="TIME", help='Such as "2 hours ago" or "14:03".')
     ] = "1 hour ago",
-    database: Annotated[
-        str | None, typer.Option("--database", metavar="NAME", help="Only this database.")
-    ] = None,
-    limit: Annotated[
-        int, typer.Option("--limit", min=1, help="How many of the largest transactions to list.")
-    ] = 10,
+    database: Annotated[str | None, typer.Option("--database", metavar="NAME", help="Only this database.")] = None,
+    limit: Annotated[int, typer.Option("--limit", min=1, help="How many of the largest transactions to list.")] = 10,
     config: ConfigPath = DEFAULT_CONFIG,
     node: NodeName = None,
     json: AsJson = False,
@@ -52,42 +46,42 @@ def changes(
     Run it on the primary's machine. It reads the WAL, and changes nothing.
     Give the ID of the mistake to `flightmode undo`.
     """
-    here = place(config)
-    check_configured(here)
-    me = this_machine(here, node, "changes")
-    question = Question(moment(since, time.time(), my_zone()), table, database, limit)
-    restoring = reading_on(here, me, reporter(json=json, words=err))
-    restoring.report(f"looking for changes since {told(question.since_wall_s, my_zone())}")
+    here = load_cluster_dir(config)
+    require_backups_configured(here)
+    me = local_node_name(here, node, "changes")
+    question = ChangesQuery(parse_past_time(since, time.time(), local_zone()), table, database, limit)
+    restoring = build_read_only_restore(here, me, make_progress_printer(json=json, words=err))
+    restoring.report(f"looking for changes since {format_full_time(question.since_wall_s, local_zone())}")
 
-    async def ask() -> Answer:
-        return await (await Wal.open(postgres_config(here.config, me), restoring)).answer(question)
+    async def ask() -> ChangesResult:
+        return await (await PrimaryWal.open(postgres_config(here.config, me), restoring)).list_changes(question)
 
-    with limit_to_postgres(here):
+    with act_as_postgres_user(here):
         answer = run_cancellable(ask())
-    tell(answer, question, json=json)
+    print_changes(answer, question, json=json)
 
 
-def tell(answer: Answer, question: Question, *, json: bool) -> None:
+def print_changes(answer: ChangesResult, question: ChangesQuery, *, json: bool) -> None:
     """Print an answer.  Then raise ChangesIncomplete if a part of the WAL could not be read."""
     if json:
         found = [{**asdict(each), "id": str(each.id)} for each in answer.transactions]
-        as_json({"since_wall_s": question.since_wall_s, **asdict(answer), "transactions": found})
+        print_json({"since_wall_s": question.since_wall_s, **asdict(answer), "transactions": found})
     else:
-        for line in _lines(answer, question.limit):
-            out.print(Text(printable(line)))
+        for line in _format_answer(answer, question.limit):
+            out.print(Text(escape_unprintable(line)))
     if answer.unread:
         periods = (
-            f"\nfrom about {_time(each.from_wall_s)} to {_time(each.to_wall_s)}: {each.why}"
+            f"\nfrom about {_format_local_time(each.from_wall_s)} to {_format_local_time(each.to_wall_s)}: {each.why}"
             for each in answer.unread
         )
         raise ChangesIncomplete("the list may lack transactions" + "".join(periods))
 
 
-def _lines(answer: Answer, limit: int) -> Iterator[str]:
-    rows = [row for each in answer.transactions for row in _rows(each)]
-    yield from _table(rows) if rows else ()
+def _format_answer(answer: ChangesResult, limit: int) -> Iterator[str]:
+    rows = [row for each in answer.transactions for row in _transaction_rows(each)]
+    yield from _format_table(rows) if rows else ()
     if answer.begins_wall_s is not None:
-        yield f"The oldest WAL that still exists is from {_time(answer.begins_wall_s)}."
+        yield f"The oldest WAL that still exists is from {_format_local_time(answer.begins_wall_s)}."
     if answer.writers > limit:
         yield f"{answer.writers:,} transactions changed rows. To list more, use --limit."
     if answer.unlogged:
@@ -99,12 +93,12 @@ def _lines(answer: Answer, limit: int) -> Iterator[str]:
         yield "Found no change in that period. To look further back, use --since."
 
 
-def _table(rows: list[tuple[str, ...]]) -> Iterator[str]:
+def _format_table(rows: list[tuple[str, ...]]) -> Iterator[str]:
     """Lay out the rows.  If they are too wide, the changes go below their transaction's ID."""
     titled = [("ID", "time", "database", "table", "change"), *rows]
     widths = [max(map(len, column)) for column in zip(*titled, strict=True)]
     lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in titled]
-    if not wraps() or max(map(len, lines)) <= out.width:
+    if not is_wrapping_enabled() or max(map(len, lines)) <= out.width:
         yield from lines
         return
     for name, at, database, table, change in rows:
@@ -114,17 +108,17 @@ def _table(rows: list[tuple[str, ...]]) -> Iterator[str]:
         yield f"    {where}: {change}" if change else f"    {where}"
 
 
-def _rows(transaction: Transaction) -> Iterator[tuple[str, ...]]:
-    head = (str(transaction.id), _time(transaction.wall_s))
+def _transaction_rows(transaction: TransactionSummary) -> Iterator[tuple[str, ...]]:
+    head = (str(transaction.id), _format_local_time(transaction.wall_s))
     for change in transaction.changes[:_LINES]:
-        name = "" if change.loss is Loss.DROP_DATABASE else change.name
-        yield (*head, change.database, name, what(change, whole=transaction.whole))
+        name = "" if change.loss is ObjectLoss.DROP_DATABASE else change.name
+        yield (*head, change.database, name, describe_change(change, whole=transaction.whole))
         head = ("", "")
     if len(transaction.changes) > _LINES:
         yield (*head, "", f"and {len(transaction.changes) - _LINES} more", "")
 
 
-def what(change: Change, *, whole: bool = True) -> str:
+def describe_change(change: ObjectChange, *, whole: bool = True) -> str:
     """Describe a change, as in `1,200 updated, 3 deleted`."""
     if change.loss is not None:
         return change.loss.value
@@ -133,5 +127,5 @@ def what(change: Change, *, whole: bool = True) -> str:
     return text if whole else f"at least {text}"
 
 
-def _time(wall_s: float) -> str:
-    return f"{datetime.fromtimestamp(wall_s, my_zone()):%Y-%m-%d %H:%M:%S}"
+def _format_local_time(wall_s: float) -> str:
+    return f"{datetime.fromtimestamp(wall_s, local_zone()):%Y-%m-%d %H:%M:%S}"

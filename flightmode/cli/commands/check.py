@@ -7,17 +7,11 @@ import typer
 from rich.text import Text
 
 from flightmode.cli.options import AsJson, ConfigPath, NodeName
-from flightmode.cli.show import as_json, out
-from flightmode.daemon.check import Finding, amounts, look_around
-from flightmode.errors import (
-    AppSecretsWrong,
-    CheckFailed,
-    FileUnsafe,
-    FlightmodeError,
-    ProjectUnfit,
-)
-from flightmode.model.plural import counted
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.cli.output import out, print_json
+from flightmode.daemon.node_checks import NodeCheckResult, check_setting_values, run_all_checks
+from flightmode.errors import AppSecretsWrong, CheckFailed, FileUnsafe, FlightmodeError, ProjectUnfit
+from flightmode.model.plural import format_count
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 
 _STYLES = {"ok": "green", "warning": "yellow", "error": "red"}
 
@@ -25,9 +19,7 @@ _STYLES = {"ok": "green", "warning": "yellow", "error": "red"}
 def check(
     config: ConfigPath = DEFAULT_CONFIG,
     node: NodeName = None,
-    file_only: Annotated[
-        bool, typer.Option("--file-only", help="Check only flightmode.toml.")
-    ] = False,
+    file_only: Annotated[bool, typer.Option("--file-only", help="Check only flightmode.toml.")] = False,
     json: AsJson = False,
 ) -> None:
     """Check flightmode.toml and this machine for problems. Changes nothing.
@@ -36,59 +28,59 @@ def check(
     secrets and the last commit of your application, and the files of its web entry.
     Exit status: 0 no errors; 78 something must be fixed first.
     """
-    here = place(config)
-    name = node if node is None else here.known(node)
-    name = name or here.here()
-    findings = [Finding("ok", f"{config} is valid: {counted(len(here.config.nodes), 'node')}")]
-    findings += amounts(here)
+    here = load_cluster_dir(config)
+    name = node if node is None else here.require_node(node)
+    name = name or here.find_own_node()
+    findings = [NodeCheckResult("ok", f"{config} is valid: {format_count(len(here.config.nodes), 'node')}")]
+    findings += check_setting_values(here)
     if not file_only:
-        findings += _of_the_entry(here) + _check_secrets(here, of_staging=False)
-        findings += _check_project(here) + _check_secrets(here, of_staging=True)
+        findings += _check_entry_files(here) + _check_app_secrets(here, of_staging=False)
+        findings += _check_project(here) + _check_app_secrets(here, of_staging=True)
     if name is not None and not file_only:
-        findings += look_around(here, name)
+        findings += run_all_checks(here, name)
     if json:
-        as_json({"node": name, "findings": [asdict(each) for each in findings]})
+        print_json({"node": name, "findings": [asdict(each) for each in findings]})
     else:
-        _show(findings)
+        _print_findings(findings)
     if errors := sum(each.level == "error" for each in findings):
-        raise CheckFailed(f"{errors} to fix", hint=_first_hint(findings))
+        raise CheckFailed(f"{errors} to fix", hint=_first_error_hint(findings))
 
 
-def _of_the_entry(here: ClusterDir) -> list[Finding]:
+def _check_entry_files(here: ClusterDir) -> list[NodeCheckResult]:
     """Check the files that [entry] needs.  Only the directory that `init` made has them."""
     home = here.path.absolute().parent
     if not (here.config.entry.domains and (home / "nodes").is_dir()):
         return []
     # Imported here, because a cluster without an entry needs none of this.
-    from flightmode.parts.entry.provision.bundle import list_warnings, problems_of_files
+    from flightmode.parts.entry.provision.operator_files import find_file_problems, list_warnings
 
-    wrong = problems_of_files(here.config, home)
-    found = [Finding("error", each.message, each.hint_text) for each in wrong]
+    wrong = find_file_problems(here.config, home)
+    found = [NodeCheckResult("error", each.message, each.hint_text) for each in wrong]
     if found:
         return found
-    warnings = (Finding("warning", *each) for each in list_warnings(here.config, home))
-    return [Finding("ok", "the files of the web entry can be used"), *warnings]
+    warnings = (NodeCheckResult("warning", *each) for each in list_warnings(here.config, home))
+    return [NodeCheckResult("ok", "the files of the web entry can be used"), *warnings]
 
 
-def _check_secrets(here: ClusterDir, *, of_staging: bool) -> list[Finding]:
+def _check_app_secrets(here: ClusterDir, *, of_staging: bool) -> list[NodeCheckResult]:
     """Check a file of the application's secrets.  Only the directory that `init` made has them."""
     home, app = here.path.absolute().parent, here.config.app
     path = app.staging.secrets_file if of_staging else app.secrets_file
     if path is None or not (home / "nodes").is_dir():
         return []
     # Imported here, because a cluster without an application needs none of this.
-    from flightmode.parts.app.provision.environment import secrets_of
+    from flightmode.parts.app.provision.environment import read_app_secrets
     from flightmode.parts.app.provision.staging_environment import read_staging_secrets
 
     try:
-        found = (read_staging_secrets if of_staging else secrets_of)(here.config, home)
+        found = (read_staging_secrets if of_staging else read_app_secrets)(here.config, home)
     except FlightmodeError as wrong:
-        return [Finding("error", wrong.message, wrong.hint_text)]
+        return [NodeCheckResult("error", wrong.message, wrong.hint_text)]
     whom = "the staging site" if of_staging else "your application"
-    return [Finding("ok", f"{path} has {counted(len(found), 'variable')} for {whom}")]
+    return [NodeCheckResult("ok", f"{path} has {format_count(len(found), 'variable')} for {whom}")]
 
 
-def _check_project(here: ClusterDir) -> list[Finding]:
+def _check_project(here: ClusterDir) -> list[NodeCheckResult]:
     """Check the last commit of `app.project`.  A node has no project."""
     home, project = here.path.absolute().parent, here.config.app.project
     if project is None or not (home / "nodes").is_dir():
@@ -97,18 +89,16 @@ def _check_project(here: ClusterDir) -> list[Finding]:
     from flightmode.parts.app.operations.project_check import check_app
 
     try:
-        warnings = [Finding("warning", each) for each in check_app(here.config, home)]
+        warnings = [NodeCheckResult("warning", each) for each in check_app(here.config, home)]
     except ProjectUnfit as unfit:
-        return [Finding("error", f"{unfit.code}: {unfit.message}", unfit.hint_text)]
+        return [NodeCheckResult("error", f"{unfit.code}: {unfit.message}", unfit.hint_text)]
     except (AppSecretsWrong, FileUnsafe):
-        return [
-            Finding("warning", "the project's variables are checked once the secrets are right")
-        ]
+        return [NodeCheckResult("warning", "the project's variables are checked once the secrets are right")]
     fine = "the project's Python, its packages and its server program fit"
-    return warnings or [Finding("ok", fine)]
+    return warnings or [NodeCheckResult("ok", fine)]
 
 
-def _show(findings: list[Finding]) -> None:
+def _print_findings(findings: list[NodeCheckResult]) -> None:
     for each in findings:
         mark = Text(f"{each.level:7}", style=_STYLES[each.level])
         out.print(mark.append(f"  {each.what}", style="default"))
@@ -116,6 +106,6 @@ def _show(findings: list[Finding]) -> None:
             out.print(f"           hint: {each.hint}")
 
 
-def _first_hint(findings: list[Finding]) -> str:
+def _first_error_hint(findings: list[NodeCheckResult]) -> str:
     hints = (each.hint for each in findings if each.level == "error" and each.hint)
     return next(hints, CheckFailed.hint)

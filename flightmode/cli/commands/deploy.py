@@ -9,17 +9,17 @@ from typing import Annotated
 import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, err, out
+from flightmode.cli.output import err, out, print_json
+from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.signals import run_cancellable
 from flightmode.config.staging_config import derive_staging_config
 from flightmode.errors import RequestWrong
 from flightmode.model.staging_site import LOGIN
-from flightmode.operations.checks.flight_guard import nobody_flies, nobody_is_known_to_fly
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.operations.checks.flight_guard import refuse_known_flight, require_no_flight
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.operations.local.progress import Caution
-from flightmode.parts.app.operations.commit import pack, refuse_other_checkout
-from flightmode.parts.app.operations.deploy import Deployed, Deploys
+from flightmode.parts.app.operations.commit import pack_release, refuse_other_checkout
+from flightmode.parts.app.operations.deploy import Deployer, DeployResult
 from flightmode.parts.app.operations.staging_deploy import StagingDeploy
 
 Without = Annotated[
@@ -31,10 +31,7 @@ Without = Annotated[
     ),
 ]
 ToStaging = Annotated[
-    bool,
-    typer.Option(
-        "--staging", help="Deploy to the site of [app.staging], against the staging copy."
-    ),
+    bool, typer.Option("--staging", help="Deploy to the site of [app.staging], against the staging copy.")
 ]
 
 
@@ -43,13 +40,10 @@ def deploy(
         list[str] | None,
         typer.Argument(
             metavar="[PROJECT]",
-            help="Your project's directory, in a git repository. Default: app.project, or "
-            "else the current one.",
+            help="Your project's directory, in a git repository. Default: app.project, or else the current one.",
         ),
     ] = None,
-    commit: Annotated[
-        str | None, typer.Option("--commit", metavar="REV", help="The commit. Default: HEAD.")
-    ] = None,
+    commit: Annotated[str | None, typer.Option("--commit", metavar="REV", help="The commit. Default: HEAD.")] = None,
     staging: ToStaging = False,
     without: Without = None,
     config: ConfigPath = DEFAULT_CONFIG,
@@ -66,7 +60,7 @@ def deploy(
     runs your command here, once for each machine. {host} is its address, and {name} its name.
     """
     words, named = words or [], tuple(dict.fromkeys(without or ()))
-    deploys = Deploys(place(config), reporter(json=json, words=err), named)
+    deploys = Deployer(load_cluster_dir(config), make_progress_printer(json=json, words=err), named)
     is_command = any("{host}" in each or "{name}" in each for each in words)
     if is_command and commit is not None:
         text = "--commit does not apply to a command of your own"
@@ -75,7 +69,7 @@ def deploy(
         text = "--staging deploys a commit to one machine: leave out --without and your own command"
         raise RequestWrong(text, hint="flightmode deploy --help")
     if is_command:
-        _run(deploys, partial(deploys.command, words), json=json, during_flight=during_flight)
+        _run_guarded_deploy(deploys, partial(deploys.deploy_by_command, words), json=json, during_flight=during_flight)
         return
     if words[1:]:
         text = "name one project, or a command that contains {host}: -- ./release.sh {host}"
@@ -90,12 +84,12 @@ def deploy(
         refuse_other_checkout(project, Path())
     if frontend := app.frontend:
         deploys.report(f"building the front end: {frontend.command}")
-    packed = pack(project, "HEAD" if commit is None else commit, app)
+    packed = pack_release(project, "HEAD" if commit is None else commit, app)
     deploys.report(f"release {packed.release}: {packed.subject}")
     if packed.caution:
         deploys.report(Caution(packed.caution))
-    work = partial(site.deploy_commit if staging else deploys.commit, packed)
-    _run(deploys, work, json=json, during_flight=during_flight, site=site if staging else None)
+    work = partial(site.deploy_commit if staging else deploys.deploy_commit, packed)
+    _run_guarded_deploy(deploys, work, json=json, during_flight=during_flight, site=site if staging else None)
 
 
 def rollback(
@@ -109,25 +103,23 @@ def rollback(
     After an interrupted deploy, it goes back to the last release that all machines had. If the
     nodes or etcd don't answer, it skips the drains and the check for a flight, and says so.
     """
-    deploys = Deploys(
-        place(config), reporter(json=json, words=err), tuple(dict.fromkeys(without or ()))
+    deploys = Deployer(
+        load_cluster_dir(config), make_progress_printer(json=json, words=err), tuple(dict.fromkeys(without or ()))
     )
-    _run(deploys, deploys.rollback, json=json, during_flight=during_flight, is_urgent=True)
+    _run_guarded_deploy(deploys, deploys.rollback, json=json, during_flight=during_flight, is_urgent=True)
 
 
-def _run(
-    deploys: Deploys,
-    work: Callable[[], Awaitable[Deployed]],
+def _run_guarded_deploy(
+    deploys: Deployer,
+    work: Callable[[], Awaitable[DeployResult]],
     *,
     json: bool,
     during_flight: bool,
     is_urgent: bool = False,
     site: StagingDeploy | None = None,
 ) -> None:
-    async def guarded() -> Deployed:
-        guard = (
-            partial(nobody_is_known_to_fly, report=deploys.report) if is_urgent else nobody_flies
-        )
+    async def guarded() -> DeployResult:
+        guard = partial(refuse_known_flight, report=deploys.report) if is_urgent else require_no_flight
         await guard(deploys.here, during_flight=during_flight)
         return await work()
 
@@ -135,7 +127,7 @@ def _run(
     done = run_cancellable(guarded())
     took_s = time.monotonic() - began_s
     if json:
-        as_json(
+        print_json(
             {
                 "release": done.release or None,
                 "previous": done.previous or None,

@@ -13,14 +13,22 @@ import typer
 from flightmode.cli import drill_report
 from flightmode.cli.commands.drill_disaster import disaster
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
-from flightmode.cli.requests import confirm
-from flightmode.cli.show import as_json, err, out
-from flightmode.errors import DrillUnseen, RequestRefused, RequestWrong
-from flightmode.model.drill import ALL, Drill, Kind, Plan, Result, Start, Verdict
-from flightmode.model.plural import counted
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
-from flightmode.parts.drills.operations.requests import Drilling, refuse_during
+from flightmode.cli.output import err, out, print_json
+from flightmode.cli.requests import confirm_cluster_name
+from flightmode.errors import DrillOutcomeUnknown, RequestRefused, RequestWrong
+from flightmode.model.drill import (
+    ALL,
+    DrillKind,
+    DrillPlan,
+    DrillResultRecord,
+    DrillStartRequest,
+    DrillVerdict,
+    RunningDrill,
+)
+from flightmode.model.plural import format_count
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
+from flightmode.parts.drills.operations.drill_client import DrillClient, refuse_during_drill
 from flightmode.store import codec
 
 T = TypeVar("T")
@@ -31,14 +39,14 @@ Yes = Annotated[bool, typer.Option("--yes", help="Do not ask for the cluster's n
 
 _INTERRUPTED: Final = 130
 _KINDS: Final = {
-    Kind.PRIMARY: "Kill the primary's PostgreSQL. The standby must take over.",
-    Kind.HOST: "Silence the primary's machine. The standby must take over.",
-    Kind.LINK: "Cut the primary off from the other nodes. The standby must take over.",
-    Kind.STANDBY: "Silence the standby's machine. Writes must go on without it.",
-    Kind.WITNESS: "Silence the witness. Nobody must notice.",
-    Kind.ENTRY: "Stop one web entry. The others must serve the site.",
-    Kind.RESTORE: "Restore the backups beside the standby, and check them.",
-    Kind.ALERT: "Send a test alarm to everyone.",
+    DrillKind.PRIMARY: "Kill the primary's PostgreSQL. The standby must take over.",
+    DrillKind.HOST: "Silence the primary's machine. The standby must take over.",
+    DrillKind.LINK: "Cut the primary off from the other nodes. The standby must take over.",
+    DrillKind.STANDBY: "Silence the standby's machine. Writes must go on without it.",
+    DrillKind.WITNESS: "Silence the witness. Nobody must notice.",
+    DrillKind.ENTRY: "Stop one web entry. The others must serve the site.",
+    DrillKind.RESTORE: "Restore the backups beside the standby, and check them.",
+    DrillKind.ALERT: "Send a test alarm to everyone.",
 }
 _EXIT: Final = (
     "Exit status: 0 passed; 1 failed, refused, aborted or unknown; 69 no node answers; 75 the "
@@ -47,17 +55,17 @@ _EXIT: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class _Asked:
+class _DrillOptions:
     """The cluster, and the options that all forms of the command share."""
 
     here: ClusterDir
     tls: Path | None
     json: bool
 
-    def run(self, work: Callable[[Drilling], Awaitable[T]]) -> T:
+    def run_with_client(self, work: Callable[[DrillClient], Awaitable[T]]) -> T:
         async def connected() -> T:
-            async with by_operator(self.here, self.here.tls(self.tls, None)) as cluster:
-                return await work(Drilling(cluster))
+            async with operator_client(self.here, self.here.find_operator_cert(self.tls, None)) as cluster:
+                return await work(DrillClient(cluster))
 
         return asyncio.run(connected())
 
@@ -68,9 +76,7 @@ def drills(
     every: Annotated[
         bool, typer.Option("--all", help="Run every drill that applies, until one does not pass.")
     ] = False,
-    abort: Annotated[
-        bool, typer.Option("--abort", help="End the running drill, and drop the waiting ones.")
-    ] = False,
+    abort: Annotated[bool, typer.Option("--abort", help="End the running drill, and drop the waiting ones.")] = False,
     yes: Yes = False,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
@@ -91,81 +97,81 @@ def drills(
         return
     if every and abort:
         raise RequestWrong("choose either --all or --abort", hint="flightmode drill --help")
-    asked = _Asked(place(config), tls, json)
+    asked = _DrillOptions(load_cluster_dir(config), tls, json)
     if every:
-        _run(asked, ALL, yes=yes)
+        _run_drills(asked, ALL, yes=yes)
     elif abort:
-        _abort(asked)
+        _abort_drill(asked)
     else:
-        _show(asked)
+        _print_drill_overview(asked)
 
 
-def _add(kind: Kind) -> None:
+def _register_drill_command(kind: DrillKind) -> None:
     def one(
-        yes: Yes = False,
-        config: ConfigPath = DEFAULT_CONFIG,
-        tls: TlsDirectory = None,
-        json: AsJson = False,
+        yes: Yes = False, config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: AsJson = False
     ) -> None:
-        _run(_Asked(place(config), tls, json), (kind,), yes=yes)
+        _run_drills(_DrillOptions(load_cluster_dir(config), tls, json), (kind,), yes=yes)
 
     drill.command(kind.value, help=f"{_KINDS[kind]}\n\n{_EXIT}")(one)
 
 
 for _kind in ALL:
-    _add(_kind)
-drill.command(Kind.DISASTER.value)(disaster)
+    _register_drill_command(_kind)
+drill.command(DrillKind.DISASTER.value)(disaster)
 
 
-def _show(asked: _Asked) -> None:
-    answer, history = asked.run(Drilling.now), asked.run(Drilling.history)
+def _print_drill_overview(asked: _DrillOptions) -> None:
+    answer, history = (
+        asked.run_with_client(DrillClient.fetch_current),
+        asked.run_with_client(DrillClient.fetch_history),
+    )
     if asked.json:
         last = drill_report.last_results(answer, history)
-        as_json({**codec.to_data(answer), "last": {k: codec.to_data(x) for k, x in last.items()}})
+        print_json({**codec.to_data(answer), "last": {k: codec.to_data(x) for k, x in last.items()}})
         return
-    for each in drill_report.overview(answer, history):
+    for each in drill_report.render_overview(answer, history):
         out.print(each)
 
 
-def _abort(asked: _Asked) -> None:
-    request = asked.run(Drilling.abort)
-    results = () if request is None else _watch(asked, request)
+def _abort_drill(asked: _DrillOptions) -> None:
+    request = asked.run_with_client(DrillClient.abort)
+    results = () if request is None else _follow_drills(asked, request)
     if asked.json:
-        as_json({"request": request, "results": [*map(codec.to_data, results)]})
+        print_json({"request": request, "results": [*map(codec.to_data, results)]})
     else:
         out.print("no drill is running" if request is None else "the drills have ended")
-    if any(each.verdict in (Verdict.FAILED, Verdict.UNKNOWN) for each in results):
+    if any(each.verdict in (DrillVerdict.FAILED, DrillVerdict.UNKNOWN) for each in results):
         raise typer.Exit(1)
 
 
-def _run(asked: _Asked, kinds: Sequence[Kind], *, yes: bool) -> None:
-    before = asked.run(Drilling.now).drills
-    refuse_during(before, "nothing was started")
-    plans = asked.run(lambda drilling: drilling.plans(kinds)).plans
-    name, chosen = asked.here.config.cluster.name, _chosen(plans, before.failed)
+def _run_drills(asked: _DrillOptions, kinds: Sequence[DrillKind], *, yes: bool) -> None:
+    before = asked.run_with_client(DrillClient.fetch_current).drills
+    refuse_during_drill(before, "nothing was started")
+    plans = asked.run_with_client(lambda drilling: drilling.fetch_plans(kinds)).plans
+    name, chosen = asked.here.config.cluster.name, _choose_drill_kinds(plans, before.failed)
     if not (asked.json and yes):
-        _announce(plans)
+        _announce_drills(plans)
     if not yes:
-        confirm(name)
-    start, is_interrupted = Start(chosen, name, secrets.token_hex(8)), False
+        confirm_cluster_name(name)
+    start, is_interrupted = DrillStartRequest(chosen, name, secrets.token_hex(8)), False
     try:
-        asked.run(lambda drilling: drilling.start(start))
-        results = _watch(asked, start.id)
+        asked.run_with_client(lambda drilling: drilling.start(start))
+        results = _follow_drills(asked, start.id)
     except KeyboardInterrupt:
         is_interrupted = True
         err.print("aborting; another Ctrl-C stops watching, and the cluster heals by itself")
-        asked.run(lambda drilling: drilling.abort_own(start.id))
-        results = _watch(asked, start.id)
+        asked.run_with_client(lambda drilling: drilling.abort_with_retries(start.id))
+        results = _follow_drills(asked, start.id)
     if not results and not is_interrupted:
-        raise DrillUnseen("the request has ended without a result: somebody may have aborted it")
+        raise DrillOutcomeUnknown("the request has ended without a result: somebody may have aborted it")
     apply = {each.kind for each in plans if not each.not_applicable}
-    passed = bool(apply) and apply <= {e.kind for e in results if e.verdict is Verdict.PASSED}
-    _conclude(asked, plans, results, passed=passed)
+    passed = bool(apply) and apply <= {e.kind for e in results if e.verdict is DrillVerdict.PASSED}
+    _print_final_results(asked, plans, results, passed=passed)
     if is_interrupted or not passed:
         raise typer.Exit(_INTERRUPTED if is_interrupted else 1)
 
 
-def _chosen(plans: Sequence[Plan], failed: Sequence[Kind]) -> tuple[Kind, ...]:
+def _choose_drill_kinds(plans: Sequence[DrillPlan], failed: Sequence[DrillKind]) -> tuple[DrillKind, ...]:
     """Return the kinds to ask for.  Raises RequestRefused if there is none.
 
     A failed kind that no longer applies is among them, so that the cluster forgets its failure.
@@ -173,12 +179,12 @@ def _chosen(plans: Sequence[Plan], failed: Sequence[Kind]) -> tuple[Kind, ...]:
     chosen = tuple(
         each.kind
         for each in plans
-        if (each.kind in failed if each.not_applicable else not drill_report.lasting(each))
+        if (each.kind in failed if each.not_applicable else not drill_report.list_lasting_obstacles(each))
     )
     if chosen:
         return chosen
     for plan in plans:
-        if lasting := drill_report.lasting(plan):
+        if lasting := drill_report.list_lasting_obstacles(plan):
             head = f"nothing was started: the guard refuses the drill `{plan.kind}`:"
             text = "\n".join((head, *(each.what for each in lasting)))
             raise RequestRefused(text, hint=lasting[0].remedy)
@@ -186,45 +192,45 @@ def _chosen(plans: Sequence[Plan], failed: Sequence[Kind]) -> tuple[Kind, ...]:
     raise RequestRefused(f"this cluster has no such drill. {why}", hint="flightmode drill")
 
 
-def _announce(plans: Sequence[Plan]) -> None:
+def _announce_drills(plans: Sequence[DrillPlan]) -> None:
     for plan in plans:
-        for line in drill_report.announcement(plan):
+        for line in drill_report.render_announcement(plan):
             err.print(line)
     if len(plans) > 1:
         err.print("Each drill waits for a whole cluster, and then finds its machine again.")
     err.print("Ctrl-C aborts. If this command dies, the cluster finishes by itself.")
 
 
-def _watch(asked: _Asked, request: str) -> tuple[Result, ...]:
+def _follow_drills(asked: _DrillOptions, request: str) -> tuple[DrillResultRecord, ...]:
     began_s = time.monotonic()
 
-    def tell(news: Drill | Result) -> None:
+    def tell(news: RunningDrill | DrillResultRecord) -> None:
         if not asked.json:
-            err.print(drill_report.progress(news, time.monotonic() - began_s))
+            err.print(drill_report.render_progress(news, time.monotonic() - began_s))
 
-    return asked.run(lambda drilling: drilling.watch(request, tell))
+    return asked.run_with_client(lambda drilling: drilling.watch_progress(request, tell))
 
 
-def _conclude(
-    asked: _Asked, plans: Sequence[Plan], results: Sequence[Result], *, passed: bool
+def _print_final_results(
+    asked: _DrillOptions, plans: Sequence[DrillPlan], results: Sequence[DrillResultRecord], *, passed: bool
 ) -> None:
     skipped = {each.kind: each.not_applicable for each in plans if each.not_applicable}
     ran = {each.kind for each in results}
     not_run = [each.kind for each in plans if each.kind not in ran and each.kind not in skipped]
-    refused = {each.kind: found[0].what for each in plans if (found := drill_report.lasting(each))}
+    refused = {each.kind: found[0].what for each in plans if (found := drill_report.list_lasting_obstacles(each))}
     if asked.json:
         left_out = {"skipped": skipped, "refused": refused, "not_run": not_run}
-        as_json({"passed": passed, "results": [*map(codec.to_data, results)], **left_out})
+        print_json({"passed": passed, "results": [*map(codec.to_data, results)], **left_out})
         return
     if results:
-        out.print(drill_report.figures(results))
+        out.print(drill_report.build_results_table(results))
     for kind, why in skipped.items():
         out.print(f"{kind}: skipped: {why}")
     for kind, why in refused.items():
         out.print(f"{kind}: refused: {why}")
-    for line in drill_report.remedies(results):
+    for line in drill_report.render_remedies(results):
         out.print(line)
     if not_run:
         out.print(f"not run: {', '.join(not_run)}")
     if passed:
-        out.print(f"{counted(len(plans) - len(skipped), 'drill')} passed", style="bold green")
+        out.print(f"{format_count(len(plans) - len(skipped), 'drill')} passed", style="bold green")

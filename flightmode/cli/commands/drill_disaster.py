@@ -7,19 +7,24 @@ from typing import Annotated, Final
 
 import typer
 
-from flightmode.backup.times import told
+from flightmode.backup.time_parsing import format_full_time
 from flightmode.cli.options import AsJson, BackupsOf, ConfigPath
-from flightmode.cli.progress import reporter
-from flightmode.cli.requests import confirm
-from flightmode.cli.show import as_json, err, out
+from flightmode.cli.output import err, out, print_json
+from flightmode.cli.progress import make_progress_printer
+from flightmode.cli.requests import confirm_cluster_name
 from flightmode.cli.signals import run_cancellable
-from flightmode.errors import RequestWrong, typed
-from flightmode.operations.backups.parse_time import my_zone, my_zone_name
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
-from flightmode.operations.local.formatting import size
-from flightmode.parts.drills.disaster import copy_dir, machines, port
-from flightmode.parts.drills.disaster.run import Drill, Outcome, Planned, plan
-from flightmode.provision.from_backup import FromBackup
+from flightmode.errors import RequestWrong, shell_quote
+from flightmode.operations.backups.parse_time import local_zone, local_zone_name
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
+from flightmode.operations.local.formatting import format_size
+from flightmode.parts.drills.disaster import cluster_access, copy_dir, spare_machines
+from flightmode.parts.drills.disaster.run import (
+    DisasterDrill,
+    DisasterDrillOutcome,
+    DisasterDrillPlan,
+    plan_disaster_drill,
+)
+from flightmode.provision.from_backup import BackupStartPoint
 
 On = Annotated[
     list[str] | None,
@@ -30,12 +35,9 @@ On = Annotated[
     ),
 ]
 MoreHosts = Annotated[list[str] | None, typer.Argument(hidden=True, metavar="[HOST]")]
-Keep = Annotated[
-    bool, typer.Option("--keep", help="Leave the copy running, with your customers' data.")
-]
+Keep = Annotated[bool, typer.Option("--keep", help="Leave the copy running, with your customers' data.")]
 Remove = Annotated[
-    str | None,
-    typer.Option("--remove", metavar="NAME", help="Only delete a copy that a drill has left."),
+    str | None, typer.Option("--remove", metavar="NAME", help="Only delete a copy that a drill has left.")
 ]
 Passphrase = Annotated[
     Path | None,
@@ -46,12 +48,8 @@ Passphrase = Annotated[
     ),
 ]
 User = Annotated[str | None, typer.Option(help="The spares' SSH user. Default: production's.")]
-Port = Annotated[
-    int | None, typer.Option(min=1, max=65535, help="The spares' SSH port. Default: production's.")
-]
-Wait = Annotated[
-    float, typer.Option("--wait", min=1, help="Seconds that the standby may take to copy the data.")
-]
+Port = Annotated[int | None, typer.Option(min=1, max=65535, help="The spares' SSH port. Default: production's.")]
+Wait = Annotated[float, typer.Option("--wait", min=1, help="Seconds that the standby may take to copy the data.")]
 Yes = Annotated[bool, typer.Option("--yes", help="Do not ask for the cluster's name.")]
 
 _PHASES: Final[Mapping[str, str]] = {
@@ -86,48 +84,50 @@ def disaster(
     step failed, or the copy is left; 78 a machine is unsuitable or in use.
     """
     if remove is not None:
-        _remove(remove, alone=not (on or more or keep), json=json)
+        _remove_cluster_copy(remove, alone=not (on or more or keep), json=json)
         return
     hosts = [host for each in (*(on or ()), *(more or ())) for host in each.split(",")]
-    planned = plan(_with_login(place(config), ssh_user, ssh_port), hosts, passphrase)
-    _announce(planned, keep=keep)
+    planned = plan_disaster_drill(_override_ssh_login(load_cluster_dir(config), ssh_user, ssh_port), hosts, passphrase)
+    _announce_drill(planned, keep=keep)
     if not yes:
-        confirm(planned.production.config.cluster.name)
-    backup = FromBackup(None, backups_of, my_zone_name())
-    drill = Drill(planned, backup, keep, wait_s, port.NETWORK, reporter(json=json))
+        confirm_cluster_name(planned.production.config.cluster.name)
+    backup = BackupStartPoint(None, backups_of, local_zone_name())
+    drill = DisasterDrill(planned, backup, keep, wait_s, cluster_access.NETWORK, make_progress_printer(json=json))
     try:
         run_cancellable(drill.run())
     finally:
         if drill.outcome is not None:
-            _show(drill, drill.outcome, json=json)
+            _print_outcome(drill, drill.outcome, json=json)
         if drill.left is not None:
-            _show_left(drill.left, runs=keep and drill.outcome is not None)
+            _print_leftover_copy(drill.left, runs=keep and drill.outcome is not None)
 
 
-def _with_login(here: ClusterDir, user: str | None, ssh_port: int | None) -> ClusterDir:
+def _override_ssh_login(here: ClusterDir, user: str | None, ssh_port: int | None) -> ClusterDir:
     given = {"ssh_user": user, "ssh_port": ssh_port}
     login = here.config.provision.model_copy(update={k: v for k, v in given.items() if v})
     return replace(here, config=here.config.model_copy(update={"provision": login}))
 
 
-def _remove(name: str, *, alone: bool, json: bool) -> None:
+def _remove_cluster_copy(name: str, *, alone: bool, json: bool) -> None:
     if not alone:
         text = "--remove takes neither --on nor --keep: the copy knows its machines"
         raise RequestWrong(text, hint="flightmode drill disaster --help")
-    run_cancellable(machines.remove(copy_dir.copy_named(name), port.NETWORK, reporter(json=json)))
+    run_cancellable(
+        spare_machines.remove_copy(
+            copy_dir.open_copy_dir(name), cluster_access.NETWORK, make_progress_printer(json=json)
+        )
+    )
     if json:
-        as_json({"copy": name, "removed": True})
+        print_json({"copy": name, "removed": True})
     else:
         out.print(f"the copy {name} and its data are deleted")
 
 
-def _announce(planned: Planned, *, keep: bool) -> None:
-    for name in copy_dir.copies_left():
+def _announce_drill(planned: DisasterDrillPlan, *, keep: bool) -> None:
+    for name in copy_dir.list_leftover_copies():
         err.print(f"An earlier drill has left a copy. Delete it: {copy_dir.removal_command(name)}")
     copy, name = planned.copy, planned.production.config.cluster.name
-    err.print(
-        f"This drill builds a copy of {name} from its backups, with your customers' data, on:"
-    )
+    err.print(f"This drill builds a copy of {name} from its backups, with your customers' data, on:")
     for node, each in copy.nodes.items():
         err.print(f"  {node}  {each.host}  {each.kind.value}")
     err.print("It first checks that they are bare. It changes neither production nor its backups.")
@@ -135,23 +135,23 @@ def _announce(planned: Planned, *, keep: bool) -> None:
     err.print(f"{end}, this command deletes it: {copy_dir.removal_command(copy.cluster.name)}")
 
 
-def _show(drill: Drill, outcome: Outcome, *, json: bool) -> None:
+def _print_outcome(drill: DisasterDrill, outcome: DisasterDrillOutcome, *, json: bool) -> None:
     found = outcome.verified
     if json:
         figures = {key: value for key, value in asdict(outcome).items() if key != "verified"}
         ends = {"recorded": drill.is_recorded, "removed": drill.left is None}
         name = drill.planned.copy.cluster.name
-        as_json({"copy": name, "took_s": outcome.took_s, **figures, **asdict(found), **ends})
+        print_json({"copy": name, "took_s": outcome.took_s, **figures, **asdict(found), **ends})
         return
     out.print(f"\nThe disaster drill has passed in {outcome.took_s:.0f} s:")
     for phase, took_s in outcome.phases_s.items():
         out.print(f"  {took_s:7.1f} s  {_PHASES[phase]}")
-    moment = told(outcome.restored_wall_s, my_zone())
+    moment = format_full_time(outcome.restored_wall_s, local_zone())
     out.print(f"It restored the backups of {outcome.backups_of} up to the commit at {moment}.")
     out.print(f"A disaster would have lost at most the {outcome.lost_s:.0f} s after that commit.")
     if outcome.lost_s > 60 + 2 * drill.planned.production.config.backup.archive_every_s:
         out.print("If production wrote in that time, its backups are late: flightmode backup list")
-    listed = ", ".join(f"{name} ({size(count)})" for name, count in found.databases.items())
+    listed = ", ".join(f"{name} ({format_size(count)})" for name, count in found.databases.items())
     out.print(f"The copy had these databases: {listed}.")
     out.print(f"{found.primary} took a commit, and its synchronous standby {found.standby} had it.")
     if drill.is_recorded:
@@ -160,9 +160,9 @@ def _show(drill: Drill, outcome: Outcome, *, json: bool) -> None:
         out.print("The copy and its data are deleted. You can give the machines back.")
 
 
-def _show_left(copy: ClusterDir, *, runs: bool) -> None:
+def _print_leftover_copy(copy: ClusterDir, *, runs: bool) -> None:
     name, hosts = copy.config.cluster.name, ", ".join(map(copy.host_of, copy.machines))
     err.print(f"The copy {name} is left on {hosts}, and may have your customers' data.")
     if runs:
-        err.print(f"Look at it: flightmode psql --superuser --config {typed(copy.path)}")
+        err.print(f"Look at it: flightmode psql --superuser --config {shell_quote(copy.path)}")
     err.print(f"Delete it: {copy_dir.removal_command(name)}")

@@ -9,29 +9,25 @@ from typing import Annotated, TypeVar
 
 import typer
 
-from flightmode.cli.entry_report import entry_json, entry_view
+from flightmode.cli.entry_report import entry_json, render_entry_status
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight, TlsDirectory
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, err, out
-from flightmode.errors import EntryUnfinished, NoEntry, typed
-from flightmode.operations.checks.flight_guard import nobody_flies
-from flightmode.operations.clients.api import Cluster
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.cli.output import err, out, print_json
+from flightmode.cli.progress import make_progress_printer
+from flightmode.errors import EntryUnfinished, NoEntry, shell_quote
+from flightmode.operations.checks.flight_guard import require_no_flight
+from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.parts.entry.operations import drain as wishes
-from flightmode.parts.entry.operations.nodes import overview, ready
+from flightmode.parts.entry.operations.node_requests import fetch_overview, wait_until_ready
 
 T = TypeVar("T")
 
-Machine = Annotated[
-    str, typer.Argument(help="A machine that runs the application.", metavar="MACHINE")
-]
-Within = Annotated[
-    int, typer.Option("--within", metavar="SECONDS", help="How long to wait.", min=0)
-]
+Machine = Annotated[str, typer.Argument(help="A machine that runs the application.", metavar="MACHINE")]
+Within = Annotated[int, typer.Option("--within", metavar="SECONDS", help="How long to wait.", min=0)]
 
 
-class Switch(StrEnum):
+class MaintenanceSwitch(StrEnum):
     """The argument of `maintenance`."""
 
     ON = "on"
@@ -40,10 +36,7 @@ class Switch(StrEnum):
 
 def entry(
     wait: Annotated[
-        bool,
-        typer.Option(
-            "--wait", help="Wait until every machine is healthy, in DNS, and has a certificate."
-        ),
+        bool, typer.Option("--wait", help="Wait until every machine is healthy, in DNS, and has a certificate.")
     ] = False,
     within: Within = 600,
     config: ConfigPath = DEFAULT_CONFIG,
@@ -56,27 +49,23 @@ def entry(
     answers; 78 there is no web entry.
     """
     if wait:
-        report = reporter(json=json, words=err)
-        waited = _run(config, tls, lambda cluster: ready(cluster, within, report))
+        report = make_progress_printer(json=json, words=err)
+        waited = _run_entry_action(config, tls, lambda cluster: wait_until_ready(cluster, within, report))
         if waited.left:
-            raise EntryUnfinished(f"the web entry is not ready after {within} s:{waited.listed}")
-    seen = waited.seen if wait else _run(config, tls, overview)
+            raise EntryUnfinished(f"the web entry is not ready after {within} s:{waited.pending_text}")
+    seen = waited.seen if wait else _run_entry_action(config, tls, fetch_overview)
     if json:
-        as_json(entry_json(seen))
+        print_json(entry_json(seen))
     else:
-        out.print(entry_view(seen))
+        out.print(render_entry_status(seen))
 
 
 def drain(
     machine: Machine,
-    app_only: Annotated[
-        bool, typer.Option("--app-only", help="Keep its address in DNS. Enough for a deploy.")
-    ] = False,
+    app_only: Annotated[bool, typer.Option("--app-only", help="Keep its address in DNS. Enough for a deploy.")] = False,
     within: Annotated[
         int | None,
-        typer.Option(
-            "--within", metavar="SECONDS", help="How long to wait. Default: 180 and the TTL.", min=0
-        ),
+        typer.Option("--within", metavar="SECONDS", help="How long to wait. Default: 180 and the TTL.", min=0),
     ] = None,
     during_flight: DuringFlight = False,
     config: ConfigPath = DEFAULT_CONFIG,
@@ -91,15 +80,15 @@ def drain(
     Exit status: 0 seen quiet; 75 not quiet in time; 1 somebody ended the drain; 64 wrong name, or
     the owner flies; 69 refused, or no node answers; 78 there is no web entry.
     """
-    report = reporter(json=json, words=err)
+    report = make_progress_printer(json=json, words=err)
 
-    def act(cluster: Cluster) -> Awaitable[wishes.Done]:
-        return wishes.drain(cluster, machine, app_only=app_only, within_s=within, report=report)
+    def act(cluster: ClusterClient) -> Awaitable[wishes.EntryChangeResult]:
+        return wishes.drain_machine(cluster, machine, app_only=app_only, within_s=within, report=report)
 
-    done = _run(config, tls, act, is_guarded=not during_flight)
+    done = _run_entry_action(config, tls, act, is_guarded=not during_flight)
     what = f"the application on {machine}" if app_only else machine
-    text = f"{what} is quiet; to bring it back: flightmode undrain {typed(machine)}"
-    _show(done, text, {"machine": machine, "drained": True, "app_only": app_only}, json=json)
+    text = f"{what} is quiet; to bring it back: flightmode undrain {shell_quote(machine)}"
+    _print_result(done, text, {"machine": machine, "drained": True, "app_only": app_only}, json=json)
 
 
 def undrain(
@@ -116,19 +105,17 @@ def undrain(
     Exit status: 0 it is back; 75 not back in time; 1 somebody drained it again; 64 wrong name, or
     the owner flies; 69 no node answers; 78 there is no web entry.
     """
-    report = reporter(json=json, words=err)
+    report = make_progress_printer(json=json, words=err)
 
-    def act(cluster: Cluster) -> Awaitable[wishes.Done]:
-        return wishes.undrain(cluster, machine, within_s=within, report=report)
+    def act(cluster: ClusterClient) -> Awaitable[wishes.EntryChangeResult]:
+        return wishes.undrain_machine(cluster, machine, within_s=within, report=report)
 
-    done = _run(config, tls, act, is_guarded=not during_flight)
-    _show(
-        done, f"{machine} is no longer drained", {"machine": machine, "drained": False}, json=json
-    )
+    done = _run_entry_action(config, tls, act, is_guarded=not during_flight)
+    _print_result(done, f"{machine} is no longer drained", {"machine": machine, "drained": False}, json=json)
 
 
 def maintenance(
-    switch: Annotated[Switch, typer.Argument(metavar="on|off", case_sensitive=False)],
+    switch: Annotated[MaintenanceSwitch, typer.Argument(metavar="on|off", case_sensitive=False)],
     within: Within = 60,
     during_flight: DuringFlight = False,
     config: ConfigPath = DEFAULT_CONFIG,
@@ -141,40 +128,34 @@ def maintenance(
     Exit status: 0 all living entries follow; 75 not all did in time; 1 somebody changed it
     meanwhile; 64 the owner flies; 69 no node answers; 78 there is no web entry.
     """
-    report, on = reporter(json=json, words=err), switch is Switch.ON
+    report, on = make_progress_printer(json=json, words=err), switch is MaintenanceSwitch.ON
 
-    def act(cluster: Cluster) -> Awaitable[wishes.Done]:
-        return wishes.maintenance(cluster, on=on, within_s=within, report=report)
+    def act(cluster: ClusterClient) -> Awaitable[wishes.EntryChangeResult]:
+        return wishes.set_maintenance(cluster, on=on, within_s=within, report=report)
 
-    done = _run(config, tls, act, is_guarded=not during_flight)
-    text = (
-        "maintenance is on; to end it: flightmode maintenance off" if on else "maintenance is off"
-    )
-    _show(done, text, {"maintenance": on}, json=json)
+    done = _run_entry_action(config, tls, act, is_guarded=not during_flight)
+    text = "maintenance is on; to end it: flightmode maintenance off" if on else "maintenance is off"
+    _print_result(done, text, {"maintenance": on}, json=json)
 
 
-def _run(
-    config: Path,
-    tls: Path | None,
-    act: Callable[[Cluster], Awaitable[T]],
-    *,
-    is_guarded: bool = False,
+def _run_entry_action(
+    config: Path, tls: Path | None, act: Callable[[ClusterClient], Awaitable[T]], *, is_guarded: bool = False
 ) -> T:
-    here = place(config)
+    here = load_cluster_dir(config)
     if not here.config.entry.domains:
         raise NoEntry(f"{config} has no domains in [entry], so there is no web entry")
 
     async def go() -> T:
-        await nobody_flies(here, during_flight=not is_guarded, tls=tls, during_drill=True)
-        async with by_operator(here, here.tls(tls, None)) as cluster:
+        await require_no_flight(here, during_flight=not is_guarded, tls=tls, during_drill=True)
+        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
             return await act(cluster)
 
     return asyncio.run(go())
 
 
-def _show(done: wishes.Done, text: str, keys: dict[str, object], *, json: bool) -> None:
+def _print_result(done: wishes.EntryChangeResult, text: str, keys: dict[str, object], *, json: bool) -> None:
     if json:
-        as_json(keys | asdict(done))
+        print_json(keys | asdict(done))
         return
     for line in (text, *done.notes):
         out.print(line)

@@ -9,12 +9,12 @@ from rich.table import Table
 from rich.text import Text
 
 from flightmode.cli.options import AsJson
-from flightmode.cli.show import as_json, out
-from flightmode.cli.terminal import fitted, wraps
-from flightmode.operations.explain import INDEX, page, spelled_out
+from flightmode.cli.output import out, print_json
+from flightmode.cli.terminal import fit_to_width, is_wrapping_enabled
+from flightmode.operations.explain import INDEX, expand_links, read_runbook_page
 
 
-class _Commands(CodeBlock):
+class _UnwrappedCodeBlock(CodeBlock):
     """A block of commands.  Rich would break a long one in two, and then it can't be copied."""
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
@@ -25,21 +25,19 @@ class _Commands(CodeBlock):
 class _Table(TableElement):
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         for each in super().__rich_console__(console, options):
-            yield fitted(each) if isinstance(each, Table) else each
+            yield fit_to_width(each) if isinstance(each, Table) else each
 
 
-class _Page(Markdown):
+class _RunbookPage(Markdown):
     elements: ClassVar[dict[str, type[MarkdownElement]]] = {
         **Markdown.elements,
-        "fence": _Commands,
+        "fence": _UnwrappedCodeBlock,
         "table_open": _Table,
     }
 
 
 def explain(
-    topic: Annotated[
-        str, typer.Argument(help="A code like FM602, or a page like clients-cant-write.")
-    ] = INDEX,
+    topic: Annotated[str, typer.Argument(help="A code like FM602, or a page like clients-cant-write.")] = INDEX,
     json: AsJson = False,
 ) -> None:
     """Show what a problem code means, what your customers notice, and what to type.
@@ -47,10 +45,10 @@ def explain(
     Without a code, list all pages.
     """
     name = topic.strip().removesuffix(".md").rstrip(":")
-    text = page(name)
+    text = read_runbook_page(name)
     if json:
-        as_json({"topic": name, "text": text})
-    elif out.is_terminal or wraps():
-        out.print(_Page(spelled_out(text)))
+        print_json({"topic": name, "text": text})
+    elif out.is_terminal or is_wrapping_enabled():
+        out.print(_RunbookPage(expand_links(text)))
     else:
         print(text, end="")

@@ -8,23 +8,21 @@ from rich.table import Table
 
 from flightmode.cli.commands.switchover import Wait
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
-from flightmode.cli.requests import ask, confirm
-from flightmode.cli.show import err, when
+from flightmode.cli.output import err, format_time
+from flightmode.cli.requests import confirm_cluster_name, submit_and_print
 from flightmode.errors import RequestWrong
-from flightmode.model.duration import duration
-from flightmode.operations.clients.requests import Asking, by_operator, freshness
-from flightmode.operations.failover import has_most, refuse_while_alive, what_is_lost
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.model.duration import humanize_duration
+from flightmode.operations.clients.requests import OperatorRequest, freshness_rank, operator_client
+from flightmode.operations.failover import choose_best_candidate, describe_data_loss, refuse_if_leader_alive
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
 
 def failover(
     accept_data_loss: Annotated[
-        bool,
-        typer.Option("--accept-data-loss", help="Confirm that acknowledged commits may be lost."),
+        bool, typer.Option("--accept-data-loss", help="Confirm that acknowledged commits may be lost.")
     ] = False,
     to: Annotated[
-        str | None,
-        typer.Option("--to", help="The node to promote. Default: the node with the most data."),
+        str | None, typer.Option("--to", help="The node to promote. Default: the node with the most data.")
     ] = None,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for the cluster's name.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
@@ -42,52 +40,50 @@ def failover(
     acknowledges commits, and the cluster loses all of them.
     During a pause, the command promotes a node that has every commit. Then nothing is lost.
     """
-    here = place(config)
+    here = load_cluster_dir(config)
     if not accept_data_loss:
         text = "this may lose acknowledged commits: add --accept-data-loss to continue"
         raise RequestWrong(text, hint="flightmode failover --help")
-    wished = None if to is None else here.known(to)
+    wished = None if to is None else here.require_node(to)
 
     async def go() -> None:
-        async with by_operator(here, here.tls(tls, None)) as cluster:
-            status: dict[str, Any] = (await cluster.best("/status", freshness)).body
-            refuse_while_alive(status)
-            target = wished or has_most(status)
-            err.print(explained(status, target))
+        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+            status: dict[str, Any] = (await cluster.get_best("/status", freshness_rank)).body
+            refuse_if_leader_alive(status)
+            target = wished or choose_best_candidate(status)
+            err.print(build_candidates_table(status, target))
             if not yes:
-                confirm(here.config.cluster.name)
+                confirm_cluster_name(here.config.cluster.name)
             # The target then signs the order itself, so no difference of keys can stop it.
-            cluster.ask_first(target)
+            cluster.prefer_node(target)
             body: dict[str, object] = {"to": target, "accept_data_loss": True}
-            wish = Asking("/failover", body, wait, lambda s: s["writes"] == target)
-            await ask(cluster, wish, json=json)
+            wish = OperatorRequest("/failover", body, wait, lambda s: s["writes"] == target)
+            await submit_and_print(cluster, wish, json=json)
 
     asyncio.run(go())
 
 
-def explained(status: dict[str, Any], target: str) -> Table:
+def build_candidates_table(status: dict[str, Any], target: str) -> Table:
     """Build a table of each database node's last known WAL position, and what may be lost."""
     state = status["state"]
-    table = Table(
-        title=f"promoting {target}: what it may lack", title_justify="left", box=None, expand=False
-    )
+    table = Table(title=f"promoting {target}: what it may lack", title_justify="left", box=None, expand=False)
     for title in ("node", "last seen as", "timeline", "WAL up to", "last heard"):
         table.add_column(title, header_style="dim")
     for node in status["nodes"]:
         if node["kind"] == "database":
-            heard = "now" if node["heard"] else _ago(node["silent_s"])
+            heard = "now" if node["heard"] else _format_time_ago(node["silent_s"])
             timeline = "" if node["timeline"] is None else str(node["timeline"])
             cells = (node["name"], node["role"], timeline, node["position"] or "unknown", heard)
             table.add_row(*cells)
     table.caption_justify = "left"
     table.caption = (
-        f"{state['leader']} leads term {state['term']} since {when(state['since_wall_s'])}, mode "
-        f"{state['mode']}. {what_is_lost(status, target)} Its data directory is kept: when it "
+        f"{state['leader']} leads term {state['term']} since {format_time(state['since_wall_s'])}, mode "
+        f"{state['mode']}. {describe_data_loss(status, target)} Its data directory is kept: when it "
         f"comes back, it is not overwritten unless a copy is saved. {target} takes over once "
         f"{state['leader']} has been silent for its whole ttl. Turn its machine off first."
     )
     return table
 
 
-def _ago(silent_s: float | None) -> str:
-    return "not recently" if silent_s is None else f"{duration(silent_s)} ago"
+def _format_time_ago(silent_s: float | None) -> str:
+    return "not recently" if silent_s is None else f"{humanize_duration(silent_s)} ago"

@@ -8,21 +8,26 @@ import typer
 
 from flightmode.cli.exit_status import DONE_IN_PART
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
-from flightmode.cli.show import as_json, err, out
+from flightmode.cli.output import err, out, print_json
 from flightmode.errors import FirstAidFailed, FirstAidUnknown, NotConfirmed
-from flightmode.model.first_aid import COMMAND, Act, Outcome, Remedy, proposed, told
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.first_aid import Seen, ask_for, outcome_of, seen_by
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.model.first_aid import (
+    COMMAND,
+    AppliedRemedy,
+    Remedy,
+    RemedyOutcome,
+    describe_applied_remedy,
+    describe_remedy,
+)
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.first_aid import FirstAidOverview, fetch_overview, request_remedies, wait_for_remedies
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.store import codec
 
 
 def first_aid(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what it would do.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for a confirmation.")] = False,
-    wait: Annotated[
-        float, typer.Option("--wait", min=0, metavar="SECONDS", help="How long to follow a vacuum.")
-    ] = 300,
+    wait: Annotated[float, typer.Option("--wait", min=0, metavar="SECONDS", help="How long to follow a vacuum.")] = 300,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
     json: AsJson = False,
@@ -35,59 +40,59 @@ def first_aid(
     Exit status: 0 done, or nothing to do; 1 it did not help; 3 its vacuum still runs; 69 the
     outcome is unknown.
     """
-    here = place(config)
-    keys = here.tls(tls, None)
+    here = load_cluster_dir(config)
+    keys = here.find_operator_cert(tls, None)
 
-    async def look() -> Seen:
-        async with by_operator(here, keys) as cluster:
-            return await seen_by(cluster)
+    async def look() -> FirstAidOverview:
+        async with operator_client(here, keys) as cluster:
+            return await fetch_overview(cluster)
 
-    async def apply(seen: Seen, plan: Sequence[Remedy]) -> tuple[Act, ...]:
-        async with by_operator(here, keys, seen.node) as node, by_operator(here, keys) as cluster:
-            return await outcome_of(cluster, seen, plan, wait) if await ask_for(node, plan) else ()
+    async def apply(seen: FirstAidOverview, plan: Sequence[Remedy]) -> tuple[AppliedRemedy, ...]:
+        async with operator_client(here, keys, seen.node) as node, operator_client(here, keys) as cluster:
+            return await wait_for_remedies(cluster, seen, plan, wait) if await request_remedies(node, plan) else ()
 
     seen = asyncio.run(look())
     if seen.node is None:
         raise FirstAidUnknown("no steward has looked at a primary in the last 15 s")
     plan = [each for each in seen.plan if not each.obstacle]
-    acts = earlier = tuple(each for each in seen.acts if each.outcome is Outcome.RUNNING)
+    acts = earlier = tuple(each for each in seen.acts if each.outcome is RemedyOutcome.RUNNING)
     for each in plan:
-        (err if json else out).print(proposed(each))
+        (err if json else out).print(describe_remedy(each))
     if plan and not dry_run:
-        if not (yes or _is_confirmed()):
+        if not (yes or _ask_confirmation()):
             raise NotConfirmed("nothing was changed", hint="flightmode first-aid --yes")
         acts = asyncio.run(apply(seen, plan))
         if earlier:
-            running = {x.id for x in asyncio.run(look()).acts if x.outcome is Outcome.RUNNING}
+            running = {x.id for x in asyncio.run(look()).acts if x.outcome is RemedyOutcome.RUNNING}
             acts += tuple(each for each in earlier if each.id in running)
     if json:
-        as_json({"plan": _data(seen.plan), "acts": _data(acts)})
+        print_json({"plan": _to_json_list(seen.plan), "acts": _to_json_list(acts)})
     else:
-        _show(seen, acts, asked=bool(plan) and not dry_run)
+        _print_outcome(seen, acts, asked=bool(plan) and not dry_run)
     failures = [f"{each.why}. {each.obstacle}" for each in seen.plan if each.obstacle]
-    failures += [each.seen for each in acts if each.outcome is Outcome.FAILED]
+    failures += [each.seen for each in acts if each.outcome is RemedyOutcome.FAILED]
     if failures:
         raise FirstAidFailed(failures[0])
-    if not dry_run and any(each.outcome is Outcome.RUNNING for each in acts):
+    if not dry_run and any(each.outcome is RemedyOutcome.RUNNING for each in acts):
         raise typer.Exit(DONE_IN_PART)
 
 
-def _is_confirmed() -> bool:
+def _ask_confirmation() -> bool:
     try:
-        return typer.confirm("Do this now?", err=True)
+        return typer.confirm_planned_stop("Do this now?", err=True)
     except typer.Abort:
         return False
 
 
-def _data(values: Sequence[object]) -> list[object]:
+def _to_json_list(values: Sequence[object]) -> list[object]:
     return [codec.to_data(each) for each in values]
 
 
-def _show(seen: Seen, acts: Sequence[Act], *, asked: bool) -> None:
+def _print_outcome(seen: FirstAidOverview, acts: Sequence[AppliedRemedy], *, asked: bool) -> None:
     for act in acts:
-        if act.outcome is Outcome.RUNNING:
-            out.print(f"{told(act)} To see whether it still runs: {COMMAND}")
-        elif act.outcome is not Outcome.FAILED:
+        if act.outcome is RemedyOutcome.RUNNING:
+            out.print(f"{describe_applied_remedy(act)} To see whether it still runs: {COMMAND}")
+        elif act.outcome is not RemedyOutcome.FAILED:
             out.print(f"{act.outcome}: {act.remedy.what}. {act.seen}")
     if asked and not acts:
         out.print("Nothing was done: that is no longer needed.")

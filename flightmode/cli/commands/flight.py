@@ -9,33 +9,26 @@ import typer
 from rich.text import Text
 
 from flightmode.cli.options import AsJson, ConfigPath
+from flightmode.cli.output import err, format_time, out, print_json
 from flightmode.cli.preflight_report import checks_json, show_checks
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, err, out, when
+from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import FirstAidFailed, FirstAidGiven, NotConfirmed
 from flightmode.model import first_aid
-from flightmode.model.customers import Verdict
-from flightmode.model.duration import duration
-from flightmode.model.plural import counted
+from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.duration import humanize_duration
+from flightmode.model.plural import format_count
 from flightmode.operations import flight
-from flightmode.operations.backups.parse_time import ahead
-from flightmode.operations.flight import Landing, ended_s
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.operations.backups.parse_time import parse_deadline
+from flightmode.operations.flight import FlightSummary, alert_ended_s
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.parts.entry.rules.preflight import UPLOADS
 
 Until = Annotated[
-    str,
-    typer.Option(
-        "--until",
-        help='When you are back: "2026-12-27 18:00", "18:00" or "2 days".',
-        metavar="TIME",
-    ),
+    str, typer.Option("--until", help='When you are back: "2026-12-27 18:00", "18:00" or "2 days".', metavar="TIME")
 ]
 
 
-def preflight(
-    until: Until = "1 day", config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False
-) -> None:
+def preflight(until: Until = "1 day", config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) -> None:
     """GO or NO-GO: check whether you can safely be out of reach until the given time.
 
     Each line shows the result of a check. NO-GO: it must be fixed, and the line says what to type.
@@ -43,26 +36,24 @@ def preflight(
     With a DNS provider, each database node writes and removes a test record. That can take minutes.
     Exit status: 0 GO; 1 NO-GO or WAIT; 69 no node answers.
     """
-    here, until_s = place(config), ahead(until)
-    found = asyncio.run(flight.preflight(here, until_s, reporter(json=json, words=err)))
+    here, until_s = load_cluster_dir(config), parse_deadline(until)
+    found = asyncio.run(flight.run_preflight_checks(here, until_s, make_progress_printer(json=json, words=err)))
     go = all(each.go for each in found)
     if json:
-        as_json(checks_json(found, until_s))
+        print_json(checks_json(found, until_s))
     else:
-        show_checks(found, until_s, _unchecked(here))
+        show_checks(found, until_s, _unchecked_uploads_note(here))
     if not go:
         raise typer.Exit(1)
 
 
-def _unchecked(here: ClusterDir) -> str:
+def _unchecked_uploads_note(here: ClusterDir) -> str:
     return UPLOADS if here.config.entry.domains else ""
 
 
 def fly(
     until: Until,
-    anyway: Annotated[
-        bool, typer.Option("--anyway", help="Fly despite a NO-GO, which is still shown.")
-    ] = False,
+    anyway: Annotated[bool, typer.Option("--anyway", help="Fly despite a NO-GO, which is still shown.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     json: AsJson = False,
 ) -> None:
@@ -72,52 +63,52 @@ def fly(
     `config apply`, `move`, `drain`, `undrain`, `maintenance`, `node` with `add`, `remove` or
     `replace`, and a `provision` that would change something.
     """
-    here, until_s = place(config), ahead(until)
-    found = asyncio.run(flight.preflight(here, until_s, reporter(json=json, words=err)))
+    here, until_s = load_cluster_dir(config), parse_deadline(until)
+    found = asyncio.run(flight.run_preflight_checks(here, until_s, make_progress_printer(json=json, words=err)))
     go = all(each.go for each in found)
     if not json:
-        show_checks(found, until_s, _unchecked(here))
+        show_checks(found, until_s, _unchecked_uploads_note(here))
     if not go and not anyway:
         is_broken = any(each.must_be_fixed for each in found)
         what = "fix the NO-GO items" if is_broken else "wait until everything is known"
         text = f"nothing was changed: {what}, or add --anyway"
         raise NotConfirmed(text, hint="flightmode fly --help")
-    done = asyncio.run(flight.fly(here, until_s))
+    done = asyncio.run(flight.start_flight(here, until_s))
     if json:
-        as_json(done)
+        print_json(done)
     else:
         out.print("have a good flight; when you are back: flightmode land")
 
 
 def land(config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) -> None:
     """Declare that you are back. Shows what happened, what was done, and what needs attention."""
-    found = asyncio.run(flight.land(place(config)))
+    found = asyncio.run(flight.end_flight(load_cluster_dir(config)))
     if json:
         times = ("stopped_s", "hurt_s", "unmeasured_s", "unknown_s")
-        as_json({**asdict(found), **{name: getattr(found, name) for name in times}})
+        print_json({**asdict(found), **{name: getattr(found, name) for name in times}})
     else:
-        _report(found)
+        _print_flight_summary(found)
 
 
 _PAGE: Final = 12
 """The maximum number of lines in each list, so that the report fits on about one page."""
 
 
-def _report(found: Landing) -> None:
+def _print_flight_summary(found: FlightSummary) -> None:
     away_s = found.landed_wall_s - found.began_wall_s
-    out.print(Text(f"welcome back: you were away for {duration(away_s)}", style="bold"))
-    for line in _customers(found):
+    out.print(Text(f"welcome back: you were away for {humanize_duration(away_s)}", style="bold"))
+    for line in _describe_customer_impact(found):
         out.print(line)
-    _list("changes of the primary", [_failover(each) for each in found.failovers])
-    dns = [f"{when(each.wall_s)}  {each.what}: {each.why}" for each in found.dns_changes or ()]
-    _list("changes of DNS", ["unknown: no node could say"] if found.dns_changes is None else dns)
+    _print_titled_list("changes of the primary", [_format_failover(each) for each in found.failovers])
+    dns = [f"{format_time(each.wall_s)}  {each.what}: {each.why}" for each in found.dns_changes or ()]
+    _print_titled_list("changes of DNS", ["unknown: no node could say"] if found.dns_changes is None else dns)
     listed = (FirstAidGiven.code, FirstAidFailed.code) if found.first_aid else ()
-    _list("alerts", [_alert(x, found.status) for x in found.alerts if x["code"] not in listed])
-    aid = [f"{when(each.wall_s)}  {first_aid.told(each)}" for each in found.first_aid or ()]
-    _list("first aid", ["unknown: no node could say"] if found.first_aid is None else aid)
-    told = [f"{when(each['wall_s'])}  {each['who']}: {each['what']}" for each in found.deeds]
-    _list("done by people", told)
-    is_open = any(ended_s(each) is None and not each.get("outage") for each in found.alerts)
+    _print_titled_list("alerts", [_format_alert(x, found.status) for x in found.alerts if x["code"] not in listed])
+    aid = [f"{format_time(each.wall_s)}  {first_aid.describe_applied_remedy(each)}" for each in found.first_aid or ()]
+    _print_titled_list("first aid", ["unknown: no node could say"] if found.first_aid is None else aid)
+    told = [f"{format_time(each['wall_s'])}  {each['who']}: {each['what']}" for each in found.deeds]
+    _print_titled_list("done by people", told)
+    is_open = any(alert_ended_s(each) is None and not each.get("outage") for each in found.alerts)
     if is_open and found.status.get("green"):
         out.print("now: your customers are served, but an alert is still open: flightmode alerts")
     else:
@@ -126,24 +117,24 @@ def _report(found: Landing) -> None:
         out.print(f"look at: {each['what']}\n  type: {each['remedy']}")
 
 
-def _customers(found: Landing) -> Sequence[str]:
+def _describe_customer_impact(found: FlightSummary) -> Sequence[str]:
     """Say what customers got.  They noticed nothing only if that was seen all the time."""
     why = "no steward could tell" if found.is_watched else "without [people], no steward looks"
     times = (
-        (found.stopped_s, "your customers could not save anything for {} in total"),
-        (found.hurt_s, "your customers got errors or had to wait for {} in total"),
+        (found.write_outage_s, "your customers could not save anything for {} in total"),
+        (found.degraded_s, "your customers got errors or had to wait for {} in total"),
         (found.unmeasured_s, "for {}, a proxy or a website was not measured"),
         (found.unknown_s, f"for {{}}, it is unknown what your customers got: {why}"),
     )
     lines = [
-        text.format(f"{time_s:.1f} s" if time_s < 120 else duration(time_s))
+        text.format(f"{time_s:.1f} s" if time_s < 120 else humanize_duration(time_s))
         for time_s, text in times
         if time_s
     ]
     return lines or ["your customers noticed nothing"]
 
 
-def _list(title: str, lines: Sequence[str]) -> None:
+def _print_titled_list(title: str, lines: Sequence[str]) -> None:
     """Print the newest `_PAGE` lines under a title, and say how to see the earlier ones."""
     if not lines:
         return
@@ -154,14 +145,14 @@ def _list(title: str, lines: Sequence[str]) -> None:
         out.print(f"  and {len(lines) - _PAGE} earlier: flightmode land --json shows all")
 
 
-def _failover(each: dict[str, Any]) -> str:
-    return f"{when(each['wall_s'])}  {each['leader']} took over: {each['reason']}"
+def _format_failover(each: dict[str, Any]) -> str:
+    return f"{format_time(each['wall_s'])}  {each['leader']} took over: {each['reason']}"
 
 
-def _alert(each: dict[str, Any], status: dict[str, Any]) -> str:
-    began_s, until_s = each.get("began_wall_s", each["raised_wall_s"]), ended_s(each)
+def _format_alert(each: dict[str, Any], status: dict[str, Any]) -> str:
+    began_s, until_s = each.get("began_wall_s", each["raised_wall_s"]), alert_ended_s(each)
     # The status is a few seconds newer than the steward's last look.
-    is_over = until_s is not None or status.get("customers") == Verdict.SERVED
+    is_over = until_s is not None or status.get("customers") == CustomerVerdict.SERVED
     notes = [f"{each['acknowledged_by']} took care of it"] if each["acknowledged_by"] else []
     if each.get("outage") and is_over:
         what = f'{each["outage"]} The alarm said: "{each["cause"]}"'
@@ -170,7 +161,7 @@ def _alert(each: dict[str, Any], status: dict[str, Any]) -> str:
         if until_s is None:
             notes.insert(0, "still open")
         elif each["level"] != "news" or until_s > began_s:
-            notes.insert(0, f"ended after {duration(until_s - began_s)}")
+            notes.insert(0, f"ended after {humanize_duration(until_s - began_s)}")
     if each["count"] > 1:
-        notes.append(f"it happened {counted(each['count'], 'time')}")
-    return f"{when(began_s)}  {what} {'(' + ', '.join(notes) + ')' if notes else ''}".rstrip()
+        notes.append(f"it happened {format_count(each['count'], 'time')}")
+    return f"{format_time(began_s)}  {what} {'(' + ', '.join(notes) + ')' if notes else ''}".rstrip()

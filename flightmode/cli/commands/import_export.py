@@ -10,70 +10,59 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from flightmode.cli.import_report import choose_exit_status, lines_of
+from flightmode.cli.import_report import choose_exit_status, format_import_result
 from flightmode.cli.options import AsJson, ConfigPath
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, err, out
+from flightmode.cli.output import err, out, print_json
+from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.signals import run_cancellable
 from flightmode.config import Config
-from flightmode.config.databases import Database, name_problem
+from flightmode.config.databases import Database, database_name_problem
 from flightmode.errors import RequestWrong
-from flightmode.operations.databases import default_database
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
-from flightmode.operations.local.formatting import size
-from flightmode.parts.imports.operations import export as dumps
-from flightmode.parts.imports.operations.client import ask_primary
-from flightmode.parts.imports.postgres.facts import Request
-from flightmode.parts.imports.postgres.source import Source
-from flightmode.pki.files import private_text
+from flightmode.operations.database_access import default_database
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
+from flightmode.operations.local.formatting import format_size
+from flightmode.parts.exports import export as dumps
+from flightmode.parts.imports.operations.client import run_on_primary
+from flightmode.parts.imports.postgres.facts import ImportRequest
+from flightmode.parts.imports.postgres.source import ImportSource
+from flightmode.pki.private_files import read_private_text
 
 _HELP: Final = "flightmode import --help"
 
 
-def _flag(name: str, text: str) -> Any:
+def _make_flag(name: str, text: str) -> Any:
     return typer.Option(name, help=text)
 
 
-Url = Annotated[
-    str | None, typer.Argument(metavar="[URL]", help="The source: postgres://USER@HOST/DATABASE.")
-]
+Url = Annotated[str | None, typer.Argument(metavar="[URL]", help="The source: postgres://USER@HOST/DATABASE.")]
 Name = Annotated[
-    str | None,
-    typer.Option(
-        "--database", metavar="NAME", help="Default: `app.database`, or your only database."
-    ),
+    str | None, typer.Option("--database", metavar="NAME", help="Default: `app.database`, or your only database.")
 ]
 PasswordFile = Annotated[
-    Path | None,
-    typer.Option(metavar="FILE", help="The source's password. Default: PGPASSWORD, or a prompt."),
+    Path | None, typer.Option(metavar="FILE", help="The source's password. Default: PGPASSWORD, or a prompt.")
 ]
 Jobs = Annotated[int, typer.Option(min=1, max=32, help="How many tables to copy at once.")]
-Excluded = Annotated[
-    list[str] | None, typer.Option(metavar="NAME", help="Leave this one out. May be repeated.")
-]
+Excluded = Annotated[list[str] | None, typer.Option(metavar="NAME", help="Leave this one out. May be repeated.")]
 Accepted = Annotated[
-    list[str] | None,
-    typer.Option(metavar="WHAT", help="Import despite `locale` or `omissions`. May be repeated."),
+    list[str] | None, typer.Option(metavar="WHAT", help="Import despite `locale` or `omissions`. May be repeated.")
 ]
 
 
 def import_(
     url: Url = None,
-    plan: Annotated[bool, _flag("--plan", "Only run the checks.")] = False,
-    follow: Annotated[bool, _flag("--follow", "Apply later changes too, until --finish.")] = False,
-    status: Annotated[bool, _flag("--status", "Show the open imports.")] = False,
-    finish: Annotated[bool, _flag("--finish", "Compare, and say when to switch.")] = False,
-    abort: Annotated[bool, _flag("--abort", "Drop the copy, and the source's slot.")] = False,
+    plan: Annotated[bool, _make_flag("--plan", "Only run the checks.")] = False,
+    follow: Annotated[bool, _make_flag("--follow", "Apply later changes too, until --finish.")] = False,
+    status: Annotated[bool, _make_flag("--status", "Show the open imports.")] = False,
+    finish: Annotated[bool, _make_flag("--finish", "Compare, and say when to switch.")] = False,
+    abort: Annotated[bool, _make_flag("--abort", "Drop the copy, and the source's slot.")] = False,
     database: Name = None,
     password_file: PasswordFile = None,
     jobs: Jobs = 2,
     exclude_schema: Excluded = None,
     exclude_extension: Excluded = None,
     accept: Accepted = None,
-    allow_pooler: Annotated[bool, _flag("--allow-pooler", "Accept a session pooler.")] = False,
-    without_source: Annotated[
-        bool, _flag("--without-source", "With --abort: don't contact the source.")
-    ] = False,
+    allow_pooler: Annotated[bool, _make_flag("--allow-pooler", "Accept a session pooler.")] = False,
+    without_source: Annotated[bool, _make_flag("--without-source", "With --abort: don't contact the source.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     json: AsJson = False,
 ) -> None:
@@ -97,30 +86,30 @@ def import_(
         raise RequestWrong(f"--{action} takes no URL and no options of the source", hint=_HELP)
     if not {*(accept or ())} <= {"locale", "omissions"}:
         raise RequestWrong("--accept takes `locale` or `omissions`", hint=_HELP)
-    here = place(config)
-    request = Request(action, database, jobs=jobs, without_source=without_source)
+    here = load_cluster_dir(config)
+    request = ImportRequest(action, database, jobs=jobs, without_source=without_source)
     if starts:
         request = replace(
-            _into(here.config, request, _source(url or "", password_file)),
+            _complete_import_request(here.config, request, _parse_source(url or "", password_file)),
             follow=follow,
             exclude_schemas=exclude_schema or (),
             exclude_extensions=exclude_extension or (),
             allow_pooler=allow_pooler,
             accept=accept or (),
         )
-    result = asyncio.run(ask_primary(here, request, reporter(json=json, words=err)))
+    result = asyncio.run(run_on_primary(here, request, make_progress_printer(json=json, words=err)))
     if json:
-        as_json(result)
+        print_json(result)
     else:
-        for line in lines_of(result):
+        for line in format_import_result(result):
             out.print(line)
     raise typer.Exit(choose_exit_status(result))
 
 
-def _source(url: str, password_file: Path | None) -> Source:
-    source = Source.parse(url)
+def _parse_source(url: str, password_file: Path | None) -> ImportSource:
+    source = ImportSource.parse(url)
     if password_file is not None:
-        return replace(source, password=private_text(password_file))
+        return replace(source, password=read_private_text(password_file))
     password = source.password or os.environ.get("PGPASSWORD")
     if not password and sys.stdin.isatty():
         password = getpass.getpass(f"Password of {source}: ")
@@ -130,20 +119,20 @@ def _source(url: str, password_file: Path | None) -> Source:
     return replace(source, password=password)
 
 
-def _into(config: Config, request: Request, source: Source) -> Request:
+def _complete_import_request(config: Config, request: ImportRequest, source: ImportSource) -> ImportRequest:
     """Add the source, and what flightmode.toml says about the target database."""
     name = request.database or default_database(config)
-    if problem := name_problem(name):
+    if problem := database_name_problem(name):
         raise RequestWrong(f"can't import into {name!r}: {problem}", hint=_HELP)
     declared = config.databases.get(name, Database())
     owner, extensions = declared.owner, declared.extensions
-    return replace(request, database=name, source=source.secret, owner=owner, extensions=extensions)
+    return replace(request, database=name, source=source.conninfo_with_password, owner=owner, extensions=extensions)
 
 
 def export(
     file: Annotated[Path, typer.Argument(help="Where to write. A name with .gz is compressed.")],
     database: Name = None,
-    overwrite: Annotated[bool, _flag("--overwrite", "Replace the file if it exists.")] = False,
+    overwrite: Annotated[bool, _make_flag("--overwrite", "Replace the file if it exists.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     json: AsJson = False,
 ) -> None:
@@ -152,11 +141,11 @@ def export(
     The dump shows one moment, and has no owners and no grants. It carries the database's
     settings. Only you can read the file. It appears only when it is complete.
     """
-    here = place(config)
+    here = load_cluster_dir(config)
     name = database or default_database(here.config)
-    report = reporter(json=json, words=err)
-    written = run_cancellable(dumps.export(here, name, file, report, overwrite=overwrite))
+    report = make_progress_printer(json=json, words=err)
+    written = run_cancellable(dumps.export_database(here, name, file, report, overwrite=overwrite))
     if json:
-        as_json({"database": name, "file": str(file), "size_bytes": written})
+        print_json({"database": name, "file": str(file), "size_bytes": written})
     else:
-        out.print(f"Wrote {name} to {file} ({size(written)}).")
+        out.print(f"Wrote {name} to {file} ({format_size(written)}).")

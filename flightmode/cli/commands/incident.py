@@ -9,27 +9,27 @@ from typing import Annotated, Final
 
 import typer
 
-from flightmode.backup.times import last_moment, told
-from flightmode.cli import incident_report as views
-from flightmode.cli.incident_story import fit_story, render_story
+from flightmode.backup.time_parsing import format_full_time, parse_last_occurrence
+from flightmode.cli import incident_report
+from flightmode.cli.incident_story import fit_story_to_screen, render_story
 from flightmode.cli.options import AsJson, ConfigPath, NodeName, TlsDirectory
-from flightmode.cli.show import as_json, err, out
-from flightmode.config.derive import policy_of
-from flightmode.errors import FlightmodeError, NoIncident, RequestWrong, typed
-from flightmode.model.duration import duration
-from flightmode.model.record import Uptime
-from flightmode.operations.backups.parse_time import my_zone
-from flightmode.operations.clients.api import Cluster
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
-from flightmode.parts.history.operations.incident import History, save, uptimes_of
-from flightmode.parts.history.rules.availability import by_month, months_back_s
-from flightmode.parts.history.rules.impact import impact
-from flightmode.parts.history.rules.incidents import Incident, find_latest, incidents, nearest
-from flightmode.parts.history.rules.merge import Merged
-from flightmode.parts.history.rules.report import file_name, report
-from flightmode.parts.history.rules.story import Story, story
-from flightmode.parts.history.rules.timeline import absences, coverage
+from flightmode.cli.output import err, out, print_json
+from flightmode.config.derived_values import policy_of
+from flightmode.errors import FlightmodeError, NoIncident, RequestWrong, shell_quote
+from flightmode.model.duration import humanize_duration
+from flightmode.model.history_record import UptimePage
+from flightmode.operations.backups.parse_time import local_zone
+from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
+from flightmode.parts.history.operations.incident import ClusterHistory, fetch_uptimes, save_postmortem
+from flightmode.parts.history.rules.availability import availability_by_month, start_of_last_months_s
+from flightmode.parts.history.rules.customer_impact import measure_impact
+from flightmode.parts.history.rules.incident_summary import IncidentSummary, summarize_incident
+from flightmode.parts.history.rules.incidents import Incident, find_incidents, find_latest, find_nearest
+from flightmode.parts.history.rules.merge_records import MergedRecord
+from flightmode.parts.history.rules.postmortem import postmortem_file_name, render_postmortem
+from flightmode.parts.history.rules.timeline import describe_missing_records, describe_unknown_time
 
 _NEAR_S: Final = 3600.0
 _SCREEN_LINES: Final = 24, 40
@@ -38,42 +38,27 @@ _YEAR_H: Final = 365.25 * 24
 
 File = Annotated[
     Path | None,
-    typer.Argument(
-        help="The file for --report or --bundle. By default its name has a date.", metavar="[FILE]"
-    ),
+    typer.Argument(help="The file for --report or --bundle. By default its name has a date.", metavar="[FILE]"),
 ]
 List = Annotated[bool, typer.Option("--list", help="List the incidents of the last 30 days.")]
 Last = Annotated[bool, typer.Option("--last", help="Show the newest incident. The default.")]
 At = Annotated[
-    str | None,
-    typer.Option(
-        "--at", metavar="TIME", help='Show the incident within an hour of this time, like "3 am".'
-    ),
+    str | None, typer.Option("--at", metavar="TIME", help='Show the incident within an hour of this time, like "3 am".')
 ]
-Full = Annotated[
-    bool, typer.Option("--full", help="Show the whole story, not only what fits the screen.")
-]
-All = Annotated[
-    bool, typer.Option("--all", help="Show the whole story, with each decision and each finding.")
-]
+Full = Annotated[bool, typer.Option("--full", help="Show the whole story, not only what fits the screen.")]
+All = Annotated[bool, typer.Option("--all", help="Show the whole story, with each decision and each finding.")]
 Report = Annotated[bool, typer.Option("--report", help="Draft a post-mortem in Markdown.")]
-Bundle = Annotated[
-    bool, typer.Option("--bundle", help="Pack all machines' logs without secrets, for an expert.")
-]
-Overwrite = Annotated[
-    bool, typer.Option("--overwrite", help="Let --report replace a file with other content.")
-]
-Months = Annotated[
-    int, typer.Option("--months", metavar="N", help="How many months to show.", min=1, max=13)
-]
+Bundle = Annotated[bool, typer.Option("--bundle", help="Pack all machines' logs without secrets, for an expert.")]
+Overwrite = Annotated[bool, typer.Option("--overwrite", help="Let --report replace a file with other content.")]
+Months = Annotated[int, typer.Option("--months", metavar="N", help="How many months to show.", min=1, max=13)]
 
 
 @dataclass(frozen=True, slots=True)
-class _Found:
+class _FoundIncident:
     """The story that was asked for, if there is one, and what limits the knowledge."""
 
-    merged: Merged
-    story: Story | None
+    merged: MergedRecord
+    story: IncidentSummary | None
     notes: tuple[str, ...]
     others: tuple[Incident, ...] = ()
     """The other incidents that are not over."""
@@ -110,29 +95,29 @@ def incident(
     if (list_ and report_) or ((file is not None or overwrite) and not (report_ or bundle)):
         text = "a file and --overwrite need --report, which drafts one incident and not the list"
         raise RequestWrong(text, hint="flightmode incident --last --report")
-    here, zone = place(config), my_zone()
-    at_s = None if at is None else last_moment(at, time.time(), zone)
-    cluster = _client(here, tls, node)
+    here, zone = load_cluster_dir(config), local_zone()
+    at_s = None if at is None else parse_last_occurrence(at, time.time(), zone)
+    cluster = _build_api_client(here, tls, node)
     if bundle:
-        asyncio.run(_bundle(here, here.tls(tls, node), cluster, file, at_s, json))
+        asyncio.run(_write_incident_bundle(here, here.find_operator_cert(tls, node), cluster, file, at_s, json))
         return
     if list_:
-        _list(asyncio.run(_history(cluster)), zone, json)
+        _print_incident_list(asyncio.run(_fetch_history(cluster)), zone, json)
         return
-    found = asyncio.run(_find(here, cluster, at_s, zone, all_))
+    found = asyncio.run(_find_incident(here, cluster, at_s, zone, all_))
     nothing = "no incident is recorded " + (
-        "in the last 30 days" if at_s is None else f"within an hour of {told(at_s, zone)}"
+        "in the last 30 days" if at_s is None else f"within an hour of {format_full_time(at_s, zone)}"
     )
     saved = None
     if report_:
         if found.story is None:
             raise NoIncident("\n".join((nothing, *found.notes)))
-        draft = report(found.story, here.config.cluster.name, zone)
-        path = file or Path(file_name(found.story, zone))
-        saved, kept = save(draft, path, is_named=file is not None, overwrite=overwrite)
+        draft = render_postmortem(found.story, here.config.cluster.name, zone)
+        path = file or Path(postmortem_file_name(found.story, zone))
+        saved, kept = save_postmortem(draft, path, is_named=file is not None, overwrite=overwrite)
         if kept is not None:
             err.print(f"{kept} has other content, and was kept", style="yellow")
-    _show(found, nothing, saved, zone, json=json, is_full=full or all_)
+    _print_incident(found, nothing, saved, zone, json=json, is_full=full or all_)
 
 
 def uptime(
@@ -149,109 +134,106 @@ def uptime(
 
     Exit status: 0 the records were read, whatever they show; 69 no node answers.
     """
-    here, zone, now_s = place(config), my_zone(), time.time()
-    target, from_s = here.config.uptime.target_percent, months_back_s(now_s, zone, months)
+    here, zone, now_s = load_cluster_dir(config), local_zone(), time.time()
+    target, from_s = here.config.uptime.target_percent, start_of_last_months_s(now_s, zone, months)
 
-    async def fetch() -> tuple[list[Uptime], dict[str, str]]:
-        async with _client(here, tls, node) as cluster:
-            return await uptimes_of(cluster, 0.0, now_s + 86400)
+    async def fetch() -> tuple[list[UptimePage], dict[str, str]]:
+        async with _build_api_client(here, tls, node) as cluster:
+            return await fetch_uptimes(cluster, 0.0, now_s + 86400)
 
     pages, absent = asyncio.run(fetch())
-    found = by_month(pages, zone, from_s, now_s)
+    found = availability_by_month(pages, zone, from_s, now_s)
     if json:
-        listed = [views.month_data(each, target) for each in found]
-        as_json({"target_percent": target, "months": listed, "absent": absent})
+        listed = [incident_report.month_to_json(each, target) for each in found]
+        print_json({"target_percent": target, "months": listed, "absent": absent})
         return
     hours = _YEAR_H * (100 - target) / 100
-    allowed = f"{hours:.1f} hours" if hours >= 1 else duration(hours * 3600)
+    allowed = f"{hours:.1f} hours" if hours >= 1 else humanize_duration(hours * 3600)
     out.print(f"Target: {target:g} %, which allows {allowed} of downtime a year.\n")
-    notes = list(absences(absent))
+    notes = list(describe_missing_records(absent))
     if not found:
         out.print("The availability is unknown: the nodes have recorded nothing yet.")
     else:
-        out.print(views.months_view(found, target))
+        out.print(incident_report.render_uptime_table(found, target))
         if found[0].from_s > from_s:
-            notes.append(f"The record begins on {told(found[0].from_s, zone)}.")
+            notes.append(f"The record begins on {format_full_time(found[0].from_s, zone)}.")
         if any(each.unknown_s for each in found):
             notes.append("Unknown time counts as neither up nor down. It may have been an outage.")
-    for each in views.notes_view(notes):
+    for each in incident_report.render_notes(notes):
         out.print(each)
 
 
-def _client(here: ClusterDir, tls: Path | None, node: str | None) -> Cluster:
-    return by_operator(here, here.tls(tls, node), None if node is None else here.known(node))
+def _build_api_client(here: ClusterDir, tls: Path | None, node: str | None) -> ClusterClient:
+    return operator_client(here, here.find_operator_cert(tls, node), None if node is None else here.require_node(node))
 
 
-async def _history(cluster: Cluster) -> History:
+async def _fetch_history(cluster: ClusterClient) -> ClusterHistory:
     async with cluster:
-        return await History.of(cluster)
+        return await ClusterHistory.fetch(cluster)
 
 
-async def _find(
-    here: ClusterDir, cluster: Cluster, at_s: float | None, zone: tzinfo, everything: bool
-) -> _Found:
+async def _find_incident(
+    here: ClusterDir, cluster: ClusterClient, at_s: float | None, zone: tzinfo, everything: bool
+) -> _FoundIncident:
     async with cluster:
-        history = await History.of(cluster)
-        merged, every = history.merged, incidents(history.merged)
-        chosen = find_latest(every) if at_s is None else nearest(every, at_s, _NEAR_S)
+        history = await ClusterHistory.fetch(cluster)
+        merged, every = history.merged, find_incidents(history.merged)
+        chosen = find_latest(every) if at_s is None else find_nearest(every, at_s, _NEAR_S)
         if chosen is None:
             around = None if at_s is None else (at_s - _NEAR_S, at_s + _NEAR_S)
-            return _Found(merged, None, (*coverage(merged, zone, around), *history.remarks))
-        merged = await history.with_counts(cluster, chosen)
+            return _FoundIncident(
+                merged, None, (*describe_unknown_time(merged, zone, around), *history.clock_skew_notes)
+            )
+        merged = await history.fetch_with_all_counts(cluster, chosen)
     answer_s = here.config.alerts.escalate_after_s
-    whole = story(merged, chosen, policy_of(here.config), answer_s, everything=everything)
-    notes = (*whole.gaps, *history.remarks)
+    whole = summarize_incident(merged, chosen, policy_of(here.config), answer_s, everything=everything)
+    notes = (*whole.gaps, *history.clock_skew_notes)
     others = tuple(each for each in every if each.ongoing and each is not chosen)
-    return _Found(merged, replace(whole, gaps=notes), notes, others)
+    return _FoundIncident(merged, replace(whole, gaps=notes), notes, others)
 
 
-async def _bundle(
-    here: ClusterDir,
-    tls: tuple[Path, str],
-    cluster: Cluster,
-    file: Path | None,
-    at_s: float | None,
-    json: bool,
+async def _write_incident_bundle(
+    here: ClusterDir, tls: tuple[Path, str], cluster: ClusterClient, file: Path | None, at_s: float | None, json: bool
 ) -> None:
     # Imported here, because SSH takes long to import.
-    from flightmode.cli.incident_bundle import bundle
+    from flightmode.cli.incident_bundle import write_incident_bundle
 
-    zone = my_zone()
+    zone = local_zone()
     try:
-        found = await _find(here, cluster, at_s, zone, everything=True)
+        found = await _find_incident(here, cluster, at_s, zone, everything=True)
         whole, notes = found.story, ("No incident is recorded.", *found.notes)
     except FlightmodeError as failure:
         whole, notes = None, (failure.message,)
-    await bundle(here, tls, file, (whole, notes), at_s, zone, in_json=json)
+    await write_incident_bundle(here, tls, file, (whole, notes), at_s, zone, in_json=json)
 
 
-def _list(history: History, zone: tzinfo, json: bool) -> None:
+def _print_incident_list(history: ClusterHistory, zone: tzinfo, json: bool) -> None:
     merged = history.merged
-    found = [(each, impact(merged, each)) for each in incidents(merged)]
-    notes = (*coverage(merged, zone), *history.remarks)
+    found = [(each, measure_impact(merged, each)) for each in find_incidents(merged)]
+    notes = (*describe_unknown_time(merged, zone), *history.clock_skew_notes)
     if json:
-        listed = [views.incident_data(*each) for each in found]
-        as_json({"incidents": listed, "absent": dict(merged.absent), "notes": notes})
+        listed = [incident_report.incident_to_json(*each) for each in found]
+        print_json({"incidents": listed, "absent": dict(merged.absent), "notes": notes})
         return
-    for each in (*views.list_view(found, zone), *views.notes_view(notes)):
+    for each in (*incident_report.render_incident_list(found, zone), *incident_report.render_notes(notes)):
         out.print(each)
     if not found:
         out.print("No incident is recorded in the last 30 days.")
         return
     at = datetime.fromtimestamp(found[-1][0].from_s, zone).isoformat(" ", "seconds")
-    out.print(f"\nTo read one: flightmode incident --at {typed(at)}")
+    out.print(f"\nTo read one: flightmode incident --at {shell_quote(at)}")
 
 
-def _show(
-    found: _Found, nothing: str, saved: Path | None, zone: tzinfo, *, json: bool, is_full: bool
+def _print_incident(
+    found: _FoundIncident, nothing: str, saved: Path | None, zone: tzinfo, *, json: bool, is_full: bool
 ) -> None:
     if json:
-        shown = None if found.story is None else views.story_data(found.story)
+        shown = None if found.story is None else incident_report.story_to_json(found.story)
         more = {"absent": dict(found.merged.absent), "notes": found.notes}
-        as_json({"incident": shown, **more, "report": None if saved is None else str(saved)})
+        print_json({"incident": shown, **more, "report": None if saved is None else str(saved)})
         return
     if found.story is None:
-        for each in (f"N{nothing[1:]}.", *views.notes_view(found.notes)):
+        for each in (f"N{nothing[1:]}.", *incident_report.render_notes(found.notes)):
             out.print(each)
         return
     ending = "next: flightmode status" if found.story.incident.ongoing else ""
@@ -263,6 +245,6 @@ def _show(
     if is_full:
         lines = render_story(found.story, found.others, zone, ending)
     else:
-        lines = fit_story(found.story, found.others, zone, ending, out, height)
+        lines = fit_story_to_screen(found.story, found.others, zone, ending, out, height)
     for line in lines:
         out.print(line)

@@ -5,11 +5,11 @@ from typing import Annotated
 
 import typer
 
-from flightmode.cli.init_report import show_made
-from flightmode.cli.progress import reporter
-from flightmode.model.contact import SSH_PORT, SSH_USER
-from flightmode.operations.init import ADVISED_POSTGRES, make_cluster, renew_cluster
-from flightmode.parts.app.operations.describe import SiteOptions
+from flightmode.cli.init_report import print_init_result
+from flightmode.cli.progress import make_progress_printer
+from flightmode.model.node_contact import SSH_PORT, SSH_USER
+from flightmode.operations.init import ADVISED_POSTGRES, create_cluster_dir, reissue_certificates
+from flightmode.parts.app.operations.init_options import SiteOptions
 
 App = Annotated[
     Path | None,
@@ -21,8 +21,7 @@ App = Annotated[
     ),
 ]
 Domains = Annotated[
-    list[str] | None,
-    typer.Option("--domain", metavar="NAME", help="A name of your site; may be repeated."),
+    list[str] | None, typer.Option("--domain", metavar="NAME", help="A name of your site; may be repeated.")
 ]
 DnsProvider = Annotated[
     str,
@@ -34,8 +33,7 @@ DnsProvider = Annotated[
     ),
 ]
 DnsZones = Annotated[
-    list[str] | None,
-    typer.Option("--dns-zone", metavar="ZONE", help="Its zone. Default: the registered domain."),
+    list[str] | None, typer.Option("--dns-zone", metavar="ZONE", help="Its zone. Default: the registered domain.")
 ]
 Postgres = Annotated[
     int,
@@ -59,17 +57,14 @@ Adopt = Annotated[
 
 
 def init(
-    directory: Annotated[
-        Path, typer.Argument(help="The output directory; created if necessary.")
-    ] = Path("flightmode-cluster"),
+    directory: Annotated[Path, typer.Argument(help="The output directory; created if necessary.")] = Path(
+        "flightmode-cluster"
+    ),
     name: Annotated[str, typer.Option("--name", help="The cluster's name.")] = "main",
     database: Annotated[
-        list[str] | None,
-        typer.Option("--database", metavar="NAME=HOST", help="A database node; give it twice."),
+        list[str] | None, typer.Option("--database", metavar="NAME=HOST", help="A database node; give it twice.")
     ] = None,
-    witness: Annotated[
-        str, typer.Option("--witness", metavar="NAME=HOST", help="The witness.")
-    ] = "wit=10.0.0.3",
+    witness: Annotated[str, typer.Option("--witness", metavar="NAME=HOST", help="The witness.")] = "wit=10.0.0.3",
     app: App = None,
     domain: Domains = None,
     dns: DnsProvider = "",
@@ -81,12 +76,9 @@ def init(
     ] = SSH_USER,
     ssh_port: Annotated[int, typer.Option("--ssh-port", help="The hosts' SSH port.")] = SSH_PORT,
     ssh_key: Annotated[
-        Path | None,
-        typer.Option("--ssh-key", help="The private key. Default: keys in ssh-agent and ~/.ssh."),
+        Path | None, typer.Option("--ssh-key", help="The private key. Default: keys in ssh-agent and ~/.ssh.")
     ] = None,
-    renew: Annotated[
-        bool, typer.Option("--renew", help="Issue new certificates from the directory's CA.")
-    ] = False,
+    renew: Annotated[bool, typer.Option("--renew", help="Issue new certificates from the directory's CA.")] = False,
     json: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
 ) -> None:
     """Write a commented flightmode.toml, and create the cluster's certificates and passwords.
@@ -96,19 +88,12 @@ def init(
     If the certificates have expired, use --renew on that directory, then `flightmode provision`.
     """
     if renew:
-        made = renew_cluster(directory)
+        made = reissue_certificates(directory)
     else:
         machines = (database or ["ams=10.0.0.1", "fra=10.0.0.2"], witness)
-        login, report = (ssh_user, ssh_port, ssh_key), reporter(json=json)
+        login, report = (ssh_user, ssh_port, ssh_key), make_progress_printer(json=json)
         site = SiteOptions(app, tuple(domain or ()), dns, tuple(dns_zone or ()))
-        made = make_cluster(
-            directory,
-            name,
-            machines,
-            adopt=adopt,
-            login=login,
-            report=report,
-            postgres_major=postgres,
-            site=site,
+        made = create_cluster_dir(
+            directory, name, machines, adopt=adopt, login=login, report=report, postgres_major=postgres, site=site
         )
-    show_made(made, is_renewal=renew, json=json)
+    print_init_result(made, is_renewal=renew, json=json)

@@ -9,28 +9,26 @@ import typer
 from rich.text import Text
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
-from flightmode.cli.show import as_json, out
-from flightmode.config.schedule import local_time
-from flightmode.errors import RequestWrong, typed
-from flightmode.model.duration import duration
-from flightmode.model.jobs import JobStatus, KeptRun, Run, State
-from flightmode.model.printable import printable
-from flightmode.operations.clients.api import Cluster
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.node_addresses import DEFAULT_CONFIG, Glance
-from flightmode.parts.jobs.operations.checks import report_in, runs_of
-from flightmode.parts.jobs.rules.findings import JobFinding, findings_of, outcome_of
+from flightmode.cli.output import out, print_json
+from flightmode.config.cron_schedule import format_local_time
+from flightmode.errors import RequestWrong, shell_quote
+from flightmode.model.duration import humanize_duration
+from flightmode.model.jobs import JobRun, JobRunState, JobRunWithOutput, JobStatus
+from flightmode.model.printable import escape_unprintable
+from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.node_addresses import DEFAULT_CONFIG, QuickConfig
+from flightmode.parts.jobs.operations.job_status import fetch_job_runs, parse_jobs_report
+from flightmode.parts.jobs.rules.findings import JobFinding, describe_outcome, list_job_findings
 
 _LAST_LINES = 3
-_STYLES = {State.RUNNING: "", State.SUCCEEDED: "green"}
+_STYLES = {JobRunState.RUNNING: "", JobRunState.SUCCEEDED: "green"}
 
-_Shown = list[tuple[JobStatus, Sequence[KeptRun]]]
+_Shown = list[tuple[JobStatus, Sequence[JobRunWithOutput]]]
 
 
 def jobs(
-    name: Annotated[
-        str | None, typer.Argument(help="Show this job's runs in full.", metavar="[NAME]")
-    ] = None,
+    name: Annotated[str | None, typer.Argument(help="Show this job's runs in full.", metavar="[NAME]")] = None,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
     json: AsJson = False,
@@ -40,44 +38,44 @@ def jobs(
     Exit status: 0 nothing needs attention; 1 a job has failed, was cut off or was missed, or its
     runs can't be read; 69 no node answers.
     """
-    here = Glance(config)
+    here = QuickConfig(config)
     if name is not None and name not in here.jobs:
         known = f"the jobs are {', '.join(here.jobs)}" if here.jobs else "there are no jobs"
-        text = f"{here.path} has no [jobs.{printable(name)}]: {known}"
-        raise RequestWrong(text, hint=f"flightmode jobs --config {typed(here.path)}")
+        text = f"{here.path} has no [jobs.{escape_unprintable(name)}]: {known}"
+        raise RequestWrong(text, hint=f"flightmode jobs --config {shell_quote(here.path)}")
 
     async def look() -> tuple[_Shown, list[JobFinding], float]:
-        async with by_operator(here, here.tls(tls, None), None) as cluster:
-            return await _ask(cluster, here.jobs if name is None else (name,))
+        async with operator_client(here, here.find_operator_cert(tls, None), None) as cluster:
+            return await _fetch_jobs(cluster, here.jobs if name is None else (name,))
 
     shown, findings, wall_s = asyncio.run(look()) if here.jobs else ([], [], 0.0)
     if json:
-        as_json({"jobs": [_json(*each) for each in shown], "findings": [*map(asdict, findings)]})
+        print_json({"jobs": [_job_to_json(*each) for each in shown], "findings": [*map(asdict, findings)]})
     elif not here.jobs:
         out.print(Text(f"There are no jobs. Add [jobs.NAME] to {here.path}."))
     else:
         for job, runs in shown:
-            for line in _job(job, runs, wall_s, in_full=name is not None):
+            for line in _render_job(job, runs, wall_s, in_full=name is not None):
                 out.print(line)
         for each in findings:
-            out.print(Text(printable(f"{each.code} {each.text}"), style="yellow"))
+            out.print(Text(escape_unprintable(f"{each.code} {each.text}"), style="yellow"))
             out.print(Text(f"Next: flightmode explain {each.code}"))
     if findings:
         raise typer.Exit(1)
 
 
-async def _ask(cluster: Cluster, names: Sequence[str]) -> tuple[_Shown, list[JobFinding], float]:
-    report, wall_s = report_in(await cluster.best("/jobs"))
-    findings = [each for each in findings_of(report, wall_s, names) if each.job in ("", *names)]
+async def _fetch_jobs(cluster: ClusterClient, names: Sequence[str]) -> tuple[_Shown, list[JobFinding], float]:
+    report, wall_s = parse_jobs_report(await cluster.get_best("/jobs"))
+    findings = [each for each in list_job_findings(report, wall_s, names) if each.job in ("", *names)]
     if report is None:
         return [], findings, wall_s
     known = {job.name: job for job in report.jobs}
     chosen = (known[name] for name in names if name in known)
-    shown: _Shown = [(job, (await runs_of(cluster, report, job.name)).runs) for job in chosen]
+    shown: _Shown = [(job, (await fetch_job_runs(cluster, report, job.name)).runs) for job in chosen]
     return shown, findings, wall_s
 
 
-def _json(job: JobStatus, runs: Sequence[KeptRun]) -> dict[str, Any]:
+def _job_to_json(job: JobStatus, runs: Sequence[JobRunWithOutput]) -> dict[str, Any]:
     return {
         "name": job.name,
         "schedule": job.schedule,
@@ -87,33 +85,31 @@ def _json(job: JobStatus, runs: Sequence[KeptRun]) -> dict[str, Any]:
     }
 
 
-def _job(
-    job: JobStatus, runs: Sequence[KeptRun], wall_s: float, *, in_full: bool
-) -> Iterator[Text]:
+def _render_job(job: JobStatus, runs: Sequence[JobRunWithOutput], wall_s: float, *, in_full: bool) -> Iterator[Text]:
     """Yield the job's lines.  The newest run comes last, nearest to the prompt."""
-    due, wait = local_time(job.next_wall_s, job.time_zone), duration(job.next_wall_s - wall_s)
+    due, wait = (format_local_time(job.next_wall_s, job.time_zone), humanize_duration(job.next_wall_s - wall_s))
     yield Text.assemble((job.name, "bold"), f" ({job.schedule}) is next due {due}, in {wait}")
     if not runs:
         yield Text("  It has not run yet.")
     for each in reversed(runs if in_full else runs[:1]):
         style = _STYLES.get(each.run.state, "red")
-        yield Text(printable(f"  {_run(each.run, job.time_zone, wall_s)}"), style=style)
+        yield Text(escape_unprintable(f"  {_format_job_run(each.run, job.time_zone, wall_s)}"), style=style)
         lines = each.output.splitlines()
         for line in lines if in_full else lines[-_LAST_LINES:]:
-            yield Text(f"    | {printable(line.expandtabs())}")
+            yield Text(f"    | {escape_unprintable(line.expandtabs())}")
     yield Text()
 
 
-def _run(run: Run, time_zone: str, wall_s: float) -> str:
-    due = local_time(run.due_wall_s, time_zone)
-    if run.state is State.MISSED:
+def _format_job_run(run: JobRun, time_zone: str, wall_s: float) -> str:
+    due = format_local_time(run.due_wall_s, time_zone)
+    if run.state is JobRunState.MISSED:
         return f"{due}: was missed, like any due time until the next run"
     notes = [f"on {run.machine}"]
-    if run.state is not State.CUT_OFF:
-        until_s = wall_s if run.state is State.RUNNING else run.seen_wall_s
-        notes.append(duration(until_s - run.began_wall_s))
+    if run.state is not JobRunState.CUT_OFF:
+        until_s = wall_s if run.state is JobRunState.RUNNING else run.seen_wall_s
+        notes.append(humanize_duration(until_s - run.began_wall_s))
     if run.attempt > 1:
         notes.append(f"attempt {run.attempt}")
     elif run.began_wall_s - run.due_wall_s >= 60:
-        notes.append(f"{duration(run.began_wall_s - run.due_wall_s)} late")
-    return f"{due}: {outcome_of(run)} ({', '.join(notes)})"
+        notes.append(f"{humanize_duration(run.began_wall_s - run.due_wall_s)} late")
+    return f"{due}: {describe_outcome(run)} ({', '.join(notes)})"

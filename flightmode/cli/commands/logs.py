@@ -9,16 +9,16 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from flightmode.backup.times import parse_since
+from flightmode.backup.time_parsing import parse_since
 from flightmode.cli.options import AsJson, ConfigPath
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json
+from flightmode.cli.output import print_json
+from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import MomentUnclear, RequestWrong
-from flightmode.model.printable import printable
-from flightmode.operations.backups.parse_time import my_zone
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.model.printable import escape_unprintable
+from flightmode.operations.backups.parse_time import local_zone
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.logs import local
-from flightmode.operations.logs.machines import LogLine, MachineLog, show_logs
+from flightmode.operations.logs.remote import LogLine, MachineLog, show_logs
 from flightmode.operations.logs.sources import LogPeriod, LogSource, choose_machines, find_source
 from flightmode.parts.app.operations.staging_deploy import select_staging_site
 
@@ -44,21 +44,16 @@ Machine = Annotated[
     ),
 ]
 Since = Annotated[
-    str | None,
-    typer.Option(metavar="TIME", help='Start at this time: 10m, "1 hour ago", 14:03 or a date.'),
+    str | None, typer.Option(metavar="TIME", help='Start at this time: 10m, "1 hour ago", 14:03 or a date.')
 ]
-Lines = Annotated[
-    int | None, typer.Option(help="How many lines. Default: 100, or all with --since.", min=1)
-]
+Lines = Annotated[int | None, typer.Option(help="How many lines. Default: 100, or all with --since.", min=1)]
 
 
 def logs(
     config: ConfigPath = DEFAULT_CONFIG,
     node: Machine = None,
     app: Annotated[bool, _make_flag("app", "your application and its workers")] = False,
-    worker: Annotated[
-        str | None, typer.Option(metavar="NAME", help="Show the log of one worker.")
-    ] = None,
+    worker: Annotated[str | None, typer.Option(metavar="NAME", help="Show the log of one worker.")] = None,
     staging: Annotated[bool, _make_flag("staging", "the staging site, or of its --worker")] = False,
     jobs: Annotated[bool, _make_flag("jobs", "the runner of your jobs")] = False,
     postgres: Annotated[bool, _make_flag("postgres", "PostgreSQL")] = False,
@@ -68,9 +63,7 @@ def logs(
     proxy: Annotated[bool, _make_flag("proxy", "the database proxy")] = False,
     cache: Annotated[bool, _make_flag("cache", "the cache")] = False,
     etcd: Annotated[bool, _make_flag("etcd", "etcd")] = False,
-    follow: Annotated[
-        bool, typer.Option("--follow", "-f", help="Show new lines until Ctrl-C.")
-    ] = False,
+    follow: Annotated[bool, typer.Option("--follow", "-f", help="Show new lines until Ctrl-C.")] = False,
     since: Since = None,
     lines: Lines = None,
     json: AsJson = False,
@@ -88,12 +81,12 @@ def logs(
     if chosen[1:]:
         text = f"choose only one of these logs: {', '.join(chosen)}"
         raise RequestWrong(text, hint=_HELP)
-    period, here = _parse_period(since, lines), place(config)
+    period, here = _parse_period(since, lines), load_cluster_dir(config)
     source = find_source((select_staging_site(here) if staging else here).config, chosen[0], worker)
     if not local.is_operator_machine(here, source, node):
-        _show_local(here, source, node, period, follow=follow, json=json)
+        _show_local_log(here, source, node, period, follow=follow, json=json)
         return
-    names, report = choose_machines(source, node), reporter(json=json)
+    names, report = choose_machines(source, node), make_progress_printer(json=json)
     show = _print_json if json else partial(_print_line, max(map(len, names)))
     machines = [MachineLog(here, source, name, report) for name in names]
     asyncio.run(show_logs(machines, period, show, follow=follow))
@@ -103,37 +96,31 @@ def _parse_period(since: str | None, lines: int | None) -> LogPeriod:
     if since is None:
         return LogPeriod(lines or _USUAL_LINES)
     try:
-        return LogPeriod(lines, max(1.0, parse_since(since, time.time(), my_zone())))
+        return LogPeriod(lines, max(1.0, parse_since(since, time.time(), local_zone())))
     except MomentUnclear as unclear:
         raise MomentUnclear(f"--since: {unclear.message}", hint=_HELP) from None
 
 
-def _show_local(
-    here: ClusterDir,
-    source: LogSource,
-    node: str | None,
-    period: LogPeriod,
-    *,
-    follow: bool,
-    json: bool,
+def _show_local_log(
+    here: ClusterDir, source: LogSource, node: str | None, period: LogPeriod, *, follow: bool, json: bool
 ) -> None:
     path: Path | None = None
     if source.name in _OF_A_NODE:
-        asked = here.node(node)
-        path = local.log_file(here, asked, source.name)
-        local.refuse_elsewhere(here, asked, source.name)
+        asked = here.resolve_node(node)
+        path = local.find_log_file(here, asked, source.name)
+        local.refuse_remote_node(here, asked, source.name)
     else:
-        local.refuse_absent(here, source, node)
+        local.refuse_missing_log(here, source, node)
     if path is None:
-        local.journald(source.filters, period, follow=follow, json=json)
+        local.exec_journalctl(source.filters, period, follow=follow, json=json)
     elif follow:
-        for line in local.following(path, period):
+        for line in local.follow_file(path, period):
             if json:
-                as_json({"file": str(path), "line": line}, one_line=True)
+                print_json({"file": str(path), "line": line}, one_line=True)
             else:
                 print(_escape_line(line), flush=True)
     elif json:
-        as_json({"file": str(path), "lines": local.tail(path, period)})
+        print_json({"file": str(path), "lines": local.tail(path, period)})
     else:
         for line in local.tail(path, period):
             print(_escape_line(line))
@@ -149,7 +136,7 @@ def _print_line(width: int, line: LogLine) -> None:
 def _print_json(line: LogLine) -> None:
     at = datetime.fromtimestamp(line.wall_s).astimezone().isoformat(timespec="microseconds")
     told = {"time": at, "machine": line.machine, "service": line.service, "line": line.text}
-    as_json(told, one_line=True)
+    print_json(told, one_line=True)
 
 
 def _escape_line(line: str) -> str:
@@ -157,4 +144,4 @@ def _escape_line(line: str) -> str:
 
     Tabs stay: PostgreSQL indents continuation lines with them.
     """
-    return printable(line, keep="\t")
+    return escape_unprintable(line, keep="\t")

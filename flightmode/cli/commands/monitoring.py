@@ -5,29 +5,27 @@ import json
 import typer
 
 from flightmode.cli.options import ConfigPath, TlsDirectory
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.operations.monitoring import grafana as of_grafana
 from flightmode.operations.monitoring import prometheus
 
-monitoring = typer.Typer(
-    name="monitoring", help="Print the files for Prometheus and Grafana.", no_args_is_help=True
-)
+monitoring = typer.Typer(name="monitoring", help="Print the files for Prometheus and Grafana.", no_args_is_help=True)
 
 
 @monitoring.command()
 def scrape(config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None) -> None:
     """Print this cluster's jobs for prometheus.yml."""
-    here = place(config)
-    print(prometheus.scrape_jobs(here, here.tls(tls, None)[0]), end="")
+    here = load_cluster_dir(config)
+    print(prometheus.render_scrape_jobs(here, here.find_operator_cert(tls, None)[0]), end="")
 
 
 @monitoring.command()
 def rules() -> None:
     """Print alerting rules for Prometheus."""
-    print(prometheus.rules(), end="")
+    print(prometheus.render_alert_rules(), end="")
 
 
 @monitoring.command()
 def grafana() -> None:
     """Print a dashboard that Grafana can import."""
-    print(json.dumps(of_grafana.dashboard(), indent=2))
+    print(json.dumps(of_grafana.build_dashboard(), indent=2))

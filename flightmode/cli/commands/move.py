@@ -7,19 +7,17 @@ from typing import Annotated
 import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
-from flightmode.cli.progress import reporter
-from flightmode.operations.checks.flight_guard import nobody_flies
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place, text_of
-from flightmode.operations.nodes.move import move_to
-from flightmode.operations.rollout.port import NETWORK
+from flightmode.cli.progress import make_progress_printer
+from flightmode.operations.checks.flight_guard import require_no_flight
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir, read_config_text
+from flightmode.operations.nodes.move import move_cluster
+from flightmode.operations.rollout.cluster_access import NETWORK
 
 
 def move(
     to: Annotated[Path, typer.Option("--to", help="A flightmode.toml that lists the new nodes.")],
     config: ConfigPath = DEFAULT_CONFIG,
-    wait_s: Annotated[
-        float, typer.Option("--wait", help="Seconds to wait for the cluster at each step.")
-    ] = 600.0,
+    wait_s: Annotated[float, typer.Option("--wait", help="Seconds to wait for the cluster at each step.")] = 600.0,
     json: AsJson = False,
     during_flight: DuringFlight = False,
 ) -> None:
@@ -30,8 +28,8 @@ def move(
     the end, flightmode.toml matches the new file. The new nodes need new names, bare machines, and
     the same SSH login. If the command is interrupted, run it again.
     """
-    here = place(config)
-    asyncio.run(nobody_flies(here, during_flight=during_flight))
-    text = text_of(to)
-    report = reporter(json=json)
-    asyncio.run(move_to(here, text, str(to), NETWORK, wait_s=wait_s, report=report))
+    here = load_cluster_dir(config)
+    asyncio.run(require_no_flight(here, during_flight=during_flight))
+    text = read_config_text(to)
+    report = make_progress_printer(json=json)
+    asyncio.run(move_cluster(here, text, str(to), NETWORK, wait_s=wait_s, report=report))

@@ -7,28 +7,26 @@ from typing import Annotated
 import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, err, out
+from flightmode.cli.output import err, out, print_json
+from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import NotConfirmed, RequestWrong
-from flightmode.operations.checks.flight_guard import nobody_flies
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
-from flightmode.operations.local.pending_changes import being_reinstalled, being_replaced
-from flightmode.operations.nodes.destroy import take_down
-from flightmode.operations.nodes.exchanges import exchange_of, third_database, witness_for
-from flightmode.operations.nodes.replace import Replacing
-from flightmode.operations.rollout.port import NETWORK
-from flightmode.provision.desired import ETC, Wanted
-from flightmode.provision.rollout.move_order import Exchange
+from flightmode.operations.checks.flight_guard import require_no_flight
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
+from flightmode.operations.local.pending_changes import list_reinstall_records, list_replace_records
+from flightmode.operations.nodes.destroy import destroy_cluster
+from flightmode.operations.nodes.replace import NodeReplacer
+from flightmode.operations.nodes.replacement_plan import plan_replacement, plan_swap_to_witness, plan_third_database
+from flightmode.operations.rollout.cluster_access import NETWORK
+from flightmode.provision.desired_state import ETC, DesiredHost
+from flightmode.provision.rollout.node_replacement_order import NodeExchange
 
-WaitWhole = Annotated[
-    float, typer.Option("--wait", help="Seconds to wait for the cluster at each step.")
-]
+WaitWhole = Annotated[float, typer.Option("--wait", help="Seconds to wait for the cluster at each step.")]
 
 node = typer.Typer(name="node", help="Add, remove or replace nodes.", no_args_is_help=True)
 
 
 @node.callback()
-def _nodes() -> None:
+def _node_group() -> None:
     """Add, remove or replace nodes."""
 
 
@@ -45,19 +43,16 @@ def add(
     A cluster has three nodes: with a fourth, it would still survive the loss of only one. The
     witness's machine leaves the cluster; `node remove` brings a witness back.
     """
-    here = place(config)
-    asyncio.run(nobody_flies(here, during_flight=during_flight))
-    _exchange(here, third_database(here, node), wait_s=wait_s, json=json)
+    here = load_cluster_dir(config)
+    asyncio.run(require_no_flight(here, during_flight=during_flight))
+    _run_replacement(here, plan_third_database(here, node), wait_s=wait_s, json=json)
 
 
 @node.command()
 def remove(
     name: Annotated[str, typer.Argument(help="The database node to remove.")],
     witness: Annotated[
-        str,
-        typer.Option(
-            "--witness", help="The bare host that votes in its place.", metavar="NAME=HOST"
-        ),
+        str, typer.Option("--witness", help="The bare host that votes in its place.", metavar="NAME=HOST")
     ],
     config: ConfigPath = DEFAULT_CONFIG,
     wait_s: WaitWhole = 300.0,
@@ -68,9 +63,9 @@ def remove(
 
     If the node is the primary, it hands over first. Its data stays on its disk, under another name.
     """
-    here = place(config)
-    asyncio.run(nobody_flies(here, during_flight=during_flight))
-    _exchange(here, witness_for(here, name, witness), wait_s=wait_s, json=json)
+    here = load_cluster_dir(config)
+    asyncio.run(require_no_flight(here, during_flight=during_flight))
+    _run_replacement(here, plan_swap_to_witness(here, name, witness), wait_s=wait_s, json=json)
 
 
 @node.command()
@@ -78,15 +73,9 @@ def replace(
     name: Annotated[str, typer.Argument(help="The node to replace, dead or alive.")],
     by: Annotated[
         str | None,
-        typer.Option(
-            "--by",
-            help="The new node. Default: the same node on a new machine.",
-            metavar="NAME=HOST",
-        ),
+        typer.Option("--by", help="The new node. Default: the same node on a new machine.", metavar="NAME=HOST"),
     ] = None,
-    force: Annotated[
-        bool, typer.Option("--force", help="Without --by: replace a node that still reports.")
-    ] = False,
+    force: Annotated[bool, typer.Option("--force", help="Without --by: replace a node that still reports.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     wait_s: WaitWhole = 300.0,
     json: AsJson = False,
@@ -99,50 +88,44 @@ def replace(
     flightmode.toml. A node that still reports is left alone. Any etcd data on an old disk there is
     moved aside.
     """
-    here = place(config)
-    asyncio.run(nobody_flies(here, during_flight=during_flight))
-    kind = here.config.nodes[here.known(name)].kind
+    here = load_cluster_dir(config)
+    asyncio.run(require_no_flight(here, during_flight=during_flight))
+    kind = here.config.nodes[here.require_node(name)].kind
     if by is None:
-        replacing = Replacing(here.path, wait_s=wait_s, report=reporter(json=json))
+        replacing = NodeReplacer(here.path, wait_s=wait_s, report=make_progress_printer(json=json))
         asyncio.run(replacing.reinstall(name, force=force))
     else:
-        _exchange(here, exchange_of(here, name, by, kind), wait_s=wait_s, json=json)
+        _run_replacement(here, plan_replacement(here, name, by, kind), wait_s=wait_s, json=json)
 
 
 @node.command()
-def finish(
-    config: ConfigPath = DEFAULT_CONFIG, wait_s: WaitWhole = 300.0, json: AsJson = False
-) -> None:
+def finish(config: ConfigPath = DEFAULT_CONFIG, wait_s: WaitWhole = 300.0, json: AsJson = False) -> None:
     """Continue an interrupted node replacement. If there is none, do nothing.
 
     If the leaving node has meanwhile become the primary, another node takes over first. Until one
     can, nothing more is changed.
     """
     path = config
-    if not (being_replaced(path) or being_reinstalled(path) or json):
+    if not (list_replace_records(path) or list_reinstall_records(path) or json):
         out.print("no node is being replaced")
-    asyncio.run(Replacing(path, wait_s=wait_s, report=reporter(json=json)).finish())
+    asyncio.run(NodeReplacer(path, wait_s=wait_s, report=make_progress_printer(json=json)).finish_pending())
 
 
-def _exchange(here: ClusterDir, exchange: Exchange, *, wait_s: float, json: bool) -> None:
-    asyncio.run(Replacing(here.path, wait_s=wait_s, report=reporter(json=json)).exchange(exchange))
+def _run_replacement(here: ClusterDir, exchange: NodeExchange, *, wait_s: float, json: bool) -> None:
+    asyncio.run(NodeReplacer(here.path, wait_s=wait_s, report=make_progress_printer(json=json)).replace_node(exchange))
 
 
 def destroy(
     config: ConfigPath = DEFAULT_CONFIG,
-    name: Annotated[
-        str | None, typer.Option("--name", help="The cluster's name, to skip the prompt.")
-    ] = None,
+    name: Annotated[str | None, typer.Option("--name", help="The cluster's name, to skip the prompt.")] = None,
     without: Annotated[
-        list[str] | None,
-        typer.Option("--without", metavar="NAME", help="Skip this dead machine; may be repeated."),
+        list[str] | None, typer.Option("--without", metavar="NAME", help="Skip this dead machine; may be repeated.")
     ] = None,
     lost_directory: Annotated[
         bool,
         typer.Option(
             "--lost-directory",
-            help="Skip the check that the cluster is yours, because the directory that it was "
-            "created with is lost.",
+            help="Skip the check that the cluster is yours, because the directory that it was created with is lost.",
         ),
     ] = False,
     json: AsJson = False,
@@ -156,9 +139,9 @@ def destroy(
     lists them. Debian's packages stay too. If a machine does not answer, nothing is done. Skip a
     dead machine with --without; the output says what remains on it.
     """
-    here = place(config)
+    here = load_cluster_dir(config)
     left_out = without or []
-    if here.chosen(left_out) == here.machines:
+    if here.select_machines(left_out) == here.machines:
         text = "that leaves out every machine: there is nothing to take down"
         raise RequestWrong(text, hint="flightmode destroy --help")
     asked = here.config.cluster.name
@@ -169,21 +152,17 @@ def destroy(
     if said.strip() != asked:
         raise NotConfirmed("that is not the cluster's name; nothing was done")
     done = asyncio.run(
-        take_down(
-            here,
-            NETWORK,
-            without=left_out,
-            directory_is_lost=lost_directory,
-            report=reporter(json=json),
+        destroy_cluster(
+            here, NETWORK, without=left_out, directory_is_lost=lost_directory, report=make_progress_printer(json=json)
         )
     )
     if json:
-        as_json({"steps": done.steps, "kept": done.kept, "left_out": left_out})
+        print_json({"steps": done.steps, "kept": done.kept, "left_out": left_out})
     else:
-        tell_end(here, done.left_out)
+        print_destroy_leftovers(here, done.left_out)
 
 
-def tell_end(here: ClusterDir, left: Sequence[Wanted]) -> None:
+def print_destroy_leftovers(here: ClusterDir, left: Sequence[DesiredHost]) -> None:
     """Print what `destroy` left on the skipped machines, and how to remove it later."""
     there = " on those machines" if left else ""
     out.print(f"Flightmode no longer runs{there}; the kept directories are listed above, by host")

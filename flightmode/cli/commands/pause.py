@@ -9,15 +9,15 @@ import typer
 
 from flightmode.cli.commands.switchover import Wait
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
-from flightmode.cli.requests import ask
-from flightmode.cli.show import when
-from flightmode.operations.clients.requests import Asking, by_operator
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.cli.output import format_time
+from flightmode.cli.requests import submit_and_print
+from flightmode.operations.clients.requests import OperatorRequest, operator_client
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
 _UNITS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600}
 
 
-def seconds(text: str) -> float:
+def parse_duration(text: str) -> float:
     """Parse a duration like `90`, `90s`, `15m` or `2h` into seconds.  Raises typer.BadParameter."""
     match = re.fullmatch(r"\s*(\d+(?:\.\d+)?)\s*(s|m|min|h)?\s*", text)
     value = float(match[1]) * _UNITS[match[2] or "s"] if match else 0.0
@@ -27,9 +27,7 @@ def seconds(text: str) -> float:
 
 
 def pause(
-    for_: Annotated[
-        float, typer.Option("--for", parser=seconds, metavar="TIME", help="Like 90s, 15m or 2h.")
-    ],
+    for_: Annotated[float, typer.Option("--for", parser=parse_duration, metavar="TIME", help="Like 90s, 15m or 2h.")],
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
     wait: Wait = 30,
@@ -40,27 +38,22 @@ def pause(
     Use it for work on the network or on etcd. If the primary dies during the pause, no standby
     takes over, unless you type `flightmode failover --accept-data-loss`.
     """
-    paused = f"no failover and no fencing until {when(time.time() + for_)}"
-    _ask(config, tls, Asking("/pause", {"for_s": for_}, wait), json=json, done=paused)
+    paused = f"no failover and no fencing until {format_time(time.time() + for_)}"
+    _send_request(config, tls, OperatorRequest("/pause", {"for_s": for_}, wait), json=json, done=paused)
 
 
 def resume(
-    config: ConfigPath = DEFAULT_CONFIG,
-    tls: TlsDirectory = None,
-    wait: Wait = 30,
-    json: AsJson = False,
+    config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, wait: Wait = 30, json: AsJson = False
 ) -> None:
     """End a pause now."""
-    _ask(config, tls, Asking("/resume", {}, wait), json=json)
+    _send_request(config, tls, OperatorRequest("/resume", {}, wait), json=json)
 
 
-def _ask(
-    config: ConfigPath, tls: TlsDirectory, wish: Asking, *, json: bool, done: str = ""
-) -> None:
-    here = place(config)
+def _send_request(config: ConfigPath, tls: TlsDirectory, wish: OperatorRequest, *, json: bool, done: str = "") -> None:
+    here = load_cluster_dir(config)
 
     async def go() -> None:
-        async with by_operator(here, here.tls(tls, None)) as cluster:
-            await ask(cluster, wish, json=json, done=done)
+        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+            await submit_and_print(cluster, wish, json=json, done=done)
 
     asyncio.run(go())

@@ -7,21 +7,21 @@ from typing import Annotated, Any
 import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
-from flightmode.cli.show import as_json, err, out
-from flightmode.errors import ButtonBroken, RequestUnfinished, typed
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
-from flightmode.operations.people import (
+from flightmode.cli.output import err, out, print_json
+from flightmode.errors import ButtonBroken, RequestUnfinished, shell_quote
+from flightmode.operations.alert_recipients import (
     add_person,
-    broken_buttons,
-    greet,
-    half_page,
-    handed_over,
-    labels_of,
-    person_from,
-    reach_all,
+    build_person,
+    find_broken_bot_buttons,
+    hand_over_to_deputy,
+    redacted_addresses,
     remove_person,
+    render_deputy_guide,
+    send_test_alert,
+    send_test_message,
 )
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 
 people = typer.Typer(name="people", help="Choose who gets alerts, and how.", no_args_is_help=True)
 
@@ -29,7 +29,7 @@ Key = Annotated[str, typer.Argument(help="A short name: owner, anna.", metavar="
 
 
 @people.callback()
-def _people() -> None:
+def _people_group() -> None:
     """Choose who gets alerts, and how.
 
     The first person in flightmode.toml is called first. After a change, `flightmode provision`
@@ -52,15 +52,9 @@ def add(
     ] = None,
     name: Annotated[str, typer.Option("--name", help="The name in messages and the history.")] = "",
     deputy: Annotated[
-        bool,
-        typer.Option(
-            "--deputy",
-            help="Alarms reach them first while you fly. The name `deputy` implies it.",
-        ),
+        bool, typer.Option("--deputy", help="Alarms reach them first while you fly. The name `deputy` implies it.")
     ] = False,
-    greeting: Annotated[
-        bool, typer.Option(help="Send a short message to each address now.")
-    ] = True,
+    greeting: Annotated[bool, typer.Option(help="Send a short message to each address now.")] = True,
     config: ConfigPath = DEFAULT_CONFIG,
     json: AsJson = False,
 ) -> None:
@@ -69,37 +63,37 @@ def add(
     Without --address, the command prompts for one, so that no token ends up in your shell history.
     Addresses are kept in secrets/ next to flightmode.toml, never in the file itself.
     """
-    here = place(config)
+    here = load_cluster_dir(config)
     deputy = deputy or who == "deputy"
-    person = person_from(name, deputy=deputy)
-    addresses = address or _asked()
+    person = build_person(name, deputy=deputy)
+    addresses = address or _prompt_for_address()
     was_deputy = who in here.config.people and here.config.people[who].deputy
     add_person(here, who, person, addresses)
-    greeted = asyncio.run(greet(here.config.cluster.name, addresses)) if greeting else ()
+    greeted = asyncio.run(send_test_message(here.config.cluster.name, addresses)) if greeting else ()
     if greeting:
-        _warn_of_buttons(place(config), [who])
-    given = handed_over(here, who) if deputy else None
+        _warn_of_broken_buttons(load_cluster_dir(config), [who])
+    given = hand_over_to_deputy(here, who) if deputy else None
     if json:
         file = None if given is None else {"path": str(given[0]), "password": given[1]}
-        as_json({"who": who, "greeted": list(greeted), "deputy": file})
+        print_json({"who": who, "greeted": list(greeted), "deputy": file})
         return
     for label in greeted:
         out.print(f"a message is on its way via {label}")
     if given is not None:
-        out.print(half_page(here, name or who, *given))
+        out.print(render_deputy_guide(here, name or who, *given))
     if given is not None and was_deputy:
         out.print(f"The earlier files of {who} still work. If one is lost, first type:")
         out.print(f"  flightmode people remove {who}")
     out.print(f"now apply it to the nodes: flightmode provision --config {here.path}")
 
 
-def _warn_of_buttons(here: ClusterDir, who: Iterable[str]) -> None:
-    for problem in asyncio.run(broken_buttons(here, who)).values():
+def _warn_of_broken_buttons(here: ClusterDir, who: Iterable[str]) -> None:
+    for problem in asyncio.run(find_broken_bot_buttons(here, who)).values():
         err.print(f"warning: {problem}. The link in each alarm still works.")
         err.print(f"  type: flightmode explain {ButtonBroken.code}")
 
 
-def _asked() -> list[str]:
+def _prompt_for_address() -> list[str]:
     answer = typer.prompt("Address, like ntfy://some-long-secret-word", err=True, hide_input=True)
     return [answer]
 
@@ -107,12 +101,12 @@ def _asked() -> list[str]:
 @people.command("list")
 def listed(config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) -> None:
     """List the people in the order in which they are called. Tokens in addresses are not shown."""
-    here = place(config)
+    here = load_cluster_dir(config)
     people = here.config.people
-    by = {key: labels_of(here, key) for key in people}
+    by = {key: redacted_addresses(here, key) for key in people}
     if json:
         told = [{"who": key, **each.model_dump(), "by": by[key]} for key, each in people.items()]
-        as_json(told)
+        print_json(told)
         return
     for key, each in people.items():
         deputy = ", deputy" if each.deputy else ""
@@ -129,11 +123,11 @@ def remove(who: Key, config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) 
     It takes effect on each node when `flightmode provision` reaches that node. If you add the
     person again, they get a new file, and the old one stays shut out.
     """
-    here = place(config)
+    here = load_cluster_dir(config)
     remove_person(here, who)
-    command = f"flightmode provision --config {typed(here.path)}"
+    command = f"flightmode provision --config {shell_quote(here.path)}"
     if json:
-        as_json({"removed": who, "shut_out": False, "next": command})
+        print_json({"removed": who, "shut_out": False, "next": command})
         return
     out.print(f"{who} is removed from flightmode.toml, but is not shut out yet.")
     out.print("Each node admits their file and their links until `provision` has updated it.")
@@ -144,10 +138,7 @@ def remove(who: Key, config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) 
 @people.command("test")
 def tested(
     wait: Annotated[
-        float,
-        typer.Option(
-            "--wait", metavar="SECONDS", help="Seconds to wait for everybody's answer.", min=0
-        ),
+        float, typer.Option("--wait", metavar="SECONDS", help="Seconds to wait for everybody's answer.", min=0)
     ] = 600.0,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
@@ -158,18 +149,16 @@ def tested(
     `flightmode preflight` requires an answer from each person within the last month.
     Exit status: 0 everybody has answered; 75 somebody has not.
     """
-    here = place(config)
-    _warn_of_buttons(here, here.config.people)
+    here = load_cluster_dir(config)
+    _warn_of_broken_buttons(here, here.config.people)
 
     async def go() -> list[dict[str, Any]]:
-        async with by_operator(here, here.tls(tls, None)) as cluster:
-            return await reach_all(
-                cluster, wait, lambda who: err.print(f"{who} has answered"), err.print
-            )
+        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+            return await send_test_alert(cluster, wait, lambda who: err.print(f"{who} has answered"), err.print)
 
     answers = asyncio.run(go())
     if json:
-        as_json(answers)
+        print_json(answers)
     silent = [each["who"] for each in answers if not each["answered"]]
     if silent:
         text = f"no answer from {', '.join(silent)}: is the address right, and the phone at hand?"

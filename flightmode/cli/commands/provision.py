@@ -8,33 +8,27 @@ from typing import Annotated
 
 import typer
 
-from flightmode.cli.machine_progress import shorten_steps
 from flightmode.cli.options import AsJson, BackupsOf, ConfigPath, DuringFlight
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, err, out
-from flightmode.cli.times import moment_of
-from flightmode.errors import AppSecretsWrong, FileUnsafe, ProjectUnfit, RequestWrong, typed
-from flightmode.model.plural import counted
-from flightmode.operations.backups.backup import check_configured
-from flightmode.operations.backups.parse_time import my_zone_name, written
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
-from flightmode.operations.local.pending_changes import nothing_is_unfinished
+from flightmode.cli.output import err, out, print_json
+from flightmode.cli.progress import make_progress_printer
+from flightmode.cli.provision_progress import compact_progress
+from flightmode.cli.time_option import parse_at_option
+from flightmode.errors import AppSecretsWrong, FileUnsafe, ProjectUnfit, RequestWrong, shell_quote
+from flightmode.model.plural import format_count
+from flightmode.operations.backups.backup import require_backups_configured
+from flightmode.operations.backups.parse_time import format_utc, local_zone_name
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
+from flightmode.operations.local.pending_changes import require_nothing_pending
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.operations.rollout.provision import plans_of
+from flightmode.operations.rollout.provision import preview_plans
 from flightmode.operations.rollout.provision import provision as bring
 from flightmode.parts.app.operations.project_check import check_app
-from flightmode.provision.from_backup import FromBackup, leaves_traffic_alone, runs_no_jobs
-from flightmode.provision.plan import Plan, summary
-from flightmode.provision.rollout.host_order import listed_in_order
+from flightmode.provision.from_backup import BackupStartPoint, refuse_scheduled_jobs, refuse_traffic_steering
+from flightmode.provision.plan import HostPlan, summarize_plans
+from flightmode.provision.rollout.host_order import format_rolling_steps
 
-Only = Annotated[
-    list[str] | None,
-    typer.Option("--only", metavar="NAME", help="Only this machine; may be repeated."),
-]
-At = Annotated[
-    str | None,
-    typer.Option("--at", metavar="TIME", help="With --from-backup: as in `flightmode restore`."),
-]
+Only = Annotated[list[str] | None, typer.Option("--only", metavar="NAME", help="Only this machine; may be repeated.")]
+At = Annotated[str | None, typer.Option("--at", metavar="TIME", help="With --from-backup: as in `flightmode restore`.")]
 TakesTraffic = Annotated[
     bool,
     typer.Option(
@@ -44,11 +38,7 @@ TakesTraffic = Annotated[
     ),
 ]
 RunsJobs = Annotated[
-    bool,
-    typer.Option(
-        "--run-jobs",
-        help="With --from-backup: production is gone, so this cluster may run the jobs.",
-    ),
+    bool, typer.Option("--run-jobs", help="With --from-backup: production is gone, so this cluster may run the jobs.")
 ]
 Updates = Annotated[
     bool | None,
@@ -59,18 +49,10 @@ Updates = Annotated[
         show_default=False,
     ),
 ]
-OnlyPlans = Annotated[
-    bool, typer.Option("--plan", help="Only show what would be done. Changes nothing.")
-]
-StartsFromBackup = Annotated[
-    bool, typer.Option("--from-backup", help="Start a new cluster from its backups.")
-]
-Wait = Annotated[
-    float, typer.Option("--wait", help="Seconds to wait until the cluster is healthy.")
-]
-Verbose = Annotated[
-    bool, typer.Option("--verbose", "-v", envvar="FLIGHTMODE_VERBOSE", help="Print every step.")
-]
+OnlyPlans = Annotated[bool, typer.Option("--plan", help="Only show what would be done. Changes nothing.")]
+StartsFromBackup = Annotated[bool, typer.Option("--from-backup", help="Start a new cluster from its backups.")]
+Wait = Annotated[float, typer.Option("--wait", help="Seconds to wait until the cluster is healthy.")]
+Verbose = Annotated[bool, typer.Option("--verbose", "-v", envvar="FLIGHTMODE_VERBOSE", help="Print every step.")]
 
 
 def provision(
@@ -100,26 +82,26 @@ def provision(
     """
     flags = {"--take-web-traffic": takes_traffic or None, "--run-jobs": runs_jobs or None}
     if not from_backup:
-        _refuse_any({"--at": at, "--backups-of": backups_of, **flags})
-    here = place(config)
-    nothing_is_unfinished(here)
-    names, report = here.chosen(only or here.machines), reporter(json=json)
-    backup = _backup(here, at, backups_of) if from_backup else None
+        _refuse_backup_options({"--at": at, "--backups-of": backups_of, **flags})
+    here = load_cluster_dir(config)
+    require_nothing_pending(here)
+    names, report = here.select_machines(only or here.machines), make_progress_printer(json=json)
+    backup = _parse_backup_options(here, at, backups_of) if from_backup else None
     if from_backup and not takes_traffic:
-        leaves_traffic_alone(here.config)
+        refuse_traffic_steering(here.config)
     if from_backup and not runs_jobs:
-        runs_no_jobs(here.config)
+        refuse_scheduled_jobs(here.config)
     _warn_about_project(here, report)
     if plan:
-        show_plan(asyncio.run(plans_of(here, names, report)), json=json)
+        show_plan(asyncio.run(preview_plans(here, names, report)), json=json)
         return
     asks = updates is None and not json and sys.stdin.isatty() and sys.stderr.isatty()
-    with nullcontext(report) if verbose or json else shorten_steps(out, report) as show:
+    with nullcontext(report) if verbose or json else compact_progress(out, report) as show:
         run = bring(
             here,
             names,
             backup=backup,
-            updates=_agrees if asks else (lambda _: True) if updates else None,
+            updates=_confirm_os_updates if asks else (lambda _: True) if updates else None,
             during_flight=during_flight,
             wait_s=wait_s,
             report=show,
@@ -128,7 +110,7 @@ def provision(
     if is_new and updates is None and not asks:
         report(
             "Debian's security updates were not installed. To install them: "
-            f"flightmode upgrade --system --config {typed(here.path)}"
+            f"flightmode upgrade --system --config {shell_quote(here.path)}"
         )
 
 
@@ -147,55 +129,55 @@ def _warn_about_project(here: ClusterDir, report: Report) -> None:
         report(Caution(f"warning: {each}"))
 
 
-def _agrees(pending: str) -> bool:
+def _confirm_os_updates(pending: str) -> bool:
     err.print(f"{pending}. Flightmode does not run there yet, so now is the easiest time.")
-    return typer.confirm("Install all updates, and reboot if needed?", default=True, err=True)
+    return typer.confirm_planned_stop("Install all updates, and reboot if needed?", default=True, err=True)
 
 
-def _refuse_any(given: dict[str, object]) -> None:
+def _refuse_backup_options(given: dict[str, object]) -> None:
     """Raise RequestWrong if one of these options was given.  They need --from-backup."""
     option = next((name for name, value in given.items() if value is not None), None)
     if option is not None:
         raise RequestWrong(f"{option} needs --from-backup", hint="flightmode provision --help")
 
 
-def _backup(here: ClusterDir, at: str | None, backups_of: str | None) -> FromBackup:
+def _parse_backup_options(here: ClusterDir, at: str | None, backups_of: str | None) -> BackupStartPoint:
     """Validate the options for a cluster from a backup.  Raises NoBackups, MomentUnclear."""
-    check_configured(here)
-    wall_s = moment_of(at, here)
-    return FromBackup(None if wall_s is None else written(wall_s), backups_of, my_zone_name())
+    require_backups_configured(here)
+    wall_s = parse_at_option(at, here)
+    return BackupStartPoint(None if wall_s is None else format_utc(wall_s), backups_of, local_zone_name())
 
 
-def show_plan(plans: Sequence[Plan], *, json: bool) -> None:
+def show_plan(plans: Sequence[HostPlan], *, json: bool) -> None:
     """Print the steps that `provision` would run, with the hosts that they apply to."""
     if json:
-        as_json({each.name: each.titles for each in plans})
+        print_json({each.name: each.step_titles for each in plans})
         return
-    lines = summary(plans)
+    lines = summarize_plans(plans)
     for line in lines:
         out.print(f"  {line}")
-    out.print(_to_do(len(lines)))
+    out.print(_format_step_count(len(lines)))
 
 
 def show_rolling_plan(
-    plans: Sequence[Plan], *, switches_over: str | None, drains: Collection[str] = (), json: bool
+    plans: Sequence[HostPlan], *, switches_over: str | None, drains: Collection[str] = (), json: bool
 ) -> None:
     """Show the steps of a rolling change in their order.  A machine may have several plans."""
     if json:
         titles: dict[str, list[str]] = {}
         for each in plans:
-            titles.setdefault(each.name, []).extend(each.titles)
-        as_json(titles)
+            titles.setdefault(each.name, []).extend(each.step_titles)
+        print_json(titles)
         return
-    lines = listed_in_order(plans, switches_over, drains)
+    lines = format_rolling_steps(plans, switches_over, drains)
     if lines:
         out.print("in this order:")
     for number, line in enumerate(lines, start=1):
         out.print(f"{number:4}. {line}")
-    out.print(_to_do(len(lines)))
+    out.print(_format_step_count(len(lines)))
 
 
-def _to_do(steps: int) -> str:
+def _format_step_count(steps: int) -> str:
     if not steps:
         return "nothing to do: everything is up to date"
-    return f"{counted(steps, 'thing')} to do"
+    return f"{format_count(steps, 'thing')} to do"

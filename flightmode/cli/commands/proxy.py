@@ -6,19 +6,18 @@ from typing import Annotated
 
 import typer
 
-from flightmode.cli.machine_check import need_binaries
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
+from flightmode.cli.platform_check import require_binaries
 from flightmode.config import policy_of
-from flightmode.daemon.log import log_as_json
-from flightmode.model.plural import counted
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
-from flightmode.proxy.settings import Places
+from flightmode.daemon.json_logging import configure_json_logging
+from flightmode.model.plural import format_count
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
+from flightmode.proxy.settings import ProxyPaths
 from flightmode.proxy.socket_dir import check_socket_dir
 
 app = typer.Typer(
     name="proxy",
-    help="The connection pool next to your application. It follows the primary, and holds clients "
-    "through a failover.",
+    help="The connection pool next to your application. It follows the primary, and holds clients through a failover.",
     invoke_without_command=True,
 )
 
@@ -50,51 +49,49 @@ def proxy(
     """
     if context.invoked_subcommand is not None:
         return
-    need_binaries("proxy")
+    require_binaries("proxy")
     # Imported here, so that the other verbs work without the Rust extension.
     from flightmode import _native
     from flightmode.daemon.proxy import run_proxy
-    from flightmode.proxy.host_files import use_copies
+    from flightmode.proxy.config_file_copies import use_file_copies
 
-    here = place(config)
-    log_as_json(logging.DEBUG if debug else logging.INFO)
+    here = load_cluster_dir(config)
+    configure_json_logging(logging.DEBUG if debug else logging.INFO)
     _native.log_to_stderr("debug" if debug else "info")
-    places = _places(here, tls)
-    run_proxy(lambda: use_copies(place(config).config, places.run_dir), places, take_over=take_over)
+    places = _proxy_paths(here, tls)
+    run_proxy(lambda: use_file_copies(load_cluster_dir(config).config, places.run_dir), places, take_over=take_over)
 
 
 @app.command()
-def check(
-    config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: AsJson = False
-) -> None:
+def check(config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: AsJson = False) -> None:
     """Check whether the proxy can start here, and show its settings. Changes nothing.
 
     Exit status: 0 it can start; 66, 77 or 78 a file is missing, unsafe or wrong.
     """
-    need_binaries("proxy check")
-    from flightmode.cli.show import as_json, out
-    from flightmode.daemon.proxy import check_here
+    require_binaries("proxy check")
+    from flightmode.cli.output import out, print_json
+    from flightmode.daemon.proxy import check_proxy_can_start
 
-    here = place(config)
-    settings = check_here(here.config, _places(here, tls))
+    here = load_cluster_dir(config)
+    settings = check_proxy_can_start(here.config, _proxy_paths(here, tls))
     mine = here.config.proxy
     if mine.socket_dir is not None:
         check_socket_dir(mine.socket_dir, mine.port)
     if json:
-        as_json(settings)
+        print_json(settings)
         return
     out.print(f"the proxy can start: it will listen on {mine.host}:{mine.port}")
     if mine.socket_dir is not None:
         out.print(f"its Unix socket will be in {mine.socket_dir}")
-    servers = ", ".join(policy_of(here.config).databases)
-    size = counted(mine.pool_size, "server")
+    servers = ", ".join(policy_of(here.config).database_nodes)
+    size = format_count(mine.pool_size, "server")
     out.print(f"servers: {servers}; {mine.pool_mode} pooling, {size} per pool")
     out.print(f"clients are held for {mine.hold_for_s:g} s while no node accepts writes")
 
 
-def _places(here: ClusterDir, tls: Path | None) -> Places:
+def _proxy_paths(here: ClusterDir, tls: Path | None) -> ProxyPaths:
     """Return the paths of the proxy's files.  On a node, the proxy uses that node's paths."""
-    node = here.here()
-    directory, stem = here.tls(tls, node)
-    locations = here.locations(node or "proxy")
-    return Places(directory, stem, locations.secrets_dir, locations.run_dir)
+    node = here.find_own_node()
+    directory, stem = here.find_operator_cert(tls, node)
+    locations = here.node_locations(node or "proxy")
+    return ProxyPaths(directory, stem, locations.secrets_dir, locations.run_dir)

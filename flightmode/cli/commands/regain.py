@@ -6,15 +6,15 @@ from typing import Annotated
 import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, NodeName
-from flightmode.cli.show import as_json, out
-from flightmode.operations.credentials.regain import regain as make_anew
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.cli.output import out, print_json
+from flightmode.operations.credentials.regain_directory import rebuild_cluster_dir
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
 
 def regain(
-    directory: Annotated[
-        Path, typer.Argument(help="The output directory; created if necessary.")
-    ] = Path("flightmode-cluster"),
+    directory: Annotated[Path, typer.Argument(help="The output directory; created if necessary.")] = Path(
+        "flightmode-cluster"
+    ),
     config: ConfigPath = DEFAULT_CONFIG,
     node: NodeName = None,
     json: AsJson = False,
@@ -26,16 +26,16 @@ def regain(
     certs renew` there. The machines get new certificates, one at a time, and then no longer trust
     the lost key.
     """
-    here = place(config)
-    name = here.node(node)
-    made = make_anew(here, name, directory)
+    here = load_cluster_dir(config)
+    name = here.resolve_node(node)
+    made = rebuild_cluster_dir(here, name, directory)
     steps = [
         f"copy {directory} to your own machine: anybody who has it owns the cluster",
         "check provision.ssh_key in its flightmode.toml: it must name a key on your machine",
         f"replace the lost CA: flightmode certs renew --config {made.path}",
     ]
     if json:
-        as_json({"directory": str(directory), "nodes": list(made.config.nodes), "next": steps})
+        print_json({"directory": str(directory), "nodes": list(made.config.nodes), "next": steps})
         return
     out.print(f"{directory} holds the cluster {made.config.cluster.name}. Next steps:")
     for number, step in enumerate(steps, start=1):

@@ -7,33 +7,27 @@ import typer
 
 from flightmode.cli.commands.switchover import Wait
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
-from flightmode.cli.requests import ask
+from flightmode.cli.requests import submit_and_print
 from flightmode.errors import NotConfirmed
 from flightmode.model.member import NodeKind
-from flightmode.operations.clients.requests import Asking, all_of, by_operator
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.operations.clients.requests import OperatorRequest, await_all_requests, operator_client
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 
 Node = Annotated[str, typer.Argument(help="The database node.", metavar="NODE")]
 
 
 def restart(
-    node: Node,
-    config: ConfigPath = DEFAULT_CONFIG,
-    tls: TlsDirectory = None,
-    wait: Wait = 300,
-    json: AsJson = False,
+    node: Node, config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, wait: Wait = 300, json: AsJson = False
 ) -> None:
     """Restart PostgreSQL on a node. On the primary, writes stop during the restart.
 
     To avoid that, restart the standby, run `flightmode switchover`, then restart the old primary.
     """
-    _each(place(config), tls, "/restart", (node,), wait, json=json)
+    _request_for_each_node(load_cluster_dir(config), tls, "/restart", (node,), wait, json=json)
 
 
 def reload(
-    node: Annotated[
-        str | None, typer.Argument(help="The database node. Default: all.", metavar="[NODE]")
-    ] = None,
+    node: Annotated[str | None, typer.Argument(help="The database node. Default: all.", metavar="[NODE]")] = None,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
     wait: Wait = 60,
@@ -44,9 +38,9 @@ def reload(
     No client is disconnected. If other changes in the file need a restart of the agent, the command
     says so.
     """
-    here = place(config)
-    nodes = _databases(here) if node is None else (node,)
-    _each(here, tls, "/reload", nodes, wait, json=json)
+    here = load_cluster_dir(config)
+    nodes = _database_nodes(here) if node is None else (node,)
+    _request_for_each_node(here, tls, "/reload", nodes, wait, json=json)
 
 
 def reinit(
@@ -62,30 +56,24 @@ def reinit(
     Use it if the standby's data is damaged or too far behind. The old directory is kept next to the
     new one. This node can't take over until the copy is complete.
     """
-    here = place(config)
-    name = here.known(node)
-    if not yes and not typer.confirm(f"Copy all data to {name} again?", err=True):
+    here = load_cluster_dir(config)
+    name = here.require_node(node)
+    if not yes and not typer.confirm_planned_stop(f"Copy all data to {name} again?", err=True):
         raise NotConfirmed("nothing was done")
-    _each(here, tls, "/reinit", (name,), wait, json=json)
+    _request_for_each_node(here, tls, "/reinit", (name,), wait, json=json)
 
 
-def _databases(here: ClusterDir) -> tuple[str, ...]:
+def _database_nodes(here: ClusterDir) -> tuple[str, ...]:
     nodes = here.config.nodes.items()
     return tuple(name for name, each in nodes if each.kind is NodeKind.DATABASE)
 
 
-def _each(
-    here: ClusterDir,
-    tls: TlsDirectory,
-    path: str,
-    nodes: tuple[str, ...],
-    wait: float,
-    *,
-    json: bool,
+def _request_for_each_node(
+    here: ClusterDir, tls: TlsDirectory, path: str, nodes: tuple[str, ...], wait: float, *, json: bool
 ) -> None:
     async def go() -> None:
-        async with by_operator(here, here.tls(tls, None)) as cluster:
-            wishes = [Asking(path, {"node": here.known(name)}, wait) for name in nodes]
-            await all_of(ask(cluster, each, json=json) for each in wishes)
+        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+            wishes = [OperatorRequest(path, {"node": here.require_node(name)}, wait) for name in nodes]
+            await await_all_requests(submit_and_print(cluster, each, json=json) for each in wishes)
 
     asyncio.run(go())

@@ -7,33 +7,33 @@ from typing import Annotated
 
 import typer
 
-from flightmode.backup.times import told
+from flightmode.backup.time_parsing import format_full_time
 from flightmode.cli.exit_status import DONE_IN_PART
 from flightmode.cli.options import AsJson, BackupsOf, ConfigPath, NodeName
-from flightmode.cli.progress import reporter
-from flightmode.cli.requests import confirm
-from flightmode.cli.restored_tables import show_tables, tables_json
-from flightmode.cli.show import as_json, err, out
+from flightmode.cli.output import err, out, print_json
+from flightmode.cli.progress import make_progress_printer
+from flightmode.cli.requests import confirm_cluster_name
+from flightmode.cli.restored_tables_report import show_tables, tables_json
 from flightmode.cli.signals import run_cancellable
-from flightmode.cli.times import moment_of
-from flightmode.daemon.restore import (
-    choosing_on,
-    fill_node,
-    limit_to_postgres,
-    restoring_on,
-    this_machine,
+from flightmode.cli.time_option import parse_at_option
+from flightmode.daemon.restore_factories import (
+    act_as_postgres_user,
+    build_backup_chooser,
+    build_locked_restore,
+    local_node_name,
+    restore_node,
 )
-from flightmode.daemon.restore_in_place import go_back
-from flightmode.errors import typed
-from flightmode.operations.backups.backup import check_configured
-from flightmode.operations.backups.parse_time import my_zone
-from flightmode.operations.backups.restore import Restoring, Wanted
-from flightmode.operations.backups.restore_as_database import NewDatabase
-from flightmode.operations.backups.restore_in_place import whole_at
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
-from flightmode.postgres.restore.outcome import Outcome
-from flightmode.postgres.restore.server import Scratch
-from flightmode.steward.backups.recover import Restored
+from flightmode.daemon.restore_in_place import restore_cluster_in_place
+from flightmode.errors import shell_quote
+from flightmode.operations.backups.backup import require_backups_configured
+from flightmode.operations.backups.parse_time import local_zone
+from flightmode.operations.backups.restore import NodeRestore, RestoreTarget
+from flightmode.operations.backups.restore_in_place import validate_in_place_options
+from flightmode.operations.backups.restore_into_empty_node import RestoredDatabase
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
+from flightmode.postgres.restore.outcome import TableRestoreOutcome
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.steward.backups.recover import CompletedRestore
 
 At = Annotated[
     str | None,
@@ -45,16 +45,10 @@ At = Annotated[
     ),
 ]
 Tables = Annotated[
-    list[str] | None,
-    typer.Option("--table", metavar="NAME", help="Restore this table; may be repeated."),
+    list[str] | None, typer.Option("--table", metavar="NAME", help="Restore this table; may be repeated.")
 ]
-Schema = Annotated[
-    str | None,
-    typer.Option("--into", metavar="SCHEMA", help="Put the rows of --table in this schema."),
-]
-Database = Annotated[
-    str | None, typer.Option("--database", help="The database of --table, if it is ambiguous.")
-]
+Schema = Annotated[str | None, typer.Option("--into", metavar="SCHEMA", help="Put the rows of --table in this schema.")]
+Database = Annotated[str | None, typer.Option("--database", help="The database of --table, if it is ambiguous.")]
 
 
 def restore(
@@ -62,18 +56,10 @@ def restore(
     table: Tables = None,
     into: Schema = None,
     database: Database = None,
-    remove: Annotated[
-        bool, typer.Option("--remove", help="Delete the copy from an earlier restore.")
-    ] = False,
-    first: Annotated[
-        bool, typer.Option("--as-database", help="Restore into this node, which has no data.")
-    ] = False,
-    in_place: Annotated[
-        bool, typer.Option("--in-place", help="Roll the whole cluster back to --at.")
-    ] = False,
-    yes: Annotated[
-        bool, typer.Option("--yes", help="With --in-place: do not ask for the cluster's name.")
-    ] = False,
+    remove: Annotated[bool, typer.Option("--remove", help="Delete the copy from an earlier restore.")] = False,
+    first: Annotated[bool, typer.Option("--as-database", help="Restore into this node, which has no data.")] = False,
+    in_place: Annotated[bool, typer.Option("--in-place", help="Roll the whole cluster back to --at.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="With --in-place: do not ask for the cluster's name.")] = False,
     backups_of: BackupsOf = None,
     config: ConfigPath = DEFAULT_CONFIG,
     node: NodeName = None,
@@ -89,86 +75,84 @@ def restore(
     Run --table on the primary's machine.
     Exit status: 0 done; 3 the tables are back, but something that belongs to them is missing.
     """
-    here = place(config)
-    check_configured(here)
-    me = this_machine(here, node, "restore")
-    with limit_to_postgres(here):
-        doing = restoring_on(here, me, reporter(json=json, words=err))
+    here = load_cluster_dir(config)
+    require_backups_configured(here)
+    me = local_node_name(here, node, "restore")
+    with act_as_postgres_user(here):
+        doing = build_locked_restore(here, me, make_progress_printer(json=json, words=err))
         if remove:
             run_cancellable(doing.scratch.remove())
             return
-        wall_s = moment_of(at, here)
-        choosing = choosing_on(here, me, doing.scratch, doing.report, backups_of)
+        wall_s = parse_at_option(at, here)
+        choosing = build_backup_chooser(here, me, doing.scratch, doing.report, backups_of)
         if first:
-            _show_database(run_cancellable(fill_node(here, me, doing, choosing, wall_s)), json=json)
+            _print_restored_database(run_cancellable(restore_node(here, me, doing, choosing, wall_s)), json=json)
             return
         if in_place:
-            wall_s = whole_at(wall_s, table)
-            choosing.check_in_place(wall_s)
-            _go_back(here, me, replace(doing, elsewhere=None), wall_s, yes=yes, json=json)
+            wall_s = validate_in_place_options(wall_s, table)
+            choosing.check_in_place_restore(wall_s)
+            _restore_in_place(here, me, replace(doing, elsewhere=None), wall_s, yes=yes, json=json)
             return
-        doing = replace(doing, elsewhere=choosing.elsewhere)
-        _beside(doing, Wanted(wall_s, tuple(table or ()), database, into), json=json)
+        doing = replace(doing, elsewhere=choosing.find_other_archive)
+        _restore_beside_cluster(doing, RestoreTarget(wall_s, tuple(table or ()), database, into), json=json)
 
 
-def _beside(doing: Restoring, wanted: Wanted, *, json: bool) -> None:
+def _restore_beside_cluster(doing: NodeRestore, wanted: RestoreTarget, *, json: bool) -> None:
     """Restore beside the cluster, and say what came back."""
-    found = list[Restored]()
-    taken = run_cancellable(doing.bring_back(wanted, found.append))
+    found = list[CompletedRestore]()
+    taken = run_cancellable(doing.restore_tables(wanted, found.append))
     (restored,) = found
     if json:
-        psql = None if wanted.tables else doing.scratch.psql()
-        as_json({**_moments(wanted.wall_s, restored), "psql": psql, **tables_json(taken)})
+        psql = None if wanted.tables else doing.scratch.psql_command()
+        print_json({**_restore_times_json(wanted.wall_s, restored), "psql": psql, **tables_json(taken)})
     else:
-        _show_moment(restored)
-        _show(taken, doing.scratch)
-    if any(each.gaps for each in taken):
+        _print_restored_time(restored)
+        _print_restore_result(taken, doing.scratch)
+    if any(each.missing_descriptions for each in taken):
         raise typer.Exit(DONE_IN_PART)
 
 
-def _moments(wall_s: float | None, restored: Restored) -> dict[str, float | None]:
+def _restore_times_json(wall_s: float | None, restored: CompletedRestore) -> dict[str, float | None]:
     return {"wall_s": wall_s, "restored_wall_s": restored.wall_s}
 
 
-def _show_moment(restored: Restored) -> None:
+def _print_restored_time(restored: CompletedRestore) -> None:
     """Print it on standard error: scripts read the other lines."""
-    at = told(restored.wall_s, my_zone())
+    at = format_full_time(restored.wall_s, local_zone())
     if restored.last_commit_wall_s is None:
         err.print(f"restored the backup of {at}: nothing was committed between it and that moment")
     else:
         err.print(f"restored everything up to the commit at {at}")
 
 
-def _show_database(made: NewDatabase, *, json: bool) -> None:
+def _print_restored_database(made: RestoredDatabase, *, json: bool) -> None:
     if json:
-        as_json(asdict(made))
+        print_json(asdict(made))
         return
-    for line in made.lines(my_zone()):
+    for line in made.describe(local_zone()):
         out.print(line)
 
 
-def _go_back(
-    here: ClusterDir, me: str, doing: Restoring, wall_s: float, *, yes: bool, json: bool
-) -> None:
+def _restore_in_place(here: ClusterDir, me: str, doing: NodeRestore, wall_s: float, *, yes: bool, json: bool) -> None:
     """Explain the in-place restore, ask for confirmation, run it, and say where the old data is."""
     err.print(
         "All nodes go back to that moment. The cluster loses all later writes, including those "
-        "made during the restore. They are kept in a directory next to the restored data.",
+        "made during the restore. They are kept in a directory next to the restored data."
     )
     if not yes:
-        confirm(here.config.cluster.name)
-    restored, kept = run_cancellable(go_back(here, me, doing, wall_s, doing.report))
+        confirm_cluster_name(here.config.cluster.name)
+    restored, kept = run_cancellable(restore_cluster_in_place(here, me, doing, wall_s, doing.report))
     if json:
-        as_json({**_moments(wall_s, restored), "psql": None, "tables": [], "kept": str(kept)})
+        print_json({**_restore_times_json(wall_s, restored), "psql": None, "tables": [], "kept": str(kept)})
         return
-    _show_moment(restored)
+    _print_restored_time(restored)
     out.print(f"{me} serves the data of that moment; the other nodes are copying it")
     out.print(f"the previous data is kept in {kept}")
-    out.print(f"when you no longer need it: rm -r {typed(kept)}")
+    out.print(f"when you no longer need it: rm -r {shell_quote(kept)}")
 
 
-def _show(taken: Sequence[Outcome], scratch: Scratch) -> None:
+def _print_restore_result(taken: Sequence[TableRestoreOutcome], scratch: ScratchServer) -> None:
     show_tables(taken)
     if not taken:
-        out.print(f"connect to it: {shlex.join(scratch.psql())}")
+        out.print(f"connect to it: {shlex.join(scratch.psql_command())}")
         out.print("then delete it: flightmode restore --remove")

@@ -8,26 +8,21 @@ import typer
 
 from flightmode.cli.exit_status import CommandExit
 from flightmode.cli.options import ConfigPath
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import err
+from flightmode.cli.output import err
+from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.signals import run_cancellable
 from flightmode.errors import RequestWrong
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, is_installed, place
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, is_installed, load_cluster_dir
 from flightmode.parts.app.operations.one_off import run_command
 from flightmode.parts.app.operations.staging_deploy import select_staging_site
 
 
 def run(
-    words: Annotated[
-        list[str], typer.Argument(metavar="-- COMMAND", help="The program and its arguments.")
-    ],
+    words: Annotated[list[str], typer.Argument(metavar="-- COMMAND", help="The program and its arguments.")],
     machine: Annotated[
-        str | None,
-        typer.Option(metavar="NAME", help="Default: one that works, and has the current release."),
+        str | None, typer.Option(metavar="NAME", help="Default: one that works, and has the current release.")
     ] = None,
-    staging: Annotated[
-        bool, typer.Option("--staging", help="Run it in the staging site, against the copy.")
-    ] = False,
+    staging: Annotated[bool, typer.Option("--staging", help="Run it in the staging site, against the copy.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
 ) -> None:
     """Run a command in your application's release, with its user, environment and sandbox.
@@ -41,6 +36,6 @@ def run(
         named += ["--staging"] if staging else []
         again = shlex.join(["sudo", "flightmode", "run", *named, "--", *words])
         raise RequestWrong("only root can start a command as the application", hint=again)
-    here = select_staging_site(place(config)) if staging else place(config)
-    report = reporter(json=False, words=err)
+    here = select_staging_site(load_cluster_dir(config)) if staging else load_cluster_dir(config)
+    report = make_progress_printer(json=False, words=err)
     raise CommandExit(run_cancellable(run_command(here, words, machine, report)))

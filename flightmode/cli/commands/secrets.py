@@ -8,17 +8,13 @@ import typer
 
 from flightmode.cli.exit_status import DONE_IN_PART
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, err, out
-from flightmode.operations.checks.flight_guard import nobody_flies
-from flightmode.operations.credentials.renew_secrets import (
-    NotRenewed,
-    Renewal,
-    list_foreign_secrets,
-)
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.cli.output import err, out, print_json
+from flightmode.cli.progress import make_progress_printer
+from flightmode.operations.checks.flight_guard import require_no_flight
+from flightmode.operations.credentials.renew_secrets import SecretRenewal, UnrenewedSecret, list_manual_secrets
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress import Caution
-from flightmode.operations.rollout.port import NETWORK
+from flightmode.operations.rollout.cluster_access import NETWORK
 
 _FINISH = "Refuse the old passwords, also for clients that Flightmode does not run."
 _SSH_FIRST = "If your SSH key was lost too, replace it first: it would read every new secret."
@@ -27,16 +23,14 @@ secrets = typer.Typer(name="secrets", help="Change all secrets.", no_args_is_hel
 
 
 @secrets.callback()
-def _secrets() -> None:
+def _secrets_group() -> None:
     """Change all secrets of the running cluster."""
 
 
 @secrets.command()
 def renew(
     config: ConfigPath = DEFAULT_CONFIG,
-    plan: Annotated[
-        bool, typer.Option("--plan", help="Only show what would be done. Changes nothing.")
-    ] = False,
+    plan: Annotated[bool, typer.Option("--plan", help="Only show what would be done. Changes nothing.")] = False,
     finish: Annotated[bool, typer.Option("--finish", help=_FINISH)] = False,
     wait_s: Annotated[
         float, typer.Option("--wait", help="Seconds to wait until the cluster is healthy again.")
@@ -52,34 +46,34 @@ def renew(
     old secrets are refused, and lists those that you must renew at your providers. It exits with 3
     if an old secret still works. If it is interrupted, run it again.
     """
-    here, report = place(config), reporter(json=json, words=err)
-    renewal = Renewal(here, NETWORK, wait_s, report, clients_are_ready=finish)
+    here, report = load_cluster_dir(config), make_progress_printer(json=json, words=err)
+    renewal = SecretRenewal(here, NETWORK, wait_s, report, clients_are_ready=finish)
     steps = [each.title for each in renewal.list_steps()]
     if plan:
         left = renewal.list_not_renewed()
     else:
         if not renewal.is_resumed:
-            asyncio.run(nobody_flies(here, during_flight=during_flight))
+            asyncio.run(require_no_flight(here, during_flight=during_flight))
             report(Caution(_SSH_FIRST))
         left = asyncio.run(renewal.run())
     if json:
-        yours = [{"secret": x.title, "how": x.by_hand} for x in list_foreign_secrets(here)]
+        yours = [{"secret": x.title, "how": x.by_hand} for x in list_manual_secrets(here)]
         told = {"steps": steps, "not_renewed": [asdict(x) for x in left], "by_hand": yours}
-        as_json({**told, "began_wall_s": renewal.record.began_wall_s})
+        print_json({**told, "began_wall_s": renewal.record.began_wall_s})
     elif plan:
         for number, title in enumerate((*steps, "check that the old secrets are refused"), 1):
             out.print(f"{number}. {title}")
-        _show_rest(here, left)
+        _print_manual_renewals(here, left)
     else:
         _show_outcome(renewal, left)
     if left and not plan:
         raise typer.Exit(DONE_IN_PART)
 
 
-def _show_outcome(renewal: Renewal, left: list[NotRenewed]) -> None:
+def _show_outcome(renewal: SecretRenewal, left: list[UnrenewedSecret]) -> None:
     here, but = renewal.here, ", except as said below" if left else ""
     if renewal.is_resumed:
-        out.print(f"Flightmode's own secrets from before {renewal.began} are refused{but}.")
+        out.print(f"Flightmode's own secrets from before {renewal.start_time_text} are refused{but}.")
         out.print("If you have lost a later copy of this directory, finish this and renew again.")
     else:
         out.print(f"Flightmode's own secrets are new, and the old ones are refused{but}.")
@@ -87,12 +81,12 @@ def _show_outcome(renewal: Renewal, left: list[NotRenewed]) -> None:
     if here.config.backup.kind is not None:
         path = here.path.parent / "secrets" / "backup-passphrase"
         out.print(f"Keep a copy of {path} away from your machines. It opens all backups.")
-    _show_rest(here, left)
+    _print_manual_renewals(here, left)
 
 
-def _show_rest(here: ClusterDir, left: list[NotRenewed]) -> None:
+def _print_manual_renewals(here: ClusterDir, left: list[UnrenewedSecret]) -> None:
     out.print("\nOnly you can renew these:")
-    for secret in list_foreign_secrets(here):
+    for secret in list_manual_secrets(here):
         out.print(f"  - {secret.title}. {secret.by_hand}.")
     for each in left:
         out.print(f"\n{each.text}.\nNext: {each.hint}")

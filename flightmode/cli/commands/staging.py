@@ -7,28 +7,24 @@ from typing import Annotated, Any
 import typer
 
 from flightmode.cli.options import AsJson, ConfigPath
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, err, out, size, when
+from flightmode.cli.output import err, format_size, format_time, out, print_json
+from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.signals import run_cancellable
-from flightmode.cli.times import moment_of
-from flightmode.daemon.restore import copies_on, limit_to_postgres
+from flightmode.cli.time_option import parse_at_option
+from flightmode.daemon.restore_factories import act_as_postgres_user, build_staging_factory
 from flightmode.errors import FlightmodeError
-from flightmode.operations.backups.backup import check_configured
-from flightmode.operations.backups.parse_time import ahead
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.operations.backups.backup import require_backups_configured
+from flightmode.operations.backups.parse_time import parse_deadline
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.parts.staging.operations import copy as copies
-from flightmode.parts.staging.operations.copy import Order, scrubbing
-from flightmode.parts.staging.postgres.copy import Wishes
+from flightmode.parts.staging.operations.copy import StagingUpOptions, read_scrub_sql
+from flightmode.parts.staging.postgres.copy import StagingContentOptions
 
-staging = typer.Typer(
-    name="staging", help="A copy of production for trying things out.", no_args_is_help=True
-)
+staging = typer.Typer(name="staging", help="A copy of production for trying things out.", no_args_is_help=True)
 
 _UNSAFE = "its copy has production's system user, and its scrub was not checked"
 
-On = Annotated[
-    str, typer.Option("--on", metavar="NODE", help="The database node that holds the copy.")
-]
+On = Annotated[str, typer.Option("--on", metavar="NODE", help="The database node that holds the copy.")]
 Scrub = Annotated[
     str | None,
     typer.Option(
@@ -43,14 +39,13 @@ Roles = Annotated[
     typer.Option(
         "--role",
         metavar="ROLE",
-        help="A role that gets the copy's password, besides `app` and the owners of databases. "
-        "May be repeated.",
+        help="A role that gets the copy's password, besides `app` and the owners of databases. May be repeated.",
     ),
 ]
 
 
 @staging.callback()
-def _staging() -> None:
+def _staging_group() -> None:
     """A copy of production for trying things out.
 
     It is made from the backups, runs on a database node at low priority, and can't touch the
@@ -62,36 +57,24 @@ def _staging() -> None:
 def up(
     on: On,
     at: Annotated[
-        str | None,
-        typer.Option("--at", metavar="TIME", help="As in `flightmode restore`. Default: newest."),
+        str | None, typer.Option("--at", metavar="TIME", help="As in `flightmode restore`. Default: newest.")
     ] = None,
     scrub: Scrub = None,
     database: Annotated[
-        str | None,
-        typer.Option("--database", help="The database for --scrub, if there are several."),
+        str | None, typer.Option("--database", help="The database for --scrub, if there are several.")
     ] = None,
     role: Roles = None,
     lasts: Annotated[
-        str,
-        typer.Option("--for", metavar="TIME", help='When to delete it: "12h", "3d" or a date.'),
+        str, typer.Option("--for", metavar="TIME", help='When to delete it: "12h", "3d" or a date.')
     ] = "3d",
     port: Annotated[
         int | None,
-        typer.Option(
-            metavar="N",
-            min=1,
-            max=65535,
-            help="The copy's port. Default: PostgreSQL's port plus 1.",
-        ),
+        typer.Option(metavar="N", min=1, max=65535, help="The copy's port. Default: PostgreSQL's port plus 1."),
     ] = None,
     proxy_port: Annotated[
         int | None,
         typer.Option(
-            "--proxy-port",
-            metavar="N",
-            min=1,
-            max=65535,
-            help="The port of its proxy. Default: `proxy.port` plus 1.",
+            "--proxy-port", metavar="N", min=1, max=65535, help="The port of its proxy. Default: `proxy.port` plus 1."
         ),
     ] = None,
     config: ConfigPath = DEFAULT_CONFIG,
@@ -104,23 +87,25 @@ def up(
     passwords. It runs as a system user of its own. It needs free space of 1.2 times the
     database's size. Its own proxy pools connections as in production.
     """
-    here = place(config)
-    check_configured(here)
-    until_s = ahead(lasts)
-    wishes = Wishes(scrubbing(scrub), database, tuple(role or ()))
-    order = Order(until_s, moment_of(at, here), wishes, port, proxy_port)
-    report = reporter(json=json, words=err)
+    here = load_cluster_dir(config)
+    require_backups_configured(here)
+    until_s = parse_deadline(lasts)
+    wishes = StagingContentOptions(read_scrub_sql(scrub), database, tuple(role or ()))
+    order = StagingUpOptions(until_s, parse_at_option(at, here), wishes, port, proxy_port)
+    report = make_progress_printer(json=json, words=err)
     report(f"{on} is making the copy")
-    making = copies.up(here, on, order, copies_on(here, report), copies.typed(order))
-    with _limit_rights(here, on):
+    making = copies.create_copy_on_node(
+        here, on, order, build_staging_factory(here, report), copies.format_cli_options(order)
+    )
+    with _drop_privileges(here, on):
         found = run_cancellable(making)
     if json:
-        as_json(found)
+        print_json(found)
     else:
-        _show(found, on)
+        _print_database_urls(found, on)
 
 
-def _show(found: dict[str, Any], on: str) -> None:
+def _print_database_urls(found: dict[str, Any], on: str) -> None:
     """Print each database's URL on standard output, where existing scripts read it."""
     for url in found["urls"]:
         out.print(url)
@@ -132,64 +117,64 @@ def _show(found: dict[str, Any], on: str) -> None:
         err.print(url)
     for note in found.get("notes", [f"{on} has an older version: {_UNSAFE}"]):
         err.print(f"note: {note}")
-    err.print(
-        f"it will be deleted on {when(found['until_wall_s'])}: flightmode staging down --on {on}"
-    )
+    err.print(f"it will be deleted on {format_time(found['until_wall_s'])}: flightmode staging down --on {on}")
 
 
 @staging.command("list")
 def listed(
-    on: Annotated[
-        str | None, typer.Option("--on", metavar="NODE", help="Ask only this node.")
-    ] = None,
+    on: Annotated[str | None, typer.Option("--on", metavar="NODE", help="Ask only this node.")] = None,
     config: ConfigPath = DEFAULT_CONFIG,
     json: AsJson = False,
 ) -> None:
     """List the staging copies."""
-    here = place(config)
-    hands = copies_on(here, reporter(json=json, words=err))
-    found = asyncio.run(copies.listed(here, on, hands))
+    here = load_cluster_dir(config)
+    hands = build_staging_factory(here, make_progress_printer(json=json, words=err))
+    found = asyncio.run(copies.list_copies(here, on, hands))
     silent = {name: each for name, each in found.items() if isinstance(each, FlightmodeError)}
     there = {name: each for name, each in found.items() if isinstance(each, dict)}
     if json:
-        as_json({"copies": there, "silent": {name: str(each) for name, each in silent.items()}})
+        print_json({"copies": there, "silent": {name: str(each) for name, each in silent.items()}})
         return
     for name, each in there.items():
-        out.print(f"{name}: {_told(each, here.config.postgres.staging_user)}")
+        out.print(f"{name}: {_describe_copy(each, here.config.postgres.staging_user)}")
     for name, failure in silent.items():
         err.print(f"can't query {name}: {failure.message}")
     if not there and not silent:
         out.print("there are no copies")
 
 
-def _told(copy: dict[str, Any], user: str) -> str:
+def _describe_copy(copy: dict[str, Any], user: str) -> str:
     if not copy["open"]:
         return "a copy is being made"
     # An older node reports no user, and still runs its copy.
     if copy.get("user", user) != user:
         why = "an older version made it" if not copy["user"] else f"it is not {user}'s"
-        until = when(copy["until_wall_s"])
+        until = format_time(copy["until_wall_s"])
         return f"stopped, because {why}: delete it and make a new one; deleted on {until}"
     moment_s = copy["moment_wall_s"] or copy["made_wall_s"]
-    about = f"{size(copy['database_bytes'])} of {when(moment_s)}, at port {copy['port']}"
+    about = f"{format_size(copy['database_bytes'])} of {format_time(moment_s)}, at port {copy['port']}"
     if copy.get("proxy_port"):
         about += f", with its proxy at {copy['proxy_port']}"
-    return f"{about}; deleted on {when(copy['until_wall_s'])}"
+    return f"{about}; deleted on {format_time(copy['until_wall_s'])}"
 
 
 @staging.command()
 def down(on: On, config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) -> None:
     """Delete the copy on that node now."""
-    here = place(config)
-    with _limit_rights(here, on):
-        gone = asyncio.run(copies.down(here, on, copies_on(here, reporter(json=json, words=err))))
+    here = load_cluster_dir(config)
+    with _drop_privileges(here, on):
+        gone = asyncio.run(
+            copies.delete_copy_on_node(
+                here, on, build_staging_factory(here, make_progress_printer(json=json, words=err))
+            )
+        )
     if json:
-        as_json({"deleted": gone})
+        print_json({"deleted": gone})
     else:
         out.print("the copy is deleted" if gone else f"there is no copy on {on}")
 
 
-def _limit_rights(here: ClusterDir, on: str) -> AbstractContextManager[None]:
+def _drop_privileges(here: ClusterDir, on: str) -> AbstractContextManager[None]:
     """For another machine, the command that runs there does this."""
-    copies.check_machine(here, on)
-    return limit_to_postgres(here) if copies.is_here(here, on) else nullcontext()
+    copies.check_node_eligible(here, on)
+    return act_as_postgres_user(here) if copies.is_local_node(here, on) else nullcontext()

@@ -9,16 +9,16 @@ from rich.live import Live
 from rich.text import Text
 
 from flightmode.cli.options import AsJson, ConfigPath, NodeName, TlsDirectory
-from flightmode.cli.show import as_json, out, status_view
-from flightmode.cli.terminal import Folded
+from flightmode.cli.output import out, print_json, render_status
+from flightmode.cli.terminal import FoldedRenderable
 from flightmode.errors import FlightmodeError
-from flightmode.model.customers import Verdict
-from flightmode.model.printable import printable
-from flightmode.operations.checks.not_green import are_hurt, concerns
-from flightmode.operations.clients.api import Cluster
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.node_addresses import DEFAULT_CONFIG, Glance
-from flightmode.operations.status import status_of
+from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.printable import escape_unprintable
+from flightmode.operations.checks.status_concerns import are_customers_affected, list_concerns
+from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.node_addresses import DEFAULT_CONFIG, QuickConfig
+from flightmode.operations.status import fetch_full_status
 
 _EVERY_S = 0.5
 
@@ -27,12 +27,8 @@ def status(
     config: ConfigPath = DEFAULT_CONFIG,
     node: NodeName = None,
     tls: TlsDirectory = None,
-    watch: Annotated[
-        bool, typer.Option("--watch", "-w", help="Keep refreshing until Ctrl-C.")
-    ] = False,
-    strict: Annotated[
-        bool, typer.Option("--strict", help="Exit 1 unless all is well; for monitoring.")
-    ] = False,
+    watch: Annotated[bool, typer.Option("--watch", "-w", help="Keep refreshing until Ctrl-C.")] = False,
+    strict: Annotated[bool, typer.Option("--strict", help="Exit 1 unless all is well; for monitoring.")] = False,
     json: AsJson = False,
 ) -> None:
     """Show the primary, the standbys, and everything that is wrong.
@@ -42,42 +38,42 @@ def status(
     can't save, or the primary is silent; 69 no node answers. With --strict, the status is 1 unless
     all is green.
     """
-    here = Glance(config)
-    only = None if node is None else here.known(node)
-    cluster_tls = here.tls(tls, node)
+    here = QuickConfig(config)
+    only = None if node is None else here.require_node(node)
+    cluster_tls = here.find_operator_cert(tls, node)
 
     async def look() -> bool:
-        async with by_operator(here, cluster_tls, only) as cluster:
+        async with operator_client(here, cluster_tls, only) as cluster:
             if watch:
-                return await _keep_looking(here, cluster, json=json)
-            seen = await status_of(here, cluster)
+                return await _watch_status(here, cluster, json=json)
+            seen = await fetch_full_status(here, cluster)
         if json:
-            as_json(seen)
+            print_json(seen)
         else:
-            out.print(status_view(seen))
-        is_closed = seen.get("customers") == Verdict.MAINTENANCE
-        return not (are_hurt(seen) or is_closed) and not (strict and concerns(seen))
+            out.print(render_status(seen))
+        is_closed = seen.get("customers") == CustomerVerdict.MAINTENANCE
+        return not (are_customers_affected(seen) or is_closed) and not (strict and list_concerns(seen))
 
     if not asyncio.run(look()):
         raise typer.Exit(1)
 
 
-async def _keep_looking(here: Glance, cluster: Cluster, *, json: bool) -> bool:
+async def _watch_status(here: QuickConfig, cluster: ClusterClient, *, json: bool) -> bool:
     """Refresh the status until interrupted.  If no node answers, show the error and try again."""
     picture: RenderableType
     with Live(console=out, auto_refresh=False) as live:
         while True:
             try:
-                seen = await status_of(here, cluster)
+                seen = await fetch_full_status(here, cluster)
             except FlightmodeError as failure:
                 seen, picture = (
                     {"error": str(failure)},
-                    Text(printable(str(failure), keep="\n"), style="red"),
+                    Text(escape_unprintable(str(failure), keep="\n"), style="red"),
                 )
             else:
-                picture = status_view(seen)
+                picture = render_status(seen)
             if json:
-                as_json(seen, one_line=True)
+                print_json(seen, one_line=True)
             else:
-                live.update(Folded(picture), refresh=True)
+                live.update(FoldedRenderable(picture), refresh=True)
             await asyncio.sleep(_EVERY_S)

@@ -7,10 +7,10 @@ from typing import Annotated
 import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
-from flightmode.cli.show import as_json, out
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
-from flightmode.parts.history.operations.status_page import bucket_of, rendered, save
+from flightmode.cli.output import out, print_json
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
+from flightmode.parts.history.operations.status_page import fetch_and_render_page, open_status_bucket, save_page
 
 status_page = typer.Typer(
     name="status-page", help="Preview or push the status page for customers.", no_args_is_help=True
@@ -30,26 +30,24 @@ def preview(
 
     Exit status: 0 it was written; 69 no node answers.
     """
-    here = place(config)
-    save(asyncio.run(rendered(here, by_operator(here, here.tls(tls, None)))), file)
+    here = load_cluster_dir(config)
+    save_page(asyncio.run(fetch_and_render_page(here, operator_client(here, here.find_operator_cert(tls, None)))), file)
     if json:
-        as_json({"file": str(file)})
+        print_json({"file": str(file)})
     else:
         out.print(f"The page is in {file}")
 
 
 @status_page.command()
-def push(
-    config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: AsJson = False
-) -> None:
+def push(config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: AsJson = False) -> None:
     """Push the page once from this machine, to try the bucket and its key.
 
     Exit status: 0 the bucket took it; 69 no node answers, or the bucket did not take it.
     """
-    here = place(config)
-    bucket = bucket_of(here)
-    bucket.put(asyncio.run(rendered(here, by_operator(here, here.tls(tls, None)))))
+    here = load_cluster_dir(config)
+    bucket = open_status_bucket(here)
+    bucket.put(asyncio.run(fetch_and_render_page(here, operator_client(here, here.find_operator_cert(tls, None)))))
     if json:
-        as_json({"bucket": bucket.place.bucket, "path": bucket.place.path})
+        print_json({"bucket": bucket.place.bucket, "path": bucket.place.path})
     else:
         out.print(f"The bucket {bucket.place.bucket} took the page as {bucket.place.path}")

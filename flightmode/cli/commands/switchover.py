@@ -8,29 +8,21 @@ from typing import Annotated
 import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
-from flightmode.cli.requests import ask
-from flightmode.cli.show import err
+from flightmode.cli.output import err
+from flightmode.cli.requests import submit_and_print
 from flightmode.errors import NotConfirmed
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
-from flightmode.operations.switchover import USUAL_S, costs_of, switchover_to
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
+from flightmode.operations.switchover import USUAL_S, build_switchover_request, list_switchover_losses
 
 Wait = Annotated[
-    float,
-    typer.Option(
-        "--wait", metavar="SECONDS", help="Seconds to wait for the result; 0: don't wait.", min=0
-    ),
+    float, typer.Option("--wait", metavar="SECONDS", help="Seconds to wait for the result; 0: don't wait.", min=0)
 ]
 
 
 def switchover(
-    to: Annotated[
-        str | None,
-        typer.Option("--to", help="The node to promote. Default: the standby in sync."),
-    ] = None,
-    yes: Annotated[
-        bool, typer.Option("--yes", help="Do not ask, even if there are side effects.")
-    ] = False,
+    to: Annotated[str | None, typer.Option("--to", help="The node to promote. Default: the standby in sync.")] = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask, even if there are side effects.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
     wait: Wait = USUAL_S,
@@ -46,20 +38,20 @@ def switchover(
     Logical replication consumers continue on the new primary if it has their slots. The command
     lists the other consumers, and asks for confirmation. In a script it does not ask.
     """
-    here = place(config)
-    target = None if to is None else here.known(to)
+    here = load_cluster_dir(config)
+    target = None if to is None else here.require_node(to)
 
     async def go() -> None:
-        async with by_operator(here, here.tls(tls, None)) as cluster:
-            wish, leads_next = await switchover_to(cluster, target, wait)
+        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+            wish, leads_next = await build_switchover_request(cluster, target, wait)
             if not json:
-                _accept(await costs_of(cluster, leads_next), yes=yes)
-            await ask(cluster, wish, json=json)
+                _confirm_side_effects(await list_switchover_losses(cluster, leads_next), yes=yes)
+            await submit_and_print(cluster, wish, json=json)
 
     asyncio.run(go())
 
 
-def _accept(costs: Sequence[str], *, yes: bool) -> None:
+def _confirm_side_effects(costs: Sequence[str], *, yes: bool) -> None:
     """Print the side effects of the switchover, if any, and ask for confirmation.
 
     It does not ask with `yes`, or without a terminal.  Raises NotConfirmed if the user declines.
@@ -67,5 +59,5 @@ def _accept(costs: Sequence[str], *, yes: bool) -> None:
     for cost in costs:
         err.print(cost)
     asks = costs and not yes and sys.stdin.isatty()
-    if asks and not typer.confirm("Switch over anyway?", err=True):
+    if asks and not typer.confirm_planned_stop("Switch over anyway?", err=True):
         raise NotConfirmed("nothing was done", hint="flightmode switchover --help")

@@ -9,28 +9,24 @@ import typer
 
 from flightmode.cli.exit_status import DONE_IN_PART
 from flightmode.cli.options import AsJson, ConfigPath, NodeName
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, err, out
+from flightmode.cli.output import err, out, print_json
+from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.signals import run_cancellable
 from flightmode.cli.undo_report import show_outcome, show_plan, undo_json
 from flightmode.daemon.factories import postgres_config
-from flightmode.daemon.restore import limit_to_postgres, restoring_on, this_machine
+from flightmode.daemon.restore_factories import act_as_postgres_user, build_locked_restore, local_node_name
 from flightmode.errors import NotConfirmed
 from flightmode.model.transaction import TransactionId
-from flightmode.model.undo import chosen_states
-from flightmode.operations.backups.backup import check_configured
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
-from flightmode.parts.undo.operations.undo import Undo, Undoing
+from flightmode.model.undo import row_states_to_undo
+from flightmode.operations.backups.backup import require_backups_configured
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
+from flightmode.parts.undo.operations.undo import UndoOperation, UndoResult
 
 Merge = Annotated[
-    bool,
-    typer.Option(
-        "--merge", help="Also repair rows in which only other columns were changed since."
-    ),
+    bool, typer.Option("--merge", help="Also repair rows in which only other columns were changed since.")
 ]
 Overwrite = Annotated[
-    bool,
-    typer.Option("--overwrite", help="Repair all rows, and overwrite later changes that conflict."),
+    bool, typer.Option("--overwrite", help="Repair all rows, and overwrite later changes that conflict.")
 ]
 
 
@@ -38,9 +34,7 @@ def undo(
     transaction: Annotated[str, typer.Argument(metavar="ID", help="From `flightmode changes`.")],
     merge: Merge = False,
     overwrite: Overwrite = False,
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Only show what it would put back.")
-    ] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what it would put back.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for a confirmation.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     node: NodeName = None,
@@ -53,32 +47,32 @@ def undo(
     listed and left alone, unless you give --merge or --overwrite.
     Exit status: 0 all is back; 3 done in part, and it says what is missing.
     """
-    wanted, here = TransactionId.parse(transaction), place(config)
-    check_configured(here)
-    me = this_machine(here, node, "undo")
+    wanted, here = TransactionId.parse(transaction), load_cluster_dir(config)
+    require_backups_configured(here)
+    me = local_node_name(here, node, "undo")
 
-    async def decide(plan: Undo) -> bool:
+    async def decide(plan: UndoResult) -> bool:
         asks = plan.has_work and not (yes or dry_run)
         if asks or not json:
             show_plan(err if json else out, plan)
-        if asks and not await _is_confirmed():
+        if asks and not await _ask_confirmation():
             raise NotConfirmed("nothing was changed", hint=f"flightmode undo {wanted} --yes")
         return not dry_run
 
-    chosen = chosen_states(merge=merge, overwrite=overwrite)
-    with limit_to_postgres(here):
-        restoring = restoring_on(here, me, reporter(json=json, words=err))
-        undoing = Undoing(postgres_config(here.config, me), restoring, chosen, decide)
+    chosen = row_states_to_undo(merge=merge, overwrite=overwrite)
+    with act_as_postgres_user(here):
+        restoring = build_locked_restore(here, me, make_progress_printer(json=json, words=err))
+        undoing = UndoOperation(postgres_config(here.config, me), restoring, chosen, decide)
         done = run_cancellable(undoing.undo(wanted))
     if json:
-        as_json(undo_json(done))
+        print_json(undo_json(done))
     else:
         show_outcome(done)
-    if done.gaps and not dry_run:
+    if done.unrepaired_items and not dry_run:
         raise typer.Exit(DONE_IN_PART)
 
 
-async def _is_confirmed() -> bool:
+async def _ask_confirmation() -> bool:
     """Ask without blocking the event loop, so that a signal still deletes the restored copy."""
     err.print("Put this back? [y/N] ", end="")
     loop, ready, source = asyncio.get_running_loop(), asyncio.Event(), sys.stdin.fileno()

@@ -10,23 +10,23 @@ import typer
 from flightmode.cli import major_upgrade
 from flightmode.cli.commands.provision import show_rolling_plan
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, err, out
+from flightmode.cli.output import err, out, print_json
+from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import RequestUnfinished
-from flightmode.operations.checks.flight_guard import nobody_flies
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
-from flightmode.operations.rollout.close_etcd import still_open
-from flightmode.operations.rollout.rolling import Rolling
+from flightmode.operations.checks.flight_guard import require_no_flight
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
+from flightmode.operations.rollout.close_etcd_to_apps import list_apps_with_etcd_access
+from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.operations.rollout.upgrade import (
-    carry_out_upgrade,
-    of_debian,
-    of_flightmode,
-    stranded_proxies,
+    plan_stale_proxies,
+    prepare_os_upgrade,
+    prepare_release_upgrade,
+    upgrade_and_verify,
 )
-from flightmode.provision.apt_upgrade import Age
-from flightmode.provision.plan import Plan, Step
+from flightmode.provision.apt_upgrade import OutdatedSoftware
+from flightmode.provision.plan import HostPlan, ProvisionStep
 
-_CLOSE_ETCD = Step("revoke its access to etcd, which restarts etcd on one node after the other")
+_CLOSE_ETCD = ProvisionStep("revoke its access to etcd, which restarts etcd on one node after the other")
 
 Postgres = Annotated[
     int | None,
@@ -49,9 +49,7 @@ GiveUpAfter = Annotated[
         "before the proxies' hold ends.",
     ),
 ]
-Yes = Annotated[
-    bool, typer.Option("--yes", help="With --postgres: accept a pause that may cause errors.")
-]
+Yes = Annotated[bool, typer.Option("--yes", help="With --postgres: accept a pause that may cause errors.")]
 
 
 def upgrade(
@@ -67,12 +65,9 @@ def upgrade(
     postgres: Postgres = None,
     give_up_after_s: GiveUpAfter = None,
     yes: Yes = False,
-    plan: Annotated[
-        bool, typer.Option("--plan", help="Only show what would be done, in which order.")
-    ] = False,
+    plan: Annotated[bool, typer.Option("--plan", help="Only show what would be done, in which order.")] = False,
     wait_s: Annotated[
-        float,
-        typer.Option("--wait", help="Seconds to wait until the cluster is healthy again."),
+        float, typer.Option("--wait", help="Seconds to wait until the cluster is healthy again.")
     ] = 300.0,
     json: AsJson = False,
     during_flight: DuringFlight = False,
@@ -95,51 +90,51 @@ def upgrade(
         raise typer.BadParameter("use either --postgres or --system")
     if postgres is None and (yes or give_up_after_s is not None):
         raise typer.BadParameter("--yes and --give-up-after need --postgres")
-    here = place(config)
+    here = load_cluster_dir(config)
     if not plan:
-        asyncio.run(nobody_flies(here, during_flight=during_flight))
+        asyncio.run(require_no_flight(here, during_flight=during_flight))
     if postgres is not None:
-        command = major_upgrade.command_for(here, postgres, wait_s=wait_s, json=json)
+        command = major_upgrade.build_upgrade_command(here, postgres, wait_s=wait_s, json=json)
         if plan:
             return major_upgrade.show_plan(command, give_up_after_s, json=json)
-        return major_upgrade.carry_out(command, give_up_after_s, yes=yes, json=json)
-    run = _system if system else _flightmode
+        return major_upgrade.run_major_upgrade(command, give_up_after_s, yes=yes, json=json)
+    run = _upgrade_os_packages if system else _upgrade_flightmode
     asyncio.run(run(here, wait_s=wait_s, only_plan=plan, json=json))
 
 
-async def _flightmode(here: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
+async def _upgrade_flightmode(here: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
     began_s = time.monotonic()
-    report = reporter(json=json, words=err)
-    rolling, release = await of_flightmode(here, wait_s=wait_s, report=report)
+    report = make_progress_printer(json=json, words=err)
+    rolling, release = await prepare_release_upgrade(here, wait_s=wait_s, report=report)
     if only_plan:
-        last = [Plan(name, (), (_CLOSE_ETCD,)) for name in still_open(here)]
-        await _show(rolling, await stranded_proxies(here, rolling), last, json=json)
+        last = [HostPlan(name, (), (_CLOSE_ETCD,)) for name in list_apps_with_etcd_access(here)]
+        await _print_upgrade_plan(rolling, await plan_stale_proxies(here, rolling), last, json=json)
         return
-    steps = await carry_out_upgrade(here, rolling, release, wait_s=wait_s, report=report)
+    steps = await upgrade_and_verify(here, rolling, release, wait_s=wait_s, report=report)
     took_s = time.monotonic() - began_s
     if json:
-        as_json({"release": release, "steps": steps, "took_s": round(took_s, 1)})
+        print_json({"release": release, "steps": steps, "took_s": round(took_s, 1)})
     elif steps == 0:
         out.print(f"nothing to do: all machines have {release}")
     else:
         out.print(f"all machines have {release}; this took {took_s:.0f} s")
 
 
-async def _system(here: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
+async def _upgrade_os_packages(here: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
     began_s = time.monotonic()
-    rolling, found = of_debian(here, wait_s=wait_s, report=reporter(json=json, words=err))
+    rolling, found = prepare_os_upgrade(here, wait_s=wait_s, report=make_progress_printer(json=json, words=err))
     if only_plan:
-        await _show(rolling, json=json)
-        _what_is_left(here, found)
+        await _print_upgrade_plan(rolling, json=json)
+        _report_pending_reboots(here, found)
         return
-    steps = await rolling.all(primary_last=True)
+    steps = await rolling.update_all(primary_last=True)
     took_s = time.monotonic() - began_s
-    _what_is_left(here, found)
+    _report_pending_reboots(here, found)
     if steps and not json:
         err.print("If PostgreSQL was updated, indexes may need a rebuild: flightmode explain FM627")
     held_back = {name: age.held_back for name, age in found.items() if age.held_back}
     if json:
-        as_json({"steps": steps, "took_s": round(took_s, 1), "held_back": held_back})
+        print_json({"steps": steps, "took_s": round(took_s, 1), "held_back": held_back})
     elif held_back:
         for name, packages in held_back.items():
             out.print(f"{name}: apt holds back {', '.join(packages)}")
@@ -151,7 +146,7 @@ async def _system(here: ClusterDir, *, wait_s: float, only_plan: bool, json: boo
         out.print(f"all machines have Debian's newest packages; this took {took_s:.0f} s")
 
 
-def _what_is_left(here: ClusterDir, found: Mapping[str, Age]) -> None:
+def _report_pending_reboots(here: ClusterDir, found: Mapping[str, OutdatedSoftware]) -> None:
     """Name the reboots that are the user's.  Raises RequestUnfinished if a source was not read."""
     for name, age in found.items():
         if age.reboot and name in here.config.provision.apps:
@@ -162,11 +157,9 @@ def _what_is_left(here: ClusterDir, found: Mapping[str, Age]) -> None:
         raise RequestUnfinished("\n  ".join((text, *unread)), hint="sudo apt-get update")
 
 
-async def _show(
-    rolling: Rolling, first: Sequence[Plan] = (), last: Sequence[Plan] = (), *, json: bool
+async def _print_upgrade_plan(
+    rolling: RollingUpdate, first: Sequence[HostPlan] = (), last: Sequence[HostPlan] = (), *, json: bool
 ) -> None:
-    primary = await rolling.primary()
-    plans = await rolling.plans(rolling.order(primary))
-    show_rolling_plan(
-        [*first, *plans, *last], switches_over=primary, drains=rolling.drains, json=json
-    )
+    primary = await rolling.find_healthy_primary()
+    plans = await rolling.plan_machines(rolling.order_machines(primary))
+    show_rolling_plan([*first, *plans, *last], switches_over=primary, drains=rolling.drains, json=json)

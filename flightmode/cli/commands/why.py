@@ -7,15 +7,13 @@ from typing import Annotated
 import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, NodeName, TlsDirectory
-from flightmode.cli.show import as_json, decision_view, err, out
+from flightmode.cli.output import err, out, print_json, render_decision
 from flightmode.errors import ReplayDiffers
-from flightmode.model.plural import counted
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
-from flightmode.operations.why import decided_otherwise, last_decisions
+from flightmode.model.plural import format_count
+from flightmode.operations.decision_history import fetch_last_decisions, find_replay_differences
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
-Count = Annotated[
-    int, typer.Option("--count", metavar="N", help="How many to show.", min=1, max=10000)
-]
+Count = Annotated[int, typer.Option("--count", metavar="N", help="How many to show.", min=1, max=10000)]
 
 All = Annotated[bool, typer.Option("--all", help="Also show routine decisions.")]
 
@@ -35,36 +33,35 @@ def why(
     node's regular writes to etcd, appear only with --all or --json. The changes of DNS
     are listed too, and --count applies to them separately.
     """
-    here, every = place(config), json or all_
-    shown, silent = asyncio.run(last_decisions(here, tls, node, count, every=every))
+    here, every = load_cluster_dir(config), json or all_
+    shown, silent = asyncio.run(fetch_last_decisions(here, tls, node, count, every=every))
     for failure in silent:
         err.print(f"not included: {failure.message}", style="yellow")
     if json:
-        as_json(shown)
+        print_json(shown)
         return
     for each in shown:
-        out.print(decision_view(each))
+        out.print(render_decision(each))
     if not shown:
         out.print("nothing has been decided yet")
 
 
 def replay(
-    journal: Annotated[Path, typer.Argument(help="A journal.jsonl.", metavar="JOURNAL")],
-    json: AsJson = False,
+    journal: Annotated[Path, typer.Argument(help="A journal.jsonl.", metavar="JOURNAL")], json: AsJson = False
 ) -> None:
     """Replay a journal with this version's rules, and show the decisions that differ.
 
     Exit status: 0 no difference; 1 at least one decision differs.
     """
-    total, changed = decided_otherwise(journal)
+    total, changed = find_replay_differences(journal)
     if json:
-        as_json({"records": total, "different": changed})
+        print_json({"records": total, "different": changed})
     else:
         for line in changed:
             out.print(f"line {line['line']}: {line['then']} -> {line['now']}")
             out.print(f"    then: {'; '.join(line['did_then']) or 'nothing'}")
             out.print(f"    now:  {'; '.join(line['did_now']) or 'nothing'}")
-        out.print(f"{counted(total, 'decision')}, {len(changed)} would be different today")
+        out.print(f"{format_count(total, 'decision')}, {len(changed)} would be different today")
     if changed:
-        of = counted(total, "decision")
+        of = format_count(total, "decision")
         raise ReplayDiffers(f"{len(changed)} of {of} would be different today")

@@ -5,7 +5,7 @@ import time
 
 import aiohttp
 
-from flightmode.config.derive import api_url
+from flightmode.config.derived_values import api_url
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.errors import RehearsalFailed
 from flightmode.pki import client_context
@@ -15,26 +15,26 @@ _WELL_S = 60.0
 _POLL_S = 0.02
 
 
-def _session(cluster: DemoCluster) -> aiohttp.ClientSession:
+def _open_session(cluster: DemoCluster) -> aiohttp.ClientSession:
     tls = client_context(cluster.directory / "operator", "client")
     return aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls), timeout=_DEADLINE)
 
 
-async def ask_for_switchover(cluster: DemoCluster, target: str) -> None:
+async def request_switchover(cluster: DemoCluster, target: str) -> None:
     """Request a switchover, without waiting for it.  Raises RehearsalFailed if it is refused."""
     url = f"{api_url(cluster.config, target)}/switchover"
-    async with _session(cluster) as session, session.post(url, json={"to": target}) as answer:
+    async with _open_session(cluster) as session, session.post(url, json={"to": target}) as answer:
         if answer.status != 202:
             raise RehearsalFailed(f"the switchover was refused: {await answer.text()}")
 
 
-async def until_well(cluster: DemoCluster, node: str) -> None:
+async def wait_until_healthy(cluster: DemoCluster, node: str) -> None:
     """Wait until a new agent reports itself healthy.  Raises RehearsalFailed.
 
     Before that, it has never seen its PostgreSQL run, and would restart a dead one in place.
     """
     url, until_s = f"{api_url(cluster.config, node)}/health", time.monotonic() + _WELL_S
-    async with _session(cluster) as session:
+    async with _open_session(cluster) as session:
         while time.monotonic() < until_s:
             try:
                 async with session.get(url) as answer:

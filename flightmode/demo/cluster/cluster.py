@@ -11,28 +11,25 @@ from types import MappingProxyType, TracebackType
 from typing import Self
 from urllib.parse import quote, urlencode
 
-from flightmode.config import Config, etcd_endpoints, parse, policy_of
-from flightmode.config.derive import locations_of
-from flightmode.config.etcd import etcd_argv, initial_cluster
-from flightmode.demo.cluster.fault_runner import Node, Nodes, Program, start_runner
-from flightmode.demo.cluster.files import Setup, give_away, node_user, write_files
-from flightmode.demo.cluster.names import APP, DATABASES, NODES
-from flightmode.demo.cluster.origins import make_origins
-from flightmode.demo.cluster.sd_notify import Hearing
-from flightmode.demo.lab.commands import run_beside
-from flightmode.demo.lab.cpu_priority import prefer
+from flightmode.config import Config, etcd_endpoints, parse_config, policy_of
+from flightmode.config.derived_values import locations_of
+from flightmode.config.etcd_command import etcd_argv, etcd_initial_cluster
+from flightmode.demo.cluster.config_files import DemoClusterOptions, chown_to_node_user, node_user, write_cluster_files
+from flightmode.demo.cluster.fault_runner import BootProgram, LabFaultConfig, LabFaultNode, start_runner
+from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
+from flightmode.demo.cluster.replication_origins import create_origins
+from flightmode.demo.cluster.sd_notify import SdNotifyListener
+from flightmode.demo.lab.cpu_priority import raise_cpu_priority
 from flightmode.demo.lab.port import Lab
+from flightmode.demo.lab.run_commands import run_in_thread
 from flightmode.errors import RehearsalFailed, StoreError
-from flightmode.model.cluster import ClusterState, Mode
-from flightmode.model.fault import SOCKET_VARIABLE
-from flightmode.model.member import Member
+from flightmode.model.cluster_state import ClusterState, CommitMode
+from flightmode.model.drill_fault import SOCKET_VARIABLE
+from flightmode.model.member import MemberRecord
 from flightmode.model.policy import Policy
-from flightmode.model.server import Run
-from flightmode.parts.drills.fault.rules import cut_rules
-from flightmode.pki import (
-    client_context,
-    read_secret,
-)
+from flightmode.model.postgres_state import PostgresRunState
+from flightmode.parts.drills.fault.nftables_rules import render_isolation_rules
+from flightmode.pki import client_context, read_secret
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.etcd_members import EtcdMembers
@@ -43,30 +40,30 @@ _LAST_LINES = 12
 
 
 @dataclass(frozen=True, slots=True)
-class Picture:
+class DemoClusterState:
     """The cluster's state and members, as read from its store."""
 
     state: ClusterState
-    members: dict[str, Member]
+    members: dict[str, MemberRecord]
 
     @property
-    def standby(self) -> str:
+    def standby_name(self) -> str:
         """The database node that does not lead."""
         return next(name for name in DATABASES if name != self.state.leader)
 
     @property
-    def whole(self) -> bool:
+    def is_healthy(self) -> bool:
         """Whether the leader serves, and the other node is its streaming, promotable standby."""
-        leader, standby = self.members.get(self.state.leader), self.members.get(self.standby)
+        leader, standby = self.members.get(self.state.leader), self.members.get(self.standby_name)
         return (
-            self.state.mode is Mode.SYNC
-            and self.state.sync == (self.standby,)
+            self.state.mode is CommitMode.SYNC
+            and self.state.sync == (self.standby_name,)
             and leader is not None
-            and leader.run is Run.PRIMARY
+            and leader.run is PostgresRunState.PRIMARY
             and leader.admits_clients
             and leader.term == self.state.term
             and standby is not None
-            and standby.run is Run.STANDBY
+            and standby.run is PostgresRunState.STANDBY
             and standby.streaming
             and standby.term == self.state.term
         )
@@ -90,31 +87,29 @@ class DemoCluster:
         more: str = "",
         drills: bool = False,
     ) -> None:
-        """Write the cluster's files; `Setup` explains the arguments.
+        """Write the cluster's files; `DemoClusterOptions` explains the arguments.
 
         With `drills`, each node has a steward and a fault runner.  After a drill has restarted a
-        node, `process` no longer knows its processes.
+        node, `find_process` no longer knows its processes.
         """
         self.lab, self._drills = lab, drills
-        self._programs: dict[tuple[str, str], Program] = {}
-        self.directory = lab.scratch / "cluster"
+        self._programs: dict[tuple[str, str], BootProgram] = {}
+        self.directory = lab.scratch_dir / "cluster"
         self._toml = self.directory / "flightmode.toml"
-        self._setup = Setup(bin_dir, timing, guards, parameters, tls, backups, people, alerts, more)
+        self._setup = DemoClusterOptions(bin_dir, timing, guards, parameters, tls, backups, people, alerts, more)
         addresses = {name: host.address for name, host in lab.hosts.items()}
-        write_files(self.directory, addresses, self._setup)
-        self.config: Config = parse(self._toml.read_text(), base=self.directory)
+        write_cluster_files(self.directory, addresses, self._setup)
+        self.config: Config = parse_config(self._toml.read_text(), base=self.directory)
         self.policy: Policy = policy_of(self.config)
         self._store = self._new_store()
         self._processes: dict[tuple[str, str], asyncio.subprocess.Process] = {}
 
     def _new_store(self) -> EtcdStore:
         return EtcdStore(
-            etcd_endpoints(self.config),
-            client_context(self.directory / "operator", "client"),
-            clock=time.monotonic,
+            etcd_endpoints(self.config), client_context(self.directory / "operator", "client"), clock=time.monotonic
         )
 
-    async def expect_new_etcd(self) -> None:
+    async def reconnect_to_new_etcd(self) -> None:
         """Reconnect after all members have lost their data.
 
         The old client would reject the new members' answers as stale.
@@ -124,12 +119,12 @@ class DemoCluster:
 
     # ---------------------------------------------------------------- files
 
-    def make_room(self, name: str, room: str) -> None:
-        """Recreate a node's lost `etcd` or `state` directory, empty."""
+    def recreate_directory(self, name: str, room: str) -> None:
+        """Recreate a node's lost `etcd_members` or `state` directory, empty."""
         (self.directory / name / room).mkdir(mode=0o700, exist_ok=True)
-        give_away(self.directory / name / room)
+        chown_to_node_user(self.directory / name / room)
 
-    def operator_toml(self) -> Path:
+    def write_operator_toml(self) -> Path:
         """Write a flightmode.toml that uses the operator's certificate, and return its path."""
         text = self._toml.read_text().replace('"{node}/tls"', '"operator"')
         path = self.directory / "operator.toml"
@@ -147,10 +142,10 @@ class DemoCluster:
             await self._start_fault_runner()
         # Raise the agents' priority only after they have loaded,
         # or they would stall everything else.
-        await self.until(lambda _: True, "the agents to begin", 3 * _SETTLE_S)
+        await self.wait_until(lambda _: True, "the agents to begin", 3 * _SETTLE_S)
         for name in NODES:
-            prefer(self.process(name, "agent").pid)
-        await self.until(lambda picture: picture.whole, "the cluster to come up", 3 * _SETTLE_S)
+            raise_cpu_priority(self.find_process(name, "agent").pid)
+        await self.wait_until(lambda picture: picture.is_healthy, "the cluster to come up", 3 * _SETTLE_S)
 
     async def start_host(self, name: str, *, first: bool = True) -> None:
         """Start what systemd would start at boot: etcd, the fence, the agent and the steward."""
@@ -164,22 +159,22 @@ class DemoCluster:
     async def start_etcd(self, name: str) -> asyncio.subprocess.Process:
         """Start only the node's etcd member, with the data that it has."""
         home, tls = self.directory / name, locations_of(self.config, name).tls_dir
-        argv = [*self._as_user(), *etcd_argv(self.config, name, home / "etcd", tls)]
-        argv.append(f"--initial-cluster={initial_cluster(self.config)}")
+        argv = [*self._drop_root_argv(), *etcd_argv(self.config, name, home / "etcd", tls)]
+        argv.append(f"--initial-cluster={etcd_initial_cluster(self.config)}")
         return await self._spawn(name, "etcd", argv, first=True)
 
     async def start_fence(self, name: str) -> asyncio.subprocess.Process:
         """Start only the fence.  It runs nothing until the agent asks."""
-        return await self._spawn(name, "fence", self._flightmode("fence", name))
+        return await self._spawn(name, "fence", self._flightmode_argv("fence", name))
 
     async def start_agent(self, name: str, *, first: bool = True) -> asyncio.subprocess.Process:
         """Start only the agent, as after its upgrade.  `first` gives it CPU priority."""
-        argv = [*self._as_user(reads_all=True), *self._flightmode("agent", name)]
+        argv = [*self._drop_root_argv(reads_all=True), *self._flightmode_argv("agent", name)]
         return await self._spawn(name, "agent", argv, first=first)
 
     async def start_steward(self, name: str) -> asyncio.subprocess.Process:
         """Start the steward, which takes backups and sends alerts."""
-        argv = [*self._as_user(reads_all=True), *self._flightmode("steward", name)]
+        argv = [*self._drop_root_argv(reads_all=True), *self._flightmode_argv("steward", name)]
         env = {SOCKET_VARIABLE: str(self.fault_socket(name))} if self._drills else None
         return await self._spawn(name, "steward", argv, env=env)
 
@@ -189,15 +184,15 @@ class DemoCluster:
 
     async def _start_fault_runner(self) -> None:
         nodes = tuple(
-            Node(
+            LabFaultNode(
                 name,
                 str(self.fault_socket(name)),
-                cut_rules(self.config, name),
+                render_isolation_rules(self.config, name),
                 tuple(each for (host, _), each in self._programs.items() if host == name),
             )
             for name in NODES
         )
-        await start_runner(Nodes(str(self.lab.scratch), nodes), self.directory / "faults")
+        await start_runner(LabFaultConfig(str(self.lab.scratch_dir), nodes), self.directory / "faults")
 
     async def restart_agent(
         self, name: str, on_start: Callable[[int], None] = lambda pid: None
@@ -206,14 +201,14 @@ class DemoCluster:
 
         `on_start` is called with each new pid.  Raises RehearsalFailed.
         """
-        old = self.process(name, "agent")
-        with Hearing(self.directory / name / "run" / "stand-in.sock") as systemd:
-            argv = [*self._as_user(reads_all=True), *self._flightmode("agent", name)]
+        old = self.find_process(name, "agent")
+        with SdNotifyListener(self.directory / name / "run" / "stand-in.sock") as systemd:
+            argv = [*self._drop_root_argv(reads_all=True), *self._flightmode_argv("agent", name)]
             environment = {"NOTIFY_SOCKET": str(systemd.path)}
             what, argv = "stand-in", [*argv, "--stand-in"]
             stand_in = await self._spawn(name, what, argv, first=True, env=environment)
             on_start(stand_in.pid)
-            await systemd.hears("READY=1", _SETTLE_S)
+            await systemd.wait_for_line("READY=1", _SETTLE_S)
         old.terminate()
         await old.wait()
         new = await self.start_agent(name)
@@ -233,7 +228,7 @@ class DemoCluster:
         what = [sys.executable, "-m", "flightmode.cli.main", "proxy"]
         toml = ["--config", str(self.directory / "app.toml")]
         toml += ["--take-over"] if take_over else []
-        return await self._spawn(APP, "proxy", [*self._as_user(reads_all=True), *what, *toml])
+        return await self._spawn(APP, "proxy", [*self._drop_root_argv(reads_all=True), *what, *toml])
 
     async def power_on(self, name: str) -> None:
         """Reconnect the host, and start what starts at boot."""
@@ -241,31 +236,25 @@ class DemoCluster:
         await self.start_host(name)
 
     async def _spawn(
-        self,
-        name: str,
-        what: str,
-        argv: list[str],
-        *,
-        first: bool = False,
-        env: Mapping[str, str] | None = None,
+        self, name: str, what: str, argv: list[str], *, first: bool = False, env: Mapping[str, str] | None = None
     ) -> asyncio.subprocess.Process:
         log = self.directory / name / f"{what}.log"
         process = await self.lab.spawn(name, argv, log=log, env=env)
         if first:
-            prefer(process.pid)
+            raise_cpu_priority(process.pid)
         self._processes[name, what] = process
-        self._programs[name, what] = Program(tuple(argv), str(log), (*(env or {}).items(),), first)
+        self._programs[name, what] = BootProgram(tuple(argv), str(log), (*(env or {}).items(),), first)
         return process
 
-    def process(self, name: str, what: str) -> asyncio.subprocess.Process:
-        """The `agent`, `fence` or `etcd` that was last started on a node."""
+    def find_process(self, name: str, what: str) -> asyncio.subprocess.Process:
+        """The `agent`, `fence` or `etcd_members` that was last started on a node."""
         return self._processes[name, what]
 
-    def _flightmode(self, verb: str, node: str) -> list[str]:
+    def _flightmode_argv(self, verb: str, node: str) -> list[str]:
         options = ["--config", str(self._toml), "--node", node]
         return [sys.executable, "-m", "flightmode.cli.main", verb, *options]
 
-    def _as_user(self, *, reads_all: bool = False) -> list[str]:
+    def _drop_root_argv(self, *, reads_all: bool = False) -> list[str]:
         """Argv that gives up root.  An agent may read all files: the checkout may be root's own."""
         if os.geteuid() != 0:
             return []
@@ -277,9 +266,9 @@ class DemoCluster:
 
     # ---------------------------------------------------------------- what it says
 
-    async def picture(self) -> Picture | None:
+    async def read_state(self) -> DemoClusterState | None:
         """Read the state and the members.  Returns None if there is no state yet, or no answer."""
-        prefix = keys.prefix("demo")
+        prefix = keys.cluster_prefix("demo")
         try:
             snapshot = await self._store.read(prefix)
         except StoreError:
@@ -288,33 +277,33 @@ class DemoCluster:
         if entry is None:
             return None
         members = (
-            codec.load(Member, record.value)
+            codec.load(MemberRecord, record.value)
             for key, record in snapshot.entries.items()
-            if keys.node_of("demo", key) is not None
+            if keys.parse_member_node("demo", key) is not None
         )
-        return Picture(codec.load(ClusterState, entry.value), {m.name: m for m in members})
+        return DemoClusterState(codec.load(ClusterState, entry.value), {m.name: m for m in members})
 
-    async def until(
-        self, holds: Callable[[Picture], bool], what: str, within_s: float = _SETTLE_S
-    ) -> Picture:
+    async def wait_until(
+        self, holds: Callable[[DemoClusterState], bool], what: str, within_s: float = _SETTLE_S
+    ) -> DemoClusterState:
         """Wait until `holds` accepts the state.
 
         Raises RehearsalFailed, describing the last state.
         """
         until_s = time.monotonic() + within_s
-        picture: Picture | None = None
+        picture: DemoClusterState | None = None
         while time.monotonic() < until_s:
-            picture = await self.picture() or picture
+            picture = await self.read_state() or picture
             if picture is not None and holds(picture):
                 return picture
             await asyncio.sleep(_POLL_S)
-        text = f"waited {within_s:.0f} s for {what}; {_told(picture)}"
+        text = f"waited {within_s:.0f} s for {what}; {_describe_state(picture)}"
         failed = RehearsalFailed(text, hint="flightmode demo --keep")
         for name in NODES:
-            failed.add_note(self._last_words(name))
+            failed.add_note(self._read_log_tails(name))
         raise failed
 
-    def _last_words(self, name: str) -> str:
+    def _read_log_tails(self, name: str) -> str:
         """Return the end of the node's logs, to help with diagnosing a failure."""
         ends = []
         for log in (self.directory / name / "agent.log", self.directory / name / "etcd.log"):
@@ -324,17 +313,17 @@ class DemoCluster:
 
     async def make_database(self) -> None:
         """Create the application's database as an operator would: locally, as the superuser."""
-        picture = await self.until(lambda picture: picture.whole, "a healthy cluster")
-        await self.as_superuser(picture.state.leader, "CREATE DATABASE ledger OWNER app")
-        await make_origins(self.config, self._store, picture.state.leader, _SETTLE_S)
+        picture = await self.wait_until(lambda picture: picture.is_healthy, "a healthy cluster")
+        await self.run_sql_as_superuser(picture.state.leader, "CREATE DATABASE ledger OWNER app")
+        await create_origins(self.config, self._store, picture.state.leader, _SETTLE_S)
 
-    async def as_superuser(self, name: str, *statements: str) -> None:
+    async def run_sql_as_superuser(self, name: str, *statements: str) -> None:
         """Run statements with psql on that node, as the superuser.  Raises RehearsalFailed."""
         where = locations_of(self.config, name).socket_dir
         psql = [str(self.postgres_binary.with_name("psql")), f"--host={where}", "--no-psqlrc"]
         who = ["--username=postgres", "--dbname=postgres", "--set=ON_ERROR_STOP=1"]
         said = [f"--command={each}" for each in statements]
-        await run_beside([*self._as_user(), *psql, *who, *said])
+        await run_in_thread([*self._drop_root_argv(), *psql, *who, *said])
 
     def conninfo(self, host: str) -> str:
         """How a client reaches the Postgres of one node, as the application's user."""
@@ -346,29 +335,27 @@ class DemoCluster:
             f"password={self._app_password} sslmode={ssl}"
         )
 
-    def local(self, host: str) -> str:
+    def socket_conninfo(self, host: str) -> str:
         """How a client on a node itself reaches its Postgres: by the socket, without a network."""
         where = locations_of(self.config, host).socket_dir
         port = self.config.nodes[host].postgres_port
         return f"host={where} port={port} dbname=ledger user=app password={self._app_password}"
 
-    def proxied(self) -> str:
+    def proxy_conninfo(self) -> str:
         """How a client reaches the proxy, on the socket beside it."""
         where = f"host={self.directory / APP / 'run'} port={self.config.proxy.port}"
         return f"{where} dbname=ledger user=app password={self._app_password}"
 
-    def proxied_url(self) -> str:
+    def proxy_url(self) -> str:
         """The proxy's connection string as a URL."""
-        where = urlencode(
-            {"host": str(self.directory / APP / "run"), "port": self.config.proxy.port}
-        )
+        where = urlencode({"host": str(self.directory / APP / "run"), "port": self.config.proxy.port})
         return f"postgresql://app:{quote(self._app_password)}@/ledger?{where}"
 
     @property
     def _app_password(self) -> str:
         return read_secret(self.directory / "secrets", "app")
 
-    def postmaster(self, name: str) -> int:
+    def postmaster_pid(self, name: str) -> int:
         """The pid of the node's postmaster, from the file it keeps.  Raises RehearsalFailed."""
         path = locations_of(self.config, name).data_dir / "postmaster.pid"
         pid = int(path.read_text().splitlines()[0])
@@ -376,15 +363,15 @@ class DemoCluster:
             raise RehearsalFailed(f"process {pid} of {path} is not PostgreSQL")
         return pid
 
-    def postmaster_or_none(self, name: str) -> int | None:
-        """Like `postmaster`, but returns None if there is none or its disk is dead."""
+    def find_postmaster_pid(self, name: str) -> int | None:
+        """Like `postmaster_pid`, but returns None if there is none or its disk is dead."""
         try:
-            return self.postmaster(name)
+            return self.postmaster_pid(name)
         except OSError:
             return None
 
     @property
-    def etcd(self) -> EtcdMembers:
+    def etcd_members(self) -> EtcdMembers:
         """The membership calls of etcd, with the operator's certificate."""
         return self._store.members
 
@@ -398,10 +385,7 @@ class DemoCluster:
         return self
 
     async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self.close()
 
@@ -410,7 +394,7 @@ class DemoCluster:
         await self._store.close()
 
 
-def _told(picture: Picture | None) -> str:
+def _describe_state(picture: DemoClusterState | None) -> str:
     """Describe the cluster's state for an error message."""
     if picture is None:
         return "etcd shows no state"

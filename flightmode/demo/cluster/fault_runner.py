@@ -17,19 +17,19 @@ from typing import Final
 
 import psutil
 
-from flightmode.demo.cluster.files import node_user
-from flightmode.demo.lab.cpu_priority import prefer
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.demo.cluster.config_files import node_user
+from flightmode.demo.lab.cpu_priority import raise_cpu_priority
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.demo.lab.port import Lab
-from flightmode.demo.lab.run_record import MARK, record_in
+from flightmode.demo.lab.run_record import MARK, record_for_directory
 from flightmode.demo.lab.spawn import spawn
 from flightmode.errors import FaultUnknown, RehearsalFailed
-from flightmode.model.fault import Fault, FaultOrder, Obstacles
-from flightmode.parts.drills.fault import rules
-from flightmode.parts.drills.fault.ledger import Ledger
-from flightmode.parts.drills.fault.runner import LONGEST_LINE, serve
-from flightmode.parts.drills.fault.systemd import kill_postmaster, run_command
+from flightmode.model.drill_fault import DrillFaultKind, FaultOrder, Obstacles
+from flightmode.parts.drills.fault import nftables_rules as rules
+from flightmode.parts.drills.fault.ledger import FaultLedger
+from flightmode.parts.drills.fault.runner import LONGEST_LINE, serve_request
+from flightmode.parts.drills.fault.systemd_target import kill_postmaster, run_command
 from flightmode.signals import reset_signals
 from flightmode.store import codec
 
@@ -38,7 +38,7 @@ _NO_CABLES: Final = "a demo on loopback can't make the fault `link`: it needs ro
 
 
 @dataclass(frozen=True, slots=True)
-class Program:
+class BootProgram:
     """One of the programs that a node starts at boot."""
 
     argv: tuple[str, ...]
@@ -49,57 +49,57 @@ class Program:
 
 
 @dataclass(frozen=True, slots=True)
-class Node:
+class LabFaultNode:
     name: str
     socket: str
     rules: str
-    programs: tuple[Program, ...]
+    programs: tuple[BootProgram, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Nodes:
+class LabFaultConfig:
     """The content of the runner's file."""
 
     scratch: str
-    nodes: tuple[Node, ...]
+    nodes: tuple[LabFaultNode, ...]
 
 
 class LabTarget:
     """Implements `fault.runner.Target` for one host of a lab."""
 
-    def __init__(self, lab: Lab, node: Node) -> None:
+    def __init__(self, lab: Lab, node: LabFaultNode) -> None:
         self._lab, self._node = lab, node
 
-    async def obstacles(self) -> Obstacles:
-        found = {Fault.ENTRY: "the demo has no web entry"}
-        return found if self._lab.partitions else {**found, Fault.LINK: _NO_CABLES}
+    async def find_obstacles(self) -> Obstacles:
+        found = {DrillFaultKind.ENTRY: "the demo has no web entry"}
+        return found if self._lab.partitions else {**found, DrillFaultKind.LINK: _NO_CABLES}
 
-    async def begin(self, order: FaultOrder) -> None:
-        if order.fault is Fault.PRIMARY:
-            kill_postmaster(self._fence())
-        elif order.fault is Fault.LINK:
-            await self._nft(rules.switched_on(self._node.rules, order.seconds))
+    async def begin_fault(self, order: FaultOrder) -> None:
+        if order.fault is DrillFaultKind.PRIMARY:
+            kill_postmaster(self._find_fence_pid())
+        elif order.fault is DrillFaultKind.LINK:
+            await self._run_nft_script(rules.render_timed_isolation(self._node.rules, order.seconds))
         else:
             try:
-                await self._lab.power_loss(self._node.name)
+                await self._lab.power_off(self._node.name)
             except RehearsalFailed as failure:
                 raise FaultUnknown(failure.message) from None
 
-    async def undo(self, order: FaultOrder) -> None:
-        if order.fault is Fault.LINK:
-            await self._nft(rules.REMOVE)
-        elif order.fault is not Fault.PRIMARY:
+    async def undo_fault(self, order: FaultOrder) -> None:
+        if order.fault is DrillFaultKind.LINK:
+            await self._run_nft_script(rules.REMOVE)
+        elif order.fault is not DrillFaultKind.PRIMARY:
             await self._lab.power_on(self._node.name)
             for each in self._node.programs:
                 log, env = Path(each.log), dict(each.env)
                 process = await self._lab.spawn(self._node.name, each.argv, log=log, env=env)
                 if each.first:
-                    prefer(process.pid)
+                    raise_cpu_priority(process.pid)
 
-    async def _nft(self, script: str) -> None:
-        await run_command((*self._lab.prefix(self._node.name), "nft", "-f", "-"), script)
+    async def _run_nft_script(self, script: str) -> None:
+        await run_command((*self._lab.command_prefix(self._node.name), "nft", "-f", "-"), script)
 
-    def _fence(self) -> int:
+    def _find_fence_pid(self) -> int:
         """The pid of the process that writes this node's fence.log, or 0."""
         logs = [os.path.realpath(e.log) for e in self._node.programs if e.log.endswith("fence.log")]
         for each in psutil.process_iter(["name"]):
@@ -112,10 +112,10 @@ class LabTarget:
         return 0
 
 
-async def start_runner(nodes: Nodes, directory: Path) -> None:
+async def start_runner(nodes: LabFaultConfig, directory: Path) -> None:
     """Start the runner in a new directory, and wait until it listens.  Raises RehearsalFailed."""
-    path, log = _written(nodes, directory), directory / "runner.log"
-    mark = {MARK: f"{record_in(Path(nodes.scratch)).run_id}/fault-runner"}
+    path, log = _write_runner_config(nodes, directory), directory / "runner.log"
+    mark = {MARK: f"{record_for_directory(Path(nodes.scratch)).run_id}/fault-runner"}
     runner = await spawn((sys.executable, "-m", __name__, str(path)), log=log, env=mark)
     while not all(map(os.path.exists, (each.socket for each in nodes.nodes))):
         if runner.returncode is not None:
@@ -123,7 +123,7 @@ async def start_runner(nodes: Nodes, directory: Path) -> None:
         await asyncio.sleep(0.05)
 
 
-def _written(nodes: Nodes, directory: Path) -> Path:
+def _write_runner_config(nodes: LabFaultConfig, directory: Path) -> Path:
     directory.mkdir()
     directory.chmod(0o755)
     path = directory / "nodes.json"
@@ -131,15 +131,15 @@ def _written(nodes: Nodes, directory: Path) -> Path:
     return path
 
 
-async def _serve(told: Nodes) -> None:
-    record = record_in(Path(told.scratch))
-    lab: Lab = LoopbackLab.of(record) if record.kind == "loopback" else NamespaceLab.of(record)
+async def _serve_fault_orders(told: LabFaultConfig) -> None:
+    record = record_for_directory(Path(told.scratch))
+    lab: Lab = LoopbackLab.from_record(record) if record.kind == "loopback" else NamespaceLab.from_record(record)
     servers = []
     for node in told.nodes:
         socket = Path(node.socket)
         socket.with_suffix("").mkdir(mode=0o700)
-        ledger = Ledger(socket.with_suffix(""), _MOST_IN_A_DAY, time.time)
-        answer = partial(serve, target=LabTarget(lab, node), ledger=ledger)
+        ledger = FaultLedger(socket.with_suffix(""), _MOST_IN_A_DAY, time.time)
+        answer = partial(serve_request, target=LabTarget(lab, node), ledger=ledger)
         # The socket gets its name only when the steward, and nobody else, may use it.
         draft = socket.with_suffix("") / "new"
         servers.append(await asyncio.start_unix_server(answer, draft, limit=LONGEST_LINE))
@@ -151,4 +151,4 @@ async def _serve(told: Nodes) -> None:
 
 if __name__ == "__main__":
     reset_signals()
-    asyncio.run(_serve(codec.load(Nodes, Path(sys.argv[1]).read_bytes())))
+    asyncio.run(_serve_fault_orders(codec.load(LabFaultConfig, Path(sys.argv[1]).read_bytes())))

@@ -10,7 +10,7 @@ from typing import Self
 from flightmode.errors import RehearsalFailed
 
 
-class Hearing:
+class SdNotifyListener:
     """A socket for NOTIFY_SOCKET, as a context manager."""
 
     def __init__(self, path: Path) -> None:
@@ -26,15 +26,12 @@ class Hearing:
         return self
 
     def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._socket.close()
         self.path.unlink(missing_ok=True)
 
-    async def hears(self, line: str, within_s: float) -> None:
+    async def wait_for_line(self, line: str, within_s: float) -> None:
         """Wait for this line.  Raises RehearsalFailed, listing what was received instead."""
         said: list[str] = []
         try:

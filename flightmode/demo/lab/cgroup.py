@@ -1,6 +1,6 @@
 """One cgroup per host, so that one write kills everything on it at once.
 
-Source: kernel documentation, "Control Group v2", `cgroup.kill` (Linux 5.14).
+Source: kernel documentation, "Control Group v2", `cgroup.kill_host` (Linux 5.14).
 """
 
 import errno
@@ -8,7 +8,7 @@ import time
 from functools import partial
 from pathlib import Path
 
-from flightmode.demo.lab.kill import alive, kill_until_none
+from flightmode.demo.lab.kill_processes import is_alive, kill_until_none
 
 
 def mount_point() -> Path | None:
@@ -20,7 +20,7 @@ def mount_point() -> Path | None:
     return None
 
 
-class Cgroups:
+class LabCgroups:
     """The cgroups of one run: one per host, below one for the run."""
 
     def __init__(self, run_id: str, hosts: tuple[str, ...]) -> None:
@@ -28,7 +28,7 @@ class Cgroups:
         self.root = None if mount is None else mount / f"flightmode-{run_id}"
         self.hosts = hosts
 
-    def make(self) -> None:
+    def create(self) -> None:
         """Create the cgroups if possible.
 
         Without them, the lab finds processes by their namespace.
@@ -43,7 +43,7 @@ class Cgroups:
             self.remove()
             self.root = None
 
-    def prefix(self, host: str) -> list[str]:
+    def command_prefix(self, host: str) -> list[str]:
         """Argv that moves itself into the host's cgroup and then becomes the command."""
         if self.root is None:
             return []
@@ -51,15 +51,15 @@ class Cgroups:
         script = 'echo 0 >"$0/cgroup.procs" && exec "$@"'
         return ["/bin/sh", "-c", script, str(self.root / host)]
 
-    def kill(self, host: str) -> None:
+    def kill_host(self, host: str) -> None:
         """End everything on the host, its sub-cgroups too, in one write."""
         if self.root is not None and (kill := self.root / host / "cgroup.kill").exists():
             kill.write_text("1")
 
-    def pids(self, directory: Path) -> list[int]:
+    def list_pids(self, directory: Path) -> list[int]:
         """Return the live processes in a cgroup and below it, without zombies."""
         listed = (path.read_text().split() for path in directory.rglob("cgroup.procs"))
-        return [int(pid) for pids in listed for pid in pids if alive(int(pid))]
+        return [int(pid) for pids in listed for pid in pids if is_alive(int(pid))]
 
     def remove(self) -> None:
         """Kill what is left and remove the directories, the deepest first."""
@@ -67,8 +67,8 @@ class Cgroups:
         if root is None or not root.exists():
             return
         for host in self.hosts:
-            self.kill(host)
-        kill_until_none(partial(self.pids, root))
+            self.kill_host(host)
+        kill_until_none(partial(self.list_pids, root))
         remove_tree(root)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 _NICE = -10
 
 
-def prefer(pid: int) -> None:
+def raise_cpu_priority(pid: int) -> None:
     """Raise the priority of a session leader.  Does nothing without root.
 
     A kernel that groups by session uses the group's nice value, not the process's.

@@ -13,7 +13,7 @@ from typing import Protocol, Self
 
 
 @dataclass(frozen=True, slots=True)
-class Host:
+class LabHost:
     """A machine of the lab: its name, and the IPv4 address that the others know it by."""
 
     name: str
@@ -27,12 +27,12 @@ class Lab(Protocol):
     """
 
     @property
-    def hosts(self) -> Mapping[str, Host]:
+    def hosts(self) -> Mapping[str, LabHost]:
         """The hosts by name."""
         ...
 
     @property
-    def scratch(self) -> Path:
+    def scratch_dir(self) -> Path:
         """An empty directory of this run, that every user of the machine may enter."""
         ...
 
@@ -41,7 +41,7 @@ class Lab(Protocol):
         """Whether this lab supports partitions.  If not, the methods for them raise."""
         ...
 
-    def prefix(self, host: str) -> list[str]:
+    def command_prefix(self, host: str) -> list[str]:
         """What to put before a command's argv, so that it runs on `host` and belongs to it."""
         ...
 
@@ -51,23 +51,23 @@ class Lab(Protocol):
         """Start a program on `host`, in a session of its own, its output appended to `log`."""
         ...
 
-    async def cut(self, host: str) -> None:
+    async def isolate_host(self, host: str) -> None:
         """Silently drop all packets from and to `host`, in both directions at once."""
         ...
 
-    async def heal(self, host: str) -> None:
-        """Undo `cut`."""
+    async def reconnect_host(self, host: str) -> None:
+        """Undo `isolate_host`."""
         ...
 
-    async def cut_between(self, one: str, other: str) -> None:
+    async def partition_hosts(self, one: str, other: str) -> None:
         """Drop all packets between two hosts, both ways at one instant."""
         ...
 
-    async def heal_between(self, one: str, other: str) -> None:
-        """Undo `cut_between`."""
+    async def heal_partition(self, one: str, other: str) -> None:
+        """Undo `partition_hosts`."""
         ...
 
-    async def power_loss(self, host: str) -> None:
+    async def power_off(self, host: str) -> None:
         """Switch `host` off: its cable falls silent, then everything on it dies at once.
 
         The disk stays as it was.  Nothing is left of the host's processes when this returns.
@@ -78,7 +78,7 @@ class Lab(Protocol):
         """Give `host` its cable back.  Its programs have to be started again."""
         ...
 
-    def keep(self) -> None:
+    def keep_after_exit(self) -> None:
         """Leave everything as it is at the end; `flightmode demo --remove` removes it later."""
         ...
 
@@ -89,8 +89,5 @@ class Lab(Protocol):
     async def __aenter__(self) -> Self: ...
 
     async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None: ...

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
-from flightmode.demo.lab.kill import remove, started_ticks
+from flightmode.demo.lab.kill_processes import process_start_ticks, remove_dir_and_shm
 from flightmode.errors import RehearsalFailed
 
 MARK = "FLIGHTMODE_LAB"
@@ -33,7 +33,7 @@ def records_dir() -> Path:
 
 
 @dataclass(slots=True)
-class Record:
+class LabRunRecord:
     """The record of one lab run."""
 
     number: int
@@ -54,29 +54,29 @@ class Record:
         return records_dir() / f"{self.run_id}.json"
 
     @property
-    def scratch(self) -> Path:
+    def scratch_dir(self) -> Path:
         """The run's directory."""
         return Path(self.parent) / f"flightmode-{self.run_id}-{os.geteuid()}"
 
     @property
-    def dead(self) -> bool:
+    def is_owner_dead(self) -> bool:
         """Whether the process that made the run is gone."""
         pid, ticks = self.owner
-        return started_ticks(pid) != ticks
+        return process_start_ticks(pid) != ticks
 
     @classmethod
-    def claim(cls, kind: str) -> Self:
+    def claim_free_number(cls, kind: str) -> Self:
         """Take a free number.  O_EXCL: two runs that start together get different ones."""
         records_dir().mkdir(mode=0o700, parents=True, exist_ok=True)
         me, parent = os.getpid(), os.environ.get(PARENT, _ON_DISK)
         for step in range(RUNS):
-            record = cls((me + step) % RUNS, kind, (me, started_ticks(me) or 0), parent=parent)
+            record = cls((me + step) % RUNS, kind, (me, process_start_ticks(me) or 0), parent=parent)
             try:
                 os.close(os.open(record.path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
             except FileExistsError:
                 continue
             record.save()
-            record.scratch.mkdir(mode=0o755)
+            record.scratch_dir.mkdir(mode=0o755)
             return record
         raise RehearsalFailed(f"all {RUNS} numbers for runs are taken in {records_dir()}")
 
@@ -96,19 +96,19 @@ class Record:
 
     def erase(self) -> None:
         """Delete the run's directory, and then its record, which must outlive what it describes."""
-        if self.scratch.exists():
-            remove(self.scratch)
+        if self.scratch_dir.exists():
+            remove_dir_and_shm(self.scratch_dir)
         self.path.unlink(missing_ok=True)
 
 
-def load(path: Path) -> Record | None:
+def load_record(path: Path) -> LabRunRecord | None:
     """Read a record; None when its run had not yet written it, or just erased it."""
     try:
         whole = json.loads(path.read_text())
     except (FileNotFoundError, json.JSONDecodeError):
         return None
     pid, ticks = whole["owner"]
-    return Record(
+    return LabRunRecord(
         number=whole["number"],
         kind=whole["kind"],
         owner=(pid, ticks),
@@ -118,13 +118,13 @@ def load(path: Path) -> Record | None:
     )
 
 
-def record_in(scratch: Path) -> Record:
+def record_for_directory(scratch: Path) -> LabRunRecord:
     """The record of the run that has this directory."""
-    (found,) = [record for record in records() if record.scratch == scratch]
+    (found,) = [record for record in list_records() if record.scratch_dir == scratch]
     return found
 
 
-def records() -> list[Record]:
+def list_records() -> list[LabRunRecord]:
     """Every run that left a record, living and dead."""
-    found = (load(path) for path in sorted(records_dir().glob("fm*.json")))
+    found = (load_record(path) for path in sorted(records_dir().glob("fm*.json")))
     return [record for record in found if record is not None]

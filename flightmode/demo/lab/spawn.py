@@ -6,9 +6,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 
-async def spawn(
-    argv: Sequence[str], *, log: Path, env: Mapping[str, str] | None
-) -> asyncio.subprocess.Process:
+async def spawn(argv: Sequence[str], *, log: Path, env: Mapping[str, str] | None) -> asyncio.subprocess.Process:
     """Start a program with no input, its output appended to `log`.
 
     It gets a session of its own: a Ctrl-C at the terminal is for the demo alone, and to

@@ -9,31 +9,29 @@ import sys
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
-from flightmode.demo.lab import loopback, namespaces
-from flightmode.demo.lab.run_record import Record, records
+from flightmode.demo.lab import loopback_lab, namespace_lab
+from flightmode.demo.lab.run_record import LabRunRecord, list_records
 from flightmode.errors import RequestWrong
 from flightmode.signals import reset_signals
 
-Kinds = Mapping[str, Callable[[Record], None]]
+Kinds = Mapping[str, Callable[[LabRunRecord], None]]
 """How a run of each kind is removed."""
 
-TEAR_DOWN: Kinds = MappingProxyType(
-    {"namespaces": namespaces.tear_down, "loopback": loopback.tear_down}
-)
+TEAR_DOWN: Kinds = MappingProxyType({"namespaces": namespace_lab.tear_down, "loopback": loopback_lab.tear_down})
 
 
-def dead_runs(*, kept_too: bool = False, kinds: Kinds = TEAR_DOWN) -> list[Record]:
+def dead_runs(*, kept_too: bool = False, kinds: Kinds = TEAR_DOWN) -> list[LabRunRecord]:
     """The runs of those kinds whose process is gone."""
     return [
         record
-        for record in records()
-        if record.kind in kinds and record.dead and (kept_too or not record.kept)
+        for record in list_records()
+        if record.kind in kinds and record.is_owner_dead and (kept_too or not record.kept)
     ]
 
 
-def sweep(
+def remove_dead_runs(
     *, kept_too: bool = False, only: str | None = None, kinds: Kinds = TEAR_DOWN
-) -> list[Record]:
+) -> list[LabRunRecord]:
     """Remove the dead runs of those kinds, or `only` the one of that name, and return them.
 
     May be repeated.
@@ -48,7 +46,7 @@ def sweep(
 
 def remove_run(name: str) -> None:
     """Remove the run of that name, kept or not.  Raises RequestWrong if this user has none."""
-    if not sweep(kept_too=True, only=name):
+    if not remove_dead_runs(kept_too=True, only=name):
         left = ", ".join(each.run_id for each in dead_runs(kept_too=True)) or "none"
         text = f"this user has left no demo {name} here; there are: {left}"
         raise RequestWrong(text, hint="flightmode demo --help")
@@ -56,5 +54,5 @@ def remove_run(name: str) -> None:
 
 if __name__ == "__main__":
     reset_signals()
-    for gone in sweep(kept_too=True):
+    for gone in remove_dead_runs(kept_too=True):
         sys.stderr.write(f"removed what run {gone.run_id} had left\n")

@@ -22,7 +22,7 @@ from psycopg.pq import TransactionStatus
 from flightmode.postgres.sql.login import connect_as_client
 
 
-class Link:
+class DeadlineConnection:
     """A connection to one node, in autocommit mode; several statements may go in one round."""
 
     def __init__(self, node: str, connection: AsyncConnection[tuple[object, ...]]) -> None:
@@ -30,15 +30,14 @@ class Link:
         self.warned = False
         """Whether the server sent a warning since this was last set to False."""
         self._connection = connection
-        connection.add_notice_handler(self._heed)
+        connection.add_notice_handler(self._on_server_notice)
 
     @classmethod
     async def open(cls, node: str, conninfo: str, *, deadline_s: float) -> Self:
         """Connect within `deadline_s`; raises psycopg.OperationalError or TimeoutError."""
         async with asyncio.timeout(deadline_s):
             connection = await connect_as_client(
-                make_conninfo(conninfo, application_name="flightmode-ledger"),
-                cursor_factory=AsyncClientCursor,
+                make_conninfo(conninfo, application_name="flightmode-ledger"), cursor_factory=AsyncClientCursor
             )
         return cls(node, connection)
 
@@ -76,7 +75,7 @@ class Link:
         """Say goodbye to the server, if it is still there."""
         await self._connection.close()
 
-    def _heed(self, notice: Diagnostic) -> None:
+    def _on_server_notice(self, notice: Diagnostic) -> None:
         # Severity in English whatever lc_messages says: since PostgreSQL 9.6, field V.
         if notice.severity_nonlocalized == "WARNING":
             self.warned = True

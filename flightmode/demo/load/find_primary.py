@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 
 import psycopg
 
-from flightmode.demo.load.connection import Link
+from flightmode.demo.load.connection import DeadlineConnection
 
 PROBE_EVERY_S = 0.025
 PROBE_DEADLINE_S = 0.5
@@ -26,7 +26,7 @@ END
 """
 
 
-class Finder:
+class PrimaryFinder:
     """Searches for the primary while a client needs it.
 
     If two nodes are writable, the one on the higher timeline wins.  The other has not yet learned
@@ -49,8 +49,7 @@ class Finder:
     def start(self) -> None:
         """Start the probers; they sleep until the primary is missed."""
         self._probers = [
-            asyncio.create_task(self._probe(name, conninfo))
-            for name, conninfo in self._nodes.items()
+            asyncio.create_task(self._probe_node(name, conninfo)) for name, conninfo in self._nodes.items()
         ]
 
     async def stop(self) -> None:
@@ -61,33 +60,33 @@ class Finder:
         for future in self._waiting:
             future.cancel()
 
-    def miss(self) -> None:
+    def restart_search(self) -> None:
         """Look again, though a node was found before."""
         self._missed.set()
 
     async def find(self) -> str:
         """Search again for the primary, and wait until there is one."""
-        self.miss()
+        self.restart_search()
         future: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._waiting.append(future)
         return await future
 
-    async def _probe(self, node: str, conninfo: str) -> None:
-        link: Link | None = None
+    async def _probe_node(self, node: str, conninfo: str) -> None:
+        link: DeadlineConnection | None = None
         try:
             while True:
                 await self._missed.wait()
                 try:
-                    link = link or await Link.open(node, conninfo, deadline_s=PROBE_DEADLINE_S)
-                    self._heard(node, await timeline_of(link))
+                    link = link or await DeadlineConnection.open(node, conninfo, deadline_s=PROBE_DEADLINE_S)
+                    self._record_probe_result(node, await read_write_timeline(link))
                 except (psycopg.Error, TimeoutError):
-                    await dropped(link)
+                    await close_if_open(link)
                     link = None
                 await asyncio.sleep(PROBE_EVERY_S)
         finally:
-            await dropped(link)
+            await close_if_open(link)
 
-    def _heard(self, node: str, timeline: int) -> None:
+    def _record_probe_result(self, node: str, timeline: int) -> None:
         if timeline == 0 or timeline < self.timeline:
             return
         self.node, self.timeline = node, timeline
@@ -99,14 +98,14 @@ class Finder:
         self._on_found(node)
 
 
-async def timeline_of(link: Link) -> int:
+async def read_write_timeline(link: DeadlineConnection) -> int:
     """The timeline that a node writes; 0 when it does not take writes."""
     cursor = await link.execute(TIMELINE, deadline_s=PROBE_DEADLINE_S)
     row = await cursor.fetchone()
     return int(str(row[0])) if row else 0
 
 
-async def dropped(link: Link | None) -> None:
+async def close_if_open(link: DeadlineConnection | None) -> None:
     """Close a connection, if there is one."""
     if link is not None:
         link.abort()

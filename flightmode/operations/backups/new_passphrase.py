@@ -9,16 +9,16 @@ import time
 from dataclasses import dataclass, replace
 from typing import Final
 
-from flightmode.backup.gaps import causes_of
-from flightmode.backup.restorable import on_timeline, usable_from
-from flightmode.backup.stanzas import born_from
+from flightmode.backup.restorable_periods import backups_on_timeline, earliest_restore_time
+from flightmode.backup.stanzas import new_cluster_ancestry
+from flightmode.backup.wal_gaps import gap_cause_by_segment
 from flightmode.errors import ArchiveError, ArchiveUnreachable, RequestWrong
-from flightmode.model.archive import Backup, BackupKind, Cause, expected
-from flightmode.model.stanza import Ancestry, Birth
-from flightmode.postgres.wal.retention import Archiving, Written
+from flightmode.model.backup_archive import ArchiveGapCause, BackupKind, BaseBackup, expected_segments
+from flightmode.model.stanza import Ancestry, ClusterOrigin
+from flightmode.postgres.wal.retention import LocalWal, WalWritePosition
 from flightmode.repository import ancestry_file
-from flightmode.repository.inherited_wal import copy_segment, list_stored
-from flightmode.repository.passphrases import open_seal, seal_passphrase
+from flightmode.repository.inherited_wal import copy_segment, list_stored_segments
+from flightmode.repository.passphrases import decrypt_old_passphrase, encrypt_old_passphrase
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig, with_passphrase
 
@@ -26,104 +26,104 @@ _POLL_S: Final = 0.5
 
 
 @dataclass(frozen=True, slots=True)
-class NewPassphrase:
+class StanzaRekeying:
     """Both steps may be repeated.  They raise RequestWrong, ArchiveError and PostgresError."""
 
     config: ArchiveConfig
     """What this node's files say now."""
-    server: Archiving
+    server: LocalWal
     stored_s: float
     """How long it waits until the steward has stored a segment."""
 
-    async def prepare(self, passphrase: str, began_wall_s: float) -> Ancestry:
+    async def fill_new_stanza(self, passphrase: str, began_wall_s: float) -> Ancestry:
         """Fill the new stanza, and return the ancestry with which the nodes change over to it."""
-        own, present = ancestry_file.read_own(self.config), self.config.secrets[PASSPHRASE]
+        own, present = (ancestry_file.read_full_ancestry(self.config), self.config.secrets[PASSPHRASE])
         if passphrase == present:
             raise RequestWrong("this node has the new passphrase, but the directory has not")
         birth = replace(
-            born_from(own, began_wall_s, 0.0, None)[-1],
+            new_cluster_ancestry(own, began_wall_s, 0.0, None)[-1],
             restored_wall_s=None,
-            sealed_passphrase=seal_passphrase(present, passphrase),
+            sealed_passphrase=encrypt_old_passphrase(present, passphrase),
         )
         pending = (*own, replace(birth, is_pending=True))
         new = PgBackRest(replace(with_passphrase(self.config, passphrase), renewed=pending))
         old = PgBackRest(self.config)
-        await self._written()
+        await self._read_wal_position()
         await new.prepare()
-        backup = await self._find_backup(old, new) or await self._take_backup(new)
-        await asyncio.sleep(max(usable_from(backup) - time.time(), 0.0))
+        backup = await self._find_gapless_backup(old, new) or await self._take_backup(new)
+        await asyncio.sleep(max(earliest_restore_time(backup) - time.time(), 0.0))
         # The old stanza serves the moments before this one.  The commit that follows proves them.
         wall_s = max(time.time(), birth.wall_s)
-        await self._complete_wal(old, new, backup)
+        await self._wait_for_complete_wal(old, new, backup)
         return (*own, replace(birth, wall_s=wall_s))
 
     async def finish(self, stanza: str) -> None:
         """Copy the last WAL, and check that the steward and only the new passphrase use it."""
         config = self.config
-        own, last = ancestry_file.read_own(config), (config.renewed or (Birth(""),))[-1]
-        before = open_seal(last, config.secrets[PASSPHRASE])
+        own, last = (ancestry_file.read_full_ancestry(config), (config.renewed or (ClusterOrigin(""),))[-1])
+        before = decrypt_old_passphrase(last, config.secrets[PASSPHRASE])
         if last.stanza != stanza or before is None:
             raise ArchiveError(f"this node stores its backups as {own[-1].stanza}, not as {stanza}")
         # Since an interruption, a major upgrade or a restore may have begun a further stanza.
         if own[-1].stanza == stanza:
-            await self._close_old(own)
+            await self._close_old_stanza(own)
         try:
-            await PgBackRest(with_passphrase(config, before)).contents()
+            await PgBackRest(with_passphrase(config, before)).read_contents()
         except ArchiveUnreachable:
             raise
         except ArchiveError:
             return
         raise ArchiveError(f"the old passphrase opens {own[-1].stanza}")
 
-    async def _close_old(self, own: Ancestry) -> None:
+    async def _close_old_stanza(self, own: Ancestry) -> None:
         """Copy the WAL that only the old stanza has, and check that it gets no more."""
         new, place, stanza = PgBackRest(self.config), self.config.place, own[-1].stanza
-        old = new.reading(own[-2].stanza, self.config.data_dir)
+        old = new.read_only_client(own[-2].stanza, self.config.data_dir)
         expires_wall_s = own[-1].wall_s + place.keep_full * place.full_every_days * 86400
-        if not (await old.contents()).complete and time.time() < expires_wall_s:
+        if not (await old.read_contents()).complete and time.time() < expires_wall_s:
             raise ArchiveError(f"the older backups, in {own[-2].stanza}, are missing")
-        if (backup := await self._find_backup(old, new)) is None:
+        if (backup := await self._find_gapless_backup(old, new)) is None:
             raise ArchiveError(f"{stanza} has no usable backup yet", hint="flightmode backup now")
-        last = await self._complete_wal(old, new, backup)
-        if last in await list_stored(old, [last]):
+        last = await self._wait_for_complete_wal(old, new, backup)
+        if last in await list_stored_segments(old, [last]):
             raise ArchiveError("the steward still stores WAL with the old passphrase")
 
-    async def _find_backup(self, old: PgBackRest, new: PgBackRest) -> Backup | None:
+    async def _find_gapless_backup(self, old: PgBackRest, new: PgBackRest) -> BaseBackup | None:
         """Return the oldest backup of `new` after which the two stanzas lack no WAL."""
-        written = await self._written()
-        for backup in on_timeline(written.history, (await new.contents()).complete):
-            names = _list_segments(written, backup)
-            stored = await list_stored(old, names) | await list_stored(new, names)
+        written = await self._read_wal_position()
+        for backup in backups_on_timeline(written.history, (await new.read_contents()).complete):
+            names = _list_segments_since_backup(written, backup)
+            stored = await list_stored_segments(old, names) | await list_stored_segments(new, names)
             # The newest segments may still be on their way.
             has = [each in stored for each in names]
             if not backup.damaged and any(has) and has == sorted(has, reverse=True):
                 return backup
         return None
 
-    async def _take_backup(self, new: PgBackRest) -> Backup:
+    async def _take_backup(self, new: PgBackRest) -> BaseBackup:
         await self.server.checkpoint()
         await new.back_up(BackupKind.FULL)
-        backup = (await new.contents()).complete[-1]
+        backup = (await new.read_contents()).complete[-1]
         if backup.damaged:
             raise ArchiveError("the new backup has damaged pages", hint="flightmode status")
         return backup
 
-    async def _complete_wal(self, old: PgBackRest, new: PgBackRest, backup: Backup) -> str:
+    async def _wait_for_complete_wal(self, old: PgBackRest, new: PgBackRest, backup: BaseBackup) -> str:
         """Finish a segment, wait until `new` has all WAL from `backup` to it, and return it."""
         last = await self.server.finish_segment()
-        written, until_s = await self._written(), time.monotonic() + self.stored_s
-        if not on_timeline(written.history, (backup,)):
+        written, until_s = await self._read_wal_position(), time.monotonic() + self.stored_s
+        if not backups_on_timeline(written.history, (backup,)):
             raise ArchiveError("the primary has left the history of the new backup")
-        lineage, size = await old.lineage(), written.segment_bytes
-        causes = {} if lineage is None else causes_of(lineage.live.gaps, size)
-        if any(x is Cause.FOREIGN and at >= backup.start // size for at, x in causes.items()):
+        lineage, size = await old.read_lineage(), written.segment_bytes
+        causes = {} if lineage is None else gap_cause_by_segment(lineage.live_branch.gaps, size)
+        if any(x is ArchiveGapCause.FOREIGN and at >= backup.start // size for at, x in causes.items()):
             raise ArchiveError("the storage has WAL of another cluster", hint="flightmode status")
-        names = _list_segments(written, backup)
+        names = _list_segments_since_backup(written, backup)
         while True:
-            stored = await list_stored(new, names)
+            stored = await list_stored_segments(new, names)
             if not (names := [each for each in names if each not in stored]):
                 return last
-            offered = await list_stored(old, names)
+            offered = await list_stored_segments(old, names)
             for name in (each for each in names if each in offered):
                 # pg_wal may have dropped the segment by now, so it comes from the storage.
                 await copy_segment(old, new, self.config.home / name, offered[name])
@@ -133,15 +133,15 @@ class NewPassphrase:
                 raise ArchiveUnreachable(text, hint="flightmode logs --steward")
             await asyncio.sleep(_POLL_S)
 
-    async def _written(self) -> Written:
-        written = await self.server.written()
+    async def _read_wal_position(self) -> WalWritePosition:
+        written = await self.server.read_wal_position()
         if written is None:
             raise RequestWrong("this node is no longer the primary", hint="flightmode status")
         return written
 
 
-def _list_segments(written: Written, backup: Backup) -> list[str]:
+def _list_segments_since_backup(written: WalWritePosition, backup: BaseBackup) -> list[str]:
     """Return the names of the finished segments that lead from a backup to the present."""
     size = written.segment_bytes
-    segments = expected(written.history, backup.start // size, written.position // size, size)
-    return [each.name(size) for each in segments]
+    segments = expected_segments(written.history, backup.start // size, written.position // size, size)
+    return [each.file_name(size) for each in segments]

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from flightmode.backup.times import moment_ahead
+from flightmode.backup.time_parsing import parse_future_time
 from flightmode.errors import MomentUnclear, RequestWrong
-from flightmode.operations.clients.requests import by_operator
+from flightmode.operations.clients.requests import operator_client
 
 if TYPE_CHECKING:
     from flightmode.operations.local.cluster_dir import ClusterDir
@@ -20,26 +20,26 @@ _BEFORE_CHANGE: Final = re.compile(r"before the last (?:switchover|failover)")
 _ASKED: Final = 200
 
 
-def ahead(text: str) -> float:
+def parse_deadline(text: str) -> float:
     """Parse a future time ("3d", "12h" or a date) into Unix time.
 
     Raises MomentUnclear, RequestWrong.
     """
-    return moment_ahead(text, time.time(), my_zone())
+    return parse_future_time(text, time.time(), local_zone())
 
 
-async def before_change(here: "ClusterDir", text: str) -> float | None:
+async def resolve_before_failover(here: "ClusterDir", text: str) -> float | None:
     """If the text means "before the last failover", return that failover's time.  Otherwise None.
 
     Raises MomentUnclear if there was no such change, or NodeUnreachable.
     """
     if _BEFORE_CHANGE.fullmatch(text.strip()) is None:
         return None
-    async with by_operator(here, here.tls(None, None)) as cluster:
-        return last_change((await cluster.best(f"/history?count={_ASKED}")).body)
+    async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
+        return last_failover_time((await cluster.get_best(f"/history?count={_ASKED}")).body)
 
 
-def last_change(history: Sequence[Mapping[str, Any]]) -> float:
+def last_failover_time(history: Sequence[Mapping[str, Any]]) -> float:
     """Return when the primary last changed, from the answer of GET /history.  Raises MomentUnclear.
 
     The first term and an in-place restore don't count.
@@ -50,27 +50,25 @@ def last_change(history: Sequence[Mapping[str, Any]]) -> float:
     return float(changes[-1]["wall_s"])
 
 
-def written(wall_s: float) -> str:
+def format_utc(wall_s: float) -> str:
     """Format a time in UTC, so that a machine in any time zone reads it correctly."""
     return datetime.fromtimestamp(wall_s, UTC).isoformat()
 
 
-def my_zone_name() -> str | None:
+def local_zone_name() -> str | None:
     """Return the name of the operator's time zone, for another machine.  None if it has none."""
     named = os.environ.get("TZ", "").removeprefix(":")
     return named or os.path.realpath("/etc/localtime").partition("/zoneinfo/")[2] or None
 
 
-def my_zone() -> tzinfo:
+def local_zone() -> tzinfo:
     """Return the operator's time zone: TZ, or else the machine's (tzset(3), localtime(5))."""
     named = os.environ.get("TZ", "").removeprefix(":")
     if named:
         try:
             return ZoneInfo(named)
         except (ZoneInfoNotFoundError, ValueError):
-            raise RequestWrong(
-                f"TZ is not a known time zone: {named!r}", hint="timedatectl"
-            ) from None
+            raise RequestWrong(f"TZ is not a known time zone: {named!r}", hint="timedatectl") from None
     local = Path("/etc/localtime")
     if not local.exists():
         return UTC

@@ -7,26 +7,26 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
-from flightmode.backup.lineage import advanced, date_new_branch
-from flightmode.backup.recovery import Recovery, plan
+from flightmode.backup.restore_plan import RestorePlan, plan_restore
+from flightmode.backup.timeline_lineage import advance_lineage, new_branch_start_time
 from flightmode.errors import ArchiveTaken, ArchiveUnreachable, PostgresError, RequestWrong
-from flightmode.model.archive import AT_ONCE, Catalog, Lineage, expected
+from flightmode.model.backup_archive import AT_ONCE, BackupCatalog, Lineage, expected_segments
 from flightmode.model.lsn import Lsn
-from flightmode.operations.backups.restore_tables import take
+from flightmode.operations.backups.restore_tables import copy_restored_tables
 from flightmode.operations.local.progress import Report
-from flightmode.postgres.restore.outcome import Outcome
-from flightmode.postgres.restore.server import Scratch
-from flightmode.postgres.wal.retention import Archiving, Written
+from flightmode.postgres.restore.outcome import TableRestoreOutcome
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.wal.retention import LocalWal, WalWritePosition
 from flightmode.repository.catalog import read_catalog
-from flightmode.repository.port import Archive
-from flightmode.steward.backups.recover import Recoverer, Restored
+from flightmode.repository.port import BackupArchive
+from flightmode.steward.backups.recover import CompletedRestore, Recoverer
 
 _STORED_S: Final = 120.0
 _POLL_S: Final = 0.5
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class RestoreTarget:
     """What the operator wants to restore."""
 
     wall_s: float | None
@@ -39,16 +39,16 @@ class Wanted:
 
 
 @dataclass(frozen=True, slots=True)
-class Restoring:
+class NodeRestore:
     """A restore on this node.
 
     Its methods raise MomentUnreachable, NoRoomForCopy, ArchiveError and PostgresError.
     """
 
-    archive: Archive
-    server: Archiving
+    archive: BackupArchive
+    server: LocalWal
     """This node's own server."""
-    scratch: Scratch
+    scratch: ScratchServer
     report: Report
     stored_s: float = _STORED_S
     """How long it waits until the last changes are stored."""
@@ -56,82 +56,80 @@ class Restoring:
     """Asks the primary for an end marker, with a timeout.  None if there is no cluster to ask."""
     reported: Callable[[], Awaitable[Lineage | None]] | None = None
     """Returns the lineage in the leader's last report.  None if there is no cluster to ask."""
-    elsewhere: Callable[[float | None], Awaitable[Archive | None]] | None = None
+    elsewhere: Callable[[float | None], Awaitable[BackupArchive | None]] | None = None
     """Returns the backups that hold a moment, if they are another cluster's."""
     is_own: bool = True
     """Whether `server` writes to `archive`."""
     is_taken: Callable[[], Awaitable[bool]] | None = None
     """Whether the leader has found another cluster's history in the backups."""
 
-    def reading(self, archive: Archive) -> "Restoring":
+    def with_archive(self, archive: BackupArchive) -> "NodeRestore":
         """Return a restore from backups about which the running cluster knows nothing."""
         apart = replace(self, mark=None, reported=None, elsewhere=None)
         return replace(apart, archive=archive, is_own=False)
 
-    async def bring_back(
-        self, wanted: Wanted, on_restored: Callable[[Restored], None] = lambda _: None
-    ) -> list[Outcome]:
+    async def restore_tables(
+        self, wanted: RestoreTarget, on_restored: Callable[[CompletedRestore], None] = lambda _: None
+    ) -> list[TableRestoreOutcome]:
         """Restore that moment in a temporary server, and copy the wanted tables into the cluster.
 
         With tables, the server is deleted afterwards.  Without, it keeps running.
         Raises RequestWrong.
         """
-        if wanted.tables and await self._written() is None:
-            text = (
-                "tables can only be restored on the primary's machine, and this is not the primary"
-            )
+        if wanted.tables and await self._read_wal_position() is None:
+            text = "tables can only be restored on the primary's machine, and this is not the primary"
             raise RequestWrong(text, hint="flightmode status")
         if wanted.tables:
-            await self.scratch.tables.check_before(wanted.tables, wanted.database, wanted.into)
-        on_restored(await self.bring_up(wanted.wall_s))
+            await self.scratch.tables.precheck_request(wanted.tables, wanted.database, wanted.into)
+        on_restored(await self.start_scratch_server(wanted.wall_s))
         if not wanted.tables:
             return []
         try:
-            return await take(self.scratch.tables, wanted.tables, wanted.database, wanted.into)
+            return await copy_restored_tables(self.scratch.tables, wanted.tables, wanted.database, wanted.into)
         finally:
             await self.scratch.remove()
 
-    async def bring_up(self, wall_s: float | None, before: Lsn | None = None) -> Restored:
+    async def start_scratch_server(self, wall_s: float | None, before: Lsn | None = None) -> CompletedRestore:
         """Restore and start the temporary server.  A failure or a cancellation deletes it again.
 
         With `before` instead of a time, recovery stops before that LSN of the live history.
         """
         if self.elsewhere is not None and (other := await self.elsewhere(wall_s)) is not None:
-            return await self.reading(other).bring_up(wall_s, before)
-        recovery = await self._plan(wall_s, before)
-        is_primary = await self._written() is not None
+            return await self.with_archive(other).start_scratch_server(wall_s, before)
+        recovery = await self._plan_recovery(wall_s, before)
+        is_primary = await self._read_wal_position() is not None
         if is_primary and recovery.is_live:
             self.report("archiving the latest changes")
-            await self._stored(await self._last_segments(recovery.backups[0].start), wall_s)
-            recovery = await self._plan(wall_s, before)
+            await self._wait_until_archived(await self._finish_wal_segment(recovery.backups[0].start), wall_s)
+            recovery = await self._plan_recovery(wall_s, before)
         asks = not is_primary and recovery.is_live and self.mark is not None
-        renew = partial(self._marked, wall_s, before) if asks else None
+        renew = partial(self._plan_after_marker_commit, wall_s, before) if asks else None
         try:
             recoverer = Recoverer(self.archive, self.scratch, self.report)
-            return await self.scratch.with_room(recoverer.recover(recovery, renew))
+            return await self.scratch.run_with_disk_guard(recoverer.recover(recovery, renew))
         except BaseException:
             await self.scratch.remove()
             raise
 
-    async def store_latest(self, within_s: float) -> None:
+    async def archive_latest_wal(self, within_s: float) -> None:
         """Finish this primary's segment, and wait until it is stored.  Raises ArchiveError."""
         segments = {await self.server.finish_segment()}
         try:
             async with asyncio.timeout(within_s):
-                await self._stored(segments, None)
+                await self._wait_until_archived(segments, None)
         except TimeoutError:
             raise ArchiveUnreachable(f"the upload took more than {within_s:g} s") from None
 
-    async def catalog(self) -> Catalog:
+    async def read_backup_catalog(self) -> BackupCatalog:
         """Look at the repository, with all that the running cluster knows of its history."""
-        written = await self._written()
+        written = await self._read_wal_position()
         live = None if written is None else written.history
         known = None if self.reported is None else await self.reported()
         found = await read_catalog(self.archive, live, (known,), time.time())
-        lineage, theirs = found.lineage, found.lineage.live.history
+        lineage, theirs = found.lineage, found.lineage.live_branch.history
         if written is None:
             # Only the leader can tell a copy's history from that of a failover a moment ago.
-            differs = known is not None and theirs != known.live.history
+            differs = known is not None and theirs != known.live_branch.history
             if known is not None and differs and self.is_taken and await self.is_taken():
                 return replace(found, lineage=replace(known, highest=lineage.highest))
             return found
@@ -140,48 +138,46 @@ class Restoring:
             if known is None:
                 text = "the backups follow another history than this primary, and etcd names none"
                 raise ArchiveTaken(text, hint="flightmode status")
-            if known.live.history.timeline > written.history.timeline:
+            if known.live_branch.history.timeline > written.history.timeline:
                 return found
             lineage = replace(known, highest=lineage.highest)
         # The steward may not have recorded this primary's timeline yet.
-        began_s = date_new_branch(lineage, time.time(), written.since_wall_s)
-        lineage = advanced(lineage, written.history, began_s, written.segment_bytes)
+        began_s = new_branch_start_time(lineage, time.time(), written.since_wall_s)
+        lineage = advance_lineage(lineage, written.history, began_s, written.segment_bytes)
         return replace(found, lineage=lineage)
 
-    async def _plan(self, wall_s: float | None, before: Lsn | None) -> Recovery:
-        return plan(await self.catalog(), wall_s, before)
+    async def _plan_recovery(self, wall_s: float | None, before: Lsn | None) -> RestorePlan:
+        return plan_restore(await self.read_backup_catalog(), wall_s, before)
 
-    async def _marked(self, wall_s: float | None, before: Lsn | None) -> Recovery:
+    async def _plan_after_marker_commit(self, wall_s: float | None, before: Lsn | None) -> RestorePlan:
         """Ask the primary for a later commit.  For most moments the storage already has one."""
         assert self.mark is not None
-        self.report(
-            "no later commit is archived yet: asking the primary to archive its latest changes"
-        )
+        self.report("no later commit is archived yet: asking the primary to archive its latest changes")
         await self.mark(self.stored_s)
-        return await self._plan(wall_s, before)
+        return await self._plan_recovery(wall_s, before)
 
-    async def _written(self) -> Written | None:
+    async def _read_wal_position(self) -> WalWritePosition | None:
         """Return the WAL position of this node's server.  None unless it is a running primary."""
         try:
-            return await self.server.written() if self.is_own else None
+            return await self.server.read_wal_position() if self.is_own else None
         except PostgresError:
             return None
 
-    async def _last_segments(self, since: Lsn) -> set[str]:
+    async def _finish_wal_segment(self, since: Lsn) -> set[str]:
         """Finish the current segment.
 
         Return its name, and those of earlier ones that may upload later.
         """
         names = {await self.server.finish_segment()}
-        if (written := await self.server.written()) is None:
+        if (written := await self.server.read_wal_position()) is None:
             return names
         size = written.segment_bytes
         end = written.position // size
-        last = expected(written.history, max(end - AT_ONCE, since // size), end, size)
-        beside = (self.server.wal / each.name(size) for each in last)
+        last = expected_segments(written.history, max(end - AT_ONCE, since // size), end, size)
+        beside = (self.server.wal / each.file_name(size) for each in last)
         return names | {each.name for each in beside if each.exists()}
 
-    async def _stored(self, segments: set[str], wall_s: float | None) -> None:
+    async def _wait_until_archived(self, segments: set[str], wall_s: float | None) -> None:
         """Wait until the steward has archived these segments.
 
         On a timeout, raises ArchiveUnreachable only if there is no target time.  An earlier moment
@@ -189,7 +185,7 @@ class Restoring:
         Recovery then shows whether it is reached.
         """
         until_s = time.monotonic() + self.stored_s
-        while segments := segments - await self._stored_beside(segments):
+        while segments := segments - await self._list_archived_segments(segments):
             if time.monotonic() > until_s:
                 text = f"the latest changes were not archived within {self.stored_s:g} s"
                 if wall_s is None:
@@ -198,7 +194,7 @@ class Restoring:
                 return
             await asyncio.sleep(_POLL_S)
 
-    async def _stored_beside(self, segments: set[str]) -> set[str]:
+    async def _list_archived_segments(self, segments: set[str]) -> set[str]:
         """Return the stored names in the folders of these segments."""
         folders = {each[:16] for each in segments}
-        return {name for folder in folders for name in await self.archive.segments(folder)}
+        return {name for folder in folders for name in await self.archive.list_segments(folder)}

@@ -28,10 +28,10 @@ from flightmode.errors import (
     RequestWrong,
     StoreUnknown,
 )
-from flightmode.model.cluster import ClusterState, HistoryEntry, Mode
-from flightmode.operations.backups.restore import Restoring
+from flightmode.model.cluster_state import ClusterState, CommitMode, LeaderChange
+from flightmode.operations.backups.restore import NodeRestore
 from flightmode.operations.local.progress import Report
-from flightmode.steward.backups.recover import Restored
+from flightmode.steward.backups.recover import CompletedRestore
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Store
 
@@ -46,19 +46,19 @@ _STORED_S: Final = 15.0
 _POLL_S: Final = 0.1
 
 
-class Asks(Protocol):
+class RestoreRequests(Protocol):
     """The requests that the restore sends to the cluster's API."""
 
     async def pause(self, for_s: float) -> None: ...
 
     async def resume(self) -> None: ...
 
-    async def serves(self, term: int) -> None:
+    async def wait_until_writable(self, term: int) -> None:
         """Wait until this node takes writes in that term, or a later one."""
 
 
 @dataclass(frozen=True, slots=True)
-class Terms:
+class RestoreTerms:
     """Reads the cluster's state in etcd, and makes the swap that begins the restored term."""
 
     me: str
@@ -66,7 +66,7 @@ class Terms:
     databases: tuple[str, ...]
     store: Store
 
-    async def now(self) -> tuple[ClusterState, int]:
+    async def read_cluster_state(self) -> tuple[ClusterState, int]:
         """Return the state and its revision.  Raises StoreError, RequestWrong."""
         key = keys.state(self.cluster)
         entry = (await self.store.read(key)).entries.get(key)
@@ -74,16 +74,16 @@ class Terms:
             raise RequestWrong("there is no cluster yet", hint="flightmode status")
         return codec.load(ClusterState, entry.value), entry.mod_revision
 
-    async def check(self, term: int) -> tuple[ClusterState, int]:
-        """Like `now`, but raises RequestRefused unless this node leads `term` and the cluster is
+    async def check_leading_and_paused(self, term: int) -> tuple[ClusterState, int]:
+        """Like `read_cluster_state`, but raises RequestRefused unless this node leads `term` and the cluster is
         paused."""
-        state, revision = await self.now()
+        state, revision = await self.read_cluster_state()
         if (state.term, state.leader) != (term, self.me) or state.pause is None:
             text = f"{state.leader} now leads term {state.term}: nothing was changed, try again"
             raise RequestRefused(text, hint="flightmode status")
         return state, revision
 
-    async def begin(self, after: int, wall_s: float) -> int:
+    async def begin_restored_term(self, after: int, wall_s: float) -> int:
         """Begin the term after `after` for the data restored to `wall_s`, and return its number.
 
         The leader keeps renewing, so a swap may lose, and is then retried.  Raises
@@ -93,12 +93,12 @@ class Terms:
         anew: ClusterState | None = None
         while time.monotonic() < until_s:
             try:
-                state, _ = await self.now()
+                state, _ = await self.read_cluster_state()
                 if anew is not None and (state.term, state.reason) == (anew.term, anew.reason):
                     return state.term
-                state, revision = await self.check(after)
-                anew = begun_anew(state, self.databases, wall_s, time.time())
-                puts = (Put(keys.state(self.cluster), codec.dump(anew)), self._entry(anew))
+                state, revision = await self.check_leading_and_paused(after)
+                anew = build_restored_state(state, self.databases, wall_s, time.time())
+                puts = (Put(keys.state(self.cluster), codec.dump(anew)), self._history_put(anew))
                 compare = Compare(keys.state(self.cluster), revision)
                 if (await self.store.commit((compare,), puts)).succeeded:
                     return anew.term
@@ -107,28 +107,26 @@ class Terms:
                 await asyncio.sleep(_POLL_S)
         raise RequestUnfinished("etcd does not answer: PostgreSQL restarts with its data unchanged")
 
-    def _entry(self, state: ClusterState) -> Put:
-        history = HistoryEntry(
-            state.term, state.leader, state.leader, state.reason, state.since_wall_s, None
-        )
-        return Put(keys.history(self.cluster, state.term), codec.dump(history))
+    def _history_put(self, state: ClusterState) -> Put:
+        history = LeaderChange(state.term, state.leader, state.leader, state.reason, state.since_wall_s, None)
+        return Put(keys.term_history(self.cluster, state.term), codec.dump(history))
 
 
 @dataclass(frozen=True, slots=True)
-class GoingBack:
-    """An in-place restore, run on the primary's machine.  Also raises what `Restoring` raises."""
+class InPlaceRestore:
+    """An in-place restore, run on the primary's machine.  Also raises what `NodeRestore` raises."""
 
-    terms: Terms
-    restoring: Restoring
-    asks: Asks
+    terms: RestoreTerms
+    restoring: NodeRestore
+    asks: RestoreRequests
     stop: Callable[[int], Awaitable[None]]
     """Stops this node's PostgreSQL, which leads the given term."""
     report: Report
 
-    async def check(self) -> ClusterState:
+    async def check_can_begin(self) -> ClusterState:
         """Check that the restore can begin.  Raises RequestWrong, DataInTheWay."""
         self.restoring.scratch.check_can_replace()
-        state, _ = await self.terms.now()
+        state, _ = await self.terms.read_cluster_state()
         if state.leader != self.terms.me:
             text = f"{state.leader} is the leader: run the in-place restore on its machine"
             raise RequestWrong(text, hint="flightmode status")
@@ -136,18 +134,18 @@ class GoingBack:
             raise RequestWrong("the cluster is paused", hint="flightmode resume")
         return state
 
-    async def go(self, wall_s: float) -> tuple[Restored, Path]:
+    async def run(self, wall_s: float) -> tuple[CompletedRestore, Path]:
         """Run the restore.  Also return the path where the old data is kept on this machine."""
-        began = await self.check()
+        began = await self.check_can_begin()
         scratch = self.restoring.scratch
         try:
-            restored = await self.restoring.bring_up(wall_s)
+            restored = await self.restoring.start_scratch_server(wall_s)
             await self._check_timeline()
-            await scratch.settle()
-            kept, term = await to_its_end(self._replace(began.term, wall_s), self.report)
+            await scratch.stop_and_prepare_data()
+            kept, term = await run_uninterrupted(self._swap_data_dir(began.term, wall_s), self.report)
         finally:
             await scratch.remove()
-        await self.asks.serves(term)
+        await self.asks.wait_until_writable(term)
         return restored, kept
 
     async def _check_timeline(self) -> None:
@@ -156,15 +154,13 @@ class GoingBack:
         Two histories with one timeline ID could not be told apart.  The skipped number shows that
         commits were dropped (B3).
         """
-        ours = await self.restoring.server.written()
-        restored = await self.restoring.scratch.written()
+        ours = await self.restoring.server.read_wal_position()
+        restored = await self.restoring.scratch.read_wal_position()
         if ours is None or restored.history.timeline <= ours.history.timeline + 1:
-            text = (
-                "another node has been the leader in the meantime: nothing was changed, try again"
-            )
+            text = "another node has been the leader in the meantime: nothing was changed, try again"
             raise MomentUnreachable(text, hint="flightmode status")
 
-    async def _replace(self, before: int, wall_s: float) -> tuple[Path, int]:
+    async def _swap_data_dir(self, before: int, wall_s: float) -> tuple[Path, int]:
         """Exchange the data during a pause in term `before`.
 
         Return the old data's path and the new term.
@@ -172,11 +168,11 @@ class GoingBack:
         self.report("restarting PostgreSQL with the restored data")
         await self.asks.pause(PAUSE_S)
         try:
-            with self.restoring.scratch.replacing() as replace_database:
-                await self._store_latest()
-                await self.terms.check(before)
+            with self.restoring.scratch.prepare_data_dir_swap() as replace_database:
+                await self._archive_latest_wal()
+                await self.terms.check_leading_and_paused(before)
                 await self.stop(before)
-                term = await self.terms.begin(before, wall_s)
+                term = await self.terms.begin_restored_term(before, wall_s)
                 kept = await asyncio.to_thread(replace_database)
         finally:
             try:
@@ -191,18 +187,18 @@ class GoingBack:
             raise RequestRefused(text, hint="flightmode status")
         return kept, term
 
-    async def _store_latest(self) -> None:
+    async def _archive_latest_wal(self) -> None:
         """Store what clients wrote during the restore, so that a later restore can reach it.
 
-        Raises PostgresError unless the server runs.  `Scratch.replacing` relies on that check.
+        Raises PostgresError unless the server runs.  `Scratch.prepare_data_dir_swap` relies on that check.
         """
         try:
-            await self.restoring.store_latest(_STORED_S)
+            await self.restoring.archive_latest_wal(_STORED_S)
         except ArchiveError as failure:
             self.report(f"the latest changes will only be in the kept directory: {failure.message}")
 
 
-def whole_at(wall_s: float | None, tables: Sequence[str] | None) -> float:
+def validate_in_place_options(wall_s: float | None, tables: Sequence[str] | None) -> float:
     """Validate the options of `--in-place`, and return the target time.
 
     Raises RequestWrong if there is no time, or if tables are named.
@@ -216,16 +212,14 @@ def whole_at(wall_s: float | None, tables: Sequence[str] | None) -> float:
     return wall_s
 
 
-def begun_anew(
-    state: ClusterState, databases: tuple[str, ...], wall_s: float, now_s: float
-) -> ClusterState:
+def build_restored_state(state: ClusterState, databases: tuple[str, ...], wall_s: float, now_s: float) -> ClusterState:
     """Build the next term: the same leader, alone, with all other nodes passed over."""
     at = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(wall_s))
     others = {*state.passed_over, *state.sync, *databases} - {state.leader}
     return replace(
         state,
         term=state.term + 1,
-        mode=Mode.SOLO,
+        mode=CommitMode.SOLO,
         sync=(),
         renewal=state.renewal + 1,
         reason=f"a person restored the cluster to {at}",
@@ -237,7 +231,7 @@ def begun_anew(
     )
 
 
-async def to_its_end(work: Coroutine[Any, Any, T], report: Report) -> T:
+async def run_uninterrupted(work: Coroutine[Any, Any, T], report: Report) -> T:
     """Finish `work` even after Ctrl-C.  It takes seconds, and must not stop halfway."""
     task, me = asyncio.create_task(work), asyncio.current_task()
     assert me is not None

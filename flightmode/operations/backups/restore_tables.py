@@ -3,23 +3,23 @@
 from collections.abc import Sequence
 
 from flightmode.errors import FlightmodeError
-from flightmode.postgres.restore.outcome import Outcome
-from flightmode.postgres.restore.tables import Plan, Tables
+from flightmode.postgres.restore.outcome import TableRestoreOutcome
+from flightmode.postgres.restore.tables import TableRestore, TableRestorePlan
 
 
-async def take(
-    scratch: Tables, names: Sequence[str], database: str | None, into: str | None
-) -> list[Outcome]:
+async def copy_restored_tables(
+    scratch: TableRestore, names: Sequence[str], database: str | None, into: str | None
+) -> list[TableRestoreOutcome]:
     """Bring the tables back, with one transaction and one outcome for each database."""
-    found = dict.fromkeys([await scratch.find(name, database) for name in names])
-    plans = list[Plan]()
+    found = dict.fromkeys([await scratch.find_table(name, database) for name in names])
+    plans = list[TableRestorePlan]()
     for one in dict.fromkeys(each.database for each in found):
         tables = [each for each in found if each.database == one]
         if into is None or all(each.schema == into for each in tables):
             plans.append(await scratch.plan(one, tables))
         else:
             plans.append(await scratch.plan_copies(one, tables, into))
-    done = list[Outcome]()
+    done = list[TableRestoreOutcome]()
     for plan in plans:
         try:
             done.append(await scratch.apply(plan))

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from flightmode.config import Config
 from flightmode.errors import DatabaseNotMade, RequestRefused
-from flightmode.operations.clients.psql import Superuser
-from flightmode.provision.postgres_check import DATABASES
-from flightmode.remote.port import Remote
+from flightmode.operations.clients.psql import SuperuserPsql
+from flightmode.provision.postgres_package_check import DATABASES
+from flightmode.remote.port import RemoteHost
 
 UNLOADABLE: Final = """
 DO $$ DECLARE one record; failed text[] = '{}'; said text[] = '{}'; BEGIN
@@ -31,21 +31,21 @@ SELECT current_setting('flightmode.unloadable')
 """The first error of each library.  The validator loads it, and looks the function up in it."""
 
 
-def with_standbys(status: Mapping[str, Any], primary: str) -> list[str]:
+def primary_and_standbys(status: Mapping[str, Any], primary: str) -> list[str]:
     """Return the primary, and the nodes that could take over.  `status` is an answer of /status."""
     others = (node for node in status["nodes"] if node["name"] != primary)
     return [primary, *(node["name"] for node in others if node["heard"] and node["streaming"])]
 
 
-async def extensions_work(config: Config, primary: str, remotes: Mapping[str, Remote]) -> None:
+async def check_standby_extensions(config: Config, primary: str, remotes: Mapping[str, RemoteHost]) -> None:
     """Raise RequestRefused if a standby can't load a function that the primary can.
 
     `remotes` are the primary and its standbys.  Raises HostUnreachable.
     """
-    servers = {name: Superuser(config, name, remote) for name, remote in remotes.items()}
+    servers = {name: SuperuserPsql(config, name, remote) for name, remote in remotes.items()}
     there = servers.pop(primary)
-    errors = {name: await _errors(standby) for name, standby in servers.items()}
-    also_there = await _errors(there) if any(errors.values()) else set()
+    errors = {name: await _find_load_errors(standby) for name, standby in servers.items()}
+    also_there = await _find_load_errors(there) if any(errors.values()) else set()
     for name, found in errors.items():
         if new := sorted(found - also_there):
             raise RequestRefused(
@@ -55,13 +55,13 @@ async def extensions_work(config: Config, primary: str, remotes: Mapping[str, Re
             )
 
 
-async def _errors(server: Superuser) -> set[str]:
+async def _find_load_errors(server: SuperuserPsql) -> set[str]:
     """Return what fails on this node.  A query that fails counts too."""
     found = set[str]()
 
     async def read(query: str, database: str) -> list[str]:
         try:
-            return list(await server.read("functions", query, database))
+            return list(await server.query_json("functions", query, database))
         except DatabaseNotMade as failure:
             found.add(f"{failure.message.partition(': ')[2]} (database {database})")
             return []

@@ -5,23 +5,18 @@ from typing import Final
 
 from flightmode.errors import ConfigError, FlightmodeError, RequestWrong, StoreUnknown
 from flightmode.model import drill
-from flightmode.operations.clients.api import Answer
-from flightmode.operations.clients.requests import by_operator
+from flightmode.operations.clients.api import NodeResponse
+from flightmode.operations.clients.requests import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.parts.drills.operations.requests import may_make_a_fault, refuse_during
+from flightmode.parts.drills.operations.drill_client import is_fault_on_or_pending, refuse_during_drill
 from flightmode.store import codec
 
 _SILENT: Final = "etcd, which stores the flight, does not answer"
 
 
-async def nobody_flies(
-    here: ClusterDir,
-    *,
-    during_flight: bool,
-    is_new: bool = False,
-    tls: Path | None = None,
-    during_drill: bool = False,
+async def require_no_flight(
+    here: ClusterDir, *, during_flight: bool, is_new: bool = False, tls: Path | None = None, during_drill: bool = False
 ) -> None:
     """Raise RequestWrong if the owner is flying, or if that can't be checked.
 
@@ -30,7 +25,7 @@ async def nobody_flies(
     """
     if during_flight:
         return
-    unknown = await _refuse_flight(here, tls)
+    unknown = await _refuse_during_flight(here, tls)
     if unknown and here.config.people and not is_new:
         text = (
             "can't check whether the owner is flying, so nothing was changed. To repair the "
@@ -38,26 +33,26 @@ async def nobody_flies(
         )
         raise RequestWrong(text, hint=unknown.hint_text)
     if not unknown and not during_drill:
-        await _refuse_drill(here, tls)
+        await _refuse_during_drill(here, tls)
 
 
-async def nobody_is_known_to_fly(here: ClusterDir, *, during_flight: bool, report: Report) -> None:
+async def refuse_known_flight(here: ClusterDir, *, during_flight: bool, report: Report) -> None:
     """Raise RequestWrong if the owner is flying.  In an emergency, a failed check only warns."""
     if during_flight:
         return
     try:
-        unknown = await _refuse_flight(here, None)
+        unknown = await _refuse_during_flight(here, None)
     except ConfigError as failure:
         unknown = failure
     if unknown and here.config.people:
         report(Caution(f"Skipping the check whether the owner is flying. Cause: {unknown.message}"))
 
 
-async def _refuse_flight(here: ClusterDir, tls: Path | None) -> FlightmodeError | None:
+async def _refuse_during_flight(here: ClusterDir, tls: Path | None) -> FlightmodeError | None:
     """Raise RequestWrong if the owner is flying.  Return why that is unknown, if it is."""
-    async with by_operator(here, here.tls(tls, None)) as cluster:
+    async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
         try:
-            best = await cluster.best("/alerts", lambda each: not _knows(each))
+            best = await cluster.get_best("/alerts", lambda each: not _knows_flight_state(each))
         except FlightmodeError as failure:
             return failure
     flight = best.body["flight"]
@@ -67,21 +62,21 @@ async def _refuse_flight(here: ClusterDir, tls: Path | None) -> FlightmodeError 
             "landing, or add --during-flight"
         )
         raise RequestWrong(text, hint="flightmode land")
-    return None if _knows(best) else StoreUnknown(_SILENT, hint="flightmode status")
+    return None if _knows_flight_state(best) else StoreUnknown(_SILENT, hint="flightmode status")
 
 
-async def _refuse_drill(here: ClusterDir, tls: Path | None) -> None:
-    async with by_operator(here, here.tls(tls, None)) as cluster:
+async def _refuse_during_drill(here: ClusterDir, tls: Path | None) -> None:
+    async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
         try:
-            answer = codec.from_data(drill.DrillsAnswer, (await cluster.best(drill.PATH)).body)
+            answer = codec.from_data(drill.DrillsAnswer, (await cluster.get_best(drill.PATH)).body)
         except FlightmodeError:
             # An older release has no drills, and no drill begins without etcd.
             return
-    if may_make_a_fault(answer):
-        refuse_during(answer.drills, "the command has stopped")
+    if is_fault_on_or_pending(answer):
+        refuse_during_drill(answer.drills, "the command has stopped")
 
 
-def _knows(answer: Answer) -> bool:
+def _knows_flight_state(answer: NodeResponse) -> bool:
     """Whether the node knows if there is a flight.
 
     An older version lacks the field, and counts as yes.

@@ -7,16 +7,16 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from flightmode.errors import FlightmodeError, RequestUnfinished, typed
-from flightmode.model.plural import counted
-from flightmode.operations.clients.requests import by_operator, freshness
-from flightmode.operations.clients.ssh import etcd_through, remotes_of
+from flightmode.errors import FlightmodeError, RequestUnfinished, shell_quote
+from flightmode.health.finding_codes import EtcdVoteMissing
+from flightmode.health.service_reachability import ServiceUnproved
+from flightmode.model.plural import format_count
+from flightmode.operations.clients.requests import freshness_rank, operator_client
+from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.preflight.proofs import ServiceUnproved
-from flightmode.preflight.shortfalls import EtcdVoteMissing
-from flightmode.provision.desired import Wanted
-from flightmode.provision.rollout.etcd_members import memberless
-from flightmode.provision.service_check import entry_script, read, script
+from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.rollout.etcd_members import nodes_without_member
+from flightmode.provision.service_check import parse_service_problems, render_entry_check, render_service_check
 from flightmode.store.etcd_members import EtcdHealth
 
 QUIET_S = 2.0
@@ -28,7 +28,7 @@ _NEWCOMER_S = 45.0
 _OF_A_NEWCOMER = (EtcdVoteMissing.code, ServiceUnproved.code)
 
 
-def lacks(status: dict[str, Any], lost: Collection[str] = ()) -> tuple[str, ...]:
+def list_health_problems(status: dict[str, Any], lost: Collection[str] = ()) -> tuple[str, ...]:
     """List what the cluster lacks, according to its status.  Empty if its nodes are healthy.
 
     The nodes in `lost` are ignored.
@@ -52,24 +52,24 @@ Lacking = Callable[[dict[str, Any]], tuple[str, ...]]
 """A function that lists what a cluster lacks, from its status."""
 
 
-async def status_of(here: ClusterDir) -> dict[str, Any]:
+async def fetch_status(here: ClusterDir) -> dict[str, Any]:
     """Return the status from the best informed node.  Raises NodeUnreachable and related errors."""
-    async with by_operator(here, here.tls(None, None)) as cluster:
-        status: dict[str, Any] = (await cluster.best("/status", freshness)).body
+    async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
+        status: dict[str, Any] = (await cluster.get_best("/status", freshness_rank)).body
     return status
 
 
 async def wait_until_healthy(
-    here: ClusterDir, wait_s: float, lacking: Lacking = lacks
+    here: ClusterDir, wait_s: float, lacking: Lacking = list_health_problems
 ) -> dict[str, Any]:
     """Wait until `lacking` finds nothing, and return the status.  Raises RequestUnfinished."""
     found: dict[str, Any] = {}
 
     async def look() -> tuple[str, ...]:
-        found.update(await status_of(here))
+        found.update(await fetch_status(here))
         return lacking(found)
 
-    await _until(here, look, wait_s)
+    await _poll_until_no_problems(here, look, wait_s)
     return found
 
 
@@ -79,41 +79,41 @@ async def wait_until_agent_answers(here: ClusterDir, name: str, wait_s: float) -
     What other nodes report may be from before its restart,
     and systemd only knows that a process exists.
     """
-    async with by_operator(here, here.tls(None, None), name) as cluster:
+    async with operator_client(here, here.find_operator_cert(None, None), name) as cluster:
 
         async def look() -> tuple[str, ...]:
             # Any answer will do.  Other checks judge the cluster's state.
             await cluster.get(name, "/status")
             return ()
 
-        await _until(here, look, wait_s)
+        await _poll_until_no_problems(here, look, wait_s)
 
 
-async def wait_until_serving(here: ClusterDir, hosts: Sequence[Wanted], wait_s: float) -> None:
+async def wait_until_serving(here: ClusterDir, hosts: Sequence[DesiredHost], wait_s: float) -> None:
     """Wait until every unit of these machines runs, etcd's members are well, and proxies answer.
 
     Raises RequestUnfinished; HostUnreachable, HostRefused.
     """
 
     async def look() -> tuple[str, ...]:
-        async with remotes_of(here, hosts) as remotes:
+        async with connect_to_hosts(here, hosts) as remotes:
             answers = await asyncio.gather(
                 *(
-                    remotes[each.name].run(script(here.config, each), within_s=_ASK_WITHIN_S)
+                    remotes[each.name].run(render_service_check(here.config, each), within_s=_ASK_WITHIN_S)
                     for each in hosts
                 )
             )
         told = [
             f"{host.name}: {words}"
             for host, answer in zip(hosts, answers, strict=True)
-            for words in read(answer.out)
+            for words in parse_service_problems(answer.out)
         ]
-        return (*told, *await _ailing(here, [h.name for h in hosts if h.name in here.config.nodes]))
+        return (*told, *await _list_etcd_problems(here, [h.name for h in hosts if h.name in here.config.nodes]))
 
-    await _until(here, look, wait_s)
+    await _poll_until_no_problems(here, look, wait_s)
 
 
-async def wait_for_entries(here: ClusterDir, hosts: Sequence[Wanted], wait_s: float) -> None:
+async def wait_for_entries(here: ClusterDir, hosts: Sequence[DesiredHost], wait_s: float) -> None:
     """Wait until each HAProxy on these machines has the settings that its machine was given.
 
     Raises RequestUnfinished; HostUnreachable, HostRefused.
@@ -122,42 +122,42 @@ async def wait_for_entries(here: ClusterDir, hosts: Sequence[Wanted], wait_s: fl
 
     async def look() -> tuple[str, ...]:
         told = []
-        async with remotes_of(here, hosts) as remotes:
+        async with connect_to_hosts(here, hosts) as remotes:
             for each in hosts:
-                answer = await remotes[each.name].run(entry_script(), within_s=_ASK_WITHIN_S)
-                told += [f"{each.name}: {words}" for words in read(answer.out)]
+                answer = await remotes[each.name].run(render_entry_check(), within_s=_ASK_WITHIN_S)
+                told += [f"{each.name}: {words}" for words in parse_service_problems(answer.out)]
         return tuple(told)
 
     if hosts:
-        await _until(here, look, wait_s)
+        await _poll_until_no_problems(here, look, wait_s)
 
 
-async def wait_for_newcomer(here: ClusterDir, wait_s: float) -> None:
+async def wait_for_new_member(here: ClusterDir, wait_s: float) -> None:
     """Wait until no node doubts a new node's etcd member or lacks its proofs, for 45 s at most.
 
     Both pass by themselves.  If they don't, `status` shows them.
     """
 
     async def look() -> tuple[str, ...]:
-        async with by_operator(here, here.tls(None, None)) as cluster:
-            answers, _ = await cluster.all("/status")
+        async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
+            answers, _ = await cluster.get_from_all("/status")
         codes = (found["code"] for each in answers for found in each.body.get("findings", ()))
         return tuple(code for code in codes if code in _OF_A_NEWCOMER)
 
     with suppress(RequestUnfinished):
-        await _until(here, look, min(wait_s, _NEWCOMER_S))
+        await _poll_until_no_problems(here, look, min(wait_s, _NEWCOMER_S))
 
 
-async def etcd_is_well(here: ClusterDir, nodes: Sequence[str], wait_s: float) -> bool:
+async def is_etcd_healthy(here: ClusterDir, nodes: Sequence[str], wait_s: float) -> bool:
     """Whether the etcd members of these nodes become healthy within `wait_s`."""
     try:
-        await _until(here, partial(_ailing, here, nodes), wait_s)
+        await _poll_until_no_problems(here, partial(_list_etcd_problems, here, nodes), wait_s)
     except RequestUnfinished:
         return False
     return True
 
 
-async def quiet(here: ClusterDir, wait_s: float, lacking: Lacking = lacks) -> dict[str, Any]:
+async def wait_until_stable(here: ClusterDir, wait_s: float, lacking: Lacking = list_health_problems) -> dict[str, Any]:
     """Wait until `lacking` has found nothing for `QUIET_S`, and return the status.
 
     Raises RequestUnfinished.
@@ -168,7 +168,7 @@ async def quiet(here: ClusterDir, wait_s: float, lacking: Lacking = lacks) -> di
     while time.monotonic() - since_s < QUIET_S:
         await asyncio.sleep(_POLL_S)
         try:
-            status = await status_of(here)
+            status = await fetch_status(here)
             is_so = not lacking(status)
         except FlightmodeError:
             # Count it as unhealthy.  The wait below then succeeds or reports the error.
@@ -180,7 +180,7 @@ async def quiet(here: ClusterDir, wait_s: float, lacking: Lacking = lacks) -> di
     return status
 
 
-async def as_found(here: ClusterDir, wait_s: float) -> dict[str, Any] | None:
+async def poll_for_primary(here: ClusterDir, wait_s: float) -> dict[str, Any] | None:
     """Return the status as soon as it names a primary, or else the last one after `wait_s`.
 
     Returns None if no node answered the last request.
@@ -189,7 +189,7 @@ async def as_found(here: ClusterDir, wait_s: float) -> dict[str, Any] | None:
     until_s = time.monotonic() + wait_s
     while True:
         try:
-            found = await status_of(here)
+            found = await fetch_status(here)
         except FlightmodeError:
             found = None
         if (found is not None and found["writes"] is not None) or time.monotonic() > until_s:
@@ -197,11 +197,11 @@ async def as_found(here: ClusterDir, wait_s: float) -> dict[str, Any] | None:
         await asyncio.sleep(_POLL_S)
 
 
-async def _ailing(here: ClusterDir, nodes: Sequence[str]) -> tuple[str, ...]:
+async def _list_etcd_problems(here: ClusterDir, nodes: Sequence[str]) -> tuple[str, ...]:
     """List the problems of these nodes' etcd members."""
     if not nodes:
         return ()
-    async with etcd_through(here, nodes) as store:
+    async with tunnel_to_etcd(here, nodes) as store:
         health = await store.members.health()
         members = await store.members.list()
     well = sum(isinstance(each, EtcdHealth) and each.leader_id != 0 for each in health.values())
@@ -209,15 +209,15 @@ async def _ailing(here: ClusterDir, nodes: Sequence[str]) -> tuple[str, ...]:
     if well < len(nodes):
         found.append(f"etcd is unhealthy on {len(nodes) - well} of these nodes: {', '.join(nodes)}")
     found += [f"an etcd member has no vote yet: {m.peer_urls}" for m in members if m.learner]
-    gone = memberless(members, here.config)
+    gone = nodes_without_member(members, here.config)
     found += [f"{name} is not a member of etcd" for name in nodes if name in gone]
     if len(members) + len(gone) != len(here.config.nodes):
-        wanted = counted(len(here.config.nodes), "node")
-        found.append(f"etcd has {counted(len(members), 'member')} for {wanted}")
+        wanted = format_count(len(here.config.nodes), "node")
+        found.append(f"etcd has {format_count(len(members), 'member')} for {wanted}")
     return tuple(found)
 
 
-async def _until(
+async def _poll_until_no_problems(
     here: ClusterDir, look: Callable[[], Awaitable[tuple[str, ...]]], wait_s: float
 ) -> None:
     """Poll until `look` finds nothing lacking.  Raises RequestUnfinished with what still is."""
@@ -231,5 +231,5 @@ async def _until(
             return
         if time.monotonic() > until_s:
             text = f"the cluster is not healthy after {wait_s:.0f} s: {'; '.join(lacking)}"
-            raise RequestUnfinished(text, hint=f"flightmode status --config {typed(here.path)}")
+            raise RequestUnfinished(text, hint=f"flightmode status --config {shell_quote(here.path)}")
         await asyncio.sleep(_POLL_S)

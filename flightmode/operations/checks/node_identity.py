@@ -9,11 +9,16 @@ import shlex
 import time
 from collections.abc import Collection, Mapping, Sequence
 
-from flightmode.errors import FlightmodeError, HostUnfit, RequestWrong, typed
-from flightmode.operations.clients.ssh import etcd_through
+from flightmode.errors import FlightmodeError, HostUnfit, RequestWrong, shell_quote
+from flightmode.operations.clients.ssh import tunnel_to_etcd
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.provision.rollout.etcd_members import ETCD_DATA, memberless, moved, number_of
-from flightmode.remote.port import Remote
+from flightmode.provision.rollout.etcd_members import (
+    ETCD_DATA,
+    describe_moved_nodes,
+    find_member_id,
+    nodes_without_member,
+)
+from flightmode.remote.port import RemoteHost
 from flightmode.store.etcd_members import EtcdHealth, EtcdMember
 
 _ASK_WITHIN_S = 20.0
@@ -23,7 +28,7 @@ _AGREE_WITHIN_S = 3.0
 _POLL_S = 0.5
 
 
-async def nobody_has_moved(here: ClusterDir, lost: Collection[str] = ()) -> Sequence[EtcdMember]:
+async def check_no_node_moved(here: ClusterDir, lost: Collection[str] = ()) -> Sequence[EtcdMember]:
     """Check flightmode.toml against etcd's members before any change, and return the members.
 
     The list is empty if no etcd answers: then there is no cluster, or none that can be asked.
@@ -37,32 +42,32 @@ async def nobody_has_moved(here: ClusterDir, lost: Collection[str] = ()) -> Sequ
     found: Mapping[str, str] = {}
     gone: list[str] = []
     while True:
-        known = await _members(here, until_s)
+        known = await _fetch_etcd_members(here, until_s)
         if known:
-            found = moved(known, here.config)
-            gone = sorted(memberless(known, here.config) - {*lost})
+            found = describe_moved_nodes(known, here.config)
+            gone = sorted(nodes_without_member(known, here.config) - {*lost})
         now_s = time.monotonic()
         if agreed_s is None:
             agreed_s = now_s + _AGREE_WITHIN_S
         if not (found or gone) or now_s >= agreed_s:
             break
         await asyncio.sleep(_POLL_S)
-    refuse_moved(found, known)
+    refuse_moved_nodes(found, known)
     if gone:
         text = (
             f"etcd runs without {' and '.join(gone)}: nothing was changed. A removed member of "
             "etcd can't start again: replace each of these nodes"
         )
-        hint = f"flightmode node replace {gone[0]} --config {typed(here.path)}"
+        hint = f"flightmode node replace {gone[0]} --config {shell_quote(here.path)}"
         raise RequestWrong(text, hint=hint)
     return known
 
 
-def refuse_moved(found: Mapping[str, str], known: Sequence[EtcdMember]) -> None:
+def refuse_moved_nodes(found: Mapping[str, str], known: Sequence[EtcdMember]) -> None:
     """Raise RequestWrong if `found` is not empty.  It maps each moved node to what differs."""
     if not found:
         return
-    name = next((each for each in found if number_of(known, each) is not None), None)
+    name = next((each for each in found if find_member_id(known, each) is not None), None)
     told = f"{'; '.join(found.values())}: nothing was changed"
     if name is None:
         text = (
@@ -82,8 +87,8 @@ def refuse_moved(found: Mapping[str, str], known: Sequence[EtcdMember]) -> None:
 _EMPTY = f"[ -e {ETCD_DATA}/member ] || echo empty"
 
 
-async def nobody_has_forgotten(
-    here: ClusterDir, known: Sequence[EtcdMember], remotes: Mapping[str, Remote]
+async def check_etcd_data_present(
+    here: ClusterDir, known: Sequence[EtcdMember], remotes: Mapping[str, RemoteHost]
 ) -> None:
     """Raise HostUnfit if a machine in `remotes` was a member of etcd and has lost its data.
 
@@ -101,9 +106,9 @@ async def nobody_has_forgotten(
             raise HostUnfit(text, hint=hint)
 
 
-async def _members(here: ClusterDir, until_s: float) -> Sequence[EtcdMember]:
+async def _fetch_etcd_members(here: ClusterDir, until_s: float) -> Sequence[EtcdMember]:
     """Return etcd's members from the first host that answers.  Empty if none does."""
-    asking = [asyncio.create_task(_of(here, name)) for name in here.config.nodes]
+    asking = [asyncio.create_task(_fetch_members_from_host(here, name)) for name in here.config.nodes]
     try:
         for answer in asyncio.as_completed(asking, timeout=max(until_s - time.monotonic(), 0.1)):
             known = await answer
@@ -118,13 +123,13 @@ async def _members(here: ClusterDir, until_s: float) -> Sequence[EtcdMember]:
     return ()
 
 
-async def _of(here: ClusterDir, name: str) -> Sequence[EtcdMember]:
+async def _fetch_members_from_host(here: ClusterDir, name: str) -> Sequence[EtcdMember]:
     """Return the member list from this host's etcd, or an empty list on any FlightmodeError.
 
     Steps that need the host report its errors themselves.
     """
     try:
-        async with etcd_through(here, [name]) as store:
+        async with tunnel_to_etcd(here, [name]) as store:
             # Check health first: it fails at once on a host without etcd, while `list` would retry.
             (health,) = (await store.members.health()).values()
             return await store.members.list() if isinstance(health, EtcdHealth) else ()

@@ -3,42 +3,42 @@
 from collections.abc import Sequence
 from typing import Any, Final
 
-from flightmode.model.contact import STALE_S
-from flightmode.model.customers import Verdict
-from flightmode.operations.clients.api import Answer, Cluster
-from flightmode.operations.clients.requests import freshness
+from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.node_contact import STALE_S
+from flightmode.operations.clients.api import ClusterClient, NodeResponse
+from flightmode.operations.clients.requests import freshness_rank
 
 _WITHOUT_ETCD: Final = 1e11
 """More than any Unix time."""
 
 
-def best_status(answers: Sequence[Answer]) -> dict[str, Any]:
+def choose_best_status(answers: Sequence[NodeResponse]) -> dict[str, Any]:
     """Return the freshest /status, unless it has no verdict and an equally current one sees harm.
 
     The leader is upgraded last, and after a restart it has not heard the proxies yet.
     """
-    best, *others = (each.body for each in sorted(answers, key=freshness))
-    if Verdict.of(best.get("customers")) is Verdict.UNKNOWN:
-        current = (e for e in others if e["age_s"] < STALE_S and _basis(e) == _basis(best))
-        best = next((each for each in current if Verdict.of(each.get("customers")).hurts), best)
+    best, *others = (each.body for each in sorted(answers, key=freshness_rank))
+    if CustomerVerdict.parse(best.get("customers")) is CustomerVerdict.UNKNOWN:
+        current = (e for e in others if e["age_s"] < STALE_S and _etcd_reach_and_term(e) == _etcd_reach_and_term(best))
+        best = next((each for each in current if CustomerVerdict.parse(each.get("customers")).hurts_customers), best)
     return dict(best)
 
 
-def _basis(status: dict[str, Any]) -> tuple[bool, int | None]:
+def _etcd_reach_and_term(status: dict[str, Any]) -> tuple[bool, int | None]:
     return status["store_reachable"], (status["state"] or {}).get("term")
 
 
-async def alerts_of(cluster: Cluster) -> dict[str, Any]:
+async def fetch_alerts(cluster: ClusterClient) -> dict[str, Any]:
     """Return /alerts from a node that reaches etcd, or else the copy with the latest look.
 
     A node without etcd answers from its own copy of the book, which may be hours old.  Raises like
-    `Cluster.best`.
+    `ClusterClient.get_best`.
     """
-    found: dict[str, Any] = (await cluster.best("/alerts", _staleness)).body
+    found: dict[str, Any] = (await cluster.get_best("/alerts", _alerts_staleness)).body
     return found
 
 
-def _staleness(answer: Answer) -> float:
+def _alerts_staleness(answer: NodeResponse) -> float:
     ends = (float(each["ended_wall_s"]) for each in answer.body.get("stretches", ()))
     away = 0.0 if answer.body.get("flight_known", True) else _WITHOUT_ETCD
     return away - max(ends, default=0.0)

@@ -11,17 +11,17 @@ from dataclasses import dataclass, field
 
 import h11
 
-from flightmode.model.contact import bracketed
+from flightmode.model.node_contact import bracket_ipv6
 
 _PIECE_BYTES = 65536
 
 
-class NotSent(OSError):
+class RequestNotSent(OSError):
     """No connection was made: the port refused it, or the host is off."""
 
 
 @dataclass(frozen=True, slots=True)
-class Reply:
+class HttpsReply:
     """A whole response.  The headers' names are in lower case."""
 
     status: int
@@ -30,7 +30,7 @@ class Reply:
 
 
 @dataclass(slots=True)
-class Line:
+class HttpsConnection:
     """A connection to one node, for one request at a time."""
 
     host: str
@@ -39,25 +39,23 @@ class Line:
     _streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
     _talk: h11.Connection = field(default_factory=lambda: h11.Connection(h11.CLIENT))
 
-    async def ask(
-        self, method: str, target: str, body: bytes, *, connect_s: float
-    ) -> tuple[int, bytes]:
+    async def request(self, method: str, target: str, body: bytes, *, connect_s: float) -> tuple[int, bytes]:
         """Send a request, and return the status and the body.  The caller sets the overall timeout.
 
         Raises NotSent, or OSError or ValueError for any other failure.
         """
-        reply = await self.exchange(method, target, body, {}, connect_s=connect_s)
+        reply = await self.request_with_headers(method, target, body, {}, connect_s=connect_s)
         return reply.status, reply.body
 
-    async def exchange(
+    async def request_with_headers(
         self, method: str, target: str, body: bytes, headers: Mapping[str, str], *, connect_s: float
-    ) -> Reply:
-        """Like `ask`, with further headers, whose names are in lower case."""
+    ) -> HttpsReply:
+        """Like `request`, with further headers, whose names are in lower case."""
         whole = False
         try:
-            reader, writer = await self._connected(connect_s)
-            writer.write(self._request(method, target, body, headers))
-            answer = await self._answer(reader)
+            reader, writer = await self._ensure_connected(connect_s)
+            writer.write(self._encode_request(method, target, body, headers))
+            answer = await self._read_response(reader)
             whole = True
             return answer
         except h11.ProtocolError as wrong:
@@ -68,9 +66,7 @@ class Line:
             else:
                 self.close()
 
-    async def _connected(
-        self, connect_s: float
-    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def _ensure_connected(self, connect_s: float) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Return the open connection, or a new one if the node has closed it.  Raises NotSent."""
         if self._streams is not None:
             reader, writer = self._streams
@@ -81,26 +77,22 @@ class Line:
             async with asyncio.timeout(connect_s):
                 self._streams = await asyncio.open_connection(self.host, self.port, ssl=self.tls)
         except TimeoutError:
-            raise NotSent(f"no connection within {connect_s:g} s") from None
+            raise RequestNotSent(f"no connection within {connect_s:g} s") from None
         except OSError as wrong:
-            raise NotSent(str(wrong)) from wrong
+            raise RequestNotSent(str(wrong)) from wrong
         return self._streams
 
-    def _request(self, method: str, target: str, body: bytes, more: Mapping[str, str]) -> bytes:
+    def _encode_request(self, method: str, target: str, body: bytes, more: Mapping[str, str]) -> bytes:
         headers = [
-            ("Host", f"{bracketed(self.host)}:{self.port}"),
+            ("Host", f"{bracket_ipv6(self.host)}:{self.port}"),
             *{"accept": "application/json", **more}.items(),
             ("Content-Type", "application/json"),
             ("Content-Length", str(len(body))),
         ]
-        events = (
-            h11.Request(method=method, target=target, headers=headers),
-            h11.Data(data=body),
-            h11.EndOfMessage(),
-        )
+        events = (h11.Request(method=method, target=target, headers=headers), h11.Data(data=body), h11.EndOfMessage())
         return b"".join(self._talk.send(each) or b"" for each in events)
 
-    async def _answer(self, reader: asyncio.StreamReader) -> Reply:
+    async def _read_response(self, reader: asyncio.StreamReader) -> HttpsReply:
         status, headers, parts = 0, dict[str, str](), list[bytes]()
         while True:
             match self._talk.next_event():
@@ -111,7 +103,7 @@ class Line:
                 case h11.Data(data=part):
                     parts.append(bytes(part))
                 case h11.EndOfMessage():
-                    return Reply(status, headers, b"".join(parts))
+                    return HttpsReply(status, headers, b"".join(parts))
 
     def close(self) -> None:
         """Drop the connection at once.  May be repeated."""

@@ -7,26 +7,26 @@ from typing import Any
 
 from flightmode.config import Config
 from flightmode.errors import DatabaseNotMade
-from flightmode.operations.clients.ssh import login_of
+from flightmode.operations.clients.ssh import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.postgres.sql.connection import HOME
-from flightmode.provision import psql
-from flightmode.remote.port import Remote
+from flightmode.provision import psql_commands
+from flightmode.remote.port import RemoteHost
 from flightmode.remote.ssh import SshHost
-from flightmode.remote.terminal import attach
+from flightmode.remote.terminal import run_on_terminal
 
 
 @dataclass(frozen=True, slots=True)
-class Superuser:
+class SuperuserPsql:
     """The superuser of one node's PostgreSQL."""
 
     config: Config
     node: str
-    remote: Remote
+    remote: RemoteHost
 
-    async def run(self, purpose: str, script: str, database: str = HOME) -> str:
+    async def run_script(self, purpose: str, script: str, database: str = HOME) -> str:
         """Run a script, and return its output.  Raises DatabaseNotMade, HostUnreachable."""
-        command = psql.script_runner(self.config, self.node, database)
+        command = psql_commands.sql_script_command(self.config, self.node, database)
         ran = await self.remote.run(command, stdin=script.encode())
         if ran.status != 0:
             said = " ".join(ran.err.split("\nCONTEXT:")[0].split())
@@ -34,20 +34,20 @@ class Superuser:
             raise DatabaseNotMade(f"could not {purpose} on {self.node}: {why}")
         return ran.out
 
-    async def read(self, what: str, query: str, database: str = HOME) -> Any:
-        """Return the JSON value that a query selects.  Raises like `run`."""
-        return json.loads(await self.run(f"list the {what}", query, database))
+    async def query_json(self, what: str, query: str, database: str = HOME) -> Any:
+        """Return the JSON value that a query selects.  Raises like `run_script`."""
+        return json.loads(await self.run_script(f"list the {what}", query, database))
 
 
-async def open_shell(
-    here: ClusterDir, node: str, database: str, role: str, arguments: Sequence[str]
-) -> int:
+async def open_psql_shell(here: ClusterDir, node: str, database: str, role: str, arguments: Sequence[str]) -> int:
     """Run psql on a node with our terminal, and return its exit status.
 
     Raises HostUnreachable, HostRefused, HostKeyChanged.
     """
-    host = await SshHost.connect(node, here.host_of(node), login_of(here))
+    host = await SshHost.connect(node, here.host_of(node), ssh_login_of(here))
     try:
-        return await attach(host, psql.shell(here.config, node, database, role, arguments))
+        return await run_on_terminal(
+            host, psql_commands.interactive_psql_command(here.config, node, database, role, arguments)
+        )
     finally:
         await host.close()

@@ -16,18 +16,18 @@ from flightmode.errors import (
     RequestUnfinished,
     RequestUnknown,
 )
-from flightmode.model.contact import STALE_S
-from flightmode.operations.clients.api import Answer, Cluster
-from flightmode.operations.local.node_addresses import Reach
-from flightmode.operations.local.progress import Decided, Report, ignore
-from flightmode.pki.renewal_hint import renewable
-from flightmode.pki.tls_contexts import client_context, hasty_context
+from flightmode.model.node_contact import STALE_S
+from flightmode.operations.clients.api import ClusterClient, NodeResponse
+from flightmode.operations.local.node_addresses import NodeContacts
+from flightmode.operations.local.progress import DecisionMade, Report, ignore_progress
+from flightmode.pki.renewal_hint import add_renewal_hint
+from flightmode.pki.tls_contexts import client_context, fast_client_context
 
 _POLL_S = 0.1
 
 
 @dataclass(frozen=True, slots=True)
-class Asking:
+class OperatorRequest:
     """A request, and how long to wait until it has been carried out."""
 
     path: str
@@ -38,25 +38,27 @@ class Asking:
     """What /status must show before the request counts as done."""
 
 
-def by_operator(place: Reach, tls: tuple[Path, str], only: str | None = None) -> Cluster:
+def operator_client(place: NodeContacts, tls: tuple[Path, str], only: str | None = None) -> ClusterClient:
     """Build the API client with the operator's certificate.
 
     Raises FileMissing, CertificateInvalid.
 
     If no node answers because the certificate has expired, the client's calls say so.
     """
-    with renewable(place.path):
-        context = hasty_context(*tls)
-    return Cluster(place.contacts, context, only, place.login, lambda: context_of(place, tls))
+    with add_renewal_hint(place.path):
+        context = fast_client_context(*tls)
+    return ClusterClient(place.contacts, context, only, place.ssh_arguments, lambda: operator_tls_context(place, tls))
 
 
-def context_of(place: Reach, tls: tuple[Path, str]) -> ssl.SSLContext:
+def operator_tls_context(place: NodeContacts, tls: tuple[Path, str]) -> ssl.SSLContext:
     """Build the operator's TLS context.  Raises FileMissing, FileUnsafe, CertificateInvalid."""
-    with renewable(place.path):
+    with add_renewal_hint(place.path):
         return client_context(*tls)
 
 
-async def carry(cluster: Cluster, wish: Asking, report: Report = ignore) -> dict[str, Any]:
+async def submit_and_wait(
+    cluster: ClusterClient, wish: OperatorRequest, report: Report = ignore_progress
+) -> dict[str, Any]:
     """Make the request, wait, and return how it ended; `open` is true if it was not waited for.
 
     Raises RequestRefused, RequestUnfinished.
@@ -65,20 +67,20 @@ async def carry(cluster: Cluster, wish: Asking, report: Report = ignore) -> dict
     if wish.wait_s <= 0:
         return {**accepted, "open": True}
     until_s = time.monotonic() + wish.wait_s
-    followed = Followed(report)
-    outcome = await _until(until_s, lambda: _ended(cluster, accepted["id"], followed))
+    followed = DecisionReporter(report)
+    outcome = await _poll_until_result(until_s, lambda: _fetch_outcome(cluster, accepted["id"], followed))
     if outcome is None:
         whose = f" to {wish.body['node']}" if "node" in wish.body else ""
         text = f"the request{whose} was not carried out within {wish.wait_s:.0f} s; it stays open "
-        raise RequestUnfinished(f"{text}until it expires{followed.told}")
+        raise RequestUnfinished(f"{text}until it expires{followed.last_activity}")
     if not outcome["ok"]:
         raise RequestRefused(str(outcome["why"]))
     if wish.then is not None:
-        await _settle(cluster, wish, until_s, followed)
+        await _wait_until_visible(cluster, wish, until_s, followed)
     return outcome
 
 
-async def all_of(asked: Iterable[Awaitable[None]]) -> None:
+async def await_all_requests(asked: Iterable[Awaitable[None]]) -> None:
     """Await all requests, so that one node that is down doesn't stop the others.
 
     Raises the first failure, with the messages of the others added.
@@ -93,7 +95,7 @@ async def all_of(asked: Iterable[Awaitable[None]]) -> None:
     raise failures[0]
 
 
-async def _until(
+async def _poll_until_result(
     until_s: float, look: Callable[[], Awaitable[dict[str, Any] | None]]
 ) -> dict[str, Any] | None:
     """Poll `look` until it returns a result.  Returns None at `until_s`."""
@@ -105,11 +107,13 @@ async def _until(
     return None
 
 
-async def _ended(cluster: Cluster, request_id: str, followed: "Followed") -> dict[str, Any] | None:
+async def _fetch_outcome(
+    cluster: ClusterClient, request_id: str, followed: "DecisionReporter"
+) -> dict[str, Any] | None:
     """Return the request's outcome.  None if it is still open, or no node can say now."""
     try:
-        followed.look((await cluster.best("/status", freshness)).body)
-        outcome: dict[str, Any] = (await cluster.best(f"/requests/{request_id}")).body
+        followed.report_new_decision((await cluster.get_best("/status", freshness_rank)).body)
+        outcome: dict[str, Any] = (await cluster.get_best(f"/requests/{request_id}")).body
     except RequestUnknown:
         text = "the request is no longer known: a newer one of the same kind has replaced it"
         raise RequestUnfinished(text) from None
@@ -120,22 +124,24 @@ async def _ended(cluster: Cluster, request_id: str, followed: "Followed") -> dic
     return None if outcome["open"] else outcome
 
 
-async def _settle(cluster: Cluster, wish: Asking, until_s: float, followed: "Followed") -> None:
+async def _wait_until_visible(
+    cluster: ClusterClient, wish: OperatorRequest, until_s: float, followed: "DecisionReporter"
+) -> None:
     """Wait until the cluster shows what was asked for.  Raises RequestUnfinished."""
 
     async def look() -> dict[str, Any] | None:
         try:
-            status: dict[str, Any] = (await cluster.best("/status", freshness)).body
+            status: dict[str, Any] = (await cluster.get_best("/status", freshness_rank)).body
         except NodeUnreachable:
             return None
-        followed.look(status)
+        followed.report_new_decision(status)
         return status if wish.then is not None and wish.then(status) else None
 
-    if await _until(until_s, look) is None:
+    if await _poll_until_result(until_s, look) is None:
         raise RequestUnfinished("the request was carried out, but the cluster has not settled yet")
 
 
-def freshness(answer: Answer) -> float:
+def freshness_rank(answer: NodeResponse) -> float:
     """Rank an answer, lowest first: nodes that reach etcd, then the leader, then the newest.
 
     The leader knows best what is happening, unless its agent hangs.
@@ -147,7 +153,7 @@ def freshness(answer: Answer) -> float:
     return float(away + leads - state.get("term", 0) * 20 + min(status["age_s"], 9))
 
 
-class Followed:
+class DecisionReporter:
     """Reports each new decision once, as the node that carries out the request publishes it."""
 
     def __init__(self, report: Report) -> None:
@@ -157,11 +163,11 @@ class Followed:
         self._began_s = time.monotonic()
 
     @property
-    def told(self) -> str:
+    def last_activity(self) -> str:
         """The last reported activity, as text to append to a message."""
         return f". Now: {self._why}" if self._why else ""
 
-    def look(self, status: dict[str, Any]) -> None:
+    def report_new_decision(self, status: dict[str, Any]) -> None:
         self._why = status["why"] or self._why
         node, rule = status["node"], status["rule"]
         # Track it per node: while the leader is silent, the other nodes answer in turns.
@@ -169,4 +175,4 @@ class Followed:
             return
         self._rules[node] = rule
         passed_s = time.monotonic() - self._began_s
-        self._report(Decided(passed_s, node, status["why"]))
+        self._report(DecisionMade(passed_s, node, status["why"]))

@@ -16,34 +16,34 @@ from functools import partial
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.databases import APP, logins, secret_of
-from flightmode.errors import PasswordNotChanged, RequestWrong, typed
+from flightmode.config.databases import APP, app_login_roles, password_file_name
+from flightmode.errors import PasswordNotChanged, RequestWrong, shell_quote
 from flightmode.model.member import NodeKind
-from flightmode.operations.checks.health import lacks
-from flightmode.operations.clients.psql import Superuser
+from flightmode.operations.checks.health import list_health_problems
+from flightmode.operations.clients.psql import SuperuserPsql
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.pending_changes import nothing_is_unfinished
+from flightmode.operations.local.pending_changes import require_nothing_pending
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.operations.rollout.port import Access
-from flightmode.pki.files import write_private
-from flightmode.pki.password_changes import note_change
-from flightmode.pki.passwords import BOTH, new_secret, old_and_new
+from flightmode.operations.rollout.cluster_access import ClusterAccess
+from flightmode.pki.password_changes import record_password_change
+from flightmode.pki.passwords import BOTH, generate_secret, read_old_and_new_password
+from flightmode.pki.private_files import write_private
 from flightmode.postgres.sql import scram_verifier
 from flightmode.provision import database_sql
-from flightmode.provision.apply import plan_all
-from flightmode.provision.bundle import bundle_of
-from flightmode.provision.desired import Wanted
-from flightmode.provision.logins import password_of
-from flightmode.provision.parts import wanted
-from flightmode.provision.service_check import ACCEPTED, REFUSED, login_test
+from flightmode.provision.app_logins import read_or_create_password
+from flightmode.provision.apply import plan_all_hosts
+from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.host_file_bundle import load_host_bundle
+from flightmode.provision.service_check import ACCEPTED, REFUSED, login_test_command
 
 
 def check_changeable(config: Config, role: str, *, direct_clients_may_fail: bool) -> None:
     """Raise RequestWrong if the proxies can't bridge a change for every client of the role."""
     proxy, hint = config.proxy, "flightmode passwords change --help"
-    if role not in logins(config):
+    if role not in app_login_roles(config):
         text = f"Flightmode keeps no password for {role!r}; choose from: "
-        raise RequestWrong(text + ", ".join(logins(config)), hint=hint)
+        raise RequestWrong(text + ", ".join(app_login_roles(config)), hint=hint)
     own = [name for name, pool in proxy.databases.items() if pool.user == role and pool.secret_file]
     if proxy.users_file is not None or own:
         key = f"proxy.databases.{own[0]}.secret_file" if own else "proxy.users_file"
@@ -63,115 +63,113 @@ class PasswordChange:
     """The change of one role's password.
 
     Its methods raise RequestWrong if the cluster is not healthy, PasswordNotChanged, and what
-    `Access.roll` raises.
+    `ClusterAccess.roll_out` raises.
     """
 
     here: ClusterDir
-    access: Access
+    access: ClusterAccess
     role: str
     wait_s: float
     report: Report
 
     async def begin(self) -> None:
         """Give the role a new password, or continue a change.  The old password stays valid."""
-        nothing_is_unfinished(self.here)
-        if await self.write_both():
-            await self._roll("making every proxy accept both passwords")
+        require_nothing_pending(self.here)
+        if await self.write_old_and_new():
+            await self._roll_out("making every proxy accept both passwords")
             await self.check_both_accepted()
         else:
             text = "This continues an earlier change, and makes no further password. For another"
-            self.report(
-                Caution(f"{text} one, run `flightmode passwords finish {self.role}` first.")
-            )
-        await self._switch()
+            self.report(Caution(f"{text} one, run `flightmode passwords finish {self.role}` first."))
+        await self._switch_to_new()
         await self.check_both_accepted()
 
     async def finish(self) -> None:
         """Make the old password invalid.  Clients that are connected stay."""
-        nothing_is_unfinished(self.here)
+        require_nothing_pending(self.here)
         current = self._read_current()
-        both = old_and_new(self._secrets, self._name)
-        if not (self._secrets / (self._name + BOTH)).exists() or (both and current == both[0]):
+        both = read_old_and_new_password(self._secrets_dir, self._secret_name)
+        if not (self._secrets_dir / (self._secret_name + BOTH)).exists() or (both and current == both[0]):
             text = f"{self.role} has no new password yet"
-            raise RequestWrong(text, hint=self._again)
+            raise RequestWrong(text, hint=self._retry_command)
         if both is not None:
             # `begin` may have been interrupted before every machine had the new password.
-            await self._switch()
+            await self._switch_to_new()
         await self.forget_old()
-        await self._roll("making every proxy refuse the old password")
-        await self.check_refused(None if both is None else both[0])
+        await self._roll_out("making every proxy refuse the old password")
+        await self.check_old_refused(None if both is None else both[0])
 
-    async def check_refused(self, old: str | None) -> None:
+    async def check_old_refused(self, old: str | None) -> None:
         """Raise PasswordNotChanged unless every proxy accepts the new password, and not `old`."""
-        await self._proxies_answer(self._read_current(), ACCEPTED, "the new password")
+        await self._check_proxy_logins(self._read_current(), ACCEPTED, "the new password")
         if old is not None:
-            await self._proxies_answer(old, REFUSED, "the old password")
+            await self._check_proxy_logins(old, REFUSED, "the old password")
 
-    async def write_both(self) -> bool:
+    async def write_old_and_new(self) -> bool:
         """Put a new password beside the old one.  False: the change is already past this step."""
         current = self._read_current()
-        old, new = old_and_new(self._secrets, self._name) or (current, new_secret())
+        old, new = read_old_and_new_password(self._secrets_dir, self._secret_name) or (current, generate_secret())
         if current != old:
             return False
-        if not await self._role_has(old):
-            text = f"the role {self.role} does not have the password in secrets/{self._name}"
-            raise self._failure(f"{text}. Nothing was changed")
-        await self._write(self._name + BOTH, f"{old}\n{new}\n")
+        if not await self._role_has_password(old):
+            text = f"the role {self.role} does not have the password in secrets/{self._secret_name}"
+            raise self._build_error(f"{text}. Nothing was changed")
+        await self._write_secret_file(self._secret_name + BOTH, f"{old}\n{new}\n")
         return True
 
     async def check_both_accepted(self) -> None:
         """Raise PasswordNotChanged unless every proxy accepts all valid passwords."""
-        both = old_and_new(self._secrets, self._name) or ()
+        both = read_old_and_new_password(self._secrets_dir, self._secret_name) or ()
         for password, which in zip(both, ("old", "new"), strict=False):
-            await self._proxies_answer(password, ACCEPTED, f"the {which} password")
+            await self._check_proxy_logins(password, ACCEPTED, f"the {which} password")
 
     async def write_new(self) -> None:
         """Make the new password the one that the machines get."""
-        if (both := old_and_new(self._secrets, self._name)) is not None:
-            await self._write(self._name, f"{both[1]}\n")
+        if (both := read_old_and_new_password(self._secrets_dir, self._secret_name)) is not None:
+            await self._write_secret_file(self._secret_name, f"{both[1]}\n")
 
     async def set_on_role(self) -> None:
         """Give the role the new password, once all machines have it."""
         new = self._read_current()
-        if not await self._role_has(new, set_it=True):
-            raise self._failure(f"the role {self.role} did not keep its new password")
-        await self._proxies_answer(new, ACCEPTED, "the new password")
+        if not await self._role_has_password(new, set_it=True):
+            raise self._build_error(f"the role {self.role} did not keep its new password")
+        await self._check_proxy_logins(new, ACCEPTED, "the new password")
 
     async def forget_old(self) -> None:
         """An empty file replaces the machines' copies.  A missing one would leave them."""
-        await self._write(self._name + BOTH, "")
+        await self._write_secret_file(self._secret_name + BOTH, "")
 
-    async def _switch(self) -> None:
+    async def _switch_to_new(self) -> None:
         await self.write_new()
-        await self._roll("installing the new password", with_app=True)
+        await self._roll_out("installing the new password", with_app=True)
         await self.set_on_role()
 
     def _read_current(self) -> str:
-        return password_of(self._secrets.parent, self.role)
+        return read_or_create_password(self._secrets_dir.parent, self.role)
 
-    async def _role_has(self, password: str, *, set_it: bool = False) -> bool:
-        status = await self.access.status(self.here)
-        if lacking := lacks(status):
+    async def _role_has_password(self, password: str, *, set_it: bool = False) -> bool:
+        status = await self.access.fetch_status(self.here)
+        if lacking := list_health_problems(status):
             text = f"the cluster is not healthy: {'; '.join(lacking)}"
-            raise RequestWrong(text, hint=f"flightmode status --config {typed(self.here.path)}")
+            raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(self.here.path)}")
         primary, role = str(status["writes"]), self.role
-        async with self.access.remotes(self.here, [self._host(primary)]) as remotes:
-            server = Superuser(self.here.config, primary, remotes[primary])
+        async with self.access.connect_to_hosts(self.here, [self._desired_host(primary)]) as remotes:
+            server = SuperuserPsql(self.here.config, primary, remotes[primary])
 
             async def has() -> bool:
-                said = await server.read("roles", database_sql.roles_and_databases([role], []))
-                return scram_verifier.is_of(said["roles"].get(role, {}).get("verifier"), password)
+                said = await server.query_json("roles", database_sql.inventory_query([role], []))
+                return scram_verifier.matches_password(said["roles"].get(role, {}).get("verifier"), password)
 
             if set_it and not await has():
                 script = database_sql.set_password(role, password)
-                await server.run(f"set the password of {role}", script)
+                await server.run_script(f"set the password of {role}", script)
             return await has()
 
-    async def _proxies_answer(self, password: str, expected: str, which: str) -> None:
+    async def _check_proxy_logins(self, password: str, expected: str, which: str) -> None:
         """Log in to every proxy.  A proxy of an older release knows only one password."""
-        hosts = [host for host in map(self._host, self.here.machines) if host.has_proxy]
-        command = login_test(self.here.config, self.role)
-        async with self.access.remotes(self.here, hosts) as remotes:
+        hosts = [host for host in map(self._desired_host, self.here.machines) if host.has_proxy]
+        command = login_test_command(self.here.config, self.role)
+        async with self.access.connect_to_hosts(self.here, hosts) as remotes:
             for name, remote in remotes.items():
                 ran = await remote.run(command, stdin=password.encode())
                 said = ran.out.strip()
@@ -182,47 +180,41 @@ class PasswordChange:
                 if said not in (ACCEPTED, REFUSED):
                     why = (ran.err.strip().splitlines() or ["no answer"])[-1]
                     text = f"could not test {which} at the proxy on {name}: {why}"
-                raise self._failure(text)
+                raise self._build_error(text)
 
-    async def _roll(self, words: str, *, with_app: bool = False) -> None:
+    async def _roll_out(self, words: str, *, with_app: bool = False) -> None:
         self.report(words)
-        planner = partial(plan_all, self.here.config, release=None)
-        await self.access.roll(
-            self.here,
-            planner,
-            lost=(),
-            goes_on=(),
-            wait_s=self.wait_s,
-            report=self.report,
-            with_app=with_app,
+        planner = partial(plan_all_hosts, self.here.config, release=None)
+        await self.access.roll_out(
+            self.here, planner, lost=(), goes_on=(), wait_s=self.wait_s, report=self.report, with_app=with_app
         )
 
-    async def _write(self, name: str, text: str) -> None:
+    async def _write_secret_file(self, name: str, text: str) -> None:
         """Write a file of secrets/.  Database nodes have their own copies of `app`."""
-        path = self._secrets / name
+        path = self._secrets_dir / name
         if not path.exists() or path.read_text() != text:
-            await asyncio.to_thread(note_change, self._secrets, name)
+            await asyncio.to_thread(record_password_change, self._secrets_dir, name)
         await asyncio.to_thread(write_private, path, text)
         for node, each in self.here.config.nodes.items():
             if name == APP and each.kind is NodeKind.DATABASE:
-                copy = self._secrets.parent / "nodes" / node / "secrets" / name
+                copy = self._secrets_dir.parent / "nodes" / node / "secrets" / name
                 await asyncio.to_thread(write_private, copy, text)
 
-    def _host(self, name: str) -> Wanted:
+    def _desired_host(self, name: str) -> DesiredHost:
         config = self.here.config
-        return wanted(config, name, bundle_of(config, self.here.path.absolute(), name))
+        return build_desired_host(config, name, load_host_bundle(config, self.here.path.absolute(), name))
 
-    def _failure(self, text: str) -> PasswordNotChanged:
-        return PasswordNotChanged(text, hint=self._again)
-
-    @property
-    def _again(self) -> str:
-        return f"flightmode passwords change {self.role} --config {typed(self.here.path)}"
+    def _build_error(self, text: str) -> PasswordNotChanged:
+        return PasswordNotChanged(text, hint=self._retry_command)
 
     @property
-    def _secrets(self) -> Path:
+    def _retry_command(self) -> str:
+        return f"flightmode passwords change {self.role} --config {shell_quote(self.here.path)}"
+
+    @property
+    def _secrets_dir(self) -> Path:
         return self.here.path.absolute().parent / "secrets"
 
     @property
-    def _name(self) -> str:
-        return secret_of(self.role)
+    def _secret_name(self) -> str:
+        return password_file_name(self.role)

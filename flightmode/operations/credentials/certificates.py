@@ -8,40 +8,29 @@ from collections.abc import Collection
 from functools import partial
 from typing import Final
 
-from flightmode.errors import (
-    BundleMissing,
-    CertificateInvalid,
-    FlightmodeError,
-    RequestWrong,
-    typed,
-)
-from flightmode.model.contact import Contact
+from flightmode.errors import BundleMissing, CertificateInvalid, FlightmodeError, RequestWrong, shell_quote
 from flightmode.model.member import OPERATOR
-from flightmode.operations.checks.node_identity import nobody_has_moved
+from flightmode.model.node_contact import NodeContact
+from flightmode.operations.checks.node_identity import check_no_node_moved
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.pending_changes import authority_before, leave_out
+from flightmode.operations.local.pending_changes import old_ca_path, record_skipped_nodes
 from flightmode.operations.local.progress import Report
-from flightmode.operations.nodes.reinstall import apps_that_answer, nodes_that_answer, tell_later
-from flightmode.operations.rollout.apply_config import files_only, reload_all
-from flightmode.operations.rollout.port import NETWORK, Access
-from flightmode.operations.rollout.trust_new_ca import learn_to_trust, tell_what_is_left
-from flightmode.parts.cache.provision.bundle import issue_cache
-from flightmode.parts.entry.provision.bundle import issue_entries
-from flightmode.pki import BEFORE, RENEWAL, Authority, applications
-from flightmode.pki.files import APPS, write_public
-from flightmode.pki.validity import is_over
-from flightmode.provision.apply import plan_all
+from flightmode.operations.nodes.reinstall import list_reachable_apps, probe_nodes, report_skipped_machines
+from flightmode.operations.rollout.apply_config import config_only_rollout, reload_all_postgres
+from flightmode.operations.rollout.cluster_access import NETWORK, ClusterAccess
+from flightmode.operations.rollout.trust_new_ca import report_remaining_commands, roll_out_both_cas
+from flightmode.parts.cache.provision.credentials import issue_cache_certificates
+from flightmode.parts.entry.provision.operator_files import issue_entry_certificates
+from flightmode.pki import BEFORE, RENEWAL, CertificateAuthority, app_certificates
+from flightmode.pki.certificate_checks import is_expired
+from flightmode.pki.private_files import APPS, write_public
+from flightmode.provision.apply import plan_all_hosts
 
 _SHOWS_WITHIN_S: Final = 3.0
 
 
 async def renew_certificates(
-    here: ClusterDir,
-    *,
-    wait_s: float,
-    report: Report,
-    without: Collection[str] = (),
-    access: Access = NETWORK,
+    here: ClusterDir, *, wait_s: float, report: Report, without: Collection[str] = (), access: ClusterAccess = NETWORK
 ) -> int | None:
     """Renew all certificates, and return the number of steps.
 
@@ -56,91 +45,87 @@ async def renew_certificates(
     Raises BundleMissing, NodeUnnamed, RequestWrong, RequestRefused, RequestUnfinished, StepFailed.
     """
     if without:
-        return await _go_on_without(here, without, access, wait_s=wait_s, report=report)
-    if authority_before(here.path).exists():
+        return await _trust_ca_without_lost(here, without, access, wait_s=wait_s, report=report)
+    if old_ca_path(here.path).exists():
         await _replace_authority(here, access, wait_s=wait_s, report=report)
-    rolling = files_only(here, wait_s=wait_s, report=report)
+    rolling = config_only_rollout(here, wait_s=wait_s, report=report)
     try:
-        ended = await _have_ended(here)
+        ended = await _has_any_expired(here)
         if not ended:
-            await rolling.primary()
+            await rolling.find_healthy_primary()
     except CertificateInvalid:
         ended = True
     if ended:
         await _renew_at_once(here, access, wait_s=wait_s, report=report)
         return None
-    await nobody_has_moved(here)
-    issue(here)
-    steps = await rolling.all(primary_last=False)
-    await reload_all(rolling)
+    await check_no_node_moved(here)
+    issue_certificates(here)
+    steps = await rolling.update_all(primary_last=False)
+    await reload_all_postgres(rolling)
     return steps
 
 
-async def _have_ended(here: ClusterDir) -> bool:
+async def _has_any_expired(here: ClusterDir) -> bool:
     """Whether a node presents an expired certificate.
 
     The operator's may already be new, after an interrupted run or `init --renew`.
     """
-    looks = (asyncio.to_thread(_shows_one_that_is_over, each) for each in here.contacts.values())
+    looks = (asyncio.to_thread(_has_expired_certificate, each) for each in here.contacts.values())
     return any(await asyncio.gather(*looks))
 
 
-def _shows_one_that_is_over(node: Contact) -> bool:
+def _has_expired_certificate(node: NodeContact) -> bool:
     """Whether the node presents an expired certificate.  False if it doesn't answer."""
     try:
         shown = ssl.get_server_certificate((node.host, node.port), timeout=_SHOWS_WITHIN_S)
     except OSError:
         return False
-    return is_over(shown.encode(), time.time())
+    return is_expired(shown.encode(), time.time())
 
 
-async def _replace_authority(
-    here: ClusterDir, access: Access, *, wait_s: float, report: Report
-) -> None:
+async def _replace_authority(here: ClusterDir, access: ClusterAccess, *, wait_s: float, report: Report) -> None:
     """Replace the lost CA on all machines: first trust both CAs, then install new certificates."""
-    before = authority_before(here.path)
-    await learn_to_trust(here, access, lost=(), wait_s=wait_s, report=report)
-    leave_out(here.path, ())
-    issue(here)
+    before = old_ca_path(here.path)
+    await roll_out_both_cas(here, access, lost=(), wait_s=wait_s, report=report)
+    record_skipped_nodes(here.path, ())
+    issue_certificates(here)
     report("installing a certificate from the new authority on every machine")
-    planner = partial(plan_all, here.config, release=None)
-    await access.roll(here, planner, lost=(), goes_on=(before,), wait_s=wait_s, report=report)
+    planner = partial(plan_all_hosts, here.config, release=None)
+    await access.roll_out(here, planner, lost=(), goes_on=(before,), wait_s=wait_s, report=report)
     for each in (before.parent / "apps" / BEFORE, before):
         await asyncio.to_thread(each.unlink, missing_ok=True)
     report("each machine stops trusting the lost authority once it has its final certificate")
 
 
-async def _go_on_without(
-    here: ClusterDir, names: Collection[str], access: Access, *, wait_s: float, report: Report
+async def _trust_ca_without_lost(
+    here: ClusterDir, names: Collection[str], access: ClusterAccess, *, wait_s: float, report: Report
 ) -> int:
     """Make the other machines trust the new CA, so that `node replace` can replace these nodes."""
-    lost = sorted({here.known(name) for name in names})
-    if not authority_before(here.path).exists():
+    lost = sorted({here.require_node(name) for name in names})
+    if not old_ca_path(here.path).exists():
         text = (
             "--without only works in a directory made by `flightmode regain`, while the lost "
             f"authority is still trusted. Replace {lost[0]} first, then renew the certificates"
         )
-        hint = f"flightmode node replace {lost[0]} --config {typed(here.path)}"
+        hint = f"flightmode node replace {lost[0]} --config {shell_quote(here.path)}"
         raise RequestWrong(text, hint=hint)
-    steps = await learn_to_trust(here, access, lost=lost, wait_s=wait_s, report=report)
+    steps = await roll_out_both_cas(here, access, lost=lost, wait_s=wait_s, report=report)
     # Until now the operator has used a node's certificate.
-    issue(here)
-    leave_out(here.path, lost)
-    tell_what_is_left(here, report)
+    issue_certificates(here)
+    record_skipped_nodes(here.path, lost)
+    report_remaining_commands(here, report)
     return steps
 
 
-async def _renew_at_once(
-    here: ClusterDir, access: Access, *, wait_s: float, report: Report
-) -> None:
+async def _renew_at_once(here: ClusterDir, access: ClusterAccess, *, wait_s: float, report: Report) -> None:
     """Install new certificates on all machines that answer.
 
     A dead one must not block the others.
     """
-    issue(here)
-    nodes, away = await nodes_that_answer(access, here)
-    tell_later(away, report)
-    apps = await apps_that_answer(access, here, report=report)
+    issue_certificates(here)
+    nodes, away = await probe_nodes(access, here)
+    report_skipped_machines(away, report)
+    apps = await list_reachable_apps(access, here, report=report)
     try:
         # This skips the check for a flight, which needs valid certificates.
         await access.provision(here, [*nodes, *apps], extra={}, wait_s=wait_s, report=report)
@@ -150,17 +135,17 @@ async def _renew_at_once(
         raise
 
 
-def issue(here: ClusterDir) -> None:
+def issue_certificates(here: ClusterDir) -> None:
     """Issue new keys and certificates in the operator's directory.  Raises BundleMissing."""
     home = here.path.absolute().parent
     if not (home / "ca" / "ca.key").exists():
         raise BundleMissing(f"{home}/ca/ca.key is missing: certificates can't be issued without it")
-    authority, apps = Authority.load(home / "ca"), applications.authority_of_apps(home)
+    authority, apps = (CertificateAuthority.load(home / "ca"), app_certificates.load_or_create_apps_ca(home))
     for name, node in here.config.nodes.items():
         authority.issue_node(name, [node.host]).save(home / "nodes" / name / "tls", "node")
-        write_public(home / "nodes" / name / "tls" / APPS, apps.trusted)
+        write_public(home / "nodes" / name / "tls" / APPS, apps.trusted_ca_pem)
     for name in here.config.provision.apps:
-        applications.issue_app(home, name)
-    issue_entries(here.config, home)
-    issue_cache(here.config, home)
+        app_certificates.renew_app_certificate(home, name)
+    issue_entry_certificates(here.config, home)
+    issue_cache_certificates(here.config, home)
     authority.issue_client(OPERATOR).save(home / "operator", "client")

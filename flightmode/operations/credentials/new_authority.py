@@ -4,12 +4,12 @@ import time
 from pathlib import Path
 from typing import Final
 
-from flightmode.operations.credentials.certificates import issue
+from flightmode.operations.credentials.certificates import issue_certificates
 from flightmode.operations.credentials.renewal_record import RenewalRecord
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.pki import BEFORE, Authority, write_private, write_public
-from flightmode.pki.applications import authority_of_apps
-from flightmode.pki.files import APPS
+from flightmode.pki import BEFORE, CertificateAuthority, write_private, write_public
+from flightmode.pki.app_certificates import load_or_create_apps_ca
+from flightmode.pki.private_files import APPS
 
 _NAME_LETTERS: Final = 16
 """A common name has at most 64 characters."""
@@ -26,8 +26,8 @@ def create_authorities(here: ClusterDir, record: RenewalRecord) -> None:
         if (home / folder / "ca.crt").read_text() == old:
             write_public(home / folder / BEFORE, old)
             name = f"{here.config.cluster.name[:_NAME_LETTERS]} {stamp} {folder}"
-            Authority.create(name).save(home / folder)
-    issue(here)
+            CertificateAuthority.create(name).save(home / folder)
+    issue_certificates(here)
     # No machine trusts the new CA yet.
     certificate, key = record.operator
     write_private(home / "operator" / "client.key", key)
@@ -38,7 +38,7 @@ def forget_old_authorities(home: Path) -> None:
     """Leave only the new CAs in what the machines and the operator trust.  May be repeated."""
     for folder in ("ca/apps", "ca"):
         (home / folder / BEFORE).unlink(missing_ok=True)
-    trusted = {"ca.crt": Authority.load(home / "ca").pem, APPS: authority_of_apps(home).pem}
+    trusted = {"ca.crt": CertificateAuthority.load(home / "ca").pem, APPS: load_or_create_apps_ca(home).pem}
     for name, pem in trusted.items():
         for path in (*home.glob(f"*/*/tls/{name}"), *home.glob(f"operator/{name}")):
             write_public(path, pem)

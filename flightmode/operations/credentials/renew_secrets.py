@@ -18,61 +18,37 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.app import app_machines
-from flightmode.config.cache import cache_clients
-from flightmode.config.databases import APP, logins, owner_of, secret_of
-from flightmode.errors import (
-    FlightmodeError,
-    OldSecretWorks,
-    PasswordChangeOpen,
-    RequestWrong,
-    typed,
-)
+from flightmode.config.cache import cache_client_machines
+from flightmode.config.databases import APP, app_login_roles, database_owner, password_file_name
+from flightmode.errors import FlightmodeError, OldSecretWorks, PasswordChangeOpen, RequestWrong, shell_quote
 from flightmode.model import cache, staging_site
-from flightmode.operations.checks.health import lacks
+from flightmode.operations.checks.health import list_health_problems
 from flightmode.operations.credentials.app_password import PasswordChange, check_changeable
-from flightmode.operations.credentials.certificates import issue
-from flightmode.operations.credentials.new_authority import (
-    create_authorities,
-    forget_old_authorities,
-)
-from flightmode.operations.credentials.passphrase import PassphraseChange
-from flightmode.operations.credentials.passwords import renew_passwords
-from flightmode.operations.credentials.refusals import Refusals
-from flightmode.operations.credentials.renewal_record import (
-    RenewalRecord,
-    begin_record,
-    load_record,
-    write_secret,
-)
+from flightmode.operations.credentials.backup_passphrase import PassphraseChange
+from flightmode.operations.credentials.certificates import issue_certificates
+from flightmode.operations.credentials.internal_passwords import renew_passwords
+from flightmode.operations.credentials.new_authority import create_authorities, forget_old_authorities
+from flightmode.operations.credentials.old_secret_checks import OldSecretChecks
+from flightmode.operations.credentials.renewal_record import RenewalRecord, begin_record, load_record, write_secret
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.pending_changes import (
-    authority_before,
-    leave_out,
-    nothing_is_unfinished,
-)
+from flightmode.operations.local.pending_changes import old_ca_path, record_skipped_nodes, require_nothing_pending
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.operations.nodes.reinstall import host_of
-from flightmode.operations.rollout.order_keys import OrderKeyChange
-from flightmode.operations.rollout.port import Access
-from flightmode.operations.rollout.rolling import Planner
-from flightmode.operations.rollout.trust_new_ca import trusting
-from flightmode.parts.cache.provision.bundle import list_accepted_secrets
+from flightmode.operations.nodes.reinstall import load_desired_host
+from flightmode.operations.rollout.cluster_access import ClusterAccess
+from flightmode.operations.rollout.rolling_update import Planner
+from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
+from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
+from flightmode.parts.cache.provision.credentials import list_accepted_secrets
 from flightmode.parts.cache.provision.plan import RENEW_PROXY
-from flightmode.pki import Authority, read_secret
-from flightmode.pki.passwords import API_TOKEN, BOTH, HEARTBEAT_KEY, new_secret, old_and_new
-from flightmode.provision.apply import carry_out, plan_all
-from flightmode.provision.desired import ETCD, Wanted
-from flightmode.provision.plan import Plan
+from flightmode.pki import CertificateAuthority, read_secret
+from flightmode.pki.passwords import API_TOKEN, BOTH, HEARTBEAT_KEY, generate_secret, read_old_and_new_password
+from flightmode.provision.apply import plan_all_hosts, run_plans
+from flightmode.provision.desired_state import ETCD, DesiredHost
+from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import NOTHING_NEW
-from flightmode.provision.secret_list import (
-    ALL_SECRETS,
-    APP_SECRETS,
-    RENEWAL_RECORD,
-    SSH_LOGIN,
-    Secret,
-)
-from flightmode.provision.step import AppWork, Step
-from flightmode.remote.port import Remote
+from flightmode.provision.secret_catalog import ALL_SECRETS, APP_SECRETS, RENEWAL_RECORD, SSH_LOGIN, SecretKind
+from flightmode.provision.step import AppWork, ProvisionStep
+from flightmode.remote.port import RemoteHost
 
 _KEYS: Final = (API_TOKEN, HEARTBEAT_KEY, staging_site.SECRET, cache.SECRET)
 _CACHE_CERTIFICATE: Final = f"{cache.DIRECTORY}/tls/peer.pem"
@@ -94,7 +70,7 @@ class RenewalStep:
 
 
 @dataclass(frozen=True, slots=True)
-class NotRenewed:
+class UnrenewedSecret:
     """An old secret that still works, and what to do about it."""
 
     text: str
@@ -102,11 +78,11 @@ class NotRenewed:
 
 
 @dataclass(slots=True)
-class Renewal:
+class SecretRenewal:
     """One run of `flightmode secrets renew`.  Creating it changes nothing."""
 
     here: ClusterDir
-    access: Access
+    access: ClusterAccess
     wait_s: float
     report: Report
     clients_are_ready: bool = False
@@ -115,14 +91,14 @@ class Renewal:
     is_resumed: bool = field(init=False)
 
     def __post_init__(self) -> None:
-        """Raises FileMissing, FileUnsafe, and what `bundle_of` raises."""
-        found = load_record(self._home)
+        """Raises FileMissing, FileUnsafe, and what `load_host_bundle` raises."""
+        found = load_record(self._cluster_dir)
         if found is None:
-            Authority.load(self._home / "ca")
-        self.is_resumed, self.record = found is not None, found or begin_record(self._home)
+            CertificateAuthority.load(self._cluster_dir / "ca")
+        self.is_resumed, self.record = found is not None, found or begin_record(self._cluster_dir)
 
     @property
-    def began(self) -> str:
+    def start_time_text(self) -> str:
         """When the first run of this renewal began, as text."""
         return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(self.record.began_wall_s))
 
@@ -130,236 +106,236 @@ class Renewal:
         """Return the steps that this run takes."""
         return [each for each in self._list_all_steps() if each.name not in self.record.done]
 
-    def list_not_renewed(self) -> list[NotRenewed]:
+    def list_not_renewed(self) -> list[UnrenewedSecret]:
         """Return what this run leaves out, even if all of its steps succeed."""
         config, found = self.here.config, []
-        for role in logins(config):
-            if (why := _find_obstacle(config, role)) is not None:
+        for role in app_login_roles(config):
+            if (why := _find_password_obstacle(config, role)) is not None:
                 text = f"The password of {role} stays as it is: {why.message}"
-                found.append(NotRenewed(text, why.hint_text))
-        if self._waits_for_clients:
+                found.append(UnrenewedSecret(text, why.hint_text))
+        if self._must_wait_for_clients:
             text = (
                 "The old passwords of your databases and of the cache still work, because "
                 "Flightmode does not run all of their clients. Give those the new URLs, which "
                 "`flightmode url` prints"
             )
-            found.append(NotRenewed(text, self._command(" --finish")))
+            found.append(UnrenewedSecret(text, self._renew_command(" --finish")))
         return found
 
     async def check_ready(self) -> None:
         """Raise unless the cluster is healthy, and every machine takes this directory's files."""
         here = self.here
-        nothing_is_unfinished(here, (authority_before(here.path),))
-        if lacking := lacks(await self.access.status(here)):
+        require_nothing_pending(here, (old_ca_path(here.path),))
+        if lacking := list_health_problems(await self.access.fetch_status(here)):
             text = f"the cluster is not healthy: {'; '.join(lacking)}"
-            raise RequestWrong(text, hint=f"flightmode status --config {typed(here.path)}")
-        for role in logins(here.config):
-            if old_and_new(self._home / "secrets", secret_of(role)) is not None:
+            raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(here.path)}")
+        for role in app_login_roles(here.config):
+            if read_old_and_new_password(self._cluster_dir / "secrets", password_file_name(role)) is not None:
                 text = f"the change of the password of {role} is not finished. Finish it first"
-                hint = f"flightmode passwords finish {role} --config {typed(here.path)}"
+                hint = f"flightmode passwords finish {role} --config {shell_quote(here.path)}"
                 raise PasswordChangeOpen(text, hint=hint)
-        hosts = [host_of(here, name) for name in here.machines]
-        async with self.access.remotes(here, hosts) as remotes:
-            await plan_all(here.config, hosts, remotes, None)
+        hosts = [load_desired_host(here, name) for name in here.machines]
+        async with self.access.connect_to_hosts(here, hosts) as remotes:
+            await plan_all_hosts(here.config, hosts, remotes, None)
 
-    async def run(self) -> list[NotRenewed]:
+    async def run(self) -> list[UnrenewedSecret]:
         """Renew, check the outcome, and return what is not renewed.  May be repeated.
 
         Raises OldSecretWorks, and what the steps raise.
         """
         if self.is_resumed:
-            text = f"This continues the renewal of {self.began}, and repeats no step of it."
+            text = f"This continues the renewal of {self.start_time_text}, and repeats no step of it."
             self.report(Caution(text))
         else:
             await self.check_ready()
             # That check has created the secrets that the directory lacked.
-            self.record = begin_record(self._home)
-            self.record.save(self._home)
-        left, is_open = self.list_not_renewed(), self._waits_for_clients
+            self.record = begin_record(self._cluster_dir)
+            self.record.save(self._cluster_dir)
+        left, is_open = self.list_not_renewed(), self._must_wait_for_clients
         for step in self.list_steps():
             self.report(step.title)
             try:
                 await step.run()
             except FlightmodeError as failure:
                 if step.name != _PASSPHRASE:
-                    self.report(Caution(f"The renewal has stopped. To go on: {self._command()}"))
+                    self.report(Caution(f"The renewal has stopped. To go on: {self._renew_command()}"))
                     raise
                 text = f"The renewal of the backups' passphrase is unfinished: {failure.message}"
-                left, is_open = [*left, NotRenewed(text, self._command())], True
+                left, is_open = [*left, UnrenewedSecret(text, self._renew_command())], True
             else:
-                self._note_done(step.name)
-        await self._check_refusals()
+                self._record_step_done(step.name)
+        await self._check_old_secrets_fail()
         if not is_open:
-            (self._home / RENEWAL_RECORD).unlink()
+            (self._cluster_dir / RENEWAL_RECORD).unlink()
         return left
 
     def _list_all_steps(self) -> Iterator[RenewalStep]:
         here, access, wait_s, report = self.here, self.access, self.wait_s, self.report
         title = "make every machine accept new certificates and passwords beside the old ones"
-        yield RenewalStep("trust", title, self._accept_both)
+        yield RenewalStep("trust", title, self._accept_old_and_new)
         files = ", ".join(f"secrets/{name}" for name in _KEYS if name in self.record.old)
         title = f"give every machine new certificates and passwords, and renew {files}"
-        yield RenewalStep("use", title, self._use_new)
+        yield RenewalStep("use", title, self._switch_to_new)
         retires = "refuse the old passwords of your databases and of the cache"
         title = "give Flightmode's own roles new passwords, stop trusting the old authorities, "
         title += "and restart PostgreSQL with one switchover"
-        title += "" if self._waits_for_clients else f"; {retires}"
+        title += "" if self._must_wait_for_clients else f"; {retires}"
         yield RenewalStep(_DISTRUST, title, self._refuse_old)
-        orders = OrderKeyChange(here, report, access.remotes, access.sign_records_again)
+        orders = OrderKeyChange(here, report, access.connect_to_hosts, access.sign_records_again)
         yield RenewalStep("orders", "renew the key that signs orders", orders.renew_key)
-        if _DISTRUST in self.record.done and not self._waits_for_clients:
-            yield RenewalStep(_RETIRE, retires, self._retire_passwords)
+        if _DISTRUST in self.record.done and not self._must_wait_for_clients:
+            yield RenewalStep(_RETIRE, retires, self._retire_old_passwords)
         if here.config.backup.kind is not None:
             title = "take a full backup with a new passphrase, and go on with that one"
             renewal = PassphraseChange(here, access, self.record, wait_s, report)
             yield RenewalStep(_PASSPHRASE, title, renewal.run)
 
-    async def _accept_both(self) -> None:
-        await self._do_once("authorities", self._write_both)
+    async def _accept_old_and_new(self) -> None:
+        await self._do_once("authorities", self._write_old_and_new)
         # The cache's proxies must get their certificates before their CAs (daemon/cache_proxy.py).
-        await self._roll_hosts(lambda host: _spare_unit(trusting(host), cache.PROXY, "/ca.crt"))
-        for change in self._list_changes():
+        await self._roll_out_adapted_hosts(
+            lambda host: _skip_unit_restart(with_ca_files_only(host), cache.PROXY, "/ca.crt")
+        )
+        for change in self._list_password_changes():
             await change.check_both_accepted()
 
-    async def _write_both(self) -> None:
-        for change in self._list_changes():
-            await change.write_both()
+    async def _write_old_and_new(self) -> None:
+        for change in self._list_password_changes():
+            await change.write_old_and_new()
         if cache.SECRET in self.record.old:
-            accepted = dict.fromkeys((*list_accepted_secrets(self._home), self.record.cache_secret))
-            write_secret(self._home, cache.SECRET + BOTH, "".join(f"{x}\n" for x in accepted))
+            accepted = dict.fromkeys((*list_accepted_secrets(self._cluster_dir), self.record.cache_secret))
+            write_secret(self._cluster_dir, cache.SECRET + BOTH, "".join(f"{x}\n" for x in accepted))
         await asyncio.to_thread(create_authorities, self.here, self.record)
 
-    async def _use_new(self) -> None:
+    async def _switch_to_new(self) -> None:
         await self._do_once("new values", self._write_new)
         await self._do_once("cache's proxies", self._renew_cache_proxies)
         # etcd reads its own certificate at each handshake.  And while the heartbeat keys differ,
         # no promise would bridge an election among its members.
-        await self._roll_hosts(lambda host: _spare_unit(host, ETCD, "/node.crt", "/node.key"))
-        for change in self._list_changes():
+        await self._roll_out_adapted_hosts(lambda host: _skip_unit_restart(host, ETCD, "/node.crt", "/node.key"))
+        for change in self._list_password_changes():
             await change.set_on_role()
 
     async def _write_new(self) -> None:
-        leave_out(self.here.path, ())
-        issue(self.here)
+        record_skipped_nodes(self.here.path, ())
+        issue_certificates(self.here)
         for name in _KEYS:
             old = self.record.old.get(name)
-            if old is not None and read_secret(self._home / "secrets", name) == old:
-                new = self.record.cache_secret if name == cache.SECRET else new_secret()
-                write_secret(self._home, name, f"{new}\n")
-        for change in self._list_changes():
+            if old is not None and read_secret(self._cluster_dir / "secrets", name) == old:
+                new = self.record.cache_secret if name == cache.SECRET else generate_secret()
+                write_secret(self._cluster_dir, name, f"{new}\n")
+        for change in self._list_password_changes():
             await change.write_new()
 
     async def _renew_cache_proxies(self) -> None:
         """They must trust the new CA before the first server shows a certificate from it."""
-        hosts = [host_of(self.here, name) for name in cache_clients(self.here.config)]
-        async with self.access.remotes(self.here, hosts) as remotes:
+        hosts = [load_desired_host(self.here, name) for name in cache_client_machines(self.here.config)]
+        async with self.access.connect_to_hosts(self.here, hosts) as remotes:
             for host in hosts:
                 files = tuple(each for each in host.files if each.path == _CACHE_CERTIFICATE)
-                steps = (Step(f"write {_CACHE_CERTIFICATE}", files=files), RENEW_PROXY)
-                await carry_out([Plan(host.name, (), steps)], remotes, NOTHING_NEW, self.report)
+                steps = (ProvisionStep(f"write {_CACHE_CERTIFICATE}", files=files), RENEW_PROXY)
+                await run_plans([HostPlan(host.name, (), steps)], remotes, NOTHING_NEW, self.report)
 
     async def _refuse_old(self) -> None:
-        async def planner(hosts: list[Wanted], remotes: Mapping[str, Remote]) -> list[Plan]:
-            plans = await plan_all(self.here.config, hosts, remotes, None, fence_too=True)
+        async def planner(hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:
+            plans = await plan_all_hosts(self.here.config, hosts, remotes, None, fence_too=True)
             return [replace(each, app=AppWork.NOTHING) for each in plans]
 
-        forget_old_authorities(self._home)
-        await self._do_once("roles", self._renew_roles)
-        if not self._waits_for_clients:
-            await self._do_once(_FORGET, self._forget_passwords)
-        await self._roll(planner, primary_last=True)
+        forget_old_authorities(self._cluster_dir)
+        await self._do_once("roles", self._renew_role_passwords)
+        if not self._must_wait_for_clients:
+            await self._do_once(_FORGET, self._forget_old_passwords)
+        await self._roll_out(planner, primary_last=True)
         if _FORGET in self.record.done:
-            await self._do_once(_RETIRE, self._check_passwords)
+            await self._do_once(_RETIRE, self._check_old_passwords_fail)
 
-    async def _renew_roles(self) -> None:
+    async def _renew_role_passwords(self) -> None:
         await renew_passwords(self.here, self.access, wait_s=self.wait_s, report=self.report)
 
-    async def _retire_passwords(self) -> None:
-        await self._do_once(_FORGET, self._forget_passwords)
-        await self._roll(partial(plan_all, self.here.config, release=None))
-        await self._check_passwords()
+    async def _retire_old_passwords(self) -> None:
+        await self._do_once(_FORGET, self._forget_old_passwords)
+        await self._roll_out(partial(plan_all_hosts, self.here.config, release=None))
+        await self._check_old_passwords_fail()
 
-    async def _forget_passwords(self) -> None:
+    async def _forget_old_passwords(self) -> None:
         if cache.SECRET in self.record.old:
             # An empty file replaces the machines' copies.  A missing one would leave them.
-            write_secret(self._home, cache.SECRET + BOTH, "")
-        for change in self._list_changes():
+            write_secret(self._cluster_dir, cache.SECRET + BOTH, "")
+        for change in self._list_password_changes():
             await change.forget_old()
 
-    async def _check_passwords(self) -> None:
-        for change in self._list_changes():
-            await change.check_refused(self.record.old.get(secret_of(change.role)))
+    async def _check_old_passwords_fail(self) -> None:
+        for change in self._list_password_changes():
+            await change.check_old_refused(self.record.old.get(password_file_name(change.role)))
 
     async def _do_once(self, name: str, work: Callable[[], Awaitable[None]]) -> None:
         """New files after an interruption would restart the machines that are done."""
         if name not in self.record.done:
             await work()
-            self._note_done(name)
+            self._record_step_done(name)
 
-    def _note_done(self, name: str) -> None:
+    def _record_step_done(self, name: str) -> None:
         self.record.done.append(name)
-        self.record.save(self._home)
+        self.record.save(self._cluster_dir)
 
-    async def _check_refusals(self) -> None:
+    async def _check_old_secrets_fail(self) -> None:
         self.report("check that the old secrets are refused")
         with_cache = _RETIRE in self.record.done and cache.SECRET in self.record.old
-        refusals = Refusals(self.here, self.access, self.record, with_cache)
+        refusals = OldSecretChecks(self.here, self.access, self.record, with_cache)
         for _ in range(_CHECKS):
             if not (problems := await refusals.find_problems()):
                 return
         text = "\n  ".join(("nothing shows yet that all old secrets are refused:", *problems))
-        hint = f"flightmode provision --config {typed(self.here.path)}"
+        hint = f"flightmode provision --config {shell_quote(self.here.path)}"
         raise OldSecretWorks(f"{text}\nRun `provision`, and then this command again.", hint=hint)
 
-    async def _roll_hosts(self, adapt: Callable[[Wanted], Wanted]) -> None:
-        async def planner(hosts: list[Wanted], remotes: Mapping[str, Remote]) -> list[Plan]:
-            return await plan_all(self.here.config, [*map(adapt, hosts)], remotes, None)
+    async def _roll_out_adapted_hosts(self, adapt: Callable[[DesiredHost], DesiredHost]) -> None:
+        async def planner(hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:
+            return await plan_all_hosts(self.here.config, [*map(adapt, hosts)], remotes, None)
 
-        await self._roll(planner)
+        await self._roll_out(planner)
 
-    async def _roll(self, planner: Planner, *, primary_last: bool = False) -> None:
-        await self.access.roll(
+    async def _roll_out(self, planner: Planner, *, primary_last: bool = False) -> None:
+        await self.access.roll_out(
             self.here,
             planner,
             lost=(),
-            goes_on=(authority_before(self.here.path),),
+            goes_on=(old_ca_path(self.here.path),),
             wait_s=self.wait_s,
             report=self.report,
             with_app=True,
             primary_last=primary_last,
         )
 
-    def _list_changes(self) -> list[PasswordChange]:
+    def _list_password_changes(self) -> list[PasswordChange]:
         config = self.here.config
-        roles = (role for role in logins(config) if _find_obstacle(config, role) is None)
+        roles = (role for role in app_login_roles(config) if _find_password_obstacle(config, role) is None)
         return [PasswordChange(self.here, self.access, x, self.wait_s, self.report) for x in roles]
 
     @property
-    def _waits_for_clients(self) -> bool:
-        has_passwords = self.here.config.cache.memory_mb is not None or bool(self._list_changes())
-        is_safe = self.clients_are_ready or _runs_all_clients(self.here.config)
+    def _must_wait_for_clients(self) -> bool:
+        has_passwords = self.here.config.cache.memory_mb is not None or bool(self._list_password_changes())
+        is_safe = self.clients_are_ready or _is_app_the_only_client(self.here.config)
         return has_passwords and not is_safe and _FORGET not in self.record.done
 
-    def _command(self, options: str = "") -> str:
-        return f"flightmode secrets renew{options} --config {typed(self.here.path)}"
+    def _renew_command(self, options: str = "") -> str:
+        return f"flightmode secrets renew{options} --config {shell_quote(self.here.path)}"
 
     @property
-    def _home(self) -> Path:
+    def _cluster_dir(self) -> Path:
         return self.here.path.absolute().parent
 
 
-def _spare_unit(host: Wanted, unit: str, *endings: str) -> Wanted:
+def _skip_unit_restart(host: DesiredHost, unit: str, *endings: str) -> DesiredHost:
     """Let the files whose paths have these endings change without a restart of `unit`."""
     files = (
-        replace(each, restarts=tuple(x for x in each.restarts if x != unit))
-        if each.path.endswith(endings)
-        else each
+        replace(each, restarts=tuple(x for x in each.restarts if x != unit)) if each.path.endswith(endings) else each
         for each in host.files
     )
     return replace(host, files=tuple(files))
 
 
-def _find_obstacle(config: Config, role: str) -> RequestWrong | None:
+def _find_password_obstacle(config: Config, role: str) -> RequestWrong | None:
     """Return why the proxies can't bridge a change of this role's password, or None."""
     try:
         check_changeable(config, role, direct_clients_may_fail=False)
@@ -368,18 +344,18 @@ def _find_obstacle(config: Config, role: str) -> RequestWrong | None:
     return None
 
 
-def _runs_all_clients(config: Config) -> bool:
+def _is_app_the_only_client(config: Config) -> bool:
     """Whether flightmode.toml shows no client but the application, which gets its new URLs."""
-    machines, owner = app_machines(config), owner_of(config, config.app.database)
-    has_others = {*config.provision.apps} - {*machines} or {*logins(config)} - {APP, owner}
+    machines, owner = app_machines(config), database_owner(config, config.app.database)
+    has_others = {*config.provision.apps} - {*machines} or {*app_login_roles(config)} - {APP, owner}
     return bool(machines) and not has_others
 
 
-def list_foreign_secrets(here: ClusterDir) -> list[Secret]:
+def list_manual_secrets(here: ClusterDir) -> list[SecretKind]:
     """Return the secrets in this directory that only the operator can renew."""
     home, app = here.path.absolute().parent, here.config.app
 
-    def is_here(secret: Secret) -> bool:
+    def is_here(secret: SecretKind) -> bool:
         if secret is APP_SECRETS:
             return bool(app.secrets_file or app.staging.secrets_file)
         patterns = (*secret.paths, *(f"secrets/{name}" for name in secret.names))

@@ -5,12 +5,12 @@ import time
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from flightmode.errors import FileMissing, typed
+from flightmode.errors import FileMissing, shell_quote
 from flightmode.pki import BEFORE
-from flightmode.pki.files import private_text, write_private
-from flightmode.pki.password_changes import note_change
-from flightmode.pki.passwords import new_secret
-from flightmode.provision.secret_list import RENEWAL_RECORD, find_secret
+from flightmode.pki.password_changes import record_password_change
+from flightmode.pki.passwords import generate_secret
+from flightmode.pki.private_files import read_private_text, write_private
+from flightmode.provision.secret_catalog import RENEWAL_RECORD, find_secret
 
 
 @dataclass(slots=True)
@@ -24,8 +24,8 @@ class RenewalRecord:
     """The operator's certificate and key, in PEM."""
     authorities: dict[str, str]
     """The certificate of each CA that must be replaced, by its folder.  After `regain`, none."""
-    cache_secret: str = field(default_factory=new_secret)
-    passphrase: str = field(default_factory=new_secret)
+    cache_secret: str = field(default_factory=generate_secret)
+    passphrase: str = field(default_factory=generate_secret)
     """These two new values are in use before they replace the old ones."""
     done: list[str] = field(default_factory=list)
 
@@ -43,8 +43,8 @@ def begin_record(home: Path) -> RenewalRecord:
     operator = home / "operator"
     return RenewalRecord(
         time.time(),
-        {path.name: private_text(path) for path in ours},
-        ((operator / "client.crt").read_text(), private_text(operator / "client.key") + "\n"),
+        {path.name: read_private_text(path) for path in ours},
+        ((operator / "client.crt").read_text(), read_private_text(operator / "client.key") + "\n"),
         {str(each.relative_to(home)): (each / "ca.crt").read_text() for each in folders},
     )
 
@@ -55,15 +55,15 @@ def load_record(home: Path) -> RenewalRecord | None:
     if not path.exists():
         return None
     try:
-        return RenewalRecord(**json.loads(private_text(path)))
+        return RenewalRecord(**json.loads(read_private_text(path)))
     except (ValueError, TypeError):
         text = f"{path} is damaged. Delete it, and the next renewal begins from the start"
-        raise FileMissing(text, hint=f"rm {typed(path)}") from None
+        raise FileMissing(text, hint=f"rm {shell_quote(path)}") from None
 
 
 def write_secret(home: Path, name: str, text: str) -> None:
     """Write a file of secrets/ and the nodes' copies of it.  Older directories become outdated."""
-    note_change(home / "secrets", name)
+    record_password_change(home / "secrets", name)
     # The file in secrets/ comes last, because it says that the change is made.
     for path in (*home.glob(f"nodes/*/secrets/{name}"), home / "secrets" / name):
         write_private(path, text)

@@ -6,14 +6,14 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from flightmode.config import Config, Locations, locations_of, parse
-from flightmode.config.derive import contacts_of, login_at
+from flightmode.config import Config, NodePaths, locations_of, parse_config
+from flightmode.config.derived_values import contacts_of, ssh_login_for_host
 from flightmode.errors import NodeUnnamed, RequestWrong
-from flightmode.model.contact import Contact, canonical
+from flightmode.model.node_contact import NodeContact, canonical_host
 from flightmode.model.processes import CURRENT
-from flightmode.operations.local.config_file import DEFAULT_CONFIG, certificate_in, known, text_of
+from flightmode.operations.local.config_file import DEFAULT_CONFIG, locate_operator_cert, read_config_text, require_node
 
-__all__ = ["DEFAULT_CONFIG", "ClusterDir", "is_installed", "place", "text_of"]
+__all__ = ["DEFAULT_CONFIG", "ClusterDir", "is_installed", "load_cluster_dir", "read_config_text"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,27 +23,27 @@ class ClusterDir:
     config: Config
     path: Path
 
-    def node(self, named: str | None) -> str:
+    def resolve_node(self, named: str | None) -> str:
         """Return the named node, or else the node that this machine is.  Raises NodeUnnamed."""
         if named is not None:
-            return self.known(named)
-        found = self.here()
+            return self.require_node(named)
+        found = self.find_own_node()
         if found is not None:
             return found
         names = ", ".join(self.config.nodes)
         text = f"can't tell which node this machine is: name it with --node; choose from: {names}"
         raise NodeUnnamed(text)
 
-    def known(self, name: str) -> str:
+    def require_node(self, name: str) -> str:
         """Return the name if there is such a node.  Raises NodeUnnamed."""
-        return known(name, self.config.nodes)
+        return require_node(name, self.config.nodes)
 
     @property
     def machines(self) -> list[str]:
         """The nodes, and the machines of applications."""
         return [*self.config.nodes, *self.config.provision.apps]
 
-    def chosen(self, names: Collection[str]) -> list[str]:
+    def select_machines(self, names: Collection[str]) -> list[str]:
         """The machines of these names, in the order of the file.  Raises RequestWrong."""
         for name in names:
             if name not in self.machines:
@@ -56,13 +56,13 @@ class ClusterDir:
         config = self.config
         return (config.nodes.get(machine) or config.provision.apps[machine]).host
 
-    def here(self) -> str | None:
+    def find_own_node(self) -> str | None:
         """Return the node that this machine is, by address or host name.
 
         None if none or several match.
         """
         mine = _own_addresses()
-        fits = [name for name, each in self.config.nodes.items() if canonical(each.host) in mine]
+        fits = [name for name, each in self.config.nodes.items() if canonical_host(each.host) in mine]
         if len(fits) == 1:
             return fits[0]
         host = socket.gethostname().partition(".")[0].lower()
@@ -76,33 +76,33 @@ class ClusterDir:
     def find_own_machine(self) -> str | None:
         """Return the node or the application's machine that this is, or None if that is unclear."""
         apps, mine = self.config.provision.apps, _own_addresses()
-        fits = [name for name, each in apps.items() if canonical(each.host) in mine or name in mine]
-        return self.here() or (fits[0] if len(fits) == 1 else None)
+        fits = [name for name, each in apps.items() if canonical_host(each.host) in mine or name in mine]
+        return self.find_own_node() or (fits[0] if len(fits) == 1 else None)
 
-    def locations(self, node: str) -> Locations:
+    def node_locations(self, node: str) -> NodePaths:
         """The node's paths."""
         return locations_of(self.config, node)
 
-    def tls(self, given: Path | None, node: str | None) -> tuple[Path, str]:
+    def find_operator_cert(self, given: Path | None, node: str | None) -> tuple[Path, str]:
         """Return the directory and the file stem of the operator's certificate.
 
         It looks in `given`, or else in the directory from flightmode.toml and in `operator/`,
         which `init` creates.  Raises FileMissing if such a directory exists but is not accessible.
         """
-        said = {self.locations(name).tls_dir for name in self.config.nodes}
+        said = {self.node_locations(name).tls_dir for name in self.config.nodes}
         if len(said) > 1:
             # Only look up this machine's node if it matters, because that is slow.
-            said = {self.locations(node or self.here() or next(iter(self.config.nodes))).tls_dir}
-        return certificate_in(given, next(iter(said)), self.path)
+            said = {self.node_locations(node or self.find_own_node() or next(iter(self.config.nodes))).tls_dir}
+        return locate_operator_cert(given, next(iter(said)), self.path)
 
     @property
-    def contacts(self) -> Mapping[str, Contact]:
+    def contacts(self) -> Mapping[str, NodeContact]:
         """Where the nodes' APIs answer."""
         return contacts_of(self.config)
 
-    def login(self, host: str) -> str:
+    def ssh_arguments(self, host: str) -> str:
         """Return the `ssh` arguments for that host."""
-        return login_at(self.config, host)
+        return ssh_login_for_host(self.config, host)
 
 
 def _own_addresses() -> set[str]:
@@ -125,7 +125,7 @@ def is_installed(path: Path) -> bool:
     return os.path.realpath(path) == str(DEFAULT_CONFIG) and os.path.exists(CURRENT)
 
 
-def place(path: Path) -> ClusterDir:
+def load_cluster_dir(path: Path) -> ClusterDir:
     """Read flightmode.toml.  Raises ConfigMissing, ConfigInvalid."""
     base = Path(os.path.abspath(path)).parent
-    return ClusterDir(parse(text_of(path), base=base, name=str(path)), path)
+    return ClusterDir(parse_config(read_config_text(path), base=base, name=str(path)), path)

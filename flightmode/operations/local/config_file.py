@@ -6,8 +6,8 @@ from glob import glob
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import ConfigMissing, FileMissing, NodeUnnamed, typed
-from flightmode.model.text_file import decoded
+from flightmode.errors import ConfigMissing, FileMissing, NodeUnnamed, shell_quote
+from flightmode.model.text_file import decode_text_file
 
 DEFAULT_CONFIG: Final = Path("/etc/flightmode/flightmode.toml")
 
@@ -30,21 +30,19 @@ def choose_default_config() -> Path:
     """Return this machine's own file, or else the only one nearby.  Raises ConfigMissing."""
     found = list_nearby_configs()
     if found[1:]:
-        text = (
-            f"there are several clusters here: {', '.join(map(str, found))}. Name one with --config"
-        )
-        raise ConfigMissing(text, hint=f"flightmode status --config {typed(found[0])}")
+        text = f"there are several clusters here: {', '.join(map(str, found))}. Name one with --config"
+        raise ConfigMissing(text, hint=f"flightmode status --config {shell_quote(found[0])}")
     return found[0] if found else DEFAULT_CONFIG
 
 
-def known(name: str, nodes: Mapping[str, object]) -> str:
+def require_node(name: str, nodes: Mapping[str, object]) -> str:
     """Return the name if there is such a node.  Raises NodeUnnamed."""
     if name in nodes:
         return name
     raise NodeUnnamed(f"there is no node {name!r}; choose from: {', '.join(nodes)}")
 
 
-def certificate_in(given: Path | None, said: Path, toml: Path) -> tuple[Path, str]:
+def locate_operator_cert(given: Path | None, said: Path, toml: Path) -> tuple[Path, str]:
     """Return the directory and the file stem of the operator's certificate.
 
     It looks in `given`, or else in the directory from flightmode.toml and in `operator/`, which
@@ -67,10 +65,10 @@ def certificate_in(given: Path | None, said: Path, toml: Path) -> tuple[Path, st
     return places[0], "client"
 
 
-def text_of(path: Path) -> str:
+def read_config_text(path: Path) -> str:
     """Read the file's text.  Raises ConfigMissing."""
     try:
-        return decoded(path.read_bytes())
+        return decode_text_file(path.read_bytes())
     except FileNotFoundError:
         if path == DEFAULT_CONFIG:
             text = f"there is no {path}: give the path with --config or FLIGHTMODE_CONFIG"
@@ -78,6 +76,6 @@ def text_of(path: Path) -> str:
         raise ConfigMissing(f"there is no {path}") from None
     except ValueError as wrong:
         text = f"{path} can't be read: {wrong}"
-        raise ConfigMissing(text, hint=f"sensible-editor {typed(path)}") from None
+        raise ConfigMissing(text, hint=f"sensible-editor {shell_quote(path)}") from None
     except OSError as wrong:
-        raise ConfigMissing(f"{path} can't be read: {wrong}", hint=f"ls -l {typed(path)}") from None
+        raise ConfigMissing(f"{path} can't be read: {wrong}", hint=f"ls -l {shell_quote(path)}") from None

@@ -3,7 +3,7 @@
 import time
 
 
-def when(wall_s: float, *, seconds: bool = False) -> str:
+def format_time(wall_s: float, *, seconds: bool = False) -> str:
     """A moment in the reader's time zone; the date only when it is not today."""
     moment, today = time.localtime(wall_s), time.localtime()
     clock = time.strftime("%H:%M:%S", moment)
@@ -14,7 +14,7 @@ def when(wall_s: float, *, seconds: bool = False) -> str:
     return time.strftime("%Y-%m-%d ", moment) + clock
 
 
-def size(count: float) -> str:
+def format_size(count: float) -> str:
     """Bytes as people say them: 0, 512 B, 3.4 MiB."""
     if count < 1024:
         return f"{count:.0f} B" if count else "0"
@@ -25,7 +25,7 @@ def size(count: float) -> str:
     return f"{count / 1024:.1f} TiB"
 
 
-def cost_of(stored: int, price: float) -> str:
+def describe_backup_cost(stored: int, price: float) -> str:
     """Describe the backups' size and cost.  `price` is per gigabyte and month, or 0 if unknown."""
     cost = f": {stored / 1e9 * price:.2f} a month" if price else ""
-    return f"backups and WAL use {size(stored)} of storage{cost}"
+    return f"backups and WAL use {format_size(stored)} of storage{cost}"

@@ -10,13 +10,13 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Protocol
 
-from flightmode.model.contact import API_PORT, SSH_PORT, SSH_USER, TLS_DIRECTORY, Contact, ssh_login
-from flightmode.operations.local.config_file import DEFAULT_CONFIG, certificate_in, known, text_of
+from flightmode.model.node_contact import API_PORT, SSH_PORT, SSH_USER, TLS_DIRECTORY, NodeContact, ssh_login_arguments
+from flightmode.operations.local.config_file import DEFAULT_CONFIG, locate_operator_cert, read_config_text, require_node
 
-__all__ = ["DEFAULT_CONFIG", "Glance", "Reach"]
+__all__ = ["DEFAULT_CONFIG", "NodeContacts", "QuickConfig"]
 
 
-class Reach(Protocol):
+class NodeContacts(Protocol):
     """What is needed to ask the nodes of a cluster."""
 
     @property
@@ -24,14 +24,14 @@ class Reach(Protocol):
         """The path of flightmode.toml."""
 
     @property
-    def contacts(self) -> Mapping[str, Contact]:
+    def contacts(self) -> Mapping[str, NodeContact]:
         """The API address of each node, by name."""
 
-    def login(self, host: str) -> str:
+    def ssh_arguments(self, host: str) -> str:
         """Return the `ssh` arguments for that host."""
 
 
-class Glance:
+class QuickConfig:
     """The parts of flightmode.toml that read-only commands need."""
 
     def __init__(self, path: Path) -> None:
@@ -41,54 +41,54 @@ class Glance:
         """
         self.path = path
         try:
-            data = tomllib.loads(text_of(path))
-            self.contacts: Mapping[str, Contact] = {
-                name: _contact(node) for name, node in data["nodes"].items()
+            data = tomllib.loads(read_config_text(path))
+            self.contacts: Mapping[str, NodeContact] = {
+                name: _parse_api_address(node) for name, node in data["nodes"].items()
             }
             self.makes_backups = "kind" in data.get("backup", {})
             self.calls_people = bool(data.get("people"))
             self.jobs: tuple[str, ...] = tuple(data.get("jobs", {}).keys())
             directory = Path(data.get("tls", {}).get("directory", TLS_DIRECTORY))
             self._tls = None if "{" in str(directory) else path.absolute().parent / directory
-            self._login = _login(data.get("provision", {}), Path(os.path.abspath(path)).parent)
+            self._login = _make_ssh_arguments(data.get("provision", {}), Path(os.path.abspath(path)).parent)
         except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
-            whole = self._whole()
+            whole = self._load_full_config()
             self.contacts, self._tls, self._login = whole.contacts, None, whole.login
             self.makes_backups = whole.config.backup.kind is not None
             self.calls_people = bool(whole.config.people)
             self.jobs = tuple(whole.config.jobs)
 
-    def _whole(self) -> Any:
+    def _load_full_config(self) -> Any:
         """Parse and validate the whole file.  Raises ConfigInvalid."""
-        from flightmode.operations.local.cluster_dir import place
+        from flightmode.operations.local.cluster_dir import load_cluster_dir
 
-        return place(self.path)
+        return load_cluster_dir(self.path)
 
-    def login(self, host: str) -> str:
+    def ssh_arguments(self, host: str) -> str:
         return self._login(host)
 
-    def known(self, name: str) -> str:
+    def require_node(self, name: str) -> str:
         """Return the name if there is such a node.  Raises NodeUnnamed."""
-        return known(name, self.contacts)
+        return require_node(name, self.contacts)
 
-    def tls(self, given: Path | None, node: str | None) -> tuple[Path, str]:
+    def find_operator_cert(self, given: Path | None, node: str | None) -> tuple[Path, str]:
         """Return the directory and the file stem of the operator's certificate."""
         if given is None and self._tls is None:
-            found: tuple[Path, str] = self._whole().tls(None, node)
+            found: tuple[Path, str] = self._load_full_config().tls(None, node)
             return found
-        return certificate_in(given, self._tls or Path(), self.path)
+        return locate_operator_cert(given, self._tls or Path(), self.path)
 
 
-def _contact(node: Mapping[str, Any]) -> Contact:
+def _parse_api_address(node: Mapping[str, Any]) -> NodeContact:
     """Parse a node's API address.  Raises LookupError, TypeError."""
     host, port = node["host"], node.get("api_port", API_PORT)
     if not isinstance(host, str) or not isinstance(port, int):
         raise TypeError(node)
-    return Contact(host, port)
+    return NodeContact(host, port)
 
 
-def _login(provision: Mapping[str, Any], base: Path) -> Callable[[str], str]:
+def _make_ssh_arguments(provision: Mapping[str, Any], base: Path) -> Callable[[str], str]:
     """Return a function that gives the `ssh` arguments for a host.  Raises TypeError."""
     user, port = provision.get("ssh_user", SSH_USER), provision.get("ssh_port", SSH_PORT)
     key = base / provision["ssh_key"] if "ssh_key" in provision else None
-    return lambda host: ssh_login(host, user, port, key)
+    return lambda host: ssh_login_arguments(host, user, port, key)

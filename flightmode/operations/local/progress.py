@@ -4,11 +4,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from flightmode.model.progress import Progress, Timing
+from flightmode.model.provision_progress import ProvisionProgress, ProvisionTiming
 
 
 @dataclass(frozen=True, slots=True)
-class Decided:
+class DecisionMade:
     """A node that carries out a request has taken its next decision."""
 
     passed_s: float
@@ -29,15 +29,15 @@ class Provisioned:
     """The machines are as flightmode.toml says, and the cluster is healthy."""
 
     steps: int
-    timing: Timing
+    timing: ProvisionTiming
     status: dict[str, Any]
     without: tuple[str, ...] = ()
     """Nodes that are still lost."""
 
 
-News = str | Progress | Decided | Caution | Provisioned
+News = str | ProvisionProgress | DecisionMade | Caution | Provisioned
 Report = Callable[[News], None]
 
 
-def ignore(_: News) -> None:
+def ignore_progress(_: News) -> None:
     """A `Report` that discards all progress."""

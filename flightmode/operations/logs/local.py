@@ -9,35 +9,35 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import IO, Final
 
-from flightmode.config.derive import login_at
-from flightmode.errors import FileMissing, ProgramMissing, RequestWrong, typed
-from flightmode.model import app
+from flightmode.config.derived_values import ssh_login_for_host
+from flightmode.errors import FileMissing, ProgramMissing, RequestWrong, shell_quote
+from flightmode.model import app_paths
 from flightmode.model.entry_settings import DIRECTORY
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.logs.postgres_file import read_lines
 from flightmode.operations.logs.sources import LogPeriod, LogSource, choose_machines
-from flightmode.process.file_rights import find_owner
+from flightmode.process.file_rights import find_directory_owner
 from flightmode.process.guarded_path import OwnerPath
-from flightmode.provision.units import PROGRAM
+from flightmode.provision.systemd_units import PROGRAM
 
-_DIRECTORIES: Final = {"app": app.DIRECTORY, "entry": DIRECTORY}
+_DIRECTORIES: Final = {"app": app_paths.DIRECTORY, "entry": DIRECTORY}
 
 
-def _is_elsewhere(here: ClusterDir, asked: str) -> bool:
+def _is_remote_node(here: ClusterDir, asked: str) -> bool:
     """Whether that node's logs are on another machine.
 
     All machines use the same path for logs, unless several nodes share one machine.
     """
-    mine, state_dir = here.here(), here.locations(asked).state_dir
+    mine, state_dir = here.find_own_node(), here.node_locations(asked).state_dir
     if mine in (None, asked):
         return mine is None and not state_dir.exists()
-    return not state_dir.exists() or state_dir == here.locations(mine).state_dir
+    return not state_dir.exists() or state_dir == here.node_locations(mine).state_dir
 
 
-def refuse_elsewhere(here: ClusterDir, asked: str, what: str) -> None:
+def refuse_remote_node(here: ClusterDir, asked: str, what: str) -> None:
     """Raise RequestWrong if that node's logs are on another machine."""
-    if _is_elsewhere(here, asked):
-        login = login_at(here.config, here.config.nodes[asked].host)
+    if _is_remote_node(here, asked):
+        login = ssh_login_for_host(here.config, here.config.nodes[asked].host)
         text = f"the logs of {asked} are on its own machine, not on this one"
         option = "" if what == "agent" else f" --{what}"
         raise RequestWrong(text, hint=f"ssh {login} {PROGRAM} logs{option}")
@@ -45,15 +45,15 @@ def refuse_elsewhere(here: ClusterDir, asked: str, what: str) -> None:
 
 def is_operator_machine(here: ClusterDir, source: LogSource, asked: str | None) -> bool:
     """Whether this machine is none of the cluster's, and so reads their logs over SSH."""
-    if here.is_installed or here.here() is not None:
+    if here.is_installed or here.find_own_node() is not None:
         return False
     if source.name in _DIRECTORIES:
         return not os.path.exists(_DIRECTORIES[source.name])
     nodes = [each for each in here.config.nodes if asked in (None, each)]
-    return not any(here.locations(each).state_dir.exists() for each in nodes)
+    return not any(here.node_locations(each).state_dir.exists() for each in nodes)
 
 
-def refuse_absent(here: ClusterDir, source: LogSource, asked: str | None) -> None:
+def refuse_missing_log(here: ClusterDir, source: LogSource, asked: str | None) -> None:
     """Raise RequestWrong unless this machine has that log, and is `asked` if that is given."""
     name = choose_machines(source, asked)[0]
     mine = here.find_own_machine()
@@ -63,13 +63,13 @@ def refuse_absent(here: ClusterDir, source: LogSource, asked: str | None) -> Non
     if not has_it or mine not in (None, *source.machines) or asked not in (None, *could_be):
         what = "application" if source.name == "app" else source.name
         text = f"the logs of the {what} on {name} are on its own machine, not on this one"
-        login = here.login(here.host_of(name))
+        login = here.ssh_arguments(here.host_of(name))
         raise RequestWrong(text, hint=f"ssh {login} {PROGRAM} logs {source.option}")
 
 
-def log_file(here: ClusterDir, node: str, what: str) -> Path | None:
+def find_log_file(here: ClusterDir, node: str, what: str) -> Path | None:
     """Return the log's file, or None if it goes to journald, as under systemd."""
-    locations = here.locations(node)
+    locations = here.node_locations(node)
     if what == "postgres":
         return locations.postgres_log
     places = [locations.state_dir, locations.state_dir / "log", locations.state_dir.parent]
@@ -81,16 +81,14 @@ def tail(path: Path, period: LogPeriod) -> list[str]:
     """The last lines of a file.  Raises FileMissing."""
     try:
         with OwnerPath(path).open("rb") as file:
-            file.seek(_find_start(file, period.since_s))
+            file.seek(_find_offset_since(file, period.since_s))
             lines = deque(file, maxlen=period.count)
             return [line.decode(errors="replace").rstrip("\n") for line in lines]
     except OSError as wrong:
-        raise FileMissing(
-            f"{path} can't be read: {wrong.strerror}", hint=f"ls -l {typed(path)}"
-        ) from None
+        raise FileMissing(f"{path} can't be read: {wrong.strerror}", hint=f"ls -l {shell_quote(path)}") from None
 
 
-def _find_start(file: IO[bytes], since_s: float) -> int:
+def _find_offset_since(file: IO[bytes], since_s: float) -> int:
     """Return the offset of the first line from that time on."""
     if not since_s:
         return 0
@@ -98,7 +96,7 @@ def _find_start(file: IO[bytes], since_s: float) -> int:
     return file.tell() if first is None else first.offset
 
 
-def following(path: Path, period: LogPeriod) -> Iterator[str]:
+def follow_file(path: Path, period: LogPeriod) -> Iterator[str]:
     """Yield the last lines and then all new ones, also across a log rotation.
 
     Raises FileMissing.
@@ -107,10 +105,10 @@ def following(path: Path, period: LogPeriod) -> Iterator[str]:
     start = f"--lines={len(found) if period.since_s else period.count}"
     if period.count is None:
         with OwnerPath(path).open("rb") as file:
-            start = f"--bytes=+{_find_start(file, period.since_s) + 1}"
+            start = f"--bytes=+{_find_offset_since(file, period.since_s) + 1}"
     argv = ["tail", start, f"--pid={os.getpid()}", "-F", "--", str(path)]
     if os.geteuid() == 0:
-        user, group = find_owner(path.parent)
+        user, group = find_directory_owner(path.parent)
         argv = ["setpriv", f"--reuid={user}", f"--regid={group}", "--clear-groups", "--", *argv]
     # The reader may exit first, as `head` does.
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
@@ -123,19 +121,19 @@ def following(path: Path, period: LogPeriod) -> Iterator[str]:
             ran.terminate()
 
 
-def journald(filters: Sequence[str], period: LogPeriod, *, follow: bool, json: bool) -> None:
+def exec_journalctl(filters: Sequence[str], period: LogPeriod, *, follow: bool, json: bool) -> None:
     """Replace this process with journalctl.  Raises ProgramMissing."""
     if shutil.which("journalctl") is None:
         text = "there is no log file in the state directory, and no journalctl on this machine"
         raise ProgramMissing(text, hint="flightmode check")
     argv = ["journalctl", "--no-pager", *filters]
-    argv += _limit_journal(argv, period)
+    argv += _add_journalctl_limit(argv, period)
     argv += ["--follow"] if follow else []
     argv += ["--output=json"] if json else []
     os.execvp(argv[0], argv)
 
 
-def _limit_journal(argv: Sequence[str], period: LogPeriod) -> list[str]:
+def _add_journalctl_limit(argv: Sequence[str], period: LogPeriod) -> list[str]:
     """Choose the stricter limit.  With both, Debian 12's journalctl would keep the first lines."""
     newest, since = f"--lines={period.count}", f"--since=@{int(period.since_s)}"
     if not period.since_s:

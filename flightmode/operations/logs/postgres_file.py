@@ -16,9 +16,7 @@ from datetime import datetime, timedelta, timezone, tzinfo
 from functools import cache
 from typing import IO, BinaryIO, NamedTuple
 
-_TIME = re.compile(
-    rb'(?:\{.*"timestamp": ")?(\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:\.\d+)?) ?([A-Z]+|[+-]\d+)'
-)
+_TIME = re.compile(rb'(?:\{.*"timestamp": ")?(\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:\.\d+)?) ?([A-Z]+|[+-]\d+)')
 """The start of a line of PostgreSQL, or the time in a line of our own services."""
 _POLL_MS = 300
 
@@ -43,11 +41,11 @@ class FileLine(NamedTuple):
             clock = datetime.fromisoformat(self.stamp[1].decode())
         except ValueError:
             return 0.0
-        return clock.replace(tzinfo=_find_zone(self.stamp[2].decode(), clock.year)).timestamp()
+        return clock.replace(tzinfo=_find_time_zone(self.stamp[2].decode(), clock.year)).timestamp()
 
 
 @cache
-def _find_zone(name: str, year: int) -> tzinfo | None:
+def _find_time_zone(name: str, year: int) -> tzinfo | None:
     """Return the offset that PostgreSQL means.  Of those with one name, the machine's own wins."""
     if name[0] in "+-":
         minutes = int(name[1:3]) * 60 + int(name[3:5] or 0)
@@ -75,7 +73,7 @@ def read_lines(file: IO[bytes], stamp: re.Match[bytes] | None = None) -> Iterato
         offset += len(text)
 
 
-def _skip_to(file: BinaryIO, cursor: str) -> None:
+def _seek_past_cursor(file: BinaryIO, cursor: str) -> None:
     """Go behind that line.  If it is gone, the log was rotated, and all of it is new."""
     file.seek(int(cursor.partition(":")[0] or 0))
     line = next(read_lines(file), None)
@@ -83,7 +81,7 @@ def _skip_to(file: BinaryIO, cursor: str) -> None:
         file.seek(0)
 
 
-def _print_line(line: FileLine, otherwise_s: float) -> None:
+def _print_as_journal_json(line: FileLine, otherwise_s: float) -> None:
     entry = {
         "__CURSOR": line.cursor,
         "__REALTIME_TIMESTAMP": round((line.wall_s or otherwise_s) * 1e6),
@@ -100,9 +98,9 @@ def print_past(path: str, count: int | None, since_s: float) -> None:
         for line in lines if count is None else deque(lines, maxlen=count):
             unprinted = line if line.wall_s < since_s else None
             if unprinted is None:
-                _print_line(line, 0.0)
+                _print_as_journal_json(line, 0.0)
         if unprinted is not None:
-            _print_line(unprinted, 0.0)
+            _print_as_journal_json(unprinted, 0.0)
 
 
 def print_new(path: str, cursor: str) -> None:
@@ -111,9 +109,9 @@ def print_new(path: str, cursor: str) -> None:
     reader.register(sys.stdin, select.POLLHUP)
     while not reader.poll(_POLL_MS):
         with open(path, "rb") as file:
-            _skip_to(file, cursor)
+            _seek_past_cursor(file, cursor)
             for line in read_lines(file, stamp):
-                _print_line(line, time.time())
+                _print_as_journal_json(line, time.time())
                 cursor, stamp = line.cursor, line.stamp
         sys.stdout.flush()
 

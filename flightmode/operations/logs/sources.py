@@ -8,16 +8,16 @@ from typing import Final
 
 from flightmode.config import Config, locations_of
 from flightmode.config.app import app_machines
-from flightmode.config.cache import cache_clients
-from flightmode.config.site import entry_machines
+from flightmode.config.cache import cache_client_machines
+from flightmode.config.entry_site import entry_machines
 from flightmode.errors import NoEntry, RequestWrong
 from flightmode.model import cache, nginx
-from flightmode.model.app import STAGING
+from flightmode.model.app_paths import STAGING
 from flightmode.model.member import NodeKind
 from flightmode.operations.logs import postgres_file
 from flightmode.parts.entry.provision.units import CONTROLLER, HAPROXY
-from flightmode.provision.desired import AGENT, ETCD, FENCE, PROXY, STEWARD
-from flightmode.remote.system_python import embed_module
+from flightmode.provision.desired_state import AGENT, ETCD, FENCE, PROXY, STEWARD
+from flightmode.remote.system_python import module_source_argv
 
 ANCHOR: Final = b"anchor "
 """Marks the journal's newest entry of any unit.  An empty log is followed from there."""
@@ -55,7 +55,7 @@ def find_source(config: Config, name: str, worker: str | None = None) -> LogSour
     nodes, apps = tuple(config.nodes), app_machines(config)
     databases = tuple(each for each in nodes if config.nodes[each].kind is NodeKind.DATABASE)
     proxies = (*config.provision.apps, *apps, *entry_machines(config))
-    caches = (*nodes, *cache_clients(config)) if cache_clients(config) else ()
+    caches = (*nodes, *cache_client_machines(config)) if cache_client_machines(config) else ()
     machines, units = {
         "agent": (nodes, (AGENT,)),
         "steward": (nodes, (STEWARD,)),
@@ -72,11 +72,11 @@ def find_source(config: Config, name: str, worker: str | None = None) -> LogSour
         raise NoEntry(text) if name == "entry" else RequestWrong(text, hint="flightmode logs -h")
     option = "" if name == "agent" else f"--{name}"
     # Each run of a job has a new unit, and journalctl expands a pattern only when it starts.
-    filters = ("--identifier=flightmode-jobs",) if name == "jobs" else _select_units(units)
+    filters = ("--identifier=flightmode-jobs",) if name == "jobs" else _unit_filters(units)
     return LogSource(name, option, tuple(dict.fromkeys(machines)), filters)
 
 
-def _select_units(units: Iterable[str]) -> tuple[str, ...]:
+def _unit_filters(units: Iterable[str]) -> tuple[str, ...]:
     return tuple(f"--unit={each}" for each in units)
 
 
@@ -87,13 +87,13 @@ def _find_app_source(config: Config, worker: str | None) -> LogSource:
     at = config.app.instance
     site = " --staging" if at == STAGING else ""
     if worker is None:
-        units = (at.web_unit, *map(at.name_worker, workers))
-        return LogSource("app", f"--app{site}", machines, _select_units(units))
+        units = (at.web_unit, *map(at.worker_unit_name, workers))
+        return LogSource("app", f"--app{site}", machines, _unit_filters(units))
     if worker not in workers:
         there = f"choose from: {', '.join(workers)}" if workers else "there are none"
         raise RequestWrong(f"there is no worker {worker!r}; {there}", hint="flightmode logs --app")
-    units = (at.name_worker(worker),)
-    return LogSource("app", f"--worker {worker}{site}", machines, _select_units(units))
+    units = (at.worker_unit_name(worker),)
+    return LogSource("app", f"--worker {worker}{site}", machines, _unit_filters(units))
 
 
 def choose_machines(source: LogSource, asked: str | None) -> Sequence[str]:
@@ -107,36 +107,36 @@ def choose_machines(source: LogSource, asked: str | None) -> Sequence[str]:
     return [asked]
 
 
-def list_past(config: Config, source: LogSource, machine: str, period: LogPeriod) -> str:
+def past_lines_command(config: Config, source: LogSource, machine: str, period: LogPeriod) -> str:
     """Return a command that prints past lines.  Some may be older than the period."""
     if not source.filters:
-        return _read_file(config, machine, [period.count, period.since_s])
+        return _log_file_command(config, machine, [period.count, period.since_s])
     # With both limits, Debian 12's journalctl would keep the first lines.
     limit = f"--since=@{max(1, int(period.since_s))}"
     limit = limit if period.count is None else f"--lines={period.count}"
     anchor = f'printf "{ANCHOR.decode()}%s\\n" "$({join([*_JOURNAL, "--lines=1"])})"'
-    return f"{anchor}\nexec {_read_journal(source, limit)}"
+    return f"{anchor}\nexec {_journalctl_command(source, limit)}"
 
 
-def follow_from(config: Config, source: LogSource, machine: str, cursor: str) -> str:
+def follow_command(config: Config, source: LogSource, machine: str, cursor: str) -> str:
     """Return a command that prints each line after the cursor, and perhaps the cursor's own.
 
     `--after-cursor` would skip another line if a power cut has taken the cursor's.  Without
     `--merge`, `--follow` would leave out the last lines before a reboot.
     """
     if not source.filters:
-        return _read_file(config, machine, cursor)
+        return _log_file_command(config, machine, cursor)
     start = [f"--cursor={cursor}"] if cursor else []
-    return f"exec {_read_journal(source, '--follow', '--no-tail', '--merge', *start)}"
+    return f"exec {_journalctl_command(source, '--follow', '--no-tail', '--merge', *start)}"
 
 
-def _read_journal(source: LogSource, *options: str) -> str:
+def _journalctl_command(source: LogSource, *options: str) -> str:
     return join([*_JOURNAL, *source.filters, *options])
 
 
-def _read_file(config: Config, node: str, asked: object) -> str:
+def _log_file_command(config: Config, node: str, asked: object) -> str:
     """The file's directory belongs to PostgreSQL's user, who could put a link there."""
     path = str(locations_of(config, node).postgres_log)
-    program = embed_module(postgres_file)
+    program = module_source_argv(postgres_file)
     words = ["runuser", "-u", config.postgres.user, "--", *program, path, json.dumps(asked)]
     return f"cd / && exec {join(words)}"

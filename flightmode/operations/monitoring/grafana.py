@@ -10,20 +10,20 @@ _COLUMNS: Final = 24
 Panel = dict[str, Any]
 
 
-def _of(metric: str) -> str:
+def _metric_selector(metric: str) -> str:
     return f"flightmode_{metric}{{{_OURS}}}"
 
 
-def _rate(metric: str, by: str) -> str:
-    return f"sum by ({by}) (rate({_of(metric)}[$__rate_interval]))"
+def _rate_query(metric: str, by: str) -> str:
+    return f"sum by ({by}) (rate({_metric_selector(metric)}[$__rate_interval]))"
 
 
-def _quantiles(metric: str) -> dict[str, str]:
-    buckets = _rate(f"{metric}_bucket", "le")
+def _quantile_queries(metric: str) -> dict[str, str]:
+    buckets = _rate_query(f"{metric}_bucket", "le")
     return {f"p{each}": f"histogram_quantile(0.{each}, {buckets})" for each in (50, 99)}
 
 
-def _panel(kind: str, title: str, queries: Mapping[str, str], defaults: Panel) -> Panel:
+def _build_panel(kind: str, title: str, queries: Mapping[str, str], defaults: Panel) -> Panel:
     """`queries` maps each legend to its expression."""
     # A figure must be the current one.  The last one of a range would stay green after a crash.
     now = kind == "stat"
@@ -37,7 +37,7 @@ def _panel(kind: str, title: str, queries: Mapping[str, str], defaults: Panel) -
     return named | {"targets": targets, "fieldConfig": fields}
 
 
-def _figure(title: str, expression: str, *words: tuple[str, str], legend: str = "") -> Panel:
+def _stat_panel(title: str, expression: str, *words: tuple[str, str], legend: str = "") -> Panel:
     """`words` has the text and the colour for 0, then for 1."""
     options = {str(n): {"text": text, "color": colour} for n, (text, colour) in enumerate(words)}
     defaults = {
@@ -47,78 +47,78 @@ def _figure(title: str, expression: str, *words: tuple[str, str], legend: str = 
     }
     shown = {"graphMode": "none", "colorMode": "value", "textMode": "name" if legend else "value"}
     reduced = {"reduceOptions": {"calcs": ["lastNotNull"]}}
-    return _panel("stat", title, {legend: expression}, defaults) | {"options": shown | reduced}
+    return _build_panel("stat", title, {legend: expression}, defaults) | {"options": shown | reduced}
 
 
-def _plot(title: str, unit: str, queries: Mapping[str, str]) -> Panel:
+def _timeseries_panel(title: str, unit: str, queries: Mapping[str, str]) -> Panel:
     defaults = {"unit": unit, "min": 0, "custom": {"fillOpacity": 10, "showPoints": "never"}}
-    return _panel("timeseries", title, queries, defaults)
+    return _build_panel("timeseries", title, queries, defaults)
 
 
-def _now() -> list[Panel]:
+def _current_state_panels() -> list[Panel]:
     no, yes, hurt = ("no", "red"), ("yes", "green"), ("hurt", "red")
-    on_primary = f"{_of('sync')} and on (instance) {_of('primary')} == 1"
+    on_primary = f"{_metric_selector('sync')} and on (instance) {_metric_selector('primary')} == 1"
     # A figure that shows a name ignores `noValue`, and would be blank.
     or_none = 'or on () label_replace(vector(0), "instance", "none seen", "", "")'
     return [
         # The metric is also 0 while nobody knows, so this must not say "served".
-        _figure("Customers", f"max({_of('customers_hurt')})", ("no harm seen", "green"), hurt),
-        _figure("Green", f"min({_of('green')})", ("no", "orange"), yes),
-        _figure("Primary", f"{_of('primary')} == 1 {or_none}", legend="{{instance}}"),
-        _figure("Commits on two nodes", f"max({on_primary})", no, yes),
-        _figure("Nodes that answer", f'sum(up{{job="flightmode",{_OURS}}})'),
-        _figure("Paused", f"max({_of('paused')})", ("no", "green"), ("yes", "orange")),
+        _stat_panel("Customers", f"max({_metric_selector('customers_hurt')})", ("no harm seen", "green"), hurt),
+        _stat_panel("Green", f"min({_metric_selector('green')})", ("no", "orange"), yes),
+        _stat_panel("Primary", f"{_metric_selector('primary')} == 1 {or_none}", legend="{{instance}}"),
+        _stat_panel("Commits on two nodes", f"max({on_primary})", no, yes),
+        _stat_panel("Nodes that answer", f'sum(up{{job="flightmode",{_OURS}}})'),
+        _stat_panel("Paused", f"max({_metric_selector('paused')})", ("no", "green"), ("yes", "orange")),
     ]
 
 
-def _nodes() -> list[Panel]:
-    causes = f"max by (code, node) ({_of('lacking')})"
-    written = f"deriv({_of('postgres_position_bytes')}[5m]) and {_of('primary')} == 1"
-    ends = f"min by (certificate) ({_of('certificate_ends_timestamp_seconds')}) - time()"
+def _node_panels() -> list[Panel]:
+    causes = f"max by (code, node) ({_metric_selector('lacking')})"
+    written = f"deriv({_metric_selector('postgres_position_bytes')}[5m]) and {_metric_selector('primary')} == 1"
+    ends = f"min by (certificate) ({_metric_selector('certificate_ends_timestamp_seconds')}) - time()"
     return [
-        _plot("Which node is primary", "none", {"{{instance}}": _of("primary")}),
-        _plot("Why it is not green", "none", {"{{code}} {{node}}": causes}),
-        _plot("Lag of standbys", "bytes", {"{{replica}}": _of("replica_lag_bytes")}),
-        _plot("WAL written", "Bps", {"{{instance}}": written}),
-        _plot("Free disk", "percentunit", {"{{instance}}": _of("disk_free_ratio")}),
-        _plot("Certificates end in", "s", {"{{certificate}}": ends}),
+        _timeseries_panel("Which node is primary", "none", {"{{instance}}": _metric_selector("primary")}),
+        _timeseries_panel("Why it is not green", "none", {"{{code}} {{node}}": causes}),
+        _timeseries_panel("Lag of standbys", "bytes", {"{{replica}}": _metric_selector("replica_lag_bytes")}),
+        _timeseries_panel("WAL written", "Bps", {"{{instance}}": written}),
+        _timeseries_panel("Free disk", "percentunit", {"{{instance}}": _metric_selector("disk_free_ratio")}),
+        _timeseries_panel("Certificates end in", "s", {"{{certificate}}": ends}),
     ]
 
 
-def _proxies() -> list[Panel]:
-    transactions = _rate("proxy_transactions_total", "database")
-    errors = _rate("proxy_errors_total", "sqlstate")
-    clients = {"{{state}}": f"sum by (state) ({_of('proxy_clients')})"}
-    held = {"held for a primary": f"sum({_of('proxy_held_clients')})"}
-    servers = f"sum by (state) ({_of('proxy_servers')})"
+def _proxy_panels() -> list[Panel]:
+    transactions = _rate_query("proxy_transactions_total", "database")
+    errors = _rate_query("proxy_errors_total", "sqlstate")
+    clients = {"{{state}}": f"sum by (state) ({_metric_selector('proxy_clients')})"}
+    held = {"held for a primary": f"sum({_metric_selector('proxy_held_clients')})"}
+    servers = f"sum by (state) ({_metric_selector('proxy_servers')})"
     return [
-        _plot("Transactions", "ops", {"{{database}}": transactions}),
-        _plot("Time of a transaction", "s", _quantiles("proxy_transaction_seconds")),
-        _plot("Wait for a server", "s", _quantiles("proxy_wait_seconds")),
-        _plot("Errors by SQLSTATE", "ops", {"{{sqlstate}}": errors}),
-        _plot("Clients", "none", clients | held),
-        _plot("Server connections", "none", {"{{state}}": servers}),
+        _timeseries_panel("Transactions", "ops", {"{{database}}": transactions}),
+        _timeseries_panel("Time of a transaction", "s", _quantile_queries("proxy_transaction_seconds")),
+        _timeseries_panel("Wait for a server", "s", _quantile_queries("proxy_wait_seconds")),
+        _timeseries_panel("Errors by SQLSTATE", "ops", {"{{sqlstate}}": errors}),
+        _timeseries_panel("Clients", "none", clients | held),
+        _timeseries_panel("Server connections", "none", {"{{state}}": servers}),
     ]
 
 
-def _entries() -> list[Panel]:
+def _web_entry_panels() -> list[Panel]:
     def by_machine(metric: str) -> dict[str, str]:
-        return {"{{machine}}": f"max by (machine) ({_of(metric)})"}
+        return {"{{machine}}": f"max by (machine) ({_metric_selector(metric)})"}
 
     return [
-        _plot("Serving", "none", by_machine("entry_serving")),
-        _plot("In DNS", "none", by_machine("entry_in_dns")),
-        _plot("Failed requests", "percentunit", by_machine("entry_failed_ratio")),
+        _timeseries_panel("Serving", "none", by_machine("entry_serving")),
+        _timeseries_panel("In DNS", "none", by_machine("entry_in_dns")),
+        _timeseries_panel("Failed requests", "percentunit", by_machine("entry_failed_ratio")),
     ]
 
 
-def _placed() -> Iterator[Panel]:
+def _lay_out_panels() -> Iterator[Panel]:
     y = 0
     for title, width, height, panels in (
-        ("Now", 4, 4, _now()),
-        ("Nodes", 8, 8, _nodes()),
-        ("Proxies (with proxy.metrics_port)", 8, 8, _proxies()),
-        ("Web entries (with [entry])", 8, 8, _entries()),
+        ("Now", 4, 4, _current_state_panels()),
+        ("Nodes", 8, 8, _node_panels()),
+        ("Proxies (with proxy.metrics_port)", 8, 8, _proxy_panels()),
+        ("Web entries (with [entry])", 8, 8, _web_entry_panels()),
     ):
         place = {"x": 0, "y": y, "w": _COLUMNS, "h": 1}
         yield {"type": "row", "title": title, "collapsed": False, "panels": [], "gridPos": place}
@@ -129,8 +129,8 @@ def _placed() -> Iterator[Panel]:
             y = top + (line + 1) * height
 
 
-def dashboard() -> dict[str, Any]:
-    """Return the dashboard.  It needs the labels that `scrape_jobs` sets."""
+def build_dashboard() -> dict[str, Any]:
+    """Return the dashboard.  It needs the labels that `render_scrape_jobs` sets."""
     source = {"name": "source", "label": "Prometheus", "type": "datasource", "query": "prometheus"}
     cluster = {"name": "cluster", "label": "Cluster", "type": "query", "datasource": _SOURCE}
     clusters = {"query": 'label_values(up{job="flightmode"}, cluster)', "refresh": 2}
@@ -143,5 +143,5 @@ def dashboard() -> dict[str, Any]:
         "refresh": "30s",
         "time": {"from": "now-6h", "to": "now"},
         "templating": {"list": [source, cluster | clusters]},
-        "panels": [each | {"id": number} for number, each in enumerate(_placed(), 1)],
+        "panels": [each | {"id": number} for number, each in enumerate(_lay_out_panels(), 1)],
     }

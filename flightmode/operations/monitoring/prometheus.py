@@ -4,16 +4,16 @@ import json
 import os
 from pathlib import Path
 
-from flightmode.errors import PlaceUnusable, typed
-from flightmode.model.contact import bracketed
+from flightmode.errors import DirectoryUnwritable, shell_quote
+from flightmode.model.node_contact import bracket_ipv6
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.pki.files import write_private
 from flightmode.pki.metrics_token import METRICS_TOKEN, derive_metrics_token
 from flightmode.pki.passwords import HEARTBEAT_KEY, read_secret
+from flightmode.pki.private_files import write_private
 
 
-def rules() -> str:
-    """Return the rules.  They need the labels that `scrape_jobs` sets."""
+def render_alert_rules() -> str:
+    """Return the rules.  They need the labels that `render_scrape_jobs` sets."""
     return Path(__file__).with_name("rules.yml").read_text(encoding="utf-8")
 
 
@@ -21,20 +21,17 @@ def _save_metrics_token(here: ClusterDir, tls_dir: Path) -> Path:
     """Write the metrics token to a file in `tls_dir`.  Raises FlightmodeError."""
     secrets_dir = here.path.absolute().parent / "secrets"
     if not secrets_dir.exists():
-        secrets_dir = here.locations(min(here.config.nodes)).secrets_dir
-    path, token = (
-        tls_dir / METRICS_TOKEN,
-        derive_metrics_token(read_secret(secrets_dir, HEARTBEAT_KEY)),
-    )
+        secrets_dir = here.node_locations(min(here.config.nodes)).secrets_dir
+    path, token = (tls_dir / METRICS_TOKEN, derive_metrics_token(read_secret(secrets_dir, HEARTBEAT_KEY)))
     try:
         write_private(path, f"{token}\n")
     except OSError as wrong:
         text = f"can't write {path}: {wrong.strerror}"
-        raise PlaceUnusable(text, hint=f"ls -ld {typed(tls_dir)}") from None
+        raise DirectoryUnwritable(text, hint=f"ls -ld {shell_quote(tls_dir)}") from None
     return path
 
 
-def scrape_jobs(here: ClusterDir, tls_dir: Path) -> str:
+def render_scrape_jobs(here: ClusterDir, tls_dir: Path) -> str:
     """Return the `scrape_configs` of prometheus.yml, and write the token's file if they need it."""
     cluster, port = here.config.cluster.name, here.config.proxy.metrics_port
     lines = [
@@ -55,7 +52,7 @@ def scrape_jobs(here: ClusterDir, tls_dir: Path) -> str:
         ]
     lines.append("    static_configs:")
     for name, each in here.contacts.items():
-        lines += _target(f"{bracketed(each.host)}:{each.port}", cluster=cluster, instance=name)
+        lines += _render_scrape_target(f"{bracket_ipv6(each.host)}:{each.port}", cluster=cluster, instance=name)
     if port is not None:
         lines += [
             "  # A proxy answers only on its own machine: run this job there, with a name of its",
@@ -63,10 +60,10 @@ def scrape_jobs(here: ClusterDir, tls_dir: Path) -> str:
             "  - job_name: flightmode-proxy",
             "    scrape_interval: 15s",
             "    static_configs:",
-            *_target(f"127.0.0.1:{port}", cluster=cluster, instance="proxy"),
+            *_render_scrape_target(f"127.0.0.1:{port}", cluster=cluster, instance="proxy"),
         ]
     return "\n".join(lines) + "\n"
 
 
-def _target(address: str, **labels: str) -> list[str]:
+def _render_scrape_target(address: str, **labels: str) -> list[str]:
     return [f"      - targets: {json.dumps([address])}", f"        labels: {json.dumps(labels)}"]

@@ -2,23 +2,23 @@
 
 from typing import Any
 
-from flightmode.config import Config, parse
-from flightmode.config.edit import with_apps
-from flightmode.config.entry_edit import as_in, with_entries
-from flightmode.config.site import entry_machines
+from flightmode.config import Config, parse_config
+from flightmode.config.edit import add_app_machines
+from flightmode.config.entry_edit import entry_addresses_in, update_entry_machines
+from flightmode.config.entry_site import entry_machines
 from flightmode.errors import RequestWrong
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
-from flightmode.operations.nodes.move_check import check_target
-from flightmode.operations.nodes.replace import Replacing
-from flightmode.operations.rollout.port import Access
-from flightmode.parts.entry.operations.drained import bring_back
-from flightmode.parts.entry.operations.entries_leave import without_customers
-from flightmode.provision.rollout.move_order import next_exchange
+from flightmode.operations.nodes.move_check import check_move_target
+from flightmode.operations.nodes.replace import NodeReplacer
+from flightmode.operations.rollout.cluster_access import ClusterAccess
+from flightmode.parts.entry.operations.drain_leaving import drain_leaving_machines
+from flightmode.parts.entry.operations.temporary_drain import end_operation_drain
+from flightmode.provision.rollout.node_replacement_order import next_exchange
 
 
-async def move_to(
-    here: ClusterDir, text: str, name: str, access: Access, *, wait_s: float, report: Report
+async def move_cluster(
+    here: ClusterDir, text: str, name: str, access: ClusterAccess, *, wait_s: float, report: Report
 ) -> None:
     """Replace machines until flightmode.toml equals `text`.
 
@@ -27,51 +27,51 @@ async def move_to(
     and what a node replacement raises.
     """
     # It will replace flightmode.toml, so its relative paths start there.
-    target = parse(text, base=here.path.absolute().parent, name=name)
+    target = parse_config(text, base=here.path.absolute().parent, name=name)
     if target.cluster.name != here.config.cluster.name:
         wrong = f"{name} belongs to another cluster, {target.cluster.name}"
         raise RequestWrong(wrong, hint="flightmode move --help")
-    moving = Replacing(here.path, wait_s=wait_s, report=report, access=access)
-    await moving.finish()
-    await check_target(moving.here, target, text, access, report)
-    await _exchange_all(moving, target, access, wait_s=wait_s, report=report)
+    moving = NodeReplacer(here.path, wait_s=wait_s, report=report, access=access)
+    await moving.finish_pending()
+    await check_move_target(moving.cluster_dir, target, text, access, report)
+    await _replace_all_nodes(moving, target, access, wait_s=wait_s, report=report)
     # The nodes will refuse these machines' proxies, so their applications must have no customers.
-    dropped = [name for name in _apps(moving) if name not in target.provision.apps]
+    dropped = [name for name in _app_machines(moving) if name not in target.provision.apps]
     serving = dropped if target.entry.domains else []
-    async with without_customers(moving.here, serving, access, report):
+    async with drain_leaving_machines(moving.cluster_dir, serving, access, report):
         for each in dropped:
-            has_entry = each in entry_machines(moving.here.config)
+            has_entry = each in entry_machines(moving.cluster_dir.config)
             left = "proxy and web entry are" if has_entry else "proxy is"
             report(f"{each} is no longer an application machine: its {left} left running")
-        moving.rewrite(lambda _: text)
-    await _bring(moving, access, wait_s=wait_s, report=report)
+        moving.rewrite_config(lambda _: text)
+    await _provision_all(moving, access, wait_s=wait_s, report=report)
     for each in serving:
-        await bring_back(moving.here, each, again="", wait_s=wait_s, report=report)
+        await end_operation_drain(moving.cluster_dir, each, again="", wait_s=wait_s, report=report)
 
 
-async def _exchange_all(
-    moving: Replacing, target: Config, access: Access, *, wait_s: float, report: Report
+async def _replace_all_nodes(
+    moving: NodeReplacer, target: Config, access: ClusterAccess, *, wait_s: float, report: Report
 ) -> None:
     """Replace one node at a time until the nodes are those of `target`."""
-    apps = {n: app for n, app in target.provision.apps.items() if n not in _apps(moving)}
+    apps = {n: app for n, app in target.provision.apps.items() if n not in _app_machines(moving)}
     if apps:
-        before, joining = moving.here.config, as_in(target, *apps)
-        moving.rewrite(lambda text: with_entries(with_apps(text, apps), before, "", joining))
-        await _bring(moving, access, wait_s=wait_s, report=report)
+        before, joining = moving.cluster_dir.config, entry_addresses_in(target, *apps)
+        moving.rewrite_config(lambda text: update_entry_machines(add_app_machines(text, apps), before, "", joining))
+        await _provision_all(moving, access, wait_s=wait_s, report=report)
     while True:
-        here = moving.here
-        status = await access.status(here)
+        here = moving.cluster_dir
+        status = await access.fetch_status(here)
         exchange = next_exchange(here.config.nodes, target.nodes, str(status["writes"]))
         if exchange is None:
             break
-        await moving.exchange(exchange, target)
+        await moving.replace_node(exchange, target)
 
 
-async def _bring(moving: Replacing, access: Access, *, wait_s: float, report: Report) -> None:
-    here = moving.here
+async def _provision_all(moving: NodeReplacer, access: ClusterAccess, *, wait_s: float, report: Report) -> None:
+    here = moving.cluster_dir
     names = [*here.config.nodes, *here.config.provision.apps]
     await access.provision(here, names, extra={}, wait_s=wait_s, report=report)
 
 
-def _apps(moving: Replacing) -> dict[str, Any]:
-    return dict(moving.here.config.provision.apps)
+def _app_machines(moving: NodeReplacer) -> dict[str, Any]:
+    return dict(moving.cluster_dir.config.provision.apps)

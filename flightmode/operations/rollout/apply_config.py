@@ -8,116 +8,111 @@ from pathlib import Path
 from typing import Any
 
 from flightmode.errors import RequestUnfinished, StepFailed
-from flightmode.operations.clients.ssh import remotes_of
+from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
-from flightmode.operations.rollout.databases import Databases
-from flightmode.operations.rollout.rolling import Rolling
+from flightmode.operations.rollout.create_databases import DatabaseCreator
+from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.postgres.sql.login import PINNED
-from flightmode.provision.apply import plan_all
+from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.release.wheels import NOTHING_NEW
-from flightmode.provision.rollout.postgres_order import (
+from flightmode.provision.rollout.postgres_restart_order import (
     DIRECTIONS,
-    Restart,
-    Turn,
-    not_taken,
-    order,
-    shrinks,
+    PostgresRestart,
+    RestartAction,
+    list_setting_errors,
+    must_primary_go_first,
+    order_restarts,
 )
 
 
 @dataclass(frozen=True, slots=True)
-class Applied:
+class AppliedConfig:
     """All machines have the file, and no setting waits for a restart."""
 
     steps: int
-    restarts: tuple[Restart, ...]
+    restarts: tuple[PostgresRestart, ...]
 
 
-def files_only(
-    here: ClusterDir,
-    *,
-    wait_s: float,
-    report: Report,
-    goes_on: Sequence[Path] = (),
-    with_app: bool = False,
-) -> Rolling:
+def config_only_rollout(
+    here: ClusterDir, *, wait_s: float, report: Report, goes_on: Sequence[Path] = (), with_app: bool = False
+) -> RollingUpdate:
     """A rolling change of configuration files; each machine keeps its version of Flightmode."""
-    planner = partial(plan_all, here.config, release=None)
-    return Rolling(
-        here, planner, NOTHING_NEW, wait_s=wait_s, report=report, goes_on=goes_on, with_app=with_app
-    )
+    planner = partial(plan_all_hosts, here.config, release=None)
+    return RollingUpdate(here, planner, NOTHING_NEW, wait_s=wait_s, report=report, goes_on=goes_on, with_app=with_app)
 
 
-async def apply_settings(here: ClusterDir, *, wait_s: float, report: Report) -> Applied:
+async def apply_settings(here: ClusterDir, *, wait_s: float, report: Report) -> AppliedConfig:
     """Install the file on all machines, then reload and restart.
 
     May be repeated after any failure.
 
     Raises RequestWrong, RequestRefused, RequestUnfinished, StepFailed, EntryUnfinished.
     """
-    rolling = files_only(here, wait_s=wait_s, report=report, with_app=True)
+    rolling = config_only_rollout(here, wait_s=wait_s, report=report, with_app=True)
     # Have every node's PostgreSQL check the settings before the first node gets them.
-    await rolling.plans(rolling.order(await rolling.primary()))
-    databases = Databases(here, wait_s, report)
-    await databases.before()
-    steps = await rolling.all(primary_last=False)
-    await reload_all(rolling)
-    restarts = await _restarts(here, rolling)
+    await rolling.plan_machines(rolling.order_machines(await rolling.find_healthy_primary()))
+    databases = DatabaseCreator(here, wait_s, report)
+    await databases.create_before_rollout()
+    steps = await rolling.update_all(primary_last=False)
+    await reload_all_postgres(rolling)
+    restarts = await _plan_restarts(here, rolling)
     for each in restarts:
-        if each.turn is Turn.SWITCH_OVER:
-            rolling.tell(f"switch over from {each.node} to its standby")
+        if each.turn is RestartAction.SWITCH_OVER:
+            rolling.report_progress(f"switch over from {each.node} to its standby")
             await rolling.switch_over(each.node)
         else:
-            rolling.tell(f"restart PostgreSQL on {each.node}")
-            await rolling.ask("/restart", each.node)
-        _runs_with_them(await rolling.status(), each.node, here.path)
-    left = {name: names for name, names in _waiting(await rolling.status()).items() if names}
+            rolling.report_progress(f"restart PostgreSQL on {each.node}")
+            await rolling.submit_node_request("/restart", each.node)
+        _check_settings_took_effect(await rolling.fetch_status(), each.node, here.path)
+    left = {name: names for name, names in _pending_restart_settings(await rolling.fetch_status()).items() if names}
     if left:
         text = f"these settings still need a restart: {left}; run the command again to continue"
         raise RequestUnfinished(text, hint="flightmode config apply")
-    await databases.after()
-    rolling.removed.check(here)
-    return Applied(steps + databases.steps, tuple(restarts))
+    await databases.create_after_rollout()
+    rolling.removed.raise_if_unfinished(here)
+    return AppliedConfig(steps + databases.steps, tuple(restarts))
 
 
-def _runs_with_them(status: dict[str, Any], name: str, path: Path) -> None:
+def _check_settings_took_effect(status: dict[str, Any], name: str, path: Path) -> None:
     """Raise StepFailed if the server failed to start with the new settings,
     and has the old ones."""
-    refused = not_taken(status, name)
+    refused = list_setting_errors(status, name)
     if refused:
         text = f"{name}: {'; '.join(refused)}; no other node was restarted. {path} still has "
         text += "these settings: fix them, or the next `flightmode config apply` tries them again"
         raise StepFailed(text, hint="flightmode logs")
 
 
-async def reload_all(rolling: Rolling) -> None:
+async def reload_all_postgres(rolling: RollingUpdate) -> None:
     """Make every PostgreSQL reload its settings, access rules and certificates."""
-    for name in _waiting(await rolling.status()):
-        await rolling.ask("/reload", name)
+    for name in _pending_restart_settings(await rolling.fetch_status()):
+        await rolling.submit_node_request("/reload", name)
 
 
-def _waiting(status: dict[str, Any]) -> dict[str, tuple[str, ...]]:
+def _pending_restart_settings(status: dict[str, Any]) -> dict[str, tuple[str, ...]]:
     """For each database node the settings that wait for a restart."""
     nodes = (node for node in status["nodes"] if node["kind"] != "witness")
     return {node["name"]: tuple(node["pending_restart"]) for node in nodes}
 
 
-async def _restarts(here: ClusterDir, rolling: Rolling) -> list[Restart]:
+async def _plan_restarts(here: ClusterDir, rolling: RollingUpdate) -> list[PostgresRestart]:
     """Plan the order of PostgreSQL's restarts.  Raises RequestWrong, StepFailed."""
-    primary, waiting = await rolling.primary(), _waiting(await rolling.status())
+    primary, waiting = (await rolling.find_healthy_primary(), _pending_restart_settings(await rolling.fetch_status()))
     if not any(waiting.values()):
         return []
-    return order(waiting, primary, primary_first=shrinks(await _directions(here, rolling, primary)))
+    return order_restarts(
+        waiting, primary, primary_first=must_primary_go_first(await _setting_change_directions(here, rolling, primary))
+    )
 
 
-async def _directions(here: ClusterDir, rolling: Rolling, primary: str) -> dict[str, int]:
+async def _setting_change_directions(here: ClusterDir, rolling: RollingUpdate, primary: str) -> dict[str, int]:
     """Return whether each setting that must not be lower on a standby grows or shrinks."""
-    host, config = rolling.wanted(primary), here.config
+    host, config = rolling.desired_host(primary), here.config
     port = str(config.nodes[primary].postgres_port)
     asked = ["runuser", "-u", config.postgres.user, "--", "psql", "-h", host.socket_dir, "-p", port]
     command = shlex.join([*asked, "-d", f"options='{PINNED}'", "-XqAt", "-F", " ", "-f", "-"])
-    async with remotes_of(here, [host]) as remotes:
+    async with connect_to_hosts(here, [host]) as remotes:
         answer = await remotes[primary].run(command, stdin=DIRECTIONS.encode())
     if answer.status != 0:
         raise StepFailed(f"could not ask {primary} which settings change: {answer.err.strip()}")

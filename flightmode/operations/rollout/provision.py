@@ -10,71 +10,71 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
-from flightmode.errors import BundleMissing, typed
+from flightmode.errors import BundleMissing, shell_quote
 from flightmode.model.member import NodeKind
-from flightmode.model.plural import counted
+from flightmode.model.plural import format_count
 from flightmode.model.processes import FENCE
-from flightmode.model.progress import Progress
-from flightmode.operations.checks.firewalls import firewalls_named
-from flightmode.operations.checks.flight_guard import nobody_flies
+from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.operations.checks.firewall_hints import add_firewall_hints
+from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.checks.health import (
-    lacks,
-    quiet,
-    wait_for_newcomer,
+    list_health_problems,
+    wait_for_new_member,
     wait_until_healthy,
     wait_until_serving,
+    wait_until_stable,
 )
 from flightmode.operations.checks.locales import plan_locales
-from flightmode.operations.checks.node_identity import nobody_has_forgotten, nobody_has_moved
-from flightmode.operations.checks.outdated_copy import is_known_current
+from flightmode.operations.checks.node_identity import check_etcd_data_present, check_no_node_moved
+from flightmode.operations.checks.outdated_directory import is_directory_current
 from flightmode.operations.checks.ports import check_ports
-from flightmode.operations.checks.proxies_heard import wait_for_proxies
-from flightmode.operations.clients.requests import Asking, by_operator, carry
-from flightmode.operations.clients.ssh import etcd_through, remotes_of
+from flightmode.operations.checks.wait_for_proxies import wait_for_proxies
+from flightmode.operations.clients.requests import OperatorRequest, operator_client, submit_and_wait
+from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Provisioned, Report
-from flightmode.operations.rollout.close_etcd import close_etcd
-from flightmode.operations.rollout.databases import Databases, plan_databases
-from flightmode.operations.rollout.fresh_machines import Agrees, update_fresh
-from flightmode.operations.rollout.order_keys import OrderKeyChange
-from flightmode.operations.rollout.restarts import in_turn, standbys_first
+from flightmode.operations.rollout.close_etcd_to_apps import close_etcd_to_apps
+from flightmode.operations.rollout.create_databases import DatabaseCreator, plan_databases
+from flightmode.operations.rollout.initial_os_updates import Agrees, update_fresh_nodes
+from flightmode.operations.rollout.restarts import install_on_standbys_first, restart_hosts_in_turn
+from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
 from flightmode.parts.app.operations.release_check import verify_release
-from flightmode.parts.app.operations.rollout_steps import AppUpdate
+from flightmode.parts.app.operations.settings_update import AppUpdate
 from flightmode.parts.entry.operations.remove_entries import remove_entries
 from flightmode.parts.entry.provision.units import HAPROXY
-from flightmode.provision.apply import Say, carry_out, plan_all
-from flightmode.provision.bundle import bundle_of, end_soon, to_keep
-from flightmode.provision.desired import FENCE as FENCE_UNIT
-from flightmode.provision.desired import File, Owned, Wanted
-from flightmode.provision.from_backup import FromBackup, from_backup, outcome_in
-from flightmode.provision.parts import wanted
-from flightmode.provision.plan import Plan
-from flightmode.provision.release.wheels import Release, build
-from flightmode.provision.rollout.etcd_members import get_votes
-from flightmode.provision.rollout.host_order import in_two
-from flightmode.provision.run_report import timing
+from flightmode.provision.apply import Say, plan_all_hosts, run_plans
+from flightmode.provision.desired_state import FENCE as FENCE_UNIT
+from flightmode.provision.desired_state import DesiredFile, DesiredHost, Ownership
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.from_backup import BackupStartPoint, add_restore_to_plans, extract_restore_output
+from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle, new_passphrase_warning
+from flightmode.provision.plan import HostPlan
+from flightmode.provision.release.wheels import FlightmodeRelease, build_release
+from flightmode.provision.rollout.etcd_members import promote_learners
+from flightmode.provision.rollout.host_order import split_off_restarts
+from flightmode.provision.run_timing import split_time_by_phase
 from flightmode.provision.step import AppWork
-from flightmode.remote.port import Remote
+from flightmode.remote.port import RemoteHost
 from flightmode.repository.settings import PASSPHRASE
 
-Amend = Callable[[list[Plan]], list[Plan]]
+Amend = Callable[[list[HostPlan]], list[HostPlan]]
 """Adds steps of its own to the hosts' plans."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Planned:
-    hosts: Sequence[Wanted]
-    remotes: Mapping[str, Remote]
-    release: Release
-    plans: Sequence[Plan]
+class _PlannedRun:
+    hosts: Sequence[DesiredHost]
+    remotes: Mapping[str, RemoteHost]
+    release: FlightmodeRelease
+    plans: Sequence[HostPlan]
 
 
-async def plans_of(here: ClusterDir, names: Sequence[str], report: Report) -> Sequence[Plan]:
+async def preview_plans(here: ClusterDir, names: Sequence[str], report: Report) -> Sequence[HostPlan]:
     """Return the steps that `provision` would run.
 
     Changes nothing, and raises like `provision`.
     """
-    async with _planned(here, names, {}, report) as planned:
+    async with _connect_and_plan(here, names, {}, report) as planned:
         has_server = any(_has_postgres(here, name) for name in names)
         return [*planned.plans, *(await plan_databases(here, report) if has_server else ())]
 
@@ -83,9 +83,9 @@ async def provision(
     here: ClusterDir,
     names: Sequence[str],
     *,
-    extra: Mapping[str, tuple[File, ...]] = MappingProxyType({}),
+    extra: Mapping[str, tuple[DesiredFile, ...]] = MappingProxyType({}),
     lost: Collection[str] = (),
-    backup: FromBackup | None = None,
+    backup: BackupStartPoint | None = None,
     amend: Amend = list,
     updates: Agrees | None = None,
     during_flight: bool,
@@ -102,55 +102,53 @@ async def provision(
     """
     began_s = time.monotonic()
     if backup is not None:
-        _check_passphrase(here)
-    databases = Databases(here, wait_s, report, any(_has_postgres(here, n) for n in names), lost)
-    planning = partial(_planned, here, names, extra, report, lost)
-    async with _updated(here, planning, updates, report) as planned:
-        stepped_s, heard, plans = time.monotonic(), list[Progress](), amend(list(planned.plans))
-        hear = partial(_hear, heard, report)
-        does = partial(carry_out, remotes=planned.remotes, release=planned.release, say=hear)
-        plans = plans if backup is None else from_backup(here.config, plans, backup)
-        await databases.before(during_flight=during_flight)
-        await bring(
-            here, plans, does, hear, joining=[*extra], during_flight=during_flight, wait_s=wait_s
-        )
+        _require_backup_passphrase(here)
+    databases = DatabaseCreator(here, wait_s, report, any(_has_postgres(here, n) for n in names), lost)
+    planning = partial(_connect_and_plan, here, names, extra, report, lost)
+    async with _plan_with_os_updates(here, planning, updates, report) as planned:
+        stepped_s, heard, plans = (time.monotonic(), list[ProvisionProgress](), amend(list(planned.plans)))
+        hear = partial(_record_and_report, heard, report)
+        does = partial(run_plans, remotes=planned.remotes, release=planned.release, say=hear)
+        plans = plans if backup is None else add_restore_to_plans(here.config, plans, backup)
+        await databases.create_before_rollout(during_flight=during_flight)
+        await execute_plans(here, plans, does, hear, joining=[*extra], during_flight=during_flight, wait_s=wait_s)
     settled_s = time.monotonic()
     steps = databases.steps + sum(len(each.steps) for each in plans)
     leaving = [host for host, each in zip(planned.hosts, plans, strict=True) if each.loses_entry]
-    report(_done(steps, plans))
-    with firewalls_named(plans):
-        await _settled(here, names, wait_s, lost)
+    report(_summarize_work(steps, plans))
+    with add_firewall_hints(plans):
+        await _reload_and_await_health(here, names, wait_s, lost)
         steps += await _generate_restored_locales(here, planned, plans, report)
-        steps += await databases.after(replaces_node=bool(extra))
+        steps += await databases.create_after_rollout(replaces_node=bool(extra))
         await wait_until_serving(here, planned.hosts, wait_s)
     if {*here.config.nodes, *here.config.provision.apps} <= set(names):
-        steps += await close_etcd(here, wait_s=wait_s, report=report)
+        steps += await close_etcd_to_apps(here, wait_s=wait_s, report=report)
     app = AppUpdate(here, list(zip(planned.hosts, plans, strict=True)), report, lost)
-    steps += await (app.bring_to_successor() if extra else app.bring())
+    steps += await (app.update_replacement_node() if extra else app.update_machines())
     removed = await remove_entries(here, leaving, wait_s=wait_s, report=report)
-    steps += await app.remove(keep=removed.kept)
+    steps += await app.remove_from_old_machines(keep=removed.kept)
     steps += await _finish_release(here, planned, report)
     await wait_for_proxies(here, names, wait_s, report)
-    status = await _wait_for_status(here, wait_s, lost, has_newcomer=bool(extra))
+    status = await _wait_for_healthy_status(here, wait_s, lost, has_newcomer=bool(extra))
     ended_s = time.monotonic()
-    took = timing(heard, began_s=began_s, stepped_s=stepped_s, settled_s=settled_s, ended_s=ended_s)
+    took = split_time_by_phase(heard, began_s=began_s, stepped_s=stepped_s, settled_s=settled_s, ended_s=ended_s)
     report(Provisioned(steps + removed.steps, took, status, tuple(sorted(lost))))
-    _last_words(app, plans, heard)
+    _report_next_steps(app, plans, heard)
     if not extra:  # The replacement of a node must be able to finish.
-        removed.check(here)
+        removed.raise_if_unfinished(here)
     return here.config.nodes.keys() <= set(names) and not any(e.has_database for e in plans)
 
 
-async def _finish_release(here: ClusterDir, planned: _Planned, report: Report) -> int:
+async def _finish_release(here: ClusterDir, planned: _PlannedRun, report: Report) -> int:
     """Verify the release.  Once all machines have it, orders need a signature.  Counts steps."""
     await verify_release(here, planned.hosts, planned.release.name, report, spared=[FENCE])
     if not {*here.machines} <= {each.name for each in planned.hosts}:
         return 0
-    return await OrderKeyChange(here, report).refuse_unsigned()
+    return await OrderKeyChange(here, report).enforce_signatures()
 
 
 async def _generate_restored_locales(
-    here: ClusterDir, planned: _Planned, done: Sequence[Plan], report: Report
+    here: ClusterDir, planned: _PlannedRun, done: Sequence[HostPlan], report: Report
 ) -> int:
     """Only the running server can say which locales a backup needs.  Returns the steps' number.
 
@@ -159,55 +157,55 @@ async def _generate_restored_locales(
     if not any(step.title == f"start {FENCE_UNIT}" for each in done for step in each.steps):
         return 0
     hosts = [each for each in planned.hosts if _has_postgres(here, each.name)]
-    async with remotes_of(here, hosts) as remotes:
-        empty = [Plan(each.name, (), (), has_database=True) for each in hosts]
+    async with connect_to_hosts(here, hosts) as remotes:
+        empty = [HostPlan(each.name, (), (), has_database=True) for each in hosts]
         plans = await plan_locales(here.config, empty, remotes, report)
-        await carry_out(plans, remotes, planned.release, report)
+        await run_plans(plans, remotes, planned.release, report)
     return sum(len(each.steps) for each in plans)
 
 
-async def _wait_for_status(
+async def _wait_for_healthy_status(
     here: ClusterDir, wait_s: float, lost: Collection[str], *, has_newcomer: bool
 ) -> dict[str, Any]:
     if has_newcomer:
-        await wait_for_newcomer(here, wait_s)
-    return await wait_until_healthy(here, wait_s, partial(lacks, lost=lost))
+        await wait_for_new_member(here, wait_s)
+    return await wait_until_healthy(here, wait_s, partial(list_health_problems, lost=lost))
 
 
-def _hear(heard: list[Progress], report: Report, step: Progress) -> None:
+def _record_and_report(heard: list[ProvisionProgress], report: Report, step: ProvisionProgress) -> None:
     heard.append(step)
     report(step)
 
 
-def _last_words(app: AppUpdate, plans: Sequence[Plan], heard: Sequence[Progress]) -> None:
+def _report_next_steps(app: AppUpdate, plans: Sequence[HostPlan], heard: Sequence[ProvisionProgress]) -> None:
     here, report = app.here, app.report
-    for line in outcome_in(heard):
+    for line in extract_restore_output(heard):
         report(Caution(line))
     # The deploy comes first: an entry serves nobody without the application.
-    for words in app.what_is_next():
+    for words in app.suggest_next_commands():
         report(words)
-    if begun := [each.name for each in plans if starts_entry(each)]:
-        report(what_is_next(here, begun))
+    if begun := [each.name for each in plans if starts_web_entry(each)]:
+        report(describe_entry_next_steps(here, begun))
 
 
-def _done(steps: int, plans: Sequence[Plan]) -> str:
-    if not steps and any(map(_disturbs_app, plans)):
+def _summarize_work(steps: int, plans: Sequence[HostPlan]) -> str:
+    if not steps and any(map(_restarts_or_removes_app, plans)):
         return "the application has changes"
     if not steps and (leaving := [each.name for each in plans if each.loses_entry]):
         return f"only the web entry of {' and '.join(leaving)} must go"
-    return f"{counted(steps, 'step')} done" if steps else "nothing to do: everything is up to date"
+    return f"{format_count(steps, 'step')} done" if steps else "nothing to do: everything is up to date"
 
 
-def _disturbs_app(plan: Plan) -> bool:
+def _restarts_or_removes_app(plan: HostPlan) -> bool:
     return plan.app in (AppWork.RESTART, AppWork.REMOVE)
 
 
-def starts_entry(plan: Plan) -> bool:
+def starts_web_entry(plan: HostPlan) -> bool:
     """Whether the plan starts an entry that did not run."""
     return any(step.title == f"start {HAPROXY}" for step in plan.steps)
 
 
-def what_is_next(here: ClusterDir, machines: Sequence[str]) -> str:
+def describe_entry_next_steps(here: ClusterDir, machines: Sequence[str]) -> str:
     """Say what the user must do before customers are served through these new entries."""
     entry, names = here.config.entry, " and ".join(machines)
     start = (
@@ -217,16 +215,16 @@ def what_is_next(here: ClusterDir, machines: Sequence[str]) -> str:
     steps = [
         *([] if here.config.app.command else [start]),
         *([] if entry.dns.provider else ["Point the DNS records of your domains at the entry."]),
-        f"flightmode entry --config {typed(here.path)}",
+        f"flightmode entry --config {shell_quote(here.path)}",
     ]
     listed = (f"\n  {number}. {step}" for number, step in enumerate(steps, start=1))
     return f"The web entry runs on {names}. Next:{''.join(listed)}"
 
 
-async def bring(
+async def execute_plans(
     here: ClusterDir,
-    plans: Sequence[Plan],
-    does: Callable[[Sequence[Plan]], Awaitable[None]],
+    plans: Sequence[HostPlan],
+    does: Callable[[Sequence[HostPlan]], Awaitable[None]],
     say: Say,
     *,
     joining: Collection[str] = (),
@@ -239,19 +237,19 @@ async def bring(
     which briefly take members away.  Raises RequestWrong before the first step if the owner of a
     running cluster may be flying.
     """
-    if any(each.steps or _disturbs_app(each) for each in plans):
+    if any(each.steps or _restarts_or_removes_app(each) for each in plans):
         is_new = not any(each.has_database for each in plans)
-        await nobody_flies(here, during_flight=during_flight, is_new=is_new)
-    halves = [in_two(each) for each in await standbys_first(here, plans, does)]
+        await require_no_flight(here, during_flight=during_flight, is_new=is_new)
+    halves = [split_off_restarts(each) for each in await install_on_standbys_first(here, plans, does)]
     await does([at_once for at_once, _ in halves])
     if joining:
         others = [each.name for each in plans if each.name in here.config.nodes.keys() - {*joining}]
-        async with etcd_through(here, others) as store:
-            await get_votes(store.members, here.config, joining, wait_s)
-    await in_turn(here, [later for _, later in halves], does, say, wait_s=wait_s)
+        async with tunnel_to_etcd(here, others) as store:
+            await promote_learners(store.members, here.config, joining, wait_s)
+    await restart_hosts_in_turn(here, [later for _, later in halves], does, say, wait_s=wait_s)
 
 
-def _check_passphrase(here: ClusterDir) -> None:
+def _require_backup_passphrase(here: ClusterDir) -> None:
     """Raise BundleMissing if the backups' passphrase is missing.  A new one would open nothing."""
     path = here.path.absolute().parent / "secrets" / PASSPHRASE
     if not path.exists():
@@ -260,18 +258,18 @@ def _check_passphrase(here: ClusterDir) -> None:
 
 
 @asynccontextmanager
-async def _updated(
+async def _plan_with_os_updates(
     here: ClusterDir,
-    planning: Callable[[], AbstractAsyncContextManager[_Planned]],
+    planning: Callable[[], AbstractAsyncContextManager[_PlannedRun]],
     updates: Agrees | None,
     report: Report,
-) -> AsyncIterator[_Planned]:
+) -> AsyncIterator[_PlannedRun]:
     """Plan, which refuses unsuitable machines, and then offer updates.
 
     A question takes time, and an update may reboot.  So after either, connect and plan again.
     """
     async with planning() as planned:
-        if updates is None or not await update_fresh(here, planned.hosts, updates, report):
+        if updates is None or not await update_fresh_nodes(here, planned.hosts, updates, report):
             yield planned
             return
     async with planning() as planned:
@@ -279,35 +277,38 @@ async def _updated(
 
 
 @asynccontextmanager
-async def _planned(
+async def _connect_and_plan(
     here: ClusterDir,
     names: Sequence[str],
-    extra: Mapping[str, tuple[File, ...]],
+    extra: Mapping[str, tuple[DesiredFile, ...]],
     report: Report,
     lost: Collection[str] = (),
-) -> AsyncIterator[_Planned]:
-    known = await nobody_has_moved(here, lost)
+) -> AsyncIterator[_PlannedRun]:
+    known = await check_no_node_moved(here, lost)
     # A new machine knows no change of a password, so its own plan would notice nothing.
-    if not any(_has_postgres(here, name) for name in names) and not await is_known_current(here):
+    if not any(_has_postgres(here, name) for name in names) and not await is_directory_current(here):
         report(Caution("No database node could confirm that these passwords are the newest."))
     config, toml = here.config, here.path.absolute()
-    keep = to_keep(config, toml)
-    hosts = [_with(wanted(config, n, bundle_of(config, toml, n)), extra.get(n, ())) for n in names]
+    keep = new_passphrase_warning(config, toml)
+    hosts = [
+        _add_files_to_host(build_desired_host(config, n, load_host_bundle(config, toml, n)), extra.get(n, ()))
+        for n in names
+    ]
     if keep is not None:
         report(Caution(keep))
-    for words in end_soon(config, toml, names):
+    for words in list_expiry_warnings(config, toml, names):
         report(Caution(f"{words}: flightmode certs renew --config {here.path}"))
-    async with remotes_of(here, hosts) as remotes:
+    async with connect_to_hosts(here, hosts) as remotes:
         report(f"checking {', '.join(names)} and building the Flightmode packages")
-        release = await asyncio.to_thread(build)
-        plans = await plan_all(config, hosts, remotes, release)
-        await nobody_has_forgotten(here, known, remotes)
+        release = await asyncio.to_thread(build_release)
+        plans = await plan_all_hosts(config, hosts, remotes, release)
+        await check_etcd_data_present(here, known, remotes)
         await check_ports(config, hosts, remotes, report)
         plans = await plan_locales(config, plans, remotes, report)
-        yield _Planned(hosts, remotes, release, plans)
+        yield _PlannedRun(hosts, remotes, release, plans)
 
 
-async def _settled(
+async def _reload_and_await_health(
     here: ClusterDir, names: Sequence[str], wait_s: float, lost: Collection[str]
 ) -> None:
     """Reload every PostgreSQL, and wait until the cluster is healthy.
@@ -315,15 +316,15 @@ async def _settled(
     It reloads even if this run wrote nothing, because an earlier run may have been interrupted
     between writing and reloading.
     """
-    lacking = partial(lacks, lost=lost)
+    lacking = partial(list_health_problems, lost=lost)
     await wait_until_healthy(here, wait_s, lacking)
     again = [name for name in names if _has_postgres(here, name)]
     if not again:
         return
-    async with by_operator(here, here.tls(None, None)) as cluster:
+    async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
         for name in again:
-            await carry(cluster, Asking("/reload", {"node": name}, wait_s))
-    await quiet(here, wait_s, lacking)
+            await submit_and_wait(cluster, OperatorRequest("/reload", {"node": name}, wait_s))
+    await wait_until_stable(here, wait_s, lacking)
 
 
 def _has_postgres(here: ClusterDir, name: str) -> bool:
@@ -331,6 +332,6 @@ def _has_postgres(here: ClusterDir, name: str) -> bool:
     return node is not None and node.kind is NodeKind.DATABASE
 
 
-def _with(host: Wanted, files: tuple[File, ...]) -> Wanted:
-    rooms = {str(Path(file.path).parent): Owned(0o755, "root:root") for file in files}
+def _add_files_to_host(host: DesiredHost, files: tuple[DesiredFile, ...]) -> DesiredHost:
+    rooms = {str(Path(file.path).parent): Ownership(0o755, "root:root") for file in files}
     return replace(host, files=(*files, *host.files), directories={**host.directories, **rooms})

@@ -4,63 +4,63 @@ import asyncio
 from collections.abc import Mapping
 from dataclasses import replace
 
-from flightmode.errors import typed
+from flightmode.errors import shell_quote
 from flightmode.model.processes import AGENT, PROXY
-from flightmode.operations.checks.node_identity import nobody_has_moved
-from flightmode.operations.checks.proxies_heard import wait_for_proxies
-from flightmode.operations.clients.ssh import remotes_of
+from flightmode.operations.checks.node_identity import check_no_node_moved
+from flightmode.operations.checks.wait_for_proxies import wait_for_proxies
+from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.pending_changes import nothing_is_unfinished
+from flightmode.operations.local.pending_changes import require_nothing_pending
 from flightmode.operations.local.progress import Report
-from flightmode.operations.rollout.close_etcd import close_etcd
-from flightmode.operations.rollout.order_keys import OrderKeyChange
-from flightmode.operations.rollout.rolling import Rolling, primary_of
-from flightmode.parts.app.operations.release_check import running_on, verify_release
+from flightmode.operations.rollout.close_etcd_to_apps import close_etcd_to_apps
+from flightmode.operations.rollout.rolling_update import RollingUpdate, find_primary
+from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
+from flightmode.parts.app.operations.release_check import read_running_releases, verify_release
 from flightmode.provision import apt_upgrade
-from flightmode.provision.apply import carry_out, plan_all
-from flightmode.provision.desired import Wanted
-from flightmode.provision.plan import Plan, proxy_takeover
-from flightmode.provision.processes import Running
-from flightmode.provision.release.wheels import NOTHING_NEW, build
+from flightmode.provision.apply import plan_all_hosts, run_plans
+from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.plan import HostPlan, proxy_takeover_step
+from flightmode.provision.process_releases import HostProcesses
+from flightmode.provision.release.wheels import NOTHING_NEW, build_release
 from flightmode.provision.step import AppWork
-from flightmode.remote.port import Remote
+from flightmode.remote.port import RemoteHost
 
 _ROUNDS = 4
 """Rounds per machine: the packages, then restarts or a reboot,
 and both again if something is left."""
 
 
-async def of_flightmode(here: ClusterDir, *, wait_s: float, report: Report) -> tuple[Rolling, str]:
+async def prepare_release_upgrade(here: ClusterDir, *, wait_s: float, report: Report) -> tuple[RollingUpdate, str]:
     """Prepare the upgrade to the version that runs here, and return it with that version's name.
 
     Raises RequestWrong if the cluster is not healthy.
     """
-    nothing_is_unfinished(here)
-    await primary_of(here)
+    require_nothing_pending(here)
+    await find_primary(here)
     report("building the Flightmode packages")
-    release = await asyncio.to_thread(build)
+    release = await asyncio.to_thread(build_release)
 
-    async def planner(hosts: list[Wanted], remotes: Mapping[str, Remote]) -> list[Plan]:
-        plans = await plan_all(here.config, hosts, remotes, release, fence_too=True)
+    async def planner(hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:
+        plans = await plan_all_hosts(here.config, hosts, remotes, release, fence_too=True)
         return [replace(each, app=AppWork.NOTHING) for each in plans]
 
-    return Rolling(here, planner, release, wait_s=wait_s, report=report), release.name
+    return RollingUpdate(here, planner, release, wait_s=wait_s, report=report), release.name
 
 
-async def stranded_proxies(here: ClusterDir, rolling: Rolling) -> list[Plan]:
+async def plan_stale_proxies(here: ClusterDir, rolling: RollingUpdate) -> list[HostPlan]:
     """Plans that replace the proxies which an earlier upgrade left behind.  Changes nothing.
 
     They come before everything else.  Such a proxy asks etcd for the primary, and the earlier
     upgrade may have closed etcd to it: its clients would not follow the switchover.
     """
-    hosts = [rolling.wanted(name) for name in here.machines]
-    await nobody_has_moved(here)
-    async with remotes_of(here, hosts) as remotes:
-        found = await asyncio.gather(*(running_on(remotes[each.name], each) for each in hosts))
-    return stranded({host.name: each for host, each in zip(hosts, found, strict=True)})
+    hosts = [rolling.desired_host(name) for name in here.machines]
+    await check_no_node_moved(here)
+    async with connect_to_hosts(here, hosts) as remotes:
+        found = await asyncio.gather(*(read_running_releases(remotes[each.name], each) for each in hosts))
+    return plan_proxy_takeovers({host.name: each for host, each in zip(hosts, found, strict=True)})
 
 
-def stranded(running: Mapping[str, Running]) -> list[Plan]:
+def plan_proxy_takeovers(running: Mapping[str, HostProcesses]) -> list[HostPlan]:
     """A takeover for each proxy that is behind both its own host and all agents.
 
     While an agent still runs the proxy's release, the proxy waits for its turn after the nodes.
@@ -68,48 +68,46 @@ def stranded(running: Mapping[str, Running]) -> list[Plan]:
     processes = (process for host in running.values() for process in host.processes)
     agents = {process.release for process in processes if process.name == AGENT}
     return [
-        Plan(name, (), (proxy_takeover(),))
+        HostPlan(name, (), (proxy_takeover_step(),))
         for name, host in running.items()
-        if any(p.name == PROXY and p.release not in agents for p in host.behind(host.installed))
+        if any(p.name == PROXY and p.release not in agents for p in host.list_outdated(host.installed))
     ]
 
 
-async def carry_out_upgrade(
-    here: ClusterDir, rolling: Rolling, release: str, *, wait_s: float, report: Report
+async def upgrade_and_verify(
+    here: ClusterDir, rolling: RollingUpdate, release: str, *, wait_s: float, report: Report
 ) -> int:
     """Upgrade all machines, and verify each process's release.  Returns the number of steps.
 
-    Raises what `Rolling.all` and `verify_release` document.
+    Raises what `RollingUpdate.update_all` and `verify_release` document.
     """
-    first = await stranded_proxies(here, rolling)
+    first = await plan_stale_proxies(here, rolling)
     for plan in first:
-        async with remotes_of(here, [rolling.wanted(plan.name)]) as remotes:
-            await carry_out([plan], remotes, NOTHING_NEW, report)
-    steps = len(first) + await rolling.all(primary_last=True)
-    steps += await close_etcd(here, wait_s=wait_s, report=report)
-    await verify_release(here, [rolling.wanted(name) for name in here.machines], release, report)
-    steps += await OrderKeyChange(here, report).refuse_unsigned()
+        async with connect_to_hosts(here, [rolling.desired_host(plan.name)]) as remotes:
+            await run_plans([plan], remotes, NOTHING_NEW, report)
+    steps = len(first) + await rolling.update_all(primary_last=True)
+    steps += await close_etcd_to_apps(here, wait_s=wait_s, report=report)
+    await verify_release(here, [rolling.desired_host(name) for name in here.machines], release, report)
+    steps += await OrderKeyChange(here, report).enforce_signatures()
     await wait_for_proxies(here, here.machines, wait_s, report)
     return steps
 
 
-def of_debian(
+def prepare_os_upgrade(
     here: ClusterDir, *, wait_s: float, report: Report
-) -> tuple[Rolling, Mapping[str, apt_upgrade.Age]]:
+) -> tuple[RollingUpdate, Mapping[str, apt_upgrade.OutdatedSoftware]]:
     """Prepare the upgrade of Debian's packages.  Raises RequestWrong.
 
     The mapping fills while the upgrade runs: what the last look at each machine has found.
     """
-    last: dict[str, apt_upgrade.Age] = {}
+    last: dict[str, apt_upgrade.OutdatedSoftware] = {}
 
-    async def planner(hosts: list[Wanted], remotes: Mapping[str, Remote]) -> list[Plan]:
-        ages = await asyncio.gather(*(apt_upgrade.look(remotes[h.name], h) for h in hosts))
+    async def planner(hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:
+        ages = await asyncio.gather(*(apt_upgrade.inspect_outdated(remotes[h.name], h) for h in hosts))
         found = list(zip(hosts, ages, strict=True))
         last.update({host.name: age for host, age in found})
-        return [apt_upgrade.plan(here.config, host, age) for host, age in found]
+        return [apt_upgrade.plan_os_upgrade(here.config, host, age) for host, age in found]
 
-    again = f"flightmode upgrade --system --config {typed(here.path)}"
-    rolling = Rolling(
-        here, planner, NOTHING_NEW, wait_s=wait_s, report=report, rounds=_ROUNDS, drains_as=again
-    )
+    again = f"flightmode upgrade --system --config {shell_quote(here.path)}"
+    rolling = RollingUpdate(here, planner, NOTHING_NEW, wait_s=wait_s, report=report, rounds=_ROUNDS, drains_as=again)
     return rolling, last

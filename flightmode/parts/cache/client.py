@@ -12,92 +12,90 @@ from flightmode.model.cache import (
     GROUP,
     PEER_NAME,
     WATCHER,
-    Cache,
-    CacheSeen,
-    SentinelSeen,
-    ServerSeen,
+    CacheObservation,
+    CacheServerState,
+    CacheTopology,
+    SentinelState,
 )
 
 WITHIN_S: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
-class Connection:
+class CacheConnection:
     """A connection that stays open."""
 
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
 
-    async def call(self, *words: str) -> Any:
+    async def send_command(self, *words: str) -> Any:
         """Send one command, and wait for as long as it takes.  Raises OSError."""
         parts = (b"$%d\r\n%b\r\n" % (len(each), each) for each in map(str.encode, words))
         self.writer.write(b"*%d\r\n%b" % (len(words), b"".join(parts)))
-        return await reply(self.reader)
+        return await read_reply(self.reader)
 
 
 @dataclass(frozen=True, slots=True)
-class Client:
+class CacheAdminClient:
     """One account's access to all servers and Sentinels."""
 
-    cache: Cache
+    cache: CacheTopology
     tls: ssl.SSLContext
     password: str
     account: str = WATCHER
 
-    async def ask(self, host: str, port: int, *commands: str) -> list[Any]:
+    async def send_commands(self, host: str, port: int, *commands: str) -> list[Any]:
         """Send commands on a new connection.  Raises OSError, also if one is refused."""
         async with asyncio.timeout(WITHIN_S):
-            reader, writer = await asyncio.open_connection(
-                host, port, ssl=self.tls, server_hostname=PEER_NAME
-            )
+            reader, writer = await asyncio.open_connection(host, port, ssl=self.tls, server_hostname=PEER_NAME)
             try:
                 lines = (f"AUTH {self.account} {self.password}", *commands)
                 writer.write("".join(f"{line}\r\n" for line in lines).encode())
-                return [await reply(reader) for _ in lines][1:]
+                return [await read_reply(reader) for _ in lines][1:]
             finally:
                 writer.close()
 
     @asynccontextmanager
-    async def connect_to_server(self, host: str) -> AsyncIterator[Connection]:
+    async def connect_to_server(self, host: str) -> AsyncIterator[CacheConnection]:
         """Log in to a server.  Raises OSError."""
         reader, writer = await asyncio.open_connection(
             host, self.cache.server_port, ssl=self.tls, server_hostname=PEER_NAME
         )
         try:
-            connection = Connection(reader, writer)
-            await connection.call("AUTH", self.account, self.password)
+            connection = CacheConnection(reader, writer)
+            await connection.send_command("AUTH", self.account, self.password)
             yield connection
         finally:
             writer.transport.abort()
 
-    async def look(self) -> CacheSeen:
+    async def observe_all(self) -> CacheObservation:
         """Ask everybody at once."""
         servers, sentinels = await asyncio.gather(
-            asyncio.gather(*(self.server(each.host) for each in self.cache.servers)),
-            asyncio.gather(*(self.sentinel(each.host) for each in self.cache.nodes)),
+            asyncio.gather(*(self.observe_server(each.host) for each in self.cache.servers)),
+            asyncio.gather(*(self.observe_sentinel(each.host) for each in self.cache.nodes)),
         )
-        return CacheSeen(self.cache, tuple(filter(None, servers)), tuple(filter(None, sentinels)))
+        return CacheObservation(self.cache, tuple(filter(None, servers)), tuple(filter(None, sentinels)))
 
-    async def server(self, host: str) -> ServerSeen | None:
+    async def observe_server(self, host: str) -> CacheServerState | None:
         """Return what a server says, or None without an answer."""
         try:
-            (info,) = await self.ask(host, self.cache.server_port, "INFO")
+            (info,) = await self.send_commands(host, self.cache.server_port, "INFO")
         except OSError:
             return None
-        return server_seen(host, info)
+        return parse_server_info(host, info)
 
-    async def sentinel(self, host: str) -> SentinelSeen | None:
+    async def observe_sentinel(self, host: str) -> SentinelState | None:
         """Return what a Sentinel says, or None without an answer."""
         # The epoch is read first, so that a new epoch never comes with the old address.
         asked = (f"SENTINEL {x} {GROUP}" for x in ("MASTER", "GET-MASTER-ADDR-BY-NAME", "REPLICAS"))
         try:
-            group, address, replicas = await self.ask(host, self.cache.sentinel_port, *asked)
+            group, address, replicas = await self.send_commands(host, self.cache.sentinel_port, *asked)
         except OSError:
             return None
-        return sentinel_seen(host, group, address[0], replicas)
+        return parse_sentinel_info(host, group, address[0], replicas)
 
 
-async def reply(reader: asyncio.StreamReader) -> Any:
+async def read_reply(reader: asyncio.StreamReader) -> Any:
     """Read one reply: a text, None, or a list of replies.  Raises OSError."""
     try:
         line = (await reader.readuntil(b"\r\n"))[:-2].decode(errors="replace")
@@ -109,19 +107,19 @@ async def reply(reader: asyncio.StreamReader) -> Any:
         if int(rest) < 0:
             return None
         if kind == "*":
-            return [await reply(reader) for _ in range(int(rest))]
+            return [await read_reply(reader) for _ in range(int(rest))]
         return (await reader.readexactly(int(rest) + 2))[:-2].decode(errors="replace")
     except (EOFError, ValueError, asyncio.LimitOverrunError) as wrong:
         raise ConnectionError(f"the cache's answer is incomplete: {wrong}") from None
 
 
-def server_seen(host: str, info: str) -> ServerSeen:
+def parse_server_info(host: str, info: str) -> CacheServerState:
     """Parse the answer to INFO."""
     told = dict(line.split(":", 1) for line in info.splitlines() if ":" in line)
     is_loading = told.get("loading") == "1"
     has_keys = any(value.startswith("keys=") for value in told.values())
     used_bytes = int(told.get("used_memory", 0)) - int(told.get("mem_not_counted_for_evict", 0))
-    return ServerSeen(
+    return CacheServerState(
         host,
         follows=told.get("master_host", ""),
         is_synced=told.get("master_link_status") == "up",
@@ -133,21 +131,20 @@ def server_seen(host: str, info: str) -> ServerSeen:
     )
 
 
-def sentinel_seen(
+def parse_sentinel_info(
     host: str, group: Sequence[str], names: str, replicas: Sequence[Sequence[str]]
-) -> SentinelSeen:
+) -> SentinelState:
     """Parse the answers to SENTINEL MASTER and SENTINEL REPLICAS."""
-    told = _fields(group)
+    told = _pairs_to_dict(group)
     candidates = (
         each["ip"]
-        for each in map(_fields, replicas)
-        if (each["flags"], each["master-link-status"]) == ("slave", "ok")
-        and each["slave-priority"] != "0"
+        for each in map(_pairs_to_dict, replicas)
+        if (each["flags"], each["master-link-status"]) == ("slave", "ok") and each["slave-priority"] != "0"
     )
     is_failing_over = "failover_in_progress" in told["flags"]
     epoch = int(told["config-epoch"])
-    return SentinelSeen(host, names, epoch, is_failing_over, tuple(sorted(candidates)))
+    return SentinelState(host, names, epoch, is_failing_over, tuple(sorted(candidates)))
 
 
-def _fields(pairs: Sequence[str]) -> dict[str, str]:
+def _pairs_to_dict(pairs: Sequence[str]) -> dict[str, str]:
     return dict(zip(pairs[::2], pairs[1::2], strict=False))

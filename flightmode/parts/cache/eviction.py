@@ -9,26 +9,11 @@ import asyncio
 from typing import Final
 
 from flightmode.model.cache import EVICTS_ABOVE, QUEUE_DATABASE
-from flightmode.parts.cache.client import Connection
+from flightmode.parts.cache.client import CacheConnection
 
-QUEUE_PREFIXES: Final = (
-    "rq:",
-    "redbeat:",
-    "arq:",
-    "saq:",
-    "dramatiq:",
-    "huey.",
-    "bull:",
-    "django_q:",
-)
+QUEUE_PREFIXES: Final = ("rq:", "redbeat:", "arq:", "saq:", "dramatiq:", "huey.", "bull:", "django_q:")
 """The beginnings of the keys of RQ, of Celery's scheduler RedBeat, and of other task queues."""
-QUEUE_WORDS: Final = (
-    "_kombu.",
-    "unacked",
-    "celery-task-meta-",
-    "celery-taskset-meta-",
-    "chord-unlock-",
-)
+QUEUE_WORDS: Final = ("_kombu.", "unacked", "celery-task-meta-", "celery-taskset-meta-", "chord-unlock-")
 """Parts of the keys of Celery, whose `global_keyprefix` may precede them."""
 
 _EVERY_S: Final = 0.02
@@ -36,12 +21,12 @@ _IDLE_S: Final = 0.1
 """The pause after a round that found nothing to evict, or a nearly empty server."""
 
 
-def _list_in_lua(texts: tuple[str, ...]) -> str:
+def _format_lua_list(texts: tuple[str, ...]) -> str:
     return "{" + ", ".join(f"'{each}'" for each in texts) + "}"
 
 
 IS_OF_QUEUE: Final = f"""
-local prefixes, words = {_list_in_lua(QUEUE_PREFIXES)}, {_list_in_lua(QUEUE_WORDS)}
+local prefixes, words = {_format_lua_list(QUEUE_PREFIXES)}, {_format_lua_list(QUEUE_WORDS)}
 
 local function is_of_queue(key)
     for _, prefix in ipairs(prefixes) do
@@ -126,17 +111,17 @@ return dropped > 0 and dropped or -1
 """
 
 
-async def evict_keys(connection: Connection, policy: str) -> float:
+async def evict_keys(connection: CacheConnection, policy: str) -> float:
     """Run one round of `cache.eviction`, and return the seconds until the next.  Raises OSError."""
     if policy == "noeviction":
         return _IDLE_S
-    dropped = int(await connection.call("EVAL", _SCRIPT, "0", *policy.split("-")))
+    dropped = int(await connection.send_command("EVAL", _SCRIPT, "0", *policy.split("-")))
     if dropped < 0:
         return _IDLE_S
     return 0.0 if dropped else _EVERY_S
 
 
-async def keep_evicting(connection: Connection, policy: str) -> None:
+async def keep_evicting(connection: CacheConnection, policy: str) -> None:
     """Evict cached values whenever the server fills up.  Never returns.  Raises OSError."""
     while True:
         pause_s = await evict_keys(connection, policy)

@@ -11,7 +11,7 @@ import time
 from typing import Final
 
 from flightmode.model.cache import APP
-from flightmode.parts.cache.client import Connection
+from flightmode.parts.cache.client import CacheConnection
 from flightmode.parts.cache.eviction import IS_OF_QUEUE
 
 _EVERY_S: Final = 0.1
@@ -30,19 +30,19 @@ return {{page[1], 0}}
 """
 
 
-async def guard_queues(connection: Connection, hold_s: float = HOLD_S) -> None:
+async def guard_queues(connection: CacheConnection, hold_s: float = HOLD_S) -> None:
     """Keep the application's right in step with the keys.  Never returns.  Raises OSError."""
     cursor, until_s = "0", 0.0
     is_refused: bool | None = None
     while True:
-        cursor, found = await connection.call("EVAL", _SCRIPT, "0", cursor)
+        cursor, found = await connection.send_command("EVAL", _SCRIPT, "0", cursor)
         if found == "1":
             until_s = time.monotonic() + hold_s
             if not is_refused:
-                await connection.call("ACL", "SETUSER", APP, "-flushdb")
+                await connection.send_command("ACL", "SETUSER", APP, "-flushdb")
                 print("FLUSHDB is refused, because CACHE_URL holds a queue", file=sys.stderr)
                 is_refused = True
         elif cursor == "0" and is_refused is not False and time.monotonic() >= until_s:
-            await connection.call("ACL", "SETUSER", APP, "+flushdb")
+            await connection.send_command("ACL", "SETUSER", APP, "+flushdb")
             is_refused = False
         await asyncio.sleep(_EVERY_S)

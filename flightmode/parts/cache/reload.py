@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.model.cache import EVICTION, SERVER, SERVER_CONF
-from flightmode.parts.cache.client import Client
+from flightmode.parts.cache.client import CacheAdminClient
 
 _UNIT: Final = Path("/etc/systemd/system", SERVER)
 _HASH: Final = r"#[0-9a-f]{64}"
@@ -20,7 +20,7 @@ def digest_fixed_settings(directory: Path) -> str:
     return hashlib.sha256(re.sub(rf" {_HASH}|(?m:^masterauth .*)", "", text).encode()).hexdigest()
 
 
-async def load_secrets(client: Client, host: str, directory: Path) -> None:
+async def reload_secrets(client: CacheAdminClient, host: str, directory: Path) -> None:
     """Apply the secrets of the server's file, and check that it shows the new certificate.
 
     Raises OSError.
@@ -30,10 +30,10 @@ async def load_secrets(client: Client, host: str, directory: Path) -> None:
             match line.split():
                 case ["user", name, *_]:
                     hashes = re.findall(_HASH, line)
-                    await connection.call("ACL", "SETUSER", name, "resetpass", *hashes)
+                    await connection.send_command("ACL", "SETUSER", name, "resetpass", *hashes)
                 case ["masterauth" | "tls-cert-file" as key, value]:
                     # For one TLS file, the server reads all of them again.
-                    await connection.call("CONFIG", "SET", key, value)
+                    await connection.send_command("CONFIG", "SET", key, value)
     async with client.connect_to_server(host) as connection:
         shown = connection.writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
     if ssl.DER_cert_to_PEM_cert(shown) not in (directory / "tls" / "peer.pem").read_text():

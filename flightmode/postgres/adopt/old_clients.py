@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from flightmode.errors import PostgresCommandFailed
 from flightmode.postgres.sql.login import PINNED
-from flightmode.postgres.system.run import run_now
+from flightmode.postgres.system.run_program import run_as_current_user
 
 _SOCKET_LINE: Final = 4
 """In postmaster.pid (miscadmin.h); the port is in the line before."""
@@ -28,7 +28,7 @@ _USES_POSTGRES: Final = re.compile(r"^(?!\s*#).*\b(?:pg_dump(?:all)?|psql|vacuum
 
 
 @dataclass(frozen=True, slots=True)
-class Past:
+class OldClientFacts:
     """Facts that only a running server can report."""
 
     md5: tuple[str, ...]
@@ -37,35 +37,25 @@ class Past:
     """Addresses of other machines that are connected now."""
 
 
-def asked(programs: Path, data_dir: Path) -> Past | None:
+def query_client_facts(programs: Path, data_dir: Path) -> OldClientFacts | None:
     """Query the server over its socket, as the user postgres.  Return None if that login fails."""
     lines = (data_dir / "postmaster.pid").read_text().splitlines()
     port, socket = lines[_SOCKET_LINE - 1], lines[_SOCKET_LINE]
     owner = pwd.getpwuid(data_dir.stat().st_uid).pw_name
     drops = ["runuser", "-u", owner, "--"] if os.geteuid() == 0 else []
-    where = [
-        "-w",
-        "-U",
-        "postgres",
-        "-d",
-        f"dbname=template1 options='{PINNED}'",
-        "-h",
-        socket,
-        "-p",
-        port,
-    ]
+    where = ["-w", "-U", "postgres", "-d", f"dbname=template1 options='{PINNED}'", "-h", socket, "-p", port]
     try:
-        answer = run_now([*drops, str(programs / "psql"), "-XqAt", *where, "-c", _ASKED])
+        answer = run_as_current_user([*drops, str(programs / "psql"), "-XqAt", *where, "-c", _ASKED])
     except PostgresCommandFailed:
         return None
     told: dict[str, Any] = json.loads(answer)
-    return Past(tuple(told["md5"]), tuple(told["clients"]))
+    return OldClientFacts(tuple(told["md5"]), tuple(told["clients"]))
 
 
-def notes(past: Past) -> Iterator[str]:
+def list_lockout_warnings(past: OldClientFacts) -> Iterator[str]:
     """Yield what the operator must do so that no client is locked out."""
     if past.md5:
-        again = " and ".join(f"\\password {_typed(role)}" for role in past.md5)
+        again = " and ".join(f"\\password {_quote_role_for_psql(role)}" for role in past.md5)
         yield (
             f"the proxy can't log in as {', '.join(past.md5)}: the password is stored as md5, "
             "which is not safe. Set it again in psql (the same password will do): "
@@ -78,14 +68,14 @@ def notes(past: Past) -> Iterator[str]:
         )
 
 
-def _typed(role: str) -> str:
+def _quote_role_for_psql(role: str) -> str:
     """Quote a role name for psql (its manual, "Meta-Commands")."""
     if re.fullmatch("[a-z_][a-z0-9_]*", role):
         return role
     return '"' + role.replace('"', '""') + '"'
 
 
-def cron_jobs(root: Path = Path("/")) -> list[str]:
+def find_postgres_cron_jobs(root: Path = Path("/")) -> list[str]:
     """Return the cron files that run psql, pg_dump or vacuumdb."""
     found = [path for pattern in _CRON for path in sorted(root.glob(pattern)) if path.is_file()]
     return [str(each) for each in found if _USES_POSTGRES.search(each.read_text(errors="replace"))]

@@ -15,7 +15,7 @@ from typing import Final
 
 import structlog
 
-from flightmode.postgres import origin_room, settings
+from flightmode.postgres import origin_limit, settings
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import files
 
@@ -24,38 +24,34 @@ _log = structlog.get_logger("postgres.last_word")
 _TOLD_S: Final = 600.0
 
 
-class LastWord:
+class OverrideRemover:
     """Removes overriding settings from one data directory."""
 
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
         self._taken_out: dict[str, float] = {}
 
-    def take(self, refused: Iterable[str] = ()) -> None:
+    def remove_overrides(self, refused: Iterable[str] = ()) -> None:
         """Remove the overrides.
 
         Call it before writing flightmode.conf.  Takes effect at the next reload.
 
         The settings in `refused`, which PostgreSQL would not start with, are removed too.
         """
-        conf, auto = (
-            self._config.data_dir / name for name in ("postgresql.conf", "postgresql.auto.conf")
-        )
+        conf, auto = (self._config.data_dir / name for name in ("postgresql.conf", "postgresql.auto.conf"))
         text = conf.read_text() if conf.exists() else ""
-        files.write(self._config, conf, settings.with_include(text))
+        files.write_durably(self._config, conf, settings.append_include_line(text))
         text = auto.read_text() if auto.exists() else ""
         # With less room, the server would die in recovery once the proxies use their origins.
-        low = origin_room.too_low_in(text, dict(self._config.parameters), self._config.pg_major)
-        names = (*settings.ours_in(text), *low)
-        files.write(self._config, auto, settings.without_ours(text, {*refused, *low}))
+        low = origin_limit.find_too_low_override(text, dict(self._config.parameters), self._config.pg_major)
+        names = (*settings.find_managed_settings(text), *low)
+        files.write_durably(self._config, auto, settings.strip_managed_settings(text, {*refused, *low}))
         if names:
-            _log.warning(
-                "removed settings that Flightmode manages from postgresql.auto.conf", settings=names
-            )
+            _log.warning("removed settings that Flightmode manages from postgresql.auto.conf", settings=names)
             self._taken_out.update(dict.fromkeys(names, time.monotonic()))
 
     @property
-    def taken_out(self) -> tuple[str, ...]:
+    def removed_settings(self) -> tuple[str, ...]:
         """Return the names of the settings that were removed recently."""
         since_s = time.monotonic() - _TOLD_S
         return tuple(name for name, at_s in self._taken_out.items() if at_s > since_s)

@@ -12,14 +12,14 @@ from pathlib import Path
 from flightmode.postgres import settings
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import queries
-from flightmode.postgres.sql.connection import Connection, fetch
+from flightmode.postgres.sql.connection import Connection, fetch_rows
 from flightmode.postgres.system import files
-from flightmode.postgres.system.threads import in_thread
+from flightmode.postgres.system.threads import run_in_thread
 
 _JUDGED_WITHIN_S = 5.0
 
 
-class Access:
+class HbaFile:
     """The pg_hba.conf of one server."""
 
     def __init__(self, config: PostgresConfig) -> None:
@@ -31,25 +31,25 @@ class Access:
     def path(self) -> Path:
         return self.config.data_dir / settings.HBA
 
-    def admits(self, loaded_wall_s: float) -> bool:
+    def admits_clients(self, loaded_wall_s: float) -> bool:
         """Whether the file admits clients and the server has loaded it since it was written.
 
         If not, the agent repeats the reload.
         """
         if not self.path.exists() or self.path.stat().st_mtime > loaded_wall_s:
             return False
-        return settings.admits(self._text())
+        return settings.hba_admits_clients(self._read_text())
 
-    def is_settled(self) -> bool:
+    def are_rules_checked(self) -> bool:
         """Whether PostgreSQL has accepted or rejected the configured rules."""
         # A server that has run since an older release lacks one of our own rules.
-        is_current = not self.path.exists() or settings.READERS in self._text()
-        return bool(self.refused) or (is_current and self._taken() == self.config.hba)
+        is_current = not self.path.exists() or settings.READERS in self._read_text()
+        return bool(self.refused) or (is_current and self._read_accepted_rules() == self.config.hba)
 
     def waits(self) -> bool:
         """Whether clients are admitted under old rules,
         and the configured ones still need a check."""
-        return self._is_open() and not self.is_settled()
+        return self._is_open_to_clients() and not self.are_rules_checked()
 
     def write(self, *, admit: bool) -> None:
         """Write the rules that PostgreSQL accepted last,
@@ -58,35 +58,35 @@ class Access:
         Updates the file's mtime even if the text is unchanged.  After the wall clock was set back,
         the file would otherwise look newer than every reload, and no client would be admitted.
         """
-        self._write(self._taken(), admit=admit)
+        self._write_rules(self._read_accepted_rules(), admit=admit)
         os.utime(self.path)
 
-    async def take_up(self, connection: Connection, *, admit: bool) -> None:
+    async def apply_rules_if_valid(self, connection: Connection, *, admit: bool) -> None:
         """Write the configured rules if PostgreSQL accepts them.  The caller reloads.
 
         PostgreSQL can only check the real file, which any reload would activate.  So the check runs
         only while clients are admitted, or are about to be.  Raises PostgresError, OSError.
         """
-        if not admit and not await in_thread(self._is_open):
+        if not admit and not await run_in_thread(self._is_open_to_clients):
             # Our own rules list the nodes, and a node may have been added.
-            await in_thread(self._write, await in_thread(self._taken), admit=False)
+            await run_in_thread(self._write_rules, await run_in_thread(self._read_accepted_rules), admit=False)
             return
-        lines = await in_thread(self._write_for_judging)
-        rows = await fetch(connection, queries.HBA_ERRORS, within_s=_JUDGED_WITHIN_S)
+        lines = await run_in_thread(self._write_unchecked_rules)
+        rows = await fetch_rows(connection, queries.HBA_ERRORS, within_s=_JUDGED_WITHIN_S)
         wrong = {int(number) - 1: str(error) for number, error in rows}
         self.refused = tuple(f"{lines[at]}: {error}" for at, error in sorted(wrong.items()))
-        await in_thread(self._heed, wrong)
+        await run_in_thread(self._apply_or_revert_rules, wrong)
 
-    def _write_for_judging(self) -> list[str]:
+    def _write_unchecked_rules(self) -> list[str]:
         """Write the unchecked rules, and return the file's lines.
 
         A restart during the check uses the accepted rules, which are kept in comments at the end.
         """
-        text = settings.hba(self.config, admit=True, taken=self._taken())
-        self._put(text)
+        text = settings.render_hba(self.config, admit=True, taken=self._read_accepted_rules())
+        self._write_hba_and_ident(text)
         return text.splitlines()
 
-    def _heed(self, wrong: Mapping[int, str]) -> None:
+    def _apply_or_revert_rules(self, wrong: Mapping[int, str]) -> None:
         """Write the rules that follow from the check:
         the configured ones, or on an error the previous ones.
 
@@ -95,30 +95,30 @@ class Access:
         """
         rules = self.config.hba
         if wrong:
-            ours = len(settings.hba(self.config, admit=False).splitlines())
-            rules = self._taken() or rules[: max(min(wrong) - ours, 0)]
-        self._write(rules, admit=True)
+            ours = len(settings.render_hba(self.config, admit=False).splitlines())
+            rules = self._read_accepted_rules() or rules[: max(min(wrong) - ours, 0)]
+        self._write_rules(rules, admit=True)
 
-    def _write(self, rules: tuple[str, ...], *, admit: bool) -> None:
+    def _write_rules(self, rules: tuple[str, ...], *, admit: bool) -> None:
         kept = None if admit else rules
-        self._put(settings.hba(replace(self.config, hba=rules), admit=admit, taken=kept))
+        self._write_hba_and_ident(settings.render_hba(replace(self.config, hba=rules), admit=admit, taken=kept))
 
-    def _put(self, text: str) -> None:
+    def _write_hba_and_ident(self, text: str) -> None:
         """Write the file, and the map of users to which it refers.
 
         If it admits clients before and after, keep its mtime, so that it doesn't count as waiting
         for a reload.  Otherwise the proxies would drop their connections.
         """
-        files.write(self.config, self.path.with_name(settings.IDENT), settings.ident(self.config))
-        stays_open = self._is_open() and settings.admits(text)
+        files.write_durably(self.config, self.path.with_name(settings.IDENT), settings.render_ident(self.config))
+        stays_open = self._is_open_to_clients() and settings.hba_admits_clients(text)
         mtime_ns = self.path.stat().st_mtime_ns if stays_open else None
-        files.write(self.config, self.path, text, mtime_ns)
+        files.write_durably(self.config, self.path, text, mtime_ns)
 
-    def _is_open(self) -> bool:
-        return self.path.exists() and settings.admits(self._text())
+    def _is_open_to_clients(self) -> bool:
+        return self.path.exists() and settings.hba_admits_clients(self._read_text())
 
-    def _taken(self) -> tuple[str, ...]:
-        return settings.taken_in(self._text()) if self.path.exists() else self.config.hba
+    def _read_accepted_rules(self) -> tuple[str, ...]:
+        return settings.parse_accepted_hba_rules(self._read_text()) if self.path.exists() else self.config.hba
 
-    def _text(self) -> str:
+    def _read_text(self) -> str:
         return self.path.read_text() if self.path.exists() else ""

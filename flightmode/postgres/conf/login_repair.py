@@ -14,7 +14,7 @@ _log = structlog.get_logger("postgres.mending")
 EVERY_S: Final = 2.0
 
 
-class Mending:
+class LoginRepair:
     """Runs the repair in the background, so that the observation that starts it doesn't wait."""
 
     def __init__(self, mend: Callable[[], Awaitable[None]]) -> None:
@@ -22,15 +22,15 @@ class Mending:
         self._begun_s = -EVERY_S
         self._running: asyncio.Task[None] | None = None
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Start a repair, unless one is running or has just run."""
         now_s = time.monotonic()
         busy = self._running is not None and not self._running.done()
         if not busy and now_s - self._begun_s >= EVERY_S:
             self._begun_s = now_s
-            self._running = asyncio.create_task(self._once())
+            self._running = asyncio.create_task(self._run_repair())
 
-    async def _once(self) -> None:
+    async def _run_repair(self) -> None:
         try:
             await self._mend()
         except (FlightmodeError, OSError) as failure:

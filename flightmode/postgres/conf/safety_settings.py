@@ -33,7 +33,7 @@ _AS_WANTED: Final[Mapping[str, Callable[[str], bool]]] = {
 NAMES: Final = (*_AS_WANTED, "hba_file", "ident_file")
 
 
-def strays(config: PostgresConfig, effective: Mapping[str, str]) -> tuple[str, ...]:
+def find_unsafe_settings(config: PostgresConfig, effective: Mapping[str, str]) -> tuple[str, ...]:
     """Return `name = value` for each setting whose current value is unsafe.
 
     `effective` has the values of `NAMES` from pg_settings, without those that this version lacks.
@@ -41,6 +41,4 @@ def strays(config: PostgresConfig, effective: Mapping[str, str]) -> tuple[str, .
     # Another pg_hba.conf would admit clients when they must stay out (S8).
     files = {"hba_file": str(config.data_dir / HBA), "ident_file": str(config.data_dir / IDENT)}
     wanted = {**_AS_WANTED, **{name: path.__eq__ for name, path in files.items()}}
-    return tuple(
-        f"{name} = {value}" for name, value in effective.items() if not wanted[name](value)
-    )
+    return tuple(f"{name} = {value}" for name, value in effective.items() if not wanted[name](value))

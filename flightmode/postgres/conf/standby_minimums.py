@@ -11,9 +11,9 @@ from typing import Final
 from flightmode.postgres.datadir import controldata
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import queries
-from flightmode.postgres.sql.connection import Connection, fetch
+from flightmode.postgres.sql.connection import Connection, fetch_rows
 from flightmode.postgres.system import commands
-from flightmode.postgres.system.run import run
+from flightmode.postgres.system.run_program import run_as_postgres
 
 _PRINTED: Final = {
     "max_connections": "max_connections setting",
@@ -25,36 +25,42 @@ _PRINTED: Final = {
 """Maps each setting to its label in the output of pg_controldata."""
 
 
-def told(control: str) -> dict[str, int]:
+def parse_primary_minimums(control: str) -> dict[str, int]:
     """Return the primary's values from the output of pg_controldata.  Pure."""
-    fields = controldata.fields(control)
+    fields = controldata.parse_fields(control)
     return {name: int(fields[line]) for name, line in _PRINTED.items() if line in fields}
 
 
-def too_low(wanted: Mapping[str, int], floors: Mapping[str, int]) -> dict[str, int]:
+def find_unmet_minimums(wanted: Mapping[str, int], floors: Mapping[str, int]) -> dict[str, int]:
     """Return the minimums that exceed the wanted values.  Pure."""
     return {name: floor for name, floor in floors.items() if wanted[name] < floor}
 
 
-async def of(config: PostgresConfig) -> dict[str, int]:
+async def read_unmet_minimums(config: PostgresConfig) -> dict[str, int]:
     """Return the settings that a standby needs higher than its files have them.
 
     Raises PostgresCommandFailed.
     """
-    floors = told(await run(config, commands.controldata(config)))
-    asked = await asyncio.gather(*(run(config, commands.setting(config, name)) for name in floors))
+    floors = parse_primary_minimums(await run_as_postgres(config, commands.controldata_argv(config)))
+    asked = await asyncio.gather(
+        *(run_as_postgres(config, commands.show_setting_argv(config, name)) for name in floors)
+    )
     wanted = {name: int(answer) for name, answer in zip(floors, asked, strict=True)}
-    return too_low(wanted, floors)
+    return find_unmet_minimums(wanted, floors)
 
 
-async def outgrown(config: PostgresConfig, connection: Connection, within_s: float) -> bool:
+async def is_paused_by_low_setting(config: PostgresConfig, connection: Connection, within_s: float) -> bool:
     """Whether this standby has paused replay because a setting on its primary was raised.
 
     If it were promoted in this state, it would shut down (manual, 27.4.3).  Raises PostgresError.
     """
-    ((halted,),) = await fetch(connection, queries.REPLAY_HALTED, within_s=within_s)
+    ((halted,),) = await fetch_rows(connection, queries.REPLAY_HALTED, within_s=within_s)
     if not halted:
         return False
-    rows = await fetch(connection, queries.EFFECTIVE, (list(_PRINTED),), within_s=within_s)
+    rows = await fetch_rows(connection, queries.EFFECTIVE, (list(_PRINTED),), within_s=within_s)
     running = {str(row[0]): int(row[1]) for row in rows}
-    return bool(too_low(running, told(await run(config, commands.controldata(config)))))
+    return bool(
+        find_unmet_minimums(
+            running, parse_primary_minimums(await run_as_postgres(config, commands.controldata_argv(config)))
+        )
+    )

@@ -10,13 +10,13 @@ from functools import partial
 
 from flightmode.errors import PostgresCommandFailed
 from flightmode.postgres.conf import dry_run
-from flightmode.postgres.settings import PostgresConfig, least_of
-from flightmode.postgres.system.threads import in_thread
+from flightmode.postgres.settings import PostgresConfig, minimum_settings
+from flightmode.postgres.system.threads import run_in_thread
 from flightmode.process.guarded_path import GuardedPath
 from flightmode.process.node_group import hide_secrets
 
 
-async def refusals(
+async def find_conf_errors(
     config: PostgresConfig, conf_text: str, *, text_only: bool = False, altered: bool = True
 ) -> tuple[str, ...]:
     """Return PostgreSQL's errors about this postgresql.conf.  Empty means that it would start.
@@ -29,7 +29,7 @@ async def refusals(
         program=str(config.bin_dir / "postgres"),
         data_dir=str(config.data_dir),
         conf=conf_text,
-        least=least_of(len(config.peers)),
+        least=minimum_settings(len(config.peers)),
     )
     judge = partial(
         dry_run.complaints,
@@ -46,12 +46,12 @@ async def refusals(
             return judge(confine=confine)
 
     try:
-        return tuple(await in_thread(judge_confined))
+        return tuple(await run_in_thread(judge_confined))
     except dry_run.Silent as silent:
         raise PostgresCommandFailed(f"{config.name}: {silent}") from None
 
 
-def in_files(rows: Iterable[Sequence[object]], waiting: Iterable[object]) -> tuple[str, ...]:
+def format_file_errors(rows: Iterable[Sequence[object]], waiting: Iterable[object]) -> tuple[str, ...]:
     """Format a running server's configuration errors, except settings that only await a restart."""
     spared = set(waiting)
     # A setting that was removed from all files is reported without name or place (guc-file.l).

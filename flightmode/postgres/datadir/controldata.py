@@ -2,18 +2,16 @@
 
 from flightmode.errors import DataUnreadable
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import DataDirectory
+from flightmode.model.postgres_state import DataDirectory
 
 
-def parse(
-    text: str, *, pg_major: int, standby_signal: bool, unfinished: str | None
-) -> DataDirectory:
+def parse(text: str, *, pg_major: int, standby_signal: bool, unfinished: str | None) -> DataDirectory:
     """Parse output in the C locale.  Raises DataUnreadable.
 
     `position` is the *start* of the latest checkpoint record,
     or the minimum recovery point if that is later.
     """
-    found = fields(text)
+    found = parse_fields(text)
     try:
         checkpoint = Lsn.parse(found["Latest checkpoint location"])
         recovered = Lsn.parse(found["Minimum recovery ending location"])
@@ -33,7 +31,7 @@ def parse(
         raise DataUnreadable(f"pg_controldata does not report {missing}") from None
 
 
-def fields(text: str) -> dict[str, str]:
+def parse_fields(text: str) -> dict[str, str]:
     """Return the output's values by field name."""
     lines = (line.partition(":") for line in text.splitlines())
     return {name.strip(): value.strip() for name, colon, value in lines if colon}

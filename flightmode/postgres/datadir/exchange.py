@@ -20,12 +20,12 @@ _EXCHANGE: Final = 2
 """AT_FDCWD and RENAME_EXCHANGE of renameat2(2)."""
 
 
-class Exchange:
+class DataDirExchange:
     """One exchange of `data_dir` for `restored`."""
 
     def __init__(self, data_dir: Path, restored: Path) -> None:
         self._data_dir, self._restored = data_dir, restored
-        self._kept = files.kept_name(data_dir)
+        self._kept = files.set_aside_path(data_dir)
         self._next = self._kept.with_name(f"{self._kept.name}{files.NEXT}")
         self._inode = restored.stat().st_ino
 
@@ -34,22 +34,22 @@ class Exchange:
         self._restored.rename(self._next)
         files.sync_directory(self._restored.parent)
 
-    def carry_out(self) -> Path | None:
+    def swap_directories(self) -> Path | None:
         """Return the old data's new path.  None: the server was started since `prepare`.
 
         An interruption always leaves one complete data directory in place, provided that the file
         system can exchange two names atomically (ZFS before 2.2 can't).
         """
         try:
-            if not swap(self._data_dir, self._next):
-                self._in_steps()
+            if not swap_atomically(self._data_dir, self._next):
+                self._swap_by_renames()
         except FileNotFoundError:
             return None
-        files.cancel_exchange(self._data_dir)
+        files.cancel_data_dir_swap(self._data_dir)
         files.sync_directory(self._data_dir.parent)
         return self._kept
 
-    def _in_steps(self) -> None:
+    def _swap_by_renames(self) -> None:
         """The first step fails after a start.  Once it is done, there is nothing to start."""
         old = self._data_dir.rename(self._next / "previous")
         old = old.rename(self._next.with_suffix(".previous"))
@@ -58,23 +58,23 @@ class Exchange:
 
     def close(self) -> None:
         """Move the restored directory back, unless it has become the data directory."""
-        files.cancel_exchange(self._data_dir)
+        files.cancel_data_dir_swap(self._data_dir)
         with suppress(FileNotFoundError):
             # Without a data directory, the old data may lie inside the restored one.
             if self._kept.stat().st_ino == self._inode and self._data_dir.exists():
                 self._kept.rename(self._restored)
 
 
-def is_atomic(directory: Path) -> bool:
+def can_swap_atomically(directory: Path) -> bool:
     """Whether the file system of `directory` can exchange two paths atomically."""
     with tempfile.TemporaryDirectory(prefix=".exchange.", dir=directory) as room:
         one, other = Path(room, "one"), Path(room, "other")
         one.mkdir()
         other.mkdir()
-        return swap(one, other)
+        return swap_atomically(one, other)
 
 
-def swap(one: Path, other: Path) -> bool:
+def swap_atomically(one: Path, other: Path) -> bool:
     """Exchange two paths atomically.  Return False if the file system can't."""
     rename = ctypes.CDLL(None, use_errno=True).renameat2
     if rename(_HERE, os.fsencode(one), _HERE, os.fsencode(other), _EXCHANGE) == 0:

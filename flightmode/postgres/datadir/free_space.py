@@ -11,7 +11,7 @@ from typing import Final
 from flightmode.errors import DataUnreadable
 from flightmode.postgres import settings
 from flightmode.postgres.system import files
-from flightmode.postgres.system.nonblocking_reads import Disk
+from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 
 _WRITTEN: Final = re.compile(r"^max_slot_wal_keep_size = '?(\d+)MB", re.MULTILINE)
 _WORTH_A_RELOAD: Final = 1.5
@@ -19,7 +19,7 @@ _EVERY_S: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True)
-class Room:
+class DataDiskSpace:
     """The free fraction of the disk, and the replaced data directories that could be deleted."""
 
     read_s: float
@@ -27,45 +27,43 @@ class Room:
     replaced: tuple[str, ...] = ()
 
 
-def room_of(data_dir: Path, now_s: float) -> Room:
+def measure_free_space(data_dir: Path, now_s: float) -> DataDiskSpace:
     """Measure the disk.  Raises OSError."""
     usage = shutil.disk_usage(data_dir.parent)
-    return Room(now_s, usage.free / usage.total, files.replaced(data_dir))
+    return DataDiskSpace(now_s, usage.free / usage.total, files.list_replaced_data_dirs(data_dir))
 
 
-class RoomKept:
+class FreeSpaceCache:
     """Caches the disk's free space.  If the file system hangs, the last value stays."""
 
-    def __init__(self, data_dir: Path, disk: Disk) -> None:
+    def __init__(self, data_dir: Path, disk: NonblockingReader) -> None:
         self._data_dir, self._disk = data_dir, disk
-        self._seen = Room(-1e9)
+        self._seen = DataDiskSpace(-1e9)
 
-    async def look(self) -> Room:
+    async def read(self) -> DataDiskSpace:
         """Return the cached value, and refresh it every few seconds."""
         now_s = time.monotonic()
         if now_s - self._seen.read_s >= _EVERY_S:
             try:
-                self._seen = await self._disk.ask(
-                    "its room", partial(room_of, self._data_dir, now_s)
-                )
+                self._seen = await self._disk.read("its room", partial(measure_free_space, self._data_dir, now_s))
             except (DataUnreadable, OSError):
                 self._seen = replace(self._seen, read_s=now_s)
         return self._seen
 
 
-def keep_mb(data_dir: Path) -> int:
+def slot_wal_limit_mb(data_dir: Path) -> int:
     """Return how much WAL the slots may retain on this disk now.  Raises OSError."""
     usage = shutil.disk_usage(data_dir)
-    return settings.slot_keep_mb(usage.total, usage.free + _held(data_dir))
+    return settings.slot_keep_mb(usage.total, usage.free + _pg_wal_bytes(data_dir))
 
 
-def _held(data_dir: Path) -> int:
+def _pg_wal_bytes(data_dir: Path) -> int:
     """Return the size of pg_wal, which counts as space that is available for WAL."""
     segments = [each for each in (data_dir / "pg_wal").glob("*") if len(each.name) == 24]
     return len(segments) * segments[0].stat().st_size if segments else 0
 
 
-def is_outdated(data_dir: Path) -> bool:
+def is_wal_limit_outdated(data_dir: Path) -> bool:
     """Whether the written limit is far from the one that the free space allows now.
 
     If it is too high, a lost standby could fill the disk.  It may be too low if it was set while a
@@ -75,5 +73,5 @@ def is_outdated(data_dir: Path) -> bool:
     found = _WRITTEN.search((data_dir / settings.CONF).read_text())
     if found is None:
         return False
-    written_mb, now_mb = int(found[1]), keep_mb(data_dir)
+    written_mb, now_mb = int(found[1]), slot_wal_limit_mb(data_dir)
     return max(written_mb, now_mb) > _WORTH_A_RELOAD * min(written_mb, now_mb)

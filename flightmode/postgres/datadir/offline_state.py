@@ -5,17 +5,17 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from flightmode.errors import DataUnreadable, PostgresError
-from flightmode.model.server import DataDirectory
+from flightmode.model.postgres_state import DataDirectory
 from flightmode.postgres.datadir import controldata
 from flightmode.postgres.settings import SIGNAL, PostgresConfig
 from flightmode.postgres.system import commands
-from flightmode.postgres.system.files import is_empty, unfinished
-from flightmode.postgres.system.nonblocking_reads import Disk
-from flightmode.postgres.system.run import run
+from flightmode.postgres.system.files import is_empty, unfinished_marker_path
+from flightmode.postgres.system.nonblocking_reads import NonblockingReader
+from flightmode.postgres.system.run_program import run_as_postgres
 
 
 @dataclass(frozen=True, slots=True)
-class _Print:
+class _Fingerprint:
     """A fingerprint that shows whether the directory has changed since the last read."""
 
     control: tuple[int, int, int]
@@ -26,31 +26,29 @@ class _Print:
     unfinished: str | None
 
 
-class DataReader:
+class DataDirReader:
     """Reads a stopped data directory.  Runs pg_controldata only if something has changed."""
 
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
-        self._disk = Disk()
-        self._last: tuple[_Print, DataDirectory] | None = None
+        self._disk = NonblockingReader()
+        self._last: tuple[_Fingerprint, DataDirectory] | None = None
 
     async def read(self) -> DataDirectory | None:
         """Return the directory's state, or None if it is empty or missing.
 
         Raises DataUnreadable.
         """
-        found = await self._disk.ask("the data directory", self._print)
+        found = await self._disk.read("the data directory", self._compute_fingerprint)
         if found is None:
             return None
         if self._last is not None and self._last[0] == found:
             return self._last[1]
         try:
-            text = await run(self._config, commands.controldata(self._config))
+            text = await run_as_postgres(self._config, commands.controldata_argv(self._config))
         except PostgresError as error:
             raise DataUnreadable(str(error)) from None
-        data = controldata.parse(
-            text, pg_major=found.major, standby_signal=found.signal, unfinished=found.unfinished
-        )
+        data = controldata.parse(text, pg_major=found.major, standby_signal=found.signal, unfinished=found.unfinished)
         self._last = (found, data)
         return data
 
@@ -60,9 +58,9 @@ class DataReader:
             data = await self.read()
         except DataUnreadable:
             return False
-        return data is not None and data.shut_down_cleanly
+        return data is not None and data.is_cleanly_shut_down
 
-    def _print(self) -> _Print | None:
+    def _compute_fingerprint(self) -> _Fingerprint | None:
         data_dir = self._config.data_dir
         if is_empty(data_dir):
             return None
@@ -70,13 +68,13 @@ class DataReader:
             control = os.stat(data_dir / "global" / "pg_control")
         except FileNotFoundError:
             raise DataUnreadable(f"{data_dir} is not empty and holds no PostgreSQL data") from None
-        marker = unfinished(data_dir)
+        marker = unfinished_marker_path(data_dir)
         begun = marker.read_text().strip() if marker.exists() else None
         identity = (control.st_dev, control.st_ino, control.st_mtime_ns)
-        return _Print(identity, major_of(data_dir), (data_dir / SIGNAL).exists(), begun)
+        return _Fingerprint(identity, read_major_version(data_dir), (data_dir / SIGNAL).exists(), begun)
 
 
-def major_of(data_dir: Path) -> int:
+def read_major_version(data_dir: Path) -> int:
     """The major version that a data directory belongs to.  Raises DataUnreadable."""
     try:
         return int((data_dir / "PG_VERSION").read_text().strip().partition(".")[0])

@@ -16,7 +16,7 @@ _USUAL: Final = ("ext4", "xfs", "btrfs")
 _MOUNTS: Final = Path("/proc/self/mountinfo")
 
 
-def method(data_dir: Path, release: str | None = None, mounts: str | None = None) -> str:
+def choose_sync_method(data_dir: Path, release: str | None = None, mounts: str | None = None) -> str:
     """Return the value of recovery_init_sync_method: fsync or syncfs.
 
     `release` and `mounts` default to those of the running kernel.  Raises OSError.
@@ -24,19 +24,17 @@ def method(data_dir: Path, release: str | None = None, mounts: str | None = None
     told = re.match(r"(\d+)\.(\d+)", os.uname().release if release is None else release)
     if told is None or (int(told[1]), int(told[2])) < _REPORTS_SINCE:
         return "fsync"
-    kinds = _kinds(_MOUNTS.read_text() if mounts is None else mounts)
-    usual = all(_kind_at(place, kinds) in _USUAL for place in places(data_dir))
+    kinds = _parse_filesystem_types(_MOUNTS.read_text() if mounts is None else mounts)
+    usual = all(_filesystem_type_at(place, kinds) in _USUAL for place in list_synced_dirs(data_dir))
     return "syncfs" if usual else "fsync"
 
 
-def places(data_dir: Path) -> list[Path]:
+def list_synced_dirs(data_dir: Path) -> list[Path]:
     """Return the directories that PostgreSQL syncs (fd.c, SyncDataDirectory)."""
-    return [
-        each.resolve() for each in (data_dir, data_dir / "pg_wal", *data_dir.glob("pg_tblspc/*"))
-    ]
+    return [each.resolve() for each in (data_dir, data_dir / "pg_wal", *data_dir.glob("pg_tblspc/*"))]
 
 
-def _kinds(mounts: str) -> dict[Path, str]:
+def _parse_filesystem_types(mounts: str) -> dict[Path, str]:
     """Return the file system type of each mount point.
 
     A later mount hides an earlier one (proc(5)).
@@ -49,5 +47,5 @@ def _kinds(mounts: str) -> dict[Path, str]:
     return kinds
 
 
-def _kind_at(place: Path, kinds: dict[Path, str]) -> str:
+def _filesystem_type_at(place: Path, kinds: dict[Path, str]) -> str:
     return next((kinds[each] for each in (place, *place.parents) if each in kinds), "")

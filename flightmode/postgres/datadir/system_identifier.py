@@ -11,7 +11,7 @@ from typing import Final
 
 from flightmode.errors import DataUnreadable
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.system.run import run
+from flightmode.postgres.system.run_program import run_as_postgres
 
 _POLYNOMIAL: Final = 0x82F63B78
 _WORD: Final = struct.Struct("=I")
@@ -20,14 +20,14 @@ _LONGEST: Final = 512
 """PostgreSQL keeps its record within one sector (pg_control.h)."""
 
 
-async def change_identity(config: PostgresConfig) -> None:
+async def change_system_identifier(config: PostgresConfig) -> None:
     """Change the identifier of a cleanly stopped server.
 
     Raises DataUnreadable, PostgresCommandFailed.
     """
     path = config.data_dir / "global" / "pg_control"
-    _rewrite(path, _new_identifier())
-    await run(config, (str(config.bin_dir / "pg_resetwal"), f"--pgdata={config.data_dir}"))
+    _overwrite_pg_control(path, _new_identifier())
+    await run_as_postgres(config, (str(config.bin_dir / "pg_resetwal"), f"--pgdata={config.data_dir}"))
 
 
 def _new_identifier() -> int:
@@ -36,31 +36,31 @@ def _new_identifier() -> int:
     return (now_us // 1_000_000) << 32 | (now_us % 1_000_000) << 12 | os.getpid() & 0xFFF
 
 
-def _rewrite(path: Path, identifier: int) -> None:
+def _overwrite_pg_control(path: Path, identifier: int) -> None:
     """Overwrite pg_control in place, as PostgreSQL does.  The record fits in one sector."""
-    changed = with_identifier(path.read_bytes(), identifier)
+    changed = replace_identifier(path.read_bytes(), identifier)
     with path.open("r+b") as file:
         file.write(changed)
         file.flush()
         os.fsync(file.fileno())
 
 
-def with_identifier(control: bytes, identifier: int) -> bytes:
+def replace_identifier(control: bytes, identifier: int) -> bytes:
     """Return the content of pg_control with a new system identifier, which is its first field.
 
     The last field is a checksum.  Its offset depends on the version, so it is found by searching
     for a matching checksum.  Raises DataUnreadable.
     """
-    sums = checksums(control[:_LONGEST])
+    sums = prefix_checksums(control[:_LONGEST])
     ends = (at for at in range(8, _LONGEST, 4) if _WORD.unpack_from(control, at)[0] == sums[at])
     end = next(ends, None)
     if end is None:
         raise DataUnreadable("pg_control has no valid checksum")
     changed = _IDENTIFIER.pack(identifier) + control[_IDENTIFIER.size : end]
-    return changed + _WORD.pack(checksums(changed)[end]) + control[end + _WORD.size :]
+    return changed + _WORD.pack(prefix_checksums(changed)[end]) + control[end + _WORD.size :]
 
 
-def checksums(data: bytes) -> list[int]:
+def prefix_checksums(data: bytes) -> list[int]:
     """Return the CRC-32C of each prefix of the data, starting with the empty prefix."""
     register, found = 0xFFFFFFFF, [0]
     for byte in data:

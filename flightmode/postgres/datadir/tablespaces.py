@@ -19,14 +19,14 @@ _LINKS: Final = "pg_tblspc"
 _OURS: Final = re.compile(r"/flightmode-[0-9a-f]{16}$")
 
 
-def links(data_dir: Path) -> dict[str, Path]:
+def read_tablespace_dirs(data_dir: Path) -> dict[str, Path]:
     """Return each tablespace's directory, by OID."""
     room = data_dir / _LINKS
     found = sorted(room.iterdir()) if room.is_dir() else ()
     return {each.name: each.readlink() for each in found if each.is_symlink()}
 
 
-def places(data_dir: Path, theirs: Iterable[str]) -> Mapping[str, str]:
+def map_to_new_dirs(data_dir: Path, theirs: Iterable[str]) -> Mapping[str, str]:
     """Map each tablespace directory of the source to a new directory for the copy.
 
     It is inside the same directory if this machine has it, or else beside the data directory.
@@ -40,31 +40,29 @@ def places(data_dir: Path, theirs: Iterable[str]) -> Mapping[str, str]:
     return found
 
 
-def made_since(data_dir: Path, restored: Path, wall_s: float | None) -> tuple[Path, ...]:
+def find_tablespaces_at_risk(data_dir: Path, restored: Path, wall_s: float | None) -> tuple[Path, ...]:
     """Return the live tablespaces that recovery up to `wall_s` (None: the end) would write into.
 
     WAL replay recreates a tablespace that is newer than the backup at its original path, among the
     live data.  A clone's tablespace has another path, and a newer link.
     """
-    known = links(restored)
+    known = read_tablespace_dirs(restored)
     rooms = data_dir.parent.glob(f"{data_dir.name}*/{_LINKS}")
     found = (each for room in rooms if room.parent != restored for each in room.iterdir())
     return tuple(
         each.readlink()
         for each in found
-        if each.is_symlink()
-        and each.name not in known
-        and (wall_s is None or each.lstat().st_mtime <= wall_s)
+        if each.is_symlink() and each.name not in known and (wall_s is None or each.lstat().st_mtime <= wall_s)
     )
 
 
-def move(config: PostgresConfig, restored: Path, data_dir: Path) -> None:
+def move_restored_tablespaces(config: PostgresConfig, restored: Path, data_dir: Path) -> None:
     """Move the tablespaces of a stopped, restored server to their final place beside `data_dir`."""
-    for number, place in links(restored).items():
+    for number, place in read_tablespace_dirs(restored).items():
         home = data_dir.with_name(f"{data_dir.name}.spaces") / number
         home.mkdir(mode=0o700, parents=True, exist_ok=True)
         for each in (home.parent, home):
-            files.own(config, each)
+            files.chown_to_postgres(config, each)
         settled = home / f"flightmode-{secrets.token_hex(8)}"
         link = restored / _LINKS / number
         place.rename(settled)
@@ -74,7 +72,7 @@ def move(config: PostgresConfig, restored: Path, data_dir: Path) -> None:
         files.sync_directory(link.parent)
 
 
-def _begun(data_dir: Path) -> Path:
+def _clone_record_path(data_dir: Path) -> Path:
     """Return the file that lists the directories of a running clone.
 
     An unfinished clone has no links to them yet.
@@ -82,22 +80,22 @@ def _begun(data_dir: Path) -> Path:
     return data_dir.with_name(f"{data_dir.name}.clone.spaces")
 
 
-def begin(config: PostgresConfig, theirs: Iterable[str]) -> Mapping[str, str]:
+def prepare_clone_dirs(config: PostgresConfig, theirs: Iterable[str]) -> Mapping[str, str]:
     """Choose and record the directories for a clone, after removing those of an interrupted one."""
-    end(config.data_dir)
-    found = places(config.data_dir, theirs)
+    clean_up_clone_dirs(config.data_dir)
+    found = map_to_new_dirs(config.data_dir, theirs)
     if found:
-        files.write(config, _begun(config.data_dir), "\n".join(found.values()))
+        files.write_durably(config, _clone_record_path(config.data_dir), "\n".join(found.values()))
     return found
 
 
-def end(data_dir: Path) -> None:
+def clean_up_clone_dirs(data_dir: Path) -> None:
     """Remove the record of a clone, and each of its directories that no data directory links to."""
-    begun = _begun(data_dir)
+    begun = _clone_record_path(data_dir)
     if not begun.exists():
         return
     rooms = data_dir.parent.glob(f"{data_dir.name}*/{_LINKS}")
-    used = {str(place) for room in rooms for place in links(room.parent).values()}
+    used = {str(place) for room in rooms for place in read_tablespace_dirs(room.parent).values()}
     for place in begun.read_text().splitlines():
         if place not in used:
             shutil.rmtree(place, ignore_errors=True)

@@ -18,19 +18,19 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History, file_name, parse
+from flightmode.model.timeline import TimelineHistory, history_file_name, parse_history_file
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import files
 
 _NAME: Final = re.compile(r"[0-9A-F]{8}\.history")
 
 
-def on_standby(data_dir: Path, position: Lsn, segment_bytes: int) -> tuple[int, int]:
-    """Return `received` and `newest`."""
-    return received(data_dir, position, segment_bytes), newest(data_dir)
+def read_standby_timelines(data_dir: Path, position: Lsn, segment_bytes: int) -> tuple[int, int]:
+    """Return `received_timeline` and `newest_timeline`."""
+    return received_timeline(data_dir, position, segment_bytes), newest_timeline(data_dir)
 
 
-def received(data_dir: Path, position: Lsn, segment_bytes: int) -> int:
+def received_timeline(data_dir: Path, position: Lsn, segment_bytes: int) -> int:
     """Return the latest timeline that has WAL up to `position` here, or 0 if none has.
 
     It is read from the segment names (manual, 30.5).  A segment of a later timeline only exists
@@ -42,46 +42,46 @@ def received(data_dir: Path, position: Lsn, segment_bytes: int) -> int:
     return max((int(name[:8], 16) for name in names if len(name) == 24), default=0)
 
 
-def read(data_dir: Path, timeline: int) -> History | None:
+def read_history(data_dir: Path, timeline: int) -> TimelineHistory | None:
     """Read a timeline's history from pg_wal.  Return None if its real file is not there."""
     if timeline == 1:
-        return History(1)
+        return TimelineHistory(1)
     try:
-        text = _path(data_dir, timeline).read_text()
+        text = _history_path(data_dir, timeline).read_text()
     except FileNotFoundError:
         return None
-    return parse(timeline, text) if text else None
+    return parse_history_file(timeline, text) if text else None
 
 
-class Cache:
+class TimelineHistoryCache:
     """Remembers the last history that was read, because a real history file never changes."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
-        self._last: History | None = None
+        self._last: TimelineHistory | None = None
 
-    def read(self, timeline: int) -> History | None:
+    def read(self, timeline: int) -> TimelineHistory | None:
         if self._last is None or self._last.timeline != timeline:
-            self._last = read(self._data_dir, timeline)
+            self._last = read_history(self._data_dir, timeline)
         return self._last
 
 
-def newest(data_dir: Path) -> int:
+def newest_timeline(data_dir: Path) -> int:
     """Return the highest timeline that has a real history file here, or 1."""
-    return max((timeline for timeline, real in _files(data_dir).items() if real), default=1)
+    return max((timeline for timeline, real in _list_history_files(data_dir).items() if real), default=1)
 
 
 def add_placeholders(config: PostgresConfig, timelines: Iterable[int]) -> None:
     """Create a placeholder for each of these numbers that has no history file.
 
     Nothing is synced.  A promotion syncs the directory when it writes its own history file, and
-    `complete` runs after each start of a primary.
+    `sync_placeholders` runs after each start of a primary.
     """
     for timeline in timelines:
-        path = _path(config.data_dir, timeline)
+        path = _history_path(config.data_dir, timeline)
         if not path.exists():
             path.touch(0o600)
-        files.own(config, path)
+        files.chown_to_postgres(config, path)
 
 
 def remove_trailing_placeholders(data_dir: Path) -> None:
@@ -89,33 +89,29 @@ def remove_trailing_placeholders(data_dir: Path) -> None:
 
     A promotion that was given up leaves them behind, and so does an interrupted WAL receiver.
     """
-    found = _files(data_dir)
+    found = _list_history_files(data_dir)
     for timeline in sorted(found, reverse=True):
         if not found[timeline] and timeline + 1 not in found:
-            files.remove(_path(data_dir, timeline))
+            files.remove(_history_path(data_dir, timeline))
             del found[timeline]
 
 
-def complete(config: PostgresConfig, timeline: int) -> None:
+def sync_placeholders(config: PostgresConfig, timeline: int) -> None:
     """Give a primary on `timeline` exactly the placeholders that its standbys may ask for.
 
     A clone has none of its source's placeholders, and a restored directory never had any.
     """
-    history = read(config.data_dir, timeline)
+    history = read_history(config.data_dir, timeline)
     if history is not None:
         add_placeholders(config, sorted(set(range(2, timeline)) - set(history.timelines)))
     remove_trailing_placeholders(config.data_dir)
 
 
-def _path(data_dir: Path, timeline: int) -> Path:
-    return data_dir / "pg_wal" / file_name(timeline)
+def _history_path(data_dir: Path, timeline: int) -> Path:
+    return data_dir / "pg_wal" / history_file_name(timeline)
 
 
-def _files(data_dir: Path) -> dict[int, bool]:
+def _list_history_files(data_dir: Path) -> dict[int, bool]:
     """Return the numbers of all history files, and whether each file is real."""
     paths = (data_dir / "pg_wal").glob("*.history")
-    return {
-        int(path.name[:8], 16): path.stat().st_size > 0
-        for path in paths
-        if _NAME.fullmatch(path.name)
-    }
+    return {int(path.name[:8], 16): path.stat().st_size > 0 for path in paths if _NAME.fullmatch(path.name)}

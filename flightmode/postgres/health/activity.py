@@ -6,10 +6,10 @@ from dataclasses import replace
 from typing import Any, Final, LiteralString
 
 from flightmode.errors import PostgresError
-from flightmode.model.activity import Activity, Horizon, LockWait, Session
-from flightmode.model.first_aid import WRAPAROUND_AGE, Outcome
+from flightmode.model.first_aid import WRAPAROUND_AGE, RemedyOutcome
+from flightmode.model.postgres_activity import LockWait, PostgresActivity, PostgresSession, VacuumHorizon
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.sql.connection import Connection, fetch, is_at_home, open_local
+from flightmode.postgres.sql.connection import Connection, fetch_rows, is_on_postgres_database, open_local
 
 _ASK_S: Final = 10.0
 _OBEYS_S: Final = 5.0
@@ -33,7 +33,7 @@ SELECT pid, coalesce(extract(epoch FROM backend_start) * 1000000, 0)::bigint,
   CASE WHEN state <> 'idle' THEN coalesce(query, '') ELSE '' END
 FROM pg_stat_activity
 """
-"""The columns are the fields of `Session`."""
+"""The columns are the fields of `PostgresSession`."""
 _WAITS: Final = """
 SELECT pid, locktype, mode, extract(epoch FROM now() - waitstart)::float8,
   (extract(epoch FROM waitstart) * 1000000)::bigint, pg_blocking_pids(pid)
@@ -71,7 +71,7 @@ _STILL_BLOCKS: Final = f"""{_SAME} AND starts_with(state, 'idle in transaction')
 """
 
 
-class Sessions:
+class PrimarySessions:
     """Keeps one superuser connection, which still works when all others are taken.
 
     Its methods raise PostgresError.  Only one may run at a time.
@@ -81,53 +81,53 @@ class Sessions:
         self._config = config
         self._link: Connection | None = None
 
-    async def look(self) -> Activity | None:
+    async def read_activity(self) -> PostgresActivity | None:
         """Return what the server is doing, or None if it is a standby."""
-        ((recovers, room, xid_age, multixact_age),) = await self._ask(_SERVER)
+        ((recovers, room, xid_age, multixact_age),) = await self._query(_SERVER)
         if recovers:
             return None
-        sessions = [Session(*row) for row in await self._ask(_SESSIONS)]
+        sessions = [PostgresSession(*row) for row in await self._query(_SESSIONS)]
         if any(each.event.startswith("Lock:") and each.state_s >= 1 for each in sessions):
             waits = {
                 pid: LockWait(kind, mode, for_s, since_us, tuple(blockers))
-                for pid, kind, mode, for_s, since_us, blockers in await self._ask(_WAITS)
+                for pid, kind, mode, for_s, since_us, blockers in await self._query(_WAITS)
             }
             sessions = [replace(each, wait=waits.get(each.pid)) for each in sessions]
-        holders = await self._ask(_HORIZON) if xid_age >= WRAPAROUND_AGE else []
-        horizon = Horizon(*holders[0]) if holders else None
-        return Activity(tuple(sessions), room, xid_age, multixact_age, horizon)
+        holders = await self._query(_HORIZON) if xid_age >= WRAPAROUND_AGE else []
+        horizon = VacuumHorizon(*holders[0]) if holders else None
+        return PostgresActivity(tuple(sessions), room, xid_age, multixact_age, horizon)
 
-    async def cancel(self, one: Session) -> Outcome:
+    async def cancel_statement(self, one: PostgresSession) -> RemedyOutcome:
         """Cancel the session's statement, if it still waits for the same lock."""
         since_us = 0 if one.wait is None else one.wait.since_us
         signal = f"SELECT pg_cancel_backend(pid) {_STILL_WAITS}"
-        return await self._signal(one, signal, since_us)
+        return await self._signal_and_wait(one, signal, since_us)
 
-    async def terminate(self, one: Session) -> Outcome:
+    async def terminate_session(self, one: PostgresSession) -> RemedyOutcome:
         """End the session, if it has stayed idle in its transaction and still blocks another."""
-        return await self._signal(one, f"SELECT pg_terminate_backend(pid) {_STILL_BLOCKS}")
+        return await self._signal_and_wait(one, f"SELECT pg_terminate_backend(pid) {_STILL_BLOCKS}")
 
-    async def _signal(self, one: Session, signal: LiteralString, *more: int) -> Outcome:
+    async def _signal_and_wait(self, one: PostgresSession, signal: LiteralString, *more: int) -> RemedyOutcome:
         """Signal the session, and wait until it has left its state.  A signal is only a request."""
         same = (one.pid, one.started_us, one.state_us)
-        if await self._ask(signal, *same, *more) != [(True,)]:
-            return Outcome.NEEDLESS
+        if await self._query(signal, *same, *more) != [(True,)]:
+            return RemedyOutcome.NEEDLESS
         until_s = time.monotonic() + _OBEYS_S
-        while await self._ask(f"SELECT pid {_SAME}", *same):
+        while await self._query(f"SELECT pid {_SAME}", *same):
             if time.monotonic() >= until_s:
-                return Outcome.FAILED
+                return RemedyOutcome.FAILED
             await asyncio.sleep(_POLL_S)
-        return Outcome.DONE
+        return RemedyOutcome.DONE
 
-    async def _ask(self, query: LiteralString, *values: int) -> list[tuple[Any, ...]]:
+    async def _query(self, query: LiteralString, *values: int) -> list[tuple[Any, ...]]:
         if self._link is None:
             self._link = await open_local(self._config, within_s=_ASK_S)
         try:
-            rows = await fetch(self._link, query, values, within_s=_ASK_S)
+            rows = await fetch_rows(self._link, query, values, within_s=_ASK_S)
         except (PostgresError, asyncio.CancelledError):
             await self.close()
             raise
-        if not is_at_home(self._link):
+        if not is_on_postgres_database(self._link):
             await self.close()
         return rows
 

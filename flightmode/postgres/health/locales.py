@@ -19,20 +19,20 @@ _NAMED: Final = 3
 _GENERATED: Final = Path("/usr/lib/locale")
 
 
-def missing(databases: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:
+def describe_missing_locales(databases: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:
     """Return a message for each missing locale, from rows of (database, collation, ctype)."""
     lacking: dict[str, list[str]] = {}
     for name, *both in databases:
         for wanted in dict.fromkeys(both):
-            if not _exists(wanted):
+            if not _locale_exists(wanted):
                 lacking.setdefault(wanted, []).append(name)
     return tuple(
-        f"{_named(names)} cannot be opened here: this machine has no locale {wanted}"
+        f"{_format_database_names(names)} cannot be opened here: this machine has no locale {wanted}"
         for wanted, names in lacking.items()
     )
 
 
-def changed(databases: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:
+def describe_changed_collations(databases: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:
     """Return a message for each collation mismatch, from rows of (database, its version, ours).
 
     Indexes are replicated as they are, so under other sort rules they miss rows.  The advice says
@@ -43,7 +43,7 @@ def changed(databases: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:
     for name, theirs, ours in databases:
         sorted_by.setdefault((theirs, ours), []).append(name)
     return tuple(
-        f"{_named(names)} may not find all rows here: the indexes use collation version {theirs}, "
+        f"{_format_database_names(names)} may not find all rows here: the indexes use collation version {theirs}, "
         f"but this machine has {ours}. Run the same OS release on all database nodes. After a "
         "failover to this node, run REINDEX DATABASE CONCURRENTLY and "
         "ALTER DATABASE … REFRESH COLLATION VERSION"
@@ -51,23 +51,23 @@ def changed(databases: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:
     )
 
 
-def _named(databases: list[str]) -> str:
+def _format_database_names(databases: list[str]) -> str:
     """Name only a few databases: there may be thousands, and the text goes to etcd every second."""
     named, more = databases[:_NAMED], len(databases) - _NAMED
     rest = f" and {more} more" if more > 0 else ""
     return f"the database{'s' if len(databases) > 1 else ''} {', '.join(named)}{rest}"
 
 
-def _exists(locale: str) -> bool:
+def _locale_exists(locale: str) -> bool:
     """Whether the locale exists.  glibc remembers a miss, so look for its directory too."""
-    return locale in _found or _ask(locale) or (_GENERATED / locale / "LC_CTYPE").is_file()
+    return locale in _found or _try_load_locale(locale) or (_GENERATED / locale / "LC_CTYPE").is_file()
 
 
 _found = {"C", "POSIX"}
 
 
 @cache
-def _libc() -> ctypes.CDLL:
+def _load_libc() -> ctypes.CDLL:
     libc = ctypes.CDLL(None, use_errno=True)
     libc.newlocale.argtypes = (ctypes.c_int, ctypes.c_char_p, ctypes.c_void_p)
     libc.newlocale.restype = ctypes.c_void_p
@@ -75,10 +75,10 @@ def _libc() -> ctypes.CDLL:
     return libc
 
 
-def _ask(locale: str) -> bool:
-    made = _libc().newlocale(_ALL, locale.encode(), None)
+def _try_load_locale(locale: str) -> bool:
+    made = _load_libc().newlocale(_ALL, locale.encode(), None)
     if not made:
         return False
-    _libc().freelocale(made)
+    _load_libc().freelocale(made)
     _found.add(locale)
     return True

@@ -32,7 +32,7 @@ class LoggedError:
     """Empty if the user's own `log_line_prefix` lacks it."""
 
 
-class LogErrors:
+class LogErrorReader:
     """Reads what was added to the log since the last call.  The first call only finds the end."""
 
     def __init__(self, path: Path) -> None:
@@ -56,10 +56,10 @@ class LogErrors:
             data = b"\n" * (start == 0) + file.read(size - max(start - 1, 0))
         *lines, unfinished = data.split(b"\n")
         self._at = size - len(unfinished) if lines else size
-        return list(_errors(lines[1:], wall_s)), start - since
+        return list(_parse_errors(lines[1:], wall_s)), start - since
 
 
-def _errors(lines: list[bytes], wall_s: float) -> Iterator[LoggedError]:
+def _parse_errors(lines: list[bytes], wall_s: float) -> Iterator[LoggedError]:
     before = b""
     for line in lines:
         # PostgreSQL indents the further lines of a message, so a value can't pass for a prefix.

@@ -16,9 +16,9 @@ from typing import Final
 
 from flightmode import process
 from flightmode.errors import PostgresCommandFailed, PostgresError
-from flightmode.model.printable import printable
+from flightmode.model.printable import escape_unprintable
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.sql.connection import fetch, local
+from flightmode.postgres.sql.connection import fetch_rows, local_connection
 
 _PAGE: Final = 8192
 _UPPER: Final = slice(14, 16)
@@ -34,9 +34,7 @@ _FILE: Final = re.compile(
     r"/(?P<filenode>\d+)(?:_[a-z]+)?(?:\.\d+)?"
 )
 _FAILED: Final = re.compile(r'checksum verification failed in file "(.*)", block (\d+)')
-_LAST_FAILURE: Final = (
-    "SELECT extract(epoch FROM max(checksum_last_failure))::float8 FROM pg_stat_database"
-)
+_LAST_FAILURE: Final = "SELECT extract(epoch FROM max(checksum_last_failure))::float8 FROM pg_stat_database"
 _DATABASE: Final = "SELECT datname FROM pg_database WHERE oid = %s::oid"
 _RELATION: Final = """
 SELECT CASE WHEN it.relkind = 'i' THEN 'index ' || it.oid::regclass || ' on ' ELSE '' END
@@ -62,13 +60,13 @@ class PageChecksums:
 
     async def last_failure_wall_s(self) -> float | None:
         """Return when the server last read a page with a wrong checksum.  None: it never has."""
-        async with local(self._config) as link:
-            ((failed_s,),) = await fetch(link, _LAST_FAILURE, within_s=_ANSWER_S)
+        async with local_connection(self._config) as link:
+            ((failed_s,),) = await fetch_rows(link, _LAST_FAILURE, within_s=_ANSWER_S)
         return None if failed_s is None else float(failed_s)
 
-    async def suspects(self) -> list[str]:
+    async def find_suspect_files(self) -> list[str]:
         """Read all files, and return those that look damaged.  Confirm each with `is_damaged`."""
-        return list(await self._scan())
+        return list(await self._find_bad_blocks())
 
     async def is_damaged(self, path: str) -> bool | None:
         """Whether a file has a damaged page.  None: there is no such file of a relation.
@@ -80,16 +78,16 @@ class PageChecksums:
             return None
         seen = self._bad.pop(path, None)
         try:
-            if seen is not None and await asyncio.to_thread(_block, file, seen[0]) == seen[1]:
+            if seen is not None and await asyncio.to_thread(_read_block, file, seen[0]) == seen[1]:
                 self._bad[path] = seen
                 return True
             seen = None
             for _ in range(_TRIES):
-                blocks = await asyncio.to_thread(_without_header, file)
-                blocks |= (await self._scan(f"--filenode={parts['filenode']}"))[path]
+                blocks = await asyncio.to_thread(_find_zeroed_headers, file)
+                blocks |= (await self._find_bad_blocks(f"--filenode={parts['filenode']}"))[path]
                 if not blocks:
                     return False
-                now = (min(blocks), await asyncio.to_thread(_block, file, min(blocks)))
+                now = (min(blocks), await asyncio.to_thread(_read_block, file, min(blocks)))
                 if now == seen:
                     self._bad[path] = now
                     return True
@@ -100,32 +98,32 @@ class PageChecksums:
             raise PostgresError(f"{file} can't be read: {error.strerror}") from None
         raise PostgresError(f"{file} keeps changing, and could not be checked")
 
-    async def name_of(self, path: str) -> str:
+    async def describe_relation(self, path: str) -> str:
         """Say what a file holds.  If the catalogs can't be read, name the file itself."""
         parts, what, where = _FILE.fullmatch(path), f"file {path}", ""
         assert parts is not None
         oid, database = parts["base"] or parts["spaced"], None
         try:
-            async with local(self._config) as link:
-                for (database,) in await fetch(link, _DATABASE, (oid,), within_s=_ANSWER_S):
+            async with local_connection(self._config) as link:
+                for (database,) in await fetch_rows(link, _DATABASE, (oid,), within_s=_ANSWER_S):
                     where = f" of database {database}"
             space = parts["space"] or ("0" if oid else "1664")  # 1664 is pg_global.
-            async with local(self._config, database=database) as link:
-                found = await fetch(link, _RELATION, (space, parts["filenode"]), within_s=_ANSWER_S)
+            async with local_connection(self._config, database=database) as link:
+                found = await fetch_rows(link, _RELATION, (space, parts["filenode"]), within_s=_ANSWER_S)
         except PostgresError:
             found = []
-        return printable(f"{found[0][0] if found else what}{where}")
+        return escape_unprintable(f"{found[0][0] if found else what}{where}")
 
-    async def _scan(self, *options: str) -> defaultdict[str, set[int]]:
+    async def _find_bad_blocks(self, *options: str) -> defaultdict[str, set[int]]:
         """Run pg_checksums, and return the blocks with a wrong checksum in each file."""
         config = self._config
-        user = process.User(config.uid, config.gid)
+        user = process.ProgramUser(config.uid, config.gid)
         with tempfile.TemporaryDirectory(prefix="flightmode-pages-") as room:
             program = str(config.bin_dir / "pg_checksums")
             argv = ("nice", "-n", "19", "ionice", "-c", "3", program, "--check", *options, room)
             try:
-                await asyncio.to_thread(_as_stopped, config, Path(room))
-                ended = await process.run(argv, {"LC_ALL": "C", "PATH": os.defpath}, user=user)
+                await asyncio.to_thread(_fake_stopped_data_dir, config, Path(room))
+                ended = await process.run_program(argv, {"LC_ALL": "C", "PATH": os.defpath}, user=user)
             except OSError as error:
                 raise PostgresCommandFailed(f"{program}: {error}") from None
         found = defaultdict[str, set[int]](set)
@@ -137,23 +135,23 @@ class PageChecksums:
         return found
 
 
-def _block(file: Path, number: int) -> bytes:
+def _read_block(file: Path, number: int) -> bytes:
     with file.open("rb") as opened:
         return os.pread(opened.fileno(), _PAGE, number * _PAGE)
 
 
-def _without_header(file: Path) -> set[int]:
+def _find_zeroed_headers(file: Path) -> set[int]:
     """Return the blocks that have data behind a zeroed header.  pg_checksums skips them."""
     with file.open("rb") as opened:
         pages = enumerate(iter(lambda: opened.read(_PAGE), b""))
         return {at for at, page in pages if not any(page[_UPPER]) and page.strip(b"\0")}
 
 
-def _as_stopped(config: PostgresConfig, room: Path) -> None:
+def _fake_stopped_data_dir(config: PostgresConfig, room: Path) -> None:
     """Make `room` look like the data directory of a stopped server."""
     real, control = config.data_dir, room / "global" / "pg_control"
     control.parent.mkdir()
-    control.write_bytes(_shut_down((real / "global" / "pg_control").read_bytes()))
+    control.write_bytes(_mark_control_shut_down((real / "global" / "pg_control").read_bytes()))
     (room / "global" / "real").symlink_to(real / "global")
     for name in ("base", "pg_tblspc", "PG_VERSION"):
         (room / name).symlink_to(real / name)
@@ -162,7 +160,7 @@ def _as_stopped(config: PostgresConfig, room: Path) -> None:
             os.chown(each, config.uid, config.gid)
 
 
-def _shut_down(control: bytes) -> bytes:
+def _mark_control_shut_down(control: bytes) -> bytes:
     """Change the state in a control file.  Its CRC follows the fields, whose length varies."""
     changed = bytearray(control)
     _NUMBER.pack_into(changed, _STATE, _SHUT_DOWN)

@@ -3,27 +3,27 @@
 from functools import partial
 
 from flightmode.errors import DataUnreadable
-from flightmode.model.server import Run, Server
-from flightmode.postgres.datadir.offline_state import DataReader
+from flightmode.model.postgres_state import PostgresRunState, PostgresView
+from flightmode.postgres.datadir.offline_state import DataDirReader
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import postmaster
-from flightmode.postgres.system.nonblocking_reads import Disk
+from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 
 
-async def unguarded(config: PostgresConfig, disk: Disk, data: DataReader) -> Server:
+async def observe_unfenced_server(config: PostgresConfig, disk: NonblockingReader, data: DataDirReader) -> PostgresView:
     """Return SILENT or DYING, with the control data once no process can change it any more.
 
     Without data, return ABSENT.  A booting node observes before its fence is up, and the node that
     creates a cluster asks the others whether they have data.
     """
     try:
-        if await disk.ask("postmaster.pid", partial(postmaster.lives, config)):
-            return Server(Run.SILENT)
+        if await disk.read("postmaster.pid", partial(postmaster.is_running, config)):
+            return PostgresView(PostgresRunState.SILENT)
     except DataUnreadable:
-        return Server(Run.SILENT)
+        return PostgresView(PostgresRunState.SILENT)
     try:
-        used = await disk.ask("who works there", partial(postmaster.is_used, config))
+        used = await disk.read("who works there", partial(postmaster.is_data_dir_in_use, config))
         found = None if used else await data.read()
-        return Server(Run.DYING if used or found else Run.ABSENT, data=found)
+        return PostgresView(PostgresRunState.DYING if used or found else PostgresRunState.ABSENT, data=found)
     except DataUnreadable:
-        return Server(Run.DYING)
+        return PostgresView(PostgresRunState.DYING)

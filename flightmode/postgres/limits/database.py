@@ -5,12 +5,19 @@ from dataclasses import replace
 from itertools import groupby
 from typing import Final
 
-from flightmode.errors import ServerUnwilling
-from flightmode.model.limits import Deadline, Gap, Gauge, Hazard, Kind, Measured
-from flightmode.model.printable import printable
-from flightmode.postgres.limits.keys import Counter, counters
-from flightmode.postgres.limits.readers import LogIn, open_readers
-from flightmode.postgres.limits.session import IN_THE_WAY, ask, session
+from flightmode.errors import ServerRefusedConnection
+from flightmode.model.printable import escape_unprintable
+from flightmode.model.resource_limits import (
+    LimitDeadline,
+    LimitGauge,
+    LimitHazard,
+    LimitKind,
+    LimitMeasurements,
+    UncheckedKeys,
+)
+from flightmode.postgres.limits.reader_roles import LogIn, open_reader_logins
+from flightmode.postgres.limits.sequences import SequenceUsage, read_sequences
+from flightmode.postgres.limits.session import IN_THE_WAY, open_short_session, query_rows
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import Connection
 
@@ -81,76 +88,78 @@ One whose last partition ended days ago is an archive.
 """
 
 
-def _list_some(names: Sequence[str]) -> str:
+def _format_first_names(names: Sequence[str]) -> str:
     return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
 
 
-class Database:
+class DatabaseLimits:
     """Looks at one database again and again.  It reads the schema only when that has changed."""
 
     def __init__(self, config: PostgresConfig, oid: int, name: str) -> None:
         self._config, self._oid, self._name = config, oid, name
-        self._where = f"in database {printable(name)}"
+        self._where = f"in database {escape_unprintable(name)}"
         self._version: object = None
-        self._counters: Sequence[Counter] = ()
-        self._of_schema = Measured()
+        self._counters: Sequence[SequenceUsage] = ()
+        self._of_schema = LimitMeasurements()
         self._next_key = 0
         self._taken: dict[int, int] = {}
         """For each sequence that is behind its key, the first row that was seen in its way."""
 
-    async def measure(self, suspects: Collection[str] = ()) -> Measured:
+    async def measure(self, suspects: Collection[str] = ()) -> LimitMeasurements:
         """Measure it in one short session.  Raises PostgresError, also if a sequence is locked.
 
         Only some keys are compared with their sequences each time.  `suspects` are the hazards of
         the previous look, by key.  They are always checked again.
         """
         async with (
-            session(self._config, self._name) as link,
-            open_readers(self._config, self._name, link) as log_in,
+            open_short_session(self._config, self._name) as link,
+            open_reader_logins(self._config, self._name, link) as log_in,
         ):
-            version = await ask(link, _VERSION)
+            version = await query_rows(link, _VERSION)
             if version != self._version:
-                self._counters = await counters(link)
-                self._of_schema = await self._schema(link) + Measured(gaps=(*self._find_gaps(),))
+                self._counters = await read_sequences(link)
+                self._of_schema = await self._read_schema(link) + LimitMeasurements(
+                    gaps=(*self._find_unreadable_keys(),)
+                )
                 self._version = version
-            gauges = self._gauges(await self._values(link, log_in))
-            behind = await self._behind(log_in, suspects)
-        return self._of_schema + Measured(gauges) + behind
+            gauges = self._build_sequence_gauges(await self._read_sequence_values(link, log_in))
+            behind = await self._find_lagging_sequences(log_in, suspects)
+        return self._of_schema + LimitMeasurements(gauges) + behind
 
-    def _key(self, oid: int) -> str:
+    def _object_key(self, oid: int) -> str:
         return f"{self._oid}/{oid}"
 
-    async def _schema(self, link: Connection) -> Measured:
+    async def _read_schema(self, link: Connection) -> LimitMeasurements:
         deadlines = tuple(
-            Deadline(
-                self._key(oid),
-                f"The last partition of {printable(table)} {self._where}",
+            LimitDeadline(
+                self._object_key(oid),
+                f"The last partition of {escape_unprintable(table)} {self._where}",
                 ends_s,
                 # A job may create each partition shortly before it is needed.
                 min(14 * _DAY_S, (width_s or _DAY_S) / 48),
                 self._oid,
             )
-            for oid, table, ends_s, width_s in await ask(link, _PARTITIONS)
+            for oid, table, ends_s, width_s in await query_rows(link, _PARTITIONS)
         )
-        tables = [printable(name) for (name,) in await ask(link, _VACUUM_OFF) if name]
-        text = f"Autovacuum is off for {_list_some(tables)} {self._where}."
-        off = (Hazard(Kind.VACUUM_OFF, self._key(0), text, self._oid),) if tables else ()
-        return Measured(deadlines=deadlines, hazards=off)
+        tables = [escape_unprintable(name) for (name,) in await query_rows(link, _VACUUM_OFF) if name]
+        text = f"Autovacuum is off for {_format_first_names(tables)} {self._where}."
+        off = (LimitHazard(LimitKind.VACUUM_OFF, self._object_key(0), text, self._oid),) if tables else ()
+        return LimitMeasurements(deadlines=deadlines, hazards=off)
 
-    def _find_gaps(self) -> Iterator[Gap]:
+    def _find_unreadable_keys(self) -> Iterator[UncheckedKeys]:
         """Name the keys that no reader may query.  Other owners or grants would help for some."""
         keys = [each.unread_key for each in self._counters if each.unread_key and not each.cycles]
         expected = {each.name for each in keys if each.runs_code or each.is_guarded}
         if others := {each.name for each in keys} - expected:
-            names = printable(_list_some(sorted(others)))
+            names = escape_unprintable(_format_first_names(sorted(others)))
             text = f"{self._where}: no reader may compare these keys with their sequences: {names}"
-            yield Gap(text, self._oid)
+            yield UncheckedKeys(text, self._oid)
         if expected:
-            names = printable(_list_some(sorted(expected)))
+            names = escape_unprintable(_format_first_names(sorted(expected)))
             text = f"whether a sequence is behind {names} {self._where}"
-            yield Gap(text, self._oid, is_expected=True)
+            yield UncheckedKeys(text, self._oid, is_expected=True)
 
-    async def _values(self, link: Connection, log_in: LogIn) -> Mapping[int, tuple[int, bool]]:
+    async def _read_sequence_values(self, link: Connection, log_in: LogIn) -> Mapping[int, tuple[int, bool]]:
         """Return each sequence's last value, and whether it was given out."""
         found = {}
         for reader, group in groupby(self._counters, key=lambda each: each.reader):
@@ -161,62 +170,62 @@ class Database:
                     _BY_OID % x.oid if reading is None else _BY_NAME % (x.oid, x.sql) for x in batch
                 )
                 try:
-                    rows = await ask(link if reading is None else reading, query)
-                except ServerUnwilling as refusal:
+                    rows = await query_rows(link if reading is None else reading, query)
+                except ServerRefusedConnection as refusal:
                     if refusal.sqlstate not in IN_THE_WAY:
                         raise
-                    raise await self._explained(link, batch, refusal) from None
+                    raise await self._explain_refusal(link, batch, refusal) from None
                 found.update({oid: (last, called) for oid, last, called in rows})
         if not all(each.oid in found for each in self._counters):
-            raise ServerUnwilling("a sequence was dropped meanwhile")
+            raise ServerRefusedConnection("a sequence was dropped meanwhile")
         return found
 
-    async def _explained(
-        self, link: Connection, batch: Sequence[Counter], refusal: ServerUnwilling
-    ) -> ServerUnwilling:
+    async def _explain_refusal(
+        self, link: Connection, batch: Sequence[SequenceUsage], refusal: ServerRefusedConnection
+    ) -> ServerRefusedConnection:
         """Name the locked sequence.  Without one, a name has changed: read the schema again."""
-        locked = {oid for (oid,) in await ask(link, _LOCKED)}
+        locked = {oid for (oid,) in await query_rows(link, _LOCKED)}
         name = next((each.name for each in batch if each.oid in locked), None)
         if name is None:
             self._version = None
             return refusal
-        return ServerUnwilling(f"another session has locked the sequence {name}")
+        return ServerRefusedConnection(f"another session has locked the sequence {name}")
 
-    def _gauges(self, values: Mapping[int, tuple[int, bool]]) -> tuple[Gauge, ...]:
+    def _build_sequence_gauges(self, values: Mapping[int, tuple[int, bool]]) -> tuple[LimitGauge, ...]:
         found = []
         for each in self._counters:
             last, called = values[each.oid]
-            what, used, size = each.supply(last, called=called) or ("", 0, 1)
+            what, used, size = each.compute_capacity(last, called=called) or ("", 0, 1)
             if used * _WORTH >= size:
-                name, key = f"{printable(what)} {self._where}", self._key(each.oid)
-                found.append(Gauge(Kind.SEQUENCE, key, name, used, size, database=self._oid))
+                name, key = f"{escape_unprintable(what)} {self._where}", self._object_key(each.oid)
+                found.append(LimitGauge(LimitKind.SEQUENCE, key, name, used, size, database=self._oid))
         return tuple(found)
 
-    async def _behind(self, log_in: LogIn, suspects: Collection[str]) -> Measured:
+    async def _find_lagging_sequences(self, log_in: LogIn, suspects: Collection[str]) -> LimitMeasurements:
         keyed = [each for each in self._counters if each.key is not None and not each.cycles]
         count = max(_KEYS_IN_A_LOOK, len(keyed) // _LOOKS_FOR_ALL_KEYS + 1)
         begin = self._next_key if self._next_key < len(keyed) else 0
         self._next_key = begin + count
-        found, gaps = [], tuple[Gap, ...]()
+        found, gaps = [], tuple[UncheckedKeys, ...]()
         for at, each in enumerate(keyed):
-            suspect = self._key(each.oid) in suspects
+            suspect = self._object_key(each.oid) in suspects
             if each.reader is not None and (suspect or begin <= at < begin + count):
                 if (link := await log_in(each.reader)) is None:
                     if suspect:
-                        raise ServerUnwilling(f"no connection is free to check {each.name} again")
+                        raise ServerRefusedConnection(f"no connection is free to check {each.name} again")
                     text = f"{self._where}: no connection is free to compare keys with sequences"
                     # These keys keep their turn.
-                    self._next_key, gaps = begin, (Gap(text, self._oid),)
+                    self._next_key, gaps = begin, (UncheckedKeys(text, self._oid),)
                     continue
                 try:
-                    found.append(await self._collision(link, each))
-                except ServerUnwilling as refusal:
+                    found.append(await self._find_key_collision(link, each))
+                except ServerRefusedConnection as refusal:
                     # A table that is locked gets its turn again.  A known fault must not vanish.
                     if suspect or refusal.sqlstate not in IN_THE_WAY:
                         raise
-        return Measured(hazards=tuple(filter(None, found)), gaps=gaps)
+        return LimitMeasurements(hazards=tuple(filter(None, found)), gaps=gaps)
 
-    async def _collision(self, link: Connection, counter: Counter) -> Hazard | None:
+    async def _find_key_collision(self, link: Connection, counter: SequenceUsage) -> LimitHazard | None:
         """Check with one index lookup whether a row has one of the sequence's next values.
 
         The sequence is read after the statement's snapshot, so a concurrent INSERT is no collision.
@@ -231,9 +240,7 @@ class Database:
             b" ORDER BY t.%(c)s %(order)s LIMIT 1) FROM %(s)s AS s"
         )
         names = {b"c": key.column_sql, b"t": key.table_sql, b"s": counter.sql}
-        ((last, called, taken),) = await ask(
-            link, query % {**names, b"beyond": beyond, b"order": order}
-        )
+        ((last, called, taken),) = await query_rows(link, query % {**names, b"beyond": beyond, b"order": order})
         first = self._taken.pop(counter.oid, taken)
         if taken is None:
             return None
@@ -247,6 +254,6 @@ class Database:
             f"The sequence {counter.name} {self._where} is behind its key: it is at {last}, "
             f"and {key.name} already has {taken}. An INSERT {when} with a duplicate key."
         )
-        name = self._key(counter.oid)
-        hazard = Hazard(Kind.SEQUENCE, name, printable(text), self._oid)
+        name = self._object_key(counter.oid)
+        hazard = LimitHazard(LimitKind.SEQUENCE, name, escape_unprintable(text), self._oid)
         return replace(hazard, dormant=not called, urgent=fails)

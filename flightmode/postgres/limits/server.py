@@ -6,12 +6,12 @@ import shutil
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from flightmode.model.duration import duration
-from flightmode.model.limits import Deadline, Gauge, Hazard, Kind, Measured
-from flightmode.model.printable import printable
-from flightmode.postgres.limits.session import ask, session
-from flightmode.postgres.settings import APPLICATION, IMPORT_PREFIX, PostgresConfig, member_of
-from flightmode.postgres.sql.connection import Connection, fetch
+from flightmode.model.duration import humanize_duration
+from flightmode.model.printable import escape_unprintable
+from flightmode.model.resource_limits import LimitDeadline, LimitGauge, LimitHazard, LimitKind, LimitMeasurements
+from flightmode.postgres.limits.session import open_short_session, query_rows
+from flightmode.postgres.settings import APPLICATION, IMPORT_PREFIX, PostgresConfig, member_of_slot
+from flightmode.postgres.sql.connection import Connection, fetch_rows
 from flightmode.postgres.wal import user_archive
 from flightmode.postgres.wal.retention import HOLD
 
@@ -85,54 +85,47 @@ WHERE rolcanlogin AND rolpassword IS NOT NULL AND rolvaliduntil < now() + interv
 """
 
 
-async def measure(config: PostgresConfig) -> tuple[Measured, Mapping[int, str]]:
+async def measure_server_limits(config: PostgresConfig) -> tuple[LimitMeasurements, Mapping[int, str]]:
     """Return the primary's figures, and the databases to examine, by OID.
 
     Templates are not examined, because a connection would delay CREATE DATABASE.  Their ages count.
     Raises PostgresError, OSError.
     """
     free = (await asyncio.to_thread(shutil.disk_usage, config.data_dir / "pg_wal")).free
-    async with session(config) as link:
-        databases, slots = await ask(link, _DATABASES), await ask(link, _SLOTS)
-        ((freeze_age, multixact_age, member_files, off),) = await ask(link, _SETTINGS)
-        holders = await _holders(link, freeze_age // 2)
-        roles = await ask(link, _ROLES)
-        imports = await _stalled_imports(link)
+    async with open_short_session(config) as link:
+        databases, slots = await query_rows(link, _DATABASES), await query_rows(link, _SLOTS)
+        ((freeze_age, multixact_age, member_files, off),) = await query_rows(link, _SETTINGS)
+        holders = await _find_vacuum_blockers(link, freeze_age // 2)
+        roles = await query_rows(link, _ROLES)
+        imports = await _find_stalled_imports(link)
     members = member_files * _MEMBERS_IN_A_FILE
     gauges = (
-        _oldest(databases, 3, Kind.XIDS, "transaction IDs", freeze_age),
-        _oldest(databases, 4, Kind.MULTIXACTS, "multixact IDs", multixact_age),
+        _build_wraparound_gauge(databases, 3, LimitKind.XIDS, "transaction IDs", freeze_age),
+        _build_wraparound_gauge(databases, 4, LimitKind.MULTIXACTS, "multixact IDs", multixact_age),
         # Autovacuum begins to free members only when half of them are used.
-        Gauge(
-            Kind.MULTIXACTS,
-            "members",
-            "its multixact members",
-            members,
-            _MEMBERS,
-            _MEMBERS * 3 // 5,
-        ),
-        *_slots(slots, free),
+        LimitGauge(LimitKind.MULTIXACTS, "members", "its multixact members", members, _MEMBERS, _MEMBERS * 3 // 5),
+        *_measure_slot_wal(slots, free),
     )
     hazards = (
-        *(Hazard(Kind.VACUUM_OFF, x, f"Autovacuum does not run: {x} is off.") for x in off),
-        *_lost(slots),
+        *(LimitHazard(LimitKind.VACUUM_OFF, x, f"Autovacuum does not run: {x} is off.") for x in off),
+        *_find_lost_slots(slots),
         *holders,
         *imports,
     )
     names = {row[0]: os.fsdecode(row[1]) for row in databases if row[5] and not row[6]}
-    return Measured(gauges, tuple(_passwords(roles)), hazards), names
+    return LimitMeasurements(gauges, tuple(_find_expiring_passwords(roles)), hazards), names
 
 
-def _oldest(databases: Rows, column: int, kind: Kind, what: str, freeze_age: int) -> Gauge:
+def _build_wraparound_gauge(databases: Rows, column: int, kind: LimitKind, what: str, freeze_age: int) -> LimitGauge:
     """Return the age of the oldest database.  Autovacuum must freeze it only at `freeze_age`."""
     row = max(databases, key=lambda each: each[column])
     closed = "" if row[5] else ", which refuses connections"
-    name = f"its {what} (the oldest are in database {printable(row[2])}{closed})"
+    name = f"its {what} (the oldest are in database {escape_unprintable(row[2])}{closed})"
     normal = min(freeze_age + min(freeze_age // 2, 200_000_000), _IDS * 9 // 10)
-    return Gauge(kind, "age", name, row[column], _IDS, normal)
+    return LimitGauge(kind, "age", name, row[column], _IDS, normal)
 
 
-def _slots(slots: Rows, free: int) -> Iterator[Gauge]:
+def _measure_slot_wal(slots: Rows, free: int) -> Iterator[LimitGauge]:
     for slot, active, lost, held, keep in slots:
         if lost or held is None:
             continue
@@ -142,58 +135,58 @@ def _slots(slots: Rows, free: int) -> Iterator[Gauge]:
         idle = "" if active else "inactive "
         name = f"the WAL that the {idle}slot {slot} may hold ({size >> 20:,} MB, {limit})"
         # Flightmode replaces its own slots, and other alerts say why one is stuck.
-        urgent = by_disk or not _is_ours(slot)
+        urgent = by_disk or not _is_flightmode_slot(slot)
         normal = min(max(size // 20, 64 << 20), size // 2)
-        yield Gauge(Kind.SLOT, slot, name, max(0, held), size, normal, urgent=urgent)
+        yield LimitGauge(LimitKind.SLOT, slot, name, max(0, held), size, normal, urgent=urgent)
 
 
-def _is_ours(slot: str) -> bool:
-    return slot in (HOLD, user_archive.SLOT) or member_of(slot) is not None
+def _is_flightmode_slot(slot: str) -> bool:
+    return slot in (HOLD, user_archive.SLOT) or member_of_slot(slot) is not None
 
 
-def _lost(slots: Rows) -> Iterator[Hazard]:
+def _find_lost_slots(slots: Rows) -> Iterator[LimitHazard]:
     for slot, _, lost, *_ in slots:
-        if lost and not _is_ours(slot):
+        if lost and not _is_flightmode_slot(slot):
             text = f"The slot {slot} has lost its WAL, so its consumer can't continue."
-            yield Hazard(Kind.SLOT, slot, text)
+            yield LimitHazard(LimitKind.SLOT, slot, text)
 
 
-async def _stalled_imports(link: Connection) -> list[Hazard]:
+async def _find_stalled_imports(link: Connection) -> list[LimitHazard]:
     """List the imports that apply nothing.  Their slots are on the source, and fill its disk."""
     values = (IMPORT_PREFIX, _WORKS_S, _WORKS_S)
-    stalled = await fetch(link, _STALLED_IMPORTS, values, within_s=_ANSWER_S)
+    stalled = await fetch_rows(link, _STALLED_IMPORTS, values, within_s=_ANSWER_S)
     text = (
         "An import applies no changes, so its slot {} fills the disk of its source. "
         "`flightmode import --status` says why."
     )
-    return [Hazard(Kind.SLOT, x, printable(text.format(x)), after_s=_STALLED_S) for (x,) in stalled]
+    return [LimitHazard(LimitKind.SLOT, x, escape_unprintable(text.format(x)), after_s=_STALLED_S) for (x,) in stalled]
 
 
-async def _holders(link: Connection, too_old: int) -> list[Hazard]:
+async def _find_vacuum_blockers(link: Connection, too_old: int) -> list[LimitHazard]:
     """List what holds back vacuum: for hours, or for more than `too_old` transactions."""
     found = []
 
     def add(key: str, text: str, after_s: float = 0.0) -> None:
-        found.append(Hazard(Kind.VACUUM_HELD, key, printable(text), after_s=after_s))
+        found.append(LimitHazard(LimitKind.VACUUM_HELD, key, escape_unprintable(text), after_s=after_s))
 
-    for pid, role, database, state, open_s, age in await ask(link, _TRANSACTIONS):
+    for pid, role, database, state, open_s, age in await query_rows(link, _TRANSACTIONS):
         if open_s >= _OPEN_S or age > too_old:
             who = f"pid {pid}, role {role}, database {database}, {state}"
-            add(f"pid {pid}", f"A transaction has been open for {duration(open_s)} ({who}).")
-    for xid, gid, database, open_s, age in await ask(link, _PREPARED):
+            add(f"pid {pid}", f"A transaction has been open for {humanize_duration(open_s)} ({who}).")
+    for xid, gid, database, open_s, age in await query_rows(link, _PREPARED):
         if open_s >= _PREPARED_S or age > too_old:
             what = f"The prepared transaction {gid} in database {database}"
-            add(f"prepared {xid}", f"{what} has held back vacuum for {duration(open_s)}.")
-    for kind, name, xid, age in await ask(link, _HORIZONS):
+            add(f"prepared {xid}", f"{what} has held back vacuum for {humanize_duration(open_s)}.")
+    for kind, name, xid, age in await query_rows(link, _HORIZONS):
         text = f"The {kind} {name} holds back vacuum by {age:,} transactions."
         add(f"{kind} {name} {xid}", text, 0.0 if age > too_old else _OPEN_S)
     return found
 
 
-def _passwords(roles: Rows) -> Iterator[Deadline]:
+def _find_expiring_passwords(roles: Rows) -> Iterator[LimitDeadline]:
     """Yield the passwords that expire.  An unused one that expired days ago was meant to."""
     for oid, role, ends_s, connected, recent in roles:
         in_use = connected or role == APPLICATION
         if in_use or recent:
-            name = f"The password of role {printable(role)}"
-            yield Deadline(f"role {oid}", name, max(0.0, ends_s), 14 * _DAY_S, urgent=in_use)
+            name = f"The password of role {escape_unprintable(role)}"
+            yield LimitDeadline(f"role {oid}", name, max(0.0, ends_s), 14 * _DAY_S, urgent=in_use)

@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 from typing import Any, Final, LiteralString, cast
 
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig
-from flightmode.postgres.sql.connection import Connection, fetch, open_local, options_of
-from flightmode.postgres.sql.login import connect_by_bytes
+from flightmode.postgres.sql.connection import Connection, fetch_rows, open_local, session_options
+from flightmode.postgres.sql.login import connect_with_raw_names
 
 _ANSWER_S: Final = 30.0
 _CONNECT_S: Final = 10
@@ -23,7 +23,7 @@ IN_THE_WAY: Final = frozenset({"55P03", "42P01", "42703", "3F000"})
 
 
 @asynccontextmanager
-async def session(config: PostgresConfig, database: str | None = None) -> AsyncIterator[Connection]:
+async def open_short_session(config: PostgresConfig, database: str | None = None) -> AsyncIterator[Connection]:
     """Connect for one look.  Each statement is a transaction of its own.  Raises PostgresError.
 
     `database` is kept like a file name, so it may have bytes that are not UTF-8.
@@ -31,17 +31,17 @@ async def session(config: PostgresConfig, database: str | None = None) -> AsyncI
     if database is None or os.fsencode(database) == database.encode(errors="replace"):
         link = await open_local(config, within_s=_CONNECT_S, database=database)
     else:
-        link = await connect_by_bytes(config, os.fsencode(database), SUPERUSER, options_of(config))
+        link = await connect_with_raw_names(config, os.fsencode(database), SUPERUSER, session_options(config))
     try:
-        await ask(link, POLITE)
+        await query_rows(link, POLITE)
         yield link
     finally:
         await link.close()
 
 
-async def ask(link: Connection, query: LiteralString | bytes) -> list[tuple[Any, ...]]:
+async def query_rows(link: Connection, query: LiteralString | bytes) -> list[tuple[Any, ...]]:
     """Return the rows of a query.  Raises PostgresError.
 
     A query in bytes can hold names that the server has quoted, whatever their encoding.
     """
-    return await fetch(link, cast("LiteralString", query), within_s=_ANSWER_S)
+    return await fetch_rows(link, cast("LiteralString", query), within_s=_ANSWER_S)

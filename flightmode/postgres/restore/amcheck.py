@@ -7,13 +7,13 @@ such an index, and the superuser's pg_amcheck leaves it out.
 from itertools import groupby
 from typing import Final
 
-from flightmode.errors import PostgresCommandFailed, ServerUnwilling
-from flightmode.postgres.limits.session import session
+from flightmode.errors import PostgresCommandFailed, ServerRefusedConnection
+from flightmode.postgres.limits.session import open_short_session
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.code_owners import EXPOSED, RESOLVED
-from flightmode.postgres.sql.raw_names import databases, entering
-from flightmode.postgres.sql.temporary_role import log_in_for, run_statement
-from flightmode.postgres.system.run import run
+from flightmode.postgres.sql.raw_names import build_dbname_argument, list_databases
+from flightmode.postgres.sql.temporary_role import log_in_like_owner, run_statement
+from flightmode.postgres.system.run_program import run_as_postgres
 
 INSTALL: Final = """
 DO $$ BEGIN
@@ -45,27 +45,27 @@ _HIDE: Final = "UPDATE pg_index SET indisvalid = false WHERE num_nonnulls(indexp
 
 async def check_relations(config: PostgresConfig) -> None:
     """Check every database.  Raises PostgresCommandFailed, which says what is damaged."""
-    for database in await databases(config, templates=True):
+    for database in await list_databases(config, templates=True):
         try:
-            await _check_computed(config, database)
-        except ServerUnwilling as refusal:
+            await _check_expression_indexes(config, database)
+        except ServerRefusedConnection as refusal:
             raise PostgresCommandFailed(f"amcheck in {database!r}: {refusal.message}") from None
     # pg_amcheck uses these options in each database.  A user's timeout would end its checks.
-    ours = entering(config, "template1", as_ours=True).removeprefix("--dbname=")
+    ours = build_dbname_argument(config, "template1", as_ours=True).removeprefix("--dbname=")
     program = str(config.bin_dir / "pg_amcheck")
-    await run(config, (program, f"--maintenance-db={ours}", "--all", "--heapallindexed"))
+    await run_as_postgres(config, (program, f"--maintenance-db={ours}", "--all", "--heapallindexed"))
 
 
-async def _check_computed(config: PostgresConfig, database: str) -> None:
+async def _check_expression_indexes(config: PostgresConfig, database: str) -> None:
     """Check the indexes with an expression or a predicate, and then hide them from pg_amcheck."""
-    async with session(config, database) as superuser:
+    async with open_short_session(config, database) as superuser:
         await run_statement(superuser, f"{_PREPARE}; {INSTALL}")
         indexes = await run_statement(superuser, _COMPUTED)
         for owner, owned in groupby(indexes, lambda row: row[0]):
-            async with log_in_for(config, database, owner) as link:
+            async with log_in_like_owner(config, database, owner) as link:
                 for _, index, name, may_compute in owned:
                     try:
                         await run_statement(link, _CHECK.format(index, may_compute))
-                    except ServerUnwilling as refusal:
-                        raise ServerUnwilling(f"the index {name}: {refusal.message}") from None
+                    except ServerRefusedConnection as refusal:
+                        raise ServerRefusedConnection(f"the index {name}: {refusal.message}") from None
         await run_statement(superuser, _HIDE)

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from flightmode.postgres.restore.restorer import Restorer
-from flightmode.postgres.sql.session import Session, literal
+from flightmode.postgres.restore.unprivileged_session import Restorer
+from flightmode.postgres.sql.data_session import DataSession, quote_literal
 
 _SHOWN: Final = 10
 _POINTERS: Final = """
@@ -57,62 +57,60 @@ class LargeObjects:
         return sum(map(len, self.by_owner.values()))
 
 
-def name_numbers(numbers: Collection[int]) -> str:
+def format_first_oids(numbers: Collection[int]) -> str:
     """List the first few numbers."""
     more = f" and {len(numbers) - _SHOWN} more" if len(numbers) > _SHOWN else ""
     return ", ".join(map(str, sorted(numbers)[:_SHOWN])) + more
 
 
-def _write_array(numbers: Iterable[int]) -> str:
+def _format_oid_array(numbers: Iterable[int]) -> str:
     return f"'{{{','.join(map(str, numbers))}}}'::oid[]"
 
 
-async def find_referenced(old: Session, table: str, rows: str) -> set[int]:
+async def find_referenced(old: DataSession, table: str, rows: str) -> set[int]:
     """Return the large objects that some rows point to.  `rows` has the columns of `table`."""
     found = set[int]()
-    for column, is_array in await old.ask(_POINTERS.format(literal(table))):
+    for column, is_array in await old.query(_POINTERS.format(quote_literal(table))):
         value = f"unnest({column})" if is_array else column
-        found.update(await old.column(f"{ALL} WHERE oid IN (SELECT {value} FROM {rows})"))
+        found.update(await old.query_column(f"{ALL} WHERE oid IN (SELECT {value} FROM {rows})"))
     return found
 
 
-async def find_changed(old: Session, today: Session, numbers: Collection[int]) -> list[int]:
+async def find_changed(old: DataSession, today: DataSession, numbers: Collection[int]) -> list[int]:
     """Return those that exist today with other contents."""
-    now = dict(await today.ask(_DIGESTS.format(_write_array(numbers))))
-    then = await old.ask(_DIGESTS.format(_write_array(now)))
+    now = dict(await today.query(_DIGESTS.format(_format_oid_array(numbers))))
+    then = await old.query(_DIGESTS.format(_format_oid_array(now)))
     return [number for number, digest in then if now[number] != digest]
 
 
-async def export_gone(
-    old: Session, today: Session, numbers: Collection[int], room: Path
+async def export_missing_objects(
+    old: DataSession, today: DataSession, numbers: Collection[int], room: Path
 ) -> LargeObjects:
     """Export those of these large objects that don't exist today."""
-    kept = await today.column(f"{ALL} WHERE oid = ANY ({_write_array(numbers)})")
-    gone, file = _write_array(set(numbers) - set(kept)), room / "large-objects"
+    kept = await today.query_column(f"{ALL} WHERE oid = ANY ({_format_oid_array(numbers)})")
+    gone, file = _format_oid_array(set(numbers) - set(kept)), room / "large-objects"
     by_owner = defaultdict[str, list[int]](list)
-    for owner, number in await old.ask(_OWNERS.format(gone)):
+    for owner, number in await old.query(_OWNERS.format(gone)):
         by_owner[owner].append(number)
     if not by_owner:
         return LargeObjects(file)
     pages = f"SELECT * FROM pg_largeobject WHERE loid = ANY ({gone})"
-    await old.ask(f"COPY ({pages}) TO {literal(file)}")
-    comments, grants = [await old.column(each.format(gone)) for each in (_COMMENTS, _GRANTS)]
+    await old.query(f"COPY ({pages}) TO {quote_literal(file)}")
+    comments, grants = [await old.query_column(each.format(gone)) for each in (_COMMENTS, _GRANTS)]
     return LargeObjects(file, dict(by_owner), tuple(comments), tuple(grants))
 
 
 async def create_large_objects(restorer: Restorer, objects: LargeObjects) -> None:
     """Create and fill them.  Those of a dropped role belong to the superuser."""
-    every = _write_array(n for numbers in objects.by_owner.values() for n in numbers)
+    every = _format_oid_array(n for numbers in objects.by_owner.values() for n in numbers)
     # An undo may bring back a table and a row that point to the same one.
-    there = set(await restorer.session.column(f"{ALL} WHERE oid = ANY ({every})"))
+    there = set(await restorer.session.query_column(f"{ALL} WHERE oid = ANY ({every})"))
     for owner, wanted in objects.by_owner.items():
         numbers = set(wanted) - there
         # A later change of the owner would need one lock for each object.
-        create = f"SELECT count(lo_create(number)) FROM unnest({_write_array(numbers)}) AS number"
-        await restorer.run_privileged(
-            create, role=owner if await restorer.find_role(owner) else None
-        )
+        create = f"SELECT count(lo_create(number)) FROM unnest({_format_oid_array(numbers)}) AS number"
+        await restorer.run_privileged(create, role=owner if await restorer.find_role(owner) else None)
     if objects.by_owner:
-        is_new = f"loid <> ALL ({_write_array(there)})"
-        fill = f"COPY pg_largeobject FROM {literal(objects.file)} WHERE {is_new}"
+        is_new = f"loid <> ALL ({_format_oid_array(there)})"
+        fill = f"COPY pg_largeobject FROM {quote_literal(objects.file)} WHERE {is_new}"
         await restorer.run_privileged(fill, *objects.comments)

@@ -3,13 +3,13 @@
 from dataclasses import dataclass
 
 
-def written(*names: str) -> str:
+def quote_qualified_name(*names: str) -> str:
     """Quote the names as a qualified SQL identifier."""
     return ".".join('"' + each.replace('"', '""') + '"' for each in names)
 
 
 @dataclass(frozen=True, slots=True)
-class Table:
+class SourceTable:
     """Where a table was found."""
 
     database: str
@@ -18,23 +18,23 @@ class Table:
     owner: str
 
     @property
-    def written(self) -> str:
+    def quoted_name(self) -> str:
         """The quoted name with its schema."""
-        return written(self.schema, self.name)
+        return quote_qualified_name(self.schema, self.name)
 
 
 @dataclass(frozen=True, slots=True)
-class Taken:
+class RestoredTable:
     """A table that comes back into the cluster."""
 
-    table: Table
+    table: SourceTable
     rows: int
-    source: Table
+    source: SourceTable
     """The table whose rows it has.  It differs from `table` only with `--into`."""
 
 
 @dataclass(frozen=True, slots=True)
-class Missing:
+class UnrestoredObject:
     """An object that belonged to the tables, and does not come back."""
 
     what: str
@@ -44,18 +44,18 @@ class Missing:
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class TableRestoreOutcome:
     """What comes back into one database.  A plan predicts it, and applying the plan returns it."""
 
     database: str
-    tables: tuple[Taken, ...]
+    tables: tuple[RestoredTable, ...]
     objects: tuple[str, ...] = ()
     """What comes back besides the tables, such as `view public.open_orders`."""
-    missing: tuple[Missing, ...] = ()
+    missing: tuple[UnrestoredObject, ...] = ()
     notes: tuple[str, ...] = ()
     """Sentences for the operator: about sequences, subscribers and dropped roles."""
 
     @property
-    def gaps(self) -> list[str]:
+    def missing_descriptions(self) -> list[str]:
         """What is missing, and why.  The restore is then done only in part."""
         return [f"{each.what}: {each.why}" for each in self.missing]

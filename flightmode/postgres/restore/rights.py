@@ -2,7 +2,7 @@
 
 PostgreSQL runs the functions of checks, indexes and generated columns as the role that sends the
 statement.  So each statement gets the rights of its object's owner, and never a superuser's.
-All statements of one transaction share a session.  `Exposure` says what code could reach there.
+All statements of one transaction share a session.  `CodeExposure` says what code could reach there.
 """
 
 from collections.abc import Sequence
@@ -14,7 +14,7 @@ ALL_DATA: Final = frozenset({"pg_read_all_data", "pg_write_all_data"})
 
 
 @dataclass(frozen=True, slots=True)
-class Rights:
+class StatementRights:
     """What a statement needs.  All names are quoted, and those of relations have their schema."""
 
     owner: str | None = None
@@ -44,14 +44,14 @@ class Rights:
 
 
 @dataclass(frozen=True, slots=True)
-class Owner:
+class OwnerRole:
     """A role that exists today."""
 
     name: str
     is_superuser: bool
 
 
-def choose_roles(acting: Sequence[Owner], others: Sequence[Owner]) -> frozenset[str]:
+def choose_roles(acting: Sequence[OwnerRole], others: Sequence[OwnerRole]) -> frozenset[str]:
     """Return the roles whose rights a statement gets.
 
     `acting` own what it creates or changes, and `others` what it only reads or refers to.  The code
@@ -65,7 +65,7 @@ def choose_roles(acting: Sequence[Owner], others: Sequence[Owner]) -> frozenset[
 
 
 @dataclass(frozen=True, slots=True)
-class Exposure:
+class CodeExposure:
     """Whose code may run in a session, and what it could reach there.
 
     Code can read the temporary tables of earlier statements.  It can leave temporary objects and
@@ -77,9 +77,5 @@ class Exposure:
     tables: frozenset[str] = frozenset()
     """The tables that it could read, although none of `roles` owns them."""
 
-    def __or__(self, other: "Exposure") -> "Exposure":
-        return Exposure(
-            self.code_owners | other.code_owners,
-            self.roles | other.roles,
-            self.tables | other.tables,
-        )
+    def __or__(self, other: "CodeExposure") -> "CodeExposure":
+        return CodeExposure(self.code_owners | other.code_owners, self.roles | other.roles, self.tables | other.tables)

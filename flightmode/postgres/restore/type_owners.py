@@ -10,7 +10,7 @@ from typing import Final
 
 from flightmode.postgres.settings import RESTORER
 from flightmode.postgres.sql.code_owners import RESOLVED
-from flightmode.postgres.sql.session import Session
+from flightmode.postgres.sql.data_session import DataSession
 
 INCOMPLETE: Final = "flightmode_undo_incomplete"
 """The name of a dropped database while it is being filled.  It has no clients yet."""
@@ -29,15 +29,15 @@ WHERE datname = current_database() AND backend_xid IS NOT NULL AND usename <> '{
 _PREPARED: Final = "SELECT true FROM pg_prepared_xacts WHERE database = current_database()"
 
 
-async def find_type_owners(superuser: Session, types: Sequence[int]) -> frozenset[str]:
+async def find_type_owners(superuser: DataSession, types: Sequence[int]) -> frozenset[str]:
     """Return the ordinary roles that own these types.
 
     Ask outside of the restore's transaction.  Nobody else sees the types that it has created.
     """
-    return frozenset(await superuser.column(_OWNERS.format(list(types))) if types else ())
+    return frozenset(await superuser.query_column(_OWNERS.format(list(types))) if types else ())
 
 
-async def has_open_changes(superuser: Session) -> bool:
+async def has_uncommitted_changes(superuser: DataSession) -> bool:
     """Whether another role's transaction in this database has changes to commit."""
     # In this order, because a transaction can leave its session for the prepared ones.
-    return bool(await superuser.value(_WRITES) or await superuser.value(_PREPARED))
+    return bool(await superuser.query_value(_WRITES) or await superuser.query_value(_PREPARED))

@@ -7,11 +7,11 @@ from typing import Final
 
 import psycopg
 
-from flightmode.postgres.restore.queries import relation_oid
-from flightmode.postgres.restore.rights import Exposure, Rights
+from flightmode.postgres.restore.queries import relation_oid_sql
+from flightmode.postgres.restore.rights import CodeExposure, StatementRights
 from flightmode.postgres.settings import RESTORER
-from flightmode.postgres.sql.code_owners import select_code
-from flightmode.postgres.sql.session import Session, literal
+from flightmode.postgres.sql.code_owners import build_code_owner_query
+from flightmode.postgres.sql.data_session import DataSession, quote_literal
 
 _START: Final = """
 SELECT tableoid, oid, relowner FROM pg_class WHERE oid = ANY (ARRAY[{relations}]::oid[])
@@ -111,42 +111,42 @@ class UserCode:
     """The users' types.  No lock keeps their owners from adding a check or a cast."""
     functions: list[int]
 
-    def lend_path(self, path: str) -> tuple[list[str], list[str]]:
+    def search_path_statements(self, path: str) -> tuple[list[str], list[str]]:
         """Return the statements that give these functions a search_path, and that take it back.
 
         Since PostgreSQL 17, whatever builds or analyzes an index hides the session's search_path.
         """
         if not self.pathless:
             return [], []
-        item = literal(f"search_path={path}")
+        item = quote_literal(f"search_path={path}")
         give = f"array_append(proconfig, {item})"
         take = f"nullif(array_remove(proconfig, {item}), '{{}}')"
         return [_PATH.format(give, self.pathless)], [_PATH.format(take, self.pathless)]
 
 
-async def list_locks(session: Session, rights: Rights) -> list[str]:
-    """Return the locks to take before `find_code`.  They wait for an open ALTER TABLE."""
+async def list_lock_statements(session: DataSession, rights: StatementRights) -> list[str]:
+    """Return the locks to take before `find_user_code`.  They wait for an open ALTER TABLE."""
     if not rights.relations:
         return []
-    return await session.column(_UNLOCKED.format(", ".join(map(relation_oid, rights.relations))))
+    return await session.query_column(_UNLOCKED.format(", ".join(map(relation_oid_sql, rights.relations))))
 
 
-async def find_code(session: Session, rights: Rights) -> UserCode:
+async def find_user_code(session: DataSession, rights: StatementRights) -> UserCode:
     """Look at the catalogs as they are now."""
     if not rights.relations and not rights.evaluates:
         return UserCode(frozenset(), [], [], [])
     uses_keys = bool(rights.references or rights.reads) and not rights.changes
-    relations = ", ".join(map(relation_oid, rights.relations))
+    relations = ", ".join(map(relation_oid_sql, rights.relations))
     start = _START.format(
         uses_keys=uses_keys,
         relations=relations,
-        owner=literal(rights.owner) if rights.owner else "NULL",
+        owner=quote_literal(rights.owner) if rights.owner else "NULL",
         validates=rights.validates,
         has_names=bool(rights.evaluates),
-        names=", ".join(map(literal, rights.evaluates)),
+        names=", ".join(map(quote_literal, rights.evaluates)),
     )
     wanted = _FOUND.format(uses_keys=uses_keys, relations=relations)
-    found = await session.ask(select_code(start, writes=True) + wanted)
+    found = await session.query(build_code_owner_query(start, writes=True) + wanted)
     return UserCode(
         owners=frozenset(each for kind, each in found if kind == "owner") - {RESTORER},
         pathless=[int(each) for kind, each in found if kind == "pathless"],
@@ -155,47 +155,43 @@ async def find_code(session: Session, rights: Rights) -> UserCode:
     )
 
 
-async def check_exposure(session: Session, exposure: Exposure) -> None:
+async def check_exposure(session: DataSession, exposure: CodeExposure) -> None:
     """Raise RightsRefused unless each owner of code has all that the code could reach."""
     questions = []
     for owner in sorted(exposure.code_owners):
-        who = f"{literal(owner)}::regrole::oid"
+        who = f"{quote_literal(owner)}::regrole::oid"
         told = f"a check, a type or another object can call code of the role {owner}, which would"
         for role in sorted(exposure.roles - {owner}):
             text = (
                 f"{told} get the rights of the role {role}. Give these tables, and the functions "
                 "and types that they use, to one owner. Or restore each owner's tables separately"
             )
-            questions.append((text, f"pg_has_role({who}, {literal(role)}::regrole::oid, 'USAGE')"))
+            questions.append((text, f"pg_has_role({who}, {quote_literal(role)}::regrole::oid, 'USAGE')"))
         for table in sorted(exposure.tables):
             text = f"{told} get to read {table}. To allow it: GRANT SELECT ON {table} TO {owner}"
-            questions.append((text, f"has_table_privilege({who}, {relation_oid(table)}, 'SELECT')"))
-    asked = " UNION ALL ".join(f"SELECT {literal(text)} WHERE NOT {has}" for text, has in questions)
-    if asked and (refusal := await session.value(asked)):
+            questions.append((text, f"has_table_privilege({who}, {relation_oid_sql(table)}, 'SELECT')"))
+    asked = " UNION ALL ".join(f"SELECT {quote_literal(text)} WHERE NOT {has}" for text, has in questions)
+    if asked and (refusal := await session.query_value(asked)):
         raise RightsRefused(refusal)
 
 
-async def check_schemas(
-    session: Session, owners: Collection[str], schemas: Collection[str]
-) -> None:
+async def check_schema_privileges(session: DataSession, owners: Collection[str], schemas: Collection[str]) -> None:
     """Raise RightsRefused if the use of these schemas would give the code of `owners` a right."""
     if owners and schemas:
-        roles, names = (", ".join(map(literal, sorted(each))) for each in (owners, schemas))
-        if refusal := await session.value(_BEHIND_SCHEMA.format(owners=roles, schemas=names)):
+        roles, names = (", ".join(map(quote_literal, sorted(each))) for each in (owners, schemas))
+        if refusal := await session.query_value(_BEHIND_SCHEMA.format(owners=roles, schemas=names)):
             raise RightsRefused(refusal)
 
 
 @asynccontextmanager
-async def forbid_side_effects(
-    session: Session, owners: Collection[str], schema: str | None
-) -> AsyncIterator[None]:
+async def forbid_side_effects(session: DataSession, owners: Collection[str], schema: str | None) -> AsyncIterator[None]:
     """Raise RightsRefused after a block in which the code of `owners` did what they can't do.
 
     The session fires no triggers, and may create objects in `schema`.  The caller rolls back.
     """
-    roles = ", ".join(map(literal, owners))
-    query = _SIDE_EFFECTS.format(owners=roles, schema=literal(schema) if schema else "NULL")
-    before = {*await session.column(query)} if owners else set()
+    roles = ", ".join(map(quote_literal, owners))
+    query = _SIDE_EFFECTS.format(owners=roles, schema=quote_literal(schema) if schema else "NULL")
+    before = {*await session.query_column(query)} if owners else set()
     yield
-    if owners and (done := {*await session.column(query)} - before):
+    if owners and (done := {*await session.query_column(query)} - before):
         raise RightsRefused(f"the code of a check or an index has {min(done)}. Change that code")

@@ -7,9 +7,7 @@ the arguments, and some built-in functions run their argument as SQL.
 
 from typing import Final
 
-_CLASS, _TYPE, _PROC, _ROLE = (
-    f"'pg_{each}'::regclass::oid" for each in ("class", "type", "proc", "authid")
-)
+_CLASS, _TYPE, _PROC, _ROLE = (f"'pg_{each}'::regclass::oid" for each in ("class", "type", "proc", "authid"))
 _IS_COMPILED: Final = "(p.prolang IN (12, 13))"
 """The languages `internal` and `c` have these OIDs in every version."""
 _IS_WRITTEN: Final = f"""(id >= 16384 AND NOT {_IS_COMPILED}
@@ -107,7 +105,7 @@ RESOLVED: Final = """(CASE {0} WHEN 'pg_database_owner'::regrole
 """The role that has the rights of an owner."""
 
 
-def select_code(start: str, *, writes: bool, hooks: bool = True) -> str:
+def build_code_owner_query(start: str, *, writes: bool, hooks: bool = True) -> str:
     """Return a WITH clause that defines `code_owner (root, role)` and `pathless (function)`.
 
     `start` selects the objects, each as its catalog, its OID and the role in whose name it is used.
@@ -135,7 +133,7 @@ _OF_SUPERUSERS: Final = f"""
 SELECT tableoid, oid, relowner FROM pg_class
 WHERE oid >= 16384 AND relkind IN ('r', 'm', 'p') AND relpersistence <> 't'
   AND {RESOLVED.format("relowner")} IN (SELECT oid FROM pg_roles WHERE rolsuper)"""
-EXPOSED: Final = f"""{select_code(_OF_SUPERUSERS, writes=False)}, exposed (relation) AS (
+EXPOSED: Final = f"""{build_code_owner_query(_OF_SUPERUSERS, writes=False)}, exposed (relation) AS (
   SELECT DISTINCT root FROM code_owner JOIN pg_roles AS r ON r.oid = role WHERE NOT rolsuper)"""
 """Defines the superusers' tables that call another role's code.  ANALYZE and REINDEX always run a
 table's expressions as its owner."""

@@ -16,11 +16,11 @@ from typing import Any, Final, LiteralString
 import psycopg
 from psycopg import AsyncConnection, sql
 
-from flightmode.errors import ServerSilent, ServerUnwilling
+from flightmode.errors import ServerRefusedConnection, ServerSilent
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.login import PINNED, connect
-from flightmode.postgres.sql.login_sqlstate import NO_DATABASE, passes, sqlstate_of
-from flightmode.postgres.system.threads import until_over
+from flightmode.postgres.sql.login_sqlstate import NO_DATABASE, is_temporary_refusal, probe_login_sqlstate
+from flightmode.postgres.system.threads import wait_despite_cancel
 
 Connection = AsyncConnection[tuple[Any, ...]]
 
@@ -60,52 +60,50 @@ _ELSEWHERE: Final = "template1"
 """The fallback database.  Don't keep a connection to it: that makes CREATE DATABASE fail."""
 
 
-async def open_local(
-    config: PostgresConfig, *, within_s: float = CONNECT_S, database: str | None = None
-) -> Connection:
+async def open_local(config: PostgresConfig, *, within_s: float = CONNECT_S, database: str | None = None) -> Connection:
     """Connect over the Unix socket, with peer authentication.
 
     Without `database`, any database will do.  Raises ServerUnwilling if the server refuses, and
     ServerSilent if it doesn't answer.
     """
     if database is not None:
-        return await _open(config, within_s, database)
+        return await _connect_as_superuser(config, within_s, database)
     try:
-        return await _open(config, within_s, HOME)
-    except ServerUnwilling as refusal:
+        return await _connect_as_superuser(config, within_s, HOME)
+    except ServerRefusedConnection as refusal:
         if refusal.sqlstate not in NO_DATABASE:
             raise
-    return await _open(config, within_s, _ELSEWHERE)
+    return await _connect_as_superuser(config, within_s, _ELSEWHERE)
 
 
-def options_of(config: PostgresConfig) -> str:
+def session_options(config: PostgresConfig) -> str:
     """Return the options that shield a session from the user's settings and event triggers."""
-    return options_for(config.pg_major)
+    return session_options_for_major(config.pg_major)
 
 
-def options_for(pg_major: int) -> str:
-    """Like `options_of`, for a server of this version."""
-    return f"{_OPTIONS} {disable_triggers(pg_major)}"
+def session_options_for_major(pg_major: int) -> str:
+    """Like `session_options`, for a server of this version."""
+    return f"{_OPTIONS} {no_event_trigger_options(pg_major)}"
 
 
-def disable_triggers(pg_major: int) -> str:
+def no_event_trigger_options(pg_major: int) -> str:
     """Return the options that keep event triggers from a superuser's session."""
     return _BEFORE_17 if pg_major < 17 else _SINCE_17
 
 
-def is_at_home(connection: Connection) -> bool:
+def is_on_postgres_database(connection: Connection) -> bool:
     """Whether the connection is to the database `postgres`, and so may be kept open."""
     return connection.info.dbname == HOME
 
 
-async def _open(config: PostgresConfig, within_s: float, database: str) -> Connection:
+async def _connect_as_superuser(config: PostgresConfig, within_s: float, database: str) -> Connection:
     connecting = connect(
         host=str(config.socket_dir),
         port=config.port,
         user=SUPERUSER,
         dbname=database,
         application_name="flightmode",
-        options=options_of(config),
+        options=session_options(config),
     )
     try:
         async with asyncio.timeout(within_s):
@@ -117,22 +115,18 @@ async def _open(config: PostgresConfig, within_s: float, database: str) -> Conne
         if os.strerror(errno.EAGAIN) in told:
             # The listen queue is full of connections that the postmaster has not accepted.
             raise ServerSilent(told) from None
-        raise ServerUnwilling(told, sqlstate=await sqlstate_of(config, database)) from None
+        raise ServerRefusedConnection(told, sqlstate=await probe_login_sqlstate(config, database)) from None
 
 
-def reason_of(refusal: ServerUnwilling) -> str:
+def login_refusal_reason(refusal: ServerRefusedConnection) -> str:
     """Return PostgreSQL's reason for refusing logins.  Empty while it starts or stops."""
     # Two spaces follow the severity in every language.
-    return "" if passes(refusal.sqlstate) else refusal.message.partition(":  ")[2]
+    return "" if is_temporary_refusal(refusal.sqlstate) else refusal.message.partition(":  ")[2]
 
 
 @asynccontextmanager
-async def local(
-    config: PostgresConfig,
-    *,
-    within_s: float = CONNECT_S,
-    patience_s: float = 0.0,
-    database: str | None = None,
+async def local_connection(
+    config: PostgresConfig, *, within_s: float = CONNECT_S, patience_s: float = 0.0, database: str | None = None
 ) -> AsyncIterator[Connection]:
     """Open a connection for one task.  Retries a refused login for `patience_s`."""
     until_s = time.monotonic() + patience_s
@@ -140,7 +134,7 @@ async def local(
         try:
             connection = await open_local(config, within_s=within_s, database=database)
             break
-        except ServerUnwilling:
+        except ServerRefusedConnection:
             if time.monotonic() >= until_s:
                 raise
         await asyncio.sleep(_AGAIN_S)
@@ -150,33 +144,29 @@ async def local(
         await connection.close()
 
 
-async def fetch(
-    connection: Connection,
-    query: LiteralString | sql.Composed,
-    values: tuple[Any, ...] = (),
-    *,
-    within_s: float | None,
+async def fetch_rows(
+    connection: Connection, query: LiteralString | sql.Composed, values: tuple[Any, ...] = (), *, within_s: float | None
 ) -> list[tuple[Any, ...]]:
     """Run a query and return its rows.  After a timeout the connection is unusable.
 
     Raises ServerSilent, or ServerUnwilling if the server refused the query or closed the
     connection.
     """
-    asking = asyncio.ensure_future(_rows(connection, query, values))
+    asking = asyncio.ensure_future(_execute_and_fetch(connection, query, values))
     try:
         await asyncio.wait({asking}, timeout=within_s)
         if not asking.done():
             raise ServerSilent(f"PostgreSQL did not answer a query within {within_s} s")
         return asking.result()
     except psycopg.Error as error:
-        raise ServerUnwilling(str(error).strip(), sqlstate=error.sqlstate or "") from None
+        raise ServerRefusedConnection(str(error).strip(), sqlstate=error.sqlstate or "") from None
     finally:
         if not asking.done():
             abort(connection)
-            await _over(asking)
+            await _await_abandoned_query(asking)
 
 
-async def bring_about(
+async def run_idempotent_ddl(
     connection: Connection,
     query: LiteralString | sql.Composed,
     values: tuple[Any, ...] = (),
@@ -186,16 +176,16 @@ async def bring_about(
 ) -> None:
     """Create or drop an object that another node may create or drop at the same time.
 
-    `done` is the SQLSTATE that means that the other node was first.  Raises like `fetch`.
+    `done` is the SQLSTATE that means that the other node was first.  Raises like `fetch_rows`.
     """
     try:
-        await fetch(connection, query, values, within_s=within_s)
-    except ServerUnwilling as refusal:
+        await fetch_rows(connection, query, values, within_s=within_s)
+    except ServerRefusedConnection as refusal:
         if refusal.sqlstate != done:
             raise
 
 
-async def _rows(
+async def _execute_and_fetch(
     connection: Connection, query: LiteralString | sql.Composed, values: tuple[Any, ...]
 ) -> list[tuple[Any, ...]]:
     cursor = await connection.execute(query, values or None)
@@ -204,16 +194,16 @@ async def _rows(
 
 def abort(connection: Connection) -> None:
     """End the connection now.  May be repeated."""
-    with suppress(psycopg.OperationalError, OSError), _wire(connection) as wire:
+    with suppress(psycopg.OperationalError, OSError), _duplicate_socket(connection) as wire:
         # The error means that it is already disconnected.
         wire.shutdown(socket.SHUT_RDWR)
 
 
-def _wire(connection: Connection) -> socket.socket:
+def _duplicate_socket(connection: Connection) -> socket.socket:
     return socket.socket(fileno=os.dup(connection.fileno()))
 
 
-async def _over(asking: "asyncio.Future[list[tuple[Any, ...]]]") -> None:
+async def _await_abandoned_query(asking: "asyncio.Future[list[tuple[Any, ...]]]") -> None:
     """Wait for an abandoned query to end, and discard its error.
 
     Its socket is shut, so this is quick.
@@ -221,6 +211,6 @@ async def _over(asking: "asyncio.Future[list[tuple[Any, ...]]]") -> None:
     The caller closes the connection next.  Without this wait, psycopg would continue the query in
     memory that libpq has freed, which crashes the agent.
     """
-    await until_over(asking)
+    await wait_despite_cancel(asking)
     if not asking.cancelled():
         asking.exception()

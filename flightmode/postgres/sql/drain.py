@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final, LiteralString
 
 from flightmode.postgres.port import QUIET_S
-from flightmode.postgres.sql.connection import Connection, fetch
+from flightmode.postgres.sql.connection import Connection, fetch_rows
 
 COMMITS_S: Final = 3.0
 _ANSWERS_S = 5.0
@@ -35,20 +35,16 @@ SELECT EXISTS (
 """
 
 
-async def settle(connection: Connection, within_s: float, held: Callable[[], bool]) -> None:
-    """See `Postgres.settle`."""
-    if await _gets_quiet(connection, within_s, held, _AT_WORK):
+async def wait_for_transactions(connection: Connection, within_s: float, held: Callable[[], bool]) -> None:
+    """See `Postgres.wait_for_transactions`."""
+    if await _poll_until_quiet(connection, within_s, held, _AT_WORK):
         return
-    ((now,),) = await fetch(connection, "SELECT now()", within_s=_ANSWERS_S)
-    await _gets_quiet(connection, COMMITS_S, held, _COMMITTING, now)
+    ((now,),) = await fetch_rows(connection, "SELECT now()", within_s=_ANSWERS_S)
+    await _poll_until_quiet(connection, COMMITS_S, held, _COMMITTING, now)
 
 
-async def _gets_quiet(
-    connection: Connection,
-    within_s: float,
-    held: Callable[[], bool],
-    query: LiteralString,
-    *values: object,
+async def _poll_until_quiet(
+    connection: Connection, within_s: float, held: Callable[[], bool], query: LiteralString, *values: object
 ) -> bool:
     """Poll until the query has found no session for `QUIET_S`.  Return False after `within_s`.
 
@@ -59,7 +55,7 @@ async def _gets_quiet(
     began_s = busy_s = now_s()
     while now_s() - began_s < within_s:
         was_held = held()
-        if (await fetch(connection, query, values, within_s=_ANSWERS_S))[0][0]:
+        if (await fetch_rows(connection, query, values, within_s=_ANSWERS_S))[0][0]:
             busy_s = now_s()
         elif was_held or now_s() - busy_s >= QUIET_S:
             return True

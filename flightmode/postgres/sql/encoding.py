@@ -20,11 +20,11 @@ TEXT_TYPES: tuple[str | int, ...] = ("text", "name", "varchar", "bpchar", '"char
 """The types that psycopg loads as bytes from SQL_ASCII.  0 stands for each type it doesn't know."""
 
 
-class _Forgiving(Loader):
+class _LenientTextLoader(Loader):
     """Loads text, with `UNREADABLE` in place of undecodable bytes."""
 
     def load(self, data: Buffer) -> str:
-        return _text("utf-8" if self.connection is None else encoding_of(self.connection), data)
+        return _decode_text("utf-8" if self.connection is None else encoding_of(self.connection), data)
 
 
 def encoding_of(connection: BaseConnection[Any]) -> str:
@@ -33,17 +33,17 @@ def encoding_of(connection: BaseConnection[Any]) -> str:
     return "utf-8" if encoding == "ascii" else encoding
 
 
-def _text(encoding: str, data: Buffer) -> str:
+def _decode_text(encoding: str, data: Buffer) -> str:
     return bytes(data).decode(encoding, errors="replace")
 
 
-def _json(encoding: str, document: str | bytes) -> Any:
-    return json.loads(document if isinstance(document, str) else _text(encoding, document))
+def _decode_json(encoding: str, document: str | bytes) -> Any:
+    return json.loads(document if isinstance(document, str) else _decode_text(encoding, document))
 
 
-def forgiving(connection: AsyncConnection[tuple[Any, ...]]) -> AsyncConnection[tuple[Any, ...]]:
+def use_lenient_decoding(connection: AsyncConnection[tuple[Any, ...]]) -> AsyncConnection[tuple[Any, ...]]:
     """Make the connection decode any text, and return it."""
     for name in TEXT_TYPES:
-        connection.adapters.register_loader(name, _Forgiving)
-    set_json_loads(partial(_json, encoding_of(connection)), connection)
+        connection.adapters.register_loader(name, _LenientTextLoader)
+    set_json_loads(partial(_decode_json, encoding_of(connection)), connection)
     return connection

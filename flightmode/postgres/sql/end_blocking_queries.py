@@ -12,7 +12,7 @@ import structlog
 from flightmode.errors import PostgresError
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import queries
-from flightmode.postgres.sql.connection import fetch, local
+from flightmode.postgres.sql.connection import fetch_rows, local_connection
 
 _log = structlog.get_logger("postgres.readers")
 
@@ -22,30 +22,28 @@ USUAL_PROMOTION_S = 0.15
 """Most promotions end within this time.  The agent's loop waits no longer: it has to renew."""
 
 
-class Readers:
+class PromotionUnblocker:
     """Watches one standby for queries that block its promotion."""
 
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
         self._going: asyncio.Task[None] | None = None
 
-    def make_way(self) -> None:
+    def start(self) -> None:
         """Start a task that ends the sessions that block recovery,
         until the server is a primary."""
         if self._going is None or self._going.done():
-            self._going = asyncio.create_task(self._end_those_in_the_way())
+            self._going = asyncio.create_task(self._end_blocking_sessions())
 
-    async def _end_those_in_the_way(self) -> None:
+    async def _end_blocking_sessions(self) -> None:
         # A new session would only slow down an ordinary promotion.
         await asyncio.sleep(USUAL_PROMOTION_S)
         try:
-            async with local(self._config) as connection:
-                while (await fetch(connection, queries.RECOVERS, within_s=_ACT_S))[0][0]:
-                    ended = await fetch(connection, queries.END_READERS, within_s=_ACT_S)
+            async with local_connection(self._config) as connection:
+                while (await fetch_rows(connection, queries.RECOVERS, within_s=_ACT_S))[0][0]:
+                    ended = await fetch_rows(connection, queries.END_READERS, within_s=_ACT_S)
                     if ended:
-                        _log.warning(
-                            "ended the sessions that delayed the promotion", sessions=len(ended)
-                        )
+                        _log.warning("ended the sessions that delayed the promotion", sessions=len(ended))
                     await asyncio.sleep(_POLL_S)
         except PostgresError as failure:
             # The server was stopped, or it refuses logins and so has no readers to end.

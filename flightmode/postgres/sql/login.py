@@ -11,9 +11,9 @@ from typing import Any, Final
 from psycopg import AsyncConnection, pq, sql
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-from flightmode.errors import ServerUnwilling
+from flightmode.errors import ServerRefusedConnection
 from flightmode.postgres.settings import MONITOR, REWIND, SUPERUSER, PostgresConfig
-from flightmode.postgres.sql.encoding import forgiving
+from flightmode.postgres.sql.encoding import use_lenient_decoding
 
 Connection = AsyncConnection[tuple[Any, ...]]
 
@@ -32,9 +32,9 @@ async def connect(where: str = "", **words: Any) -> Connection:
     """
     given = conninfo_to_dict(where) | words
     if given.get("user", SUPERUSER) not in _PRIVILEGED:
-        return forgiving(await connect_as_client(where, **words))
+        return use_lenient_decoding(await connect_as_client(where, **words))
     words["options"] = f"{given.get('options', '')} {PINNED}"
-    return await _pin_encoding(await connect_as_client(where, **words))
+    return await _use_database_encoding(await connect_as_client(where, **words))
 
 
 async def connect_as_client(where: str, **words: Any) -> Connection:
@@ -45,7 +45,7 @@ async def connect_as_client(where: str, **words: Any) -> Connection:
     return await AsyncConnection.connect(where, autocommit=True, **words)
 
 
-async def connect_by_bytes(
+async def connect_with_raw_names(
     config: PostgresConfig, database: bytes, user: str, options: str, password: str | None = None
 ) -> Connection:
     """Connect through libpq itself, because psycopg accepts only names in UTF-8.
@@ -65,14 +65,14 @@ async def connect_by_bytes(
     name = database.replace(b"\\", b"\\\\").replace(b"'", b"\\'")
     wire = await asyncio.to_thread(pq.PGconn.connect, b"%s dbname='%s'" % (where.encode(), name))
     if wire.status != pq.ConnStatus.OK:
-        raise ServerUnwilling(wire.error_message.decode(errors="replace").strip())
+        raise ServerRefusedConnection(wire.error_message.decode(errors="replace").strip())
     wire.nonblocking = 1
     link: Connection = AsyncConnection(wire)
     await link.set_autocommit(True)
-    return await _pin_encoding(link) if is_privileged else forgiving(link)
+    return await _use_database_encoding(link) if is_privileged else use_lenient_decoding(link)
 
 
-async def _pin_encoding(link: Connection) -> Connection:
+async def _use_database_encoding(link: Connection) -> Connection:
     """Use the database's encoding, whatever its owner has stored.
 
     A conversion fails a whole query for one name.  It can also change what the server has quoted:
@@ -82,7 +82,7 @@ async def _pin_encoding(link: Connection) -> Connection:
         own = link.pgconn.parameter_status(b"server_encoding")
         if own is not None and own != link.pgconn.parameter_status(b"client_encoding"):
             await link.execute(sql.SQL("SET client_encoding = {}").format(own.decode()))
-        return forgiving(link)
+        return use_lenient_decoding(link)
     except BaseException:
         await link.close()
         raise

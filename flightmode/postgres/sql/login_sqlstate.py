@@ -20,17 +20,17 @@ _LONGEST: Final = 30000
 _ASKS_S: Final = 0.3
 
 
-def is_full(sqlstate: str) -> bool:
+def is_out_of_connections(sqlstate: str) -> bool:
     """Whether the server is out of connections, and still serves the existing ones."""
     return sqlstate.startswith(_NO_ROOM)
 
 
-def passes(sqlstate: str) -> bool:
+def is_temporary_refusal(sqlstate: str) -> bool:
     """Whether the refusal is temporary, because the server is starting up or shutting down."""
     return sqlstate == _NOT_NOW
 
 
-async def sqlstate_of(config: PostgresConfig, database: str) -> str:
+async def probe_login_sqlstate(config: PostgresConfig, database: str) -> str:
     """Try a login and return the SQLSTATE of the refusal.
 
     Empty on success or without an answer.
@@ -40,21 +40,21 @@ async def sqlstate_of(config: PostgresConfig, database: str) -> str:
         async with asyncio.timeout(_ASKS_S):
             reader, writer = await asyncio.open_unix_connection(path)
             try:
-                writer.write(_hello(database))
-                return await _refused(reader)
+                writer.write(_build_startup_message(database))
+                return await _read_refusal_sqlstate(reader)
             finally:
                 writer.close()
     return ""
 
 
-def _hello(database: str) -> bytes:
+def _build_startup_message(database: str) -> bytes:
     """StartupMessage (manual, 55.7 "Message Formats")."""
     words = ("user", SUPERUSER, "database", database, "application_name", "flightmode", "")
     body = struct.pack("!i", _PROTOCOL) + b"".join(each.encode() + b"\0" for each in words)
     return struct.pack("!i", len(body) + 4) + body
 
 
-async def _refused(reader: asyncio.StreamReader) -> str:
+async def _read_refusal_sqlstate(reader: asyncio.StreamReader) -> str:
     while True:
         kind, length = struct.unpack("!ci", await reader.readexactly(5))
         if kind == b"E" and not 4 <= length <= _LONGEST:

@@ -9,7 +9,7 @@ from flightmode.postgres.sql.connection import Connection, abort, open_local
 _OPENS_S = 5.0
 
 
-class Opening:
+class PendingConnection:
     """One connection attempt that can span several observations.
 
     A new attempt at each observation would never succeed on a busy server, which would then look as
@@ -20,7 +20,7 @@ class Opening:
         self._config = config
         self._begun: asyncio.Task[Connection] | None = None
 
-    async def get(self, within_s: float) -> Connection:
+    async def await_connection(self, within_s: float) -> Connection:
         """Return the connection.  Raises ServerSilent if it is not open yet, or ServerUnwilling."""
         if self._begun is None:
             self._begun = asyncio.create_task(open_local(self._config, within_s=_OPENS_S))
@@ -30,7 +30,7 @@ class Opening:
         begun, self._begun = self._begun, None
         return begun.result()
 
-    async def drop(self) -> None:
+    async def cancel(self) -> None:
         """Cancel the attempt, because the server is gone or is no longer observed."""
         begun, self._begun = self._begun, None
         if begun is None:

@@ -8,7 +8,7 @@ import os
 from typing import Final
 
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig
-from flightmode.postgres.sql.connection import fetch, local, options_of
+from flightmode.postgres.sql.connection import fetch_rows, local_connection, session_options
 
 _ANSWER_S: Final = 60.0
 _DATABASES: Final = """
@@ -18,14 +18,14 @@ WHERE datallowconn AND datconnlimit <> -2 AND (%s OR NOT datistemplate) ORDER BY
 """-2: a DROP DATABASE was cut off, and nobody can connect (manual, pg_database)."""
 
 
-async def databases(config: PostgresConfig, *, templates: bool = False) -> list[str]:
+async def list_databases(config: PostgresConfig, *, templates: bool = False) -> list[str]:
     """Return the databases that accept connections.  Raises PostgresError."""
-    async with local(config, within_s=_ANSWER_S) as link:
-        rows = await fetch(link, _DATABASES, (templates,), within_s=_ANSWER_S)
+    async with local_connection(config, within_s=_ANSWER_S) as link:
+        rows = await fetch_rows(link, _DATABASES, (templates,), within_s=_ANSWER_S)
     return [os.fsdecode(name) for (name,) in rows]
 
 
-def entering(
+def build_dbname_argument(
     config: PostgresConfig, database: str, *, as_ours: bool = False, user: str = SUPERUSER
 ) -> str:
     """Return the `--dbname` argument with which psql or pg_dump connects over the socket.
@@ -37,10 +37,10 @@ def entering(
     words["dbname"] = database
     if as_ours:
         # First aid never signals a session with such a name.
-        words |= {"options": options_of(config), "application_name": "flightmode script"}
-    return "--dbname=" + " ".join(f"{key}='{_escaped(value)}'" for key, value in words.items())
+        words |= {"options": session_options(config), "application_name": "flightmode script"}
+    return "--dbname=" + " ".join(f"{key}='{_escape_conninfo_value(value)}'" for key, value in words.items())
 
 
-def _escaped(value: str) -> str:
+def _escape_conninfo_value(value: str) -> str:
     """Escape a value for a connection string (manual, 34.1.1.1)."""
     return value.replace("\\", "\\\\").replace("'", "\\'")

@@ -32,8 +32,6 @@ END
 """`internal_error` is "tuple concurrently updated": the other transaction has committed."""
 
 
-def force_change(role: str, statement: sql.Composed) -> sql.Composed:
+def build_forced_alter_role(role: str, statement: sql.Composed) -> sql.Composed:
     """Wrap an ALTER ROLE, so that it ends the role's own sessions that hold it up."""
-    return sql.SQL("DO {}").format(
-        sql.SQL(_FORCE).format(statement=statement.as_string(), role=role).as_string()
-    )
+    return sql.SQL("DO {}").format(sql.SQL(_FORCE).format(statement=statement.as_string(), role=role).as_string())

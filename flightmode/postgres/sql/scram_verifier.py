@@ -13,7 +13,7 @@ _SCRAM: Final = re.compile(r"SCRAM-SHA-256\$(\d+):([^$]+)\$([^:]+):.+")
 """Iterations, salt, stored key (scram-common.c, scram_build_secret)."""
 
 
-def is_of(verifier: str | None, password: str) -> bool:
+def matches_password(verifier: str | None, password: str) -> bool:
     """Whether the password matches the verifier.
 
     A role without a password has the verifier None.
@@ -22,18 +22,18 @@ def is_of(verifier: str | None, password: str) -> bool:
     if found is None:
         return False
     iterations, salt, stored = found.groups()
-    key, _ = _keys(password, b64decode(salt), int(iterations))
+    key, _ = _derive_keys(password, b64decode(salt), int(iterations))
     return hmac.compare_digest(key, b64decode(stored))
 
 
-def of(password: str) -> str:
+def make_verifier(password: str) -> str:
     """Return a verifier for the password, with a new salt."""
     salt = os.urandom(16)
-    parts = (b64encode(each).decode() for each in (salt, *_keys(password, salt, _ITERATIONS)))
+    parts = (b64encode(each).decode() for each in (salt, *_derive_keys(password, salt, _ITERATIONS)))
     return "SCRAM-SHA-256${}:{}${}:{}".format(_ITERATIONS, *parts)
 
 
-def _keys(password: str, salt: bytes, iterations: int) -> tuple[bytes, bytes]:
+def _derive_keys(password: str, salt: bytes, iterations: int) -> tuple[bytes, bytes]:
     """Return the stored key and the server key."""
     salted = pbkdf2_hmac("sha256", normalize("NFKC", password).encode(), salt, iterations)
     stored = sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()

@@ -12,12 +12,12 @@ from typing import Any, Final, LiteralString, cast
 
 import psycopg
 
-from flightmode.errors import PostgresError, ServerUnwilling
-from flightmode.postgres.limits.session import session
+from flightmode.errors import PostgresError, ServerRefusedConnection
+from flightmode.postgres.limits.session import open_short_session
 from flightmode.postgres.settings import STAND_IN, SUPERUSER, PostgresConfig
-from flightmode.postgres.sql.connection import Connection, disable_triggers, fetch
-from flightmode.postgres.sql.login import connect_by_bytes
-from flightmode.postgres.sql.session import Session, literal, reason
+from flightmode.postgres.sql.connection import Connection, fetch_rows, no_event_trigger_options
+from flightmode.postgres.sql.data_session import DataSession, describe_error, quote_literal
+from flightmode.postgres.sql.login import connect_with_raw_names
 
 REMARK: Final = "a temporary role of Flightmode"
 _OPTIONS: Final = (
@@ -51,58 +51,52 @@ class TemporaryRole:
 
     config: PostgresConfig
     name: str
-    superuser: Session
+    superuser: DataSession
     """A session in the database where the role works."""
 
     async def create(self) -> None:
         """Create the role, in place of one that a crash has left."""
         await self.drop()
         name = self.name
-        await self.superuser.ask(
-            f"CREATE ROLE {name} LOGIN; COMMENT ON ROLE {name} IS {literal(REMARK)}"
-        )
-        await self.superuser.ask(*await self.superuser.column(_LACKS_ENTRY.format(name)))
+        await self.superuser.query(f"CREATE ROLE {name} LOGIN; COMMENT ON ROLE {name} IS {quote_literal(REMARK)}")
+        await self.superuser.query(*await self.superuser.query_column(_LACKS_ENTRY.format(name)))
 
-    async def log_in(self) -> Session:
+    async def log_in(self) -> DataSession:
         """Open a session of the role.  The caller closes it."""
         return await _log_in(self.config, self.superuser, self.name)
 
     async def drop(self) -> None:
         """Drop the role.  Also end the statement of a killed process, which would go on."""
         name, superuser = self.name, self.superuser
-        if (is_ours := await superuser.value(_IS_OURS.format(name))) is None:
+        if (is_ours := await superuser.query_value(_IS_OURS.format(name))) is None:
             return
         if not is_ours:
             raise PostgresError(f"Flightmode needs the name {name}: rename that role")
-        await superuser.ask(_END.format(name))
-        for database in await superuser.column(_USED_IN.format(name)):
-            async with session(self.config, os.fsdecode(database)) as other:
-                await Session(other).ask(_WAITS, f"DROP OWNED BY {name}")
-        await superuser.ask(f"DROP OWNED BY {name}; DROP ROLE {name}")
+        await superuser.query(_END.format(name))
+        for database in await superuser.query_column(_USED_IN.format(name)):
+            async with open_short_session(self.config, os.fsdecode(database)) as other:
+                await DataSession(other).query(_WAITS, f"DROP OWNED BY {name}")
+        await superuser.query(f"DROP OWNED BY {name}; DROP ROLE {name}")
 
 
-async def _log_in(
-    config: PostgresConfig, superuser: Session, role: str, options: str = ""
-) -> Session:
+async def _log_in(config: PostgresConfig, superuser: DataSession, role: str, options: str = "") -> DataSession:
     for name in ("PGTZ", "PGDATESTYLE"):
         # libpq would send these, and they would hide the server's defaults.
         os.environ.pop(name, None)
-    options += _OPTIONS + await superuser.value("SHOW server_encoding")
+    options += _OPTIONS + await superuser.query_value("SHOW server_encoding")
     try:
-        link = await connect_by_bytes(config, superuser.link.pgconn.db, role, options)
-    except ServerUnwilling as refusal:
-        raise ServerUnwilling(f"the role {role} can't log in: {refusal.message}") from None
+        link = await connect_with_raw_names(config, superuser.link.pgconn.db, role, options)
+    except ServerRefusedConnection as refusal:
+        raise ServerRefusedConnection(f"the role {role} can't log in: {refusal.message}") from None
     try:
-        return await Session.start(link)
+        return await DataSession.start(link)
     except BaseException:
         await link.close()
         raise
 
 
 @asynccontextmanager
-async def log_in_for(
-    config: PostgresConfig, database: str, owner: int
-) -> AsyncIterator[Connection]:
+async def log_in_like_owner(config: PostgresConfig, database: str, owner: int) -> AsyncIterator[Connection]:
     """Open a session that is like one of the role with this OID, but without time limits.
 
     No role becomes a member of a superuser.  Such an owner gets the superuser's own session,
@@ -111,32 +105,30 @@ async def log_in_for(
     The server has one such session at a time.  Raises PostgresError.
     """
     async with _reserve_role(config, database) as role:
-        ((name, quoted, is_superuser),) = await role.superuser.ask(_OWNER.format(owner))
+        ((name, quoted, is_superuser),) = await role.superuser.query(_OWNER.format(owner))
         if is_superuser:
-            own = await _log_in(
-                config, role.superuser, SUPERUSER, disable_triggers(config.pg_major)
-            )
+            own = await _log_in(config, role.superuser, SUPERUSER, no_event_trigger_options(config.pg_major))
         else:
             await role.create()
-            await role.superuser.ask(f"GRANT {quoted} TO {STAND_IN}")
+            await role.superuser.query(f"GRANT {quoted} TO {STAND_IN}")
             own = await role.log_in()
         try:
-            settings = await own.read_own_settings(name)
+            settings = await own.read_role_settings(name)
             if is_superuser:
                 # The database's owner sets the search_path, and must not choose what we call.
                 del settings["search_path"]
             else:
-                await own.ask(f"SET ROLE {quoted}")
+                await own.query(f"SET ROLE {quoted}")
             await own.adopt_settings(settings)
-            await own.ask(_WAITS, "SET synchronous_commit = local")
+            await own.query(_WAITS, "SET synchronous_commit = local")
             yield own.link
         finally:
             await own.link.close()
 
 
-async def remove_leftover(config: PostgresConfig) -> None:
-    """Drop the role of `log_in_for` if a crash or a failover has left it.  Raises PostgresError."""
-    async with session(config) as home:
+async def drop_leftover_role(config: PostgresConfig) -> None:
+    """Drop the role of `log_in_like_owner` if a crash or a failover has left it.  Raises PostgresError."""
+    async with open_short_session(config) as home:
         is_left = await run_statement(home, _IS_OURS.format(STAND_IN))
     if is_left:
         async with _reserve_role(config, None):
@@ -144,23 +136,21 @@ async def remove_leftover(config: PostgresConfig) -> None:
 
 
 @asynccontextmanager
-async def _reserve_role(
-    config: PostgresConfig, database: str | None
-) -> AsyncIterator[TemporaryRole]:
+async def _reserve_role(config: PostgresConfig, database: str | None) -> AsyncIterator[TemporaryRole]:
     """Wait until no other process uses the role, and drop it at the end."""
-    async with session(config) as home, session(config, database) as there:
+    async with open_short_session(config) as home, open_short_session(config, database) as there:
         try:
-            await Session(home).ask(_WAITS, _ONE_AT_A_TIME)
-            role = TemporaryRole(config, STAND_IN, Session(there))
-            await role.superuser.ask(_WAITS)
-            encoding = await role.superuser.value("SHOW server_encoding")
-            await role.superuser.set({"client_encoding": encoding})
+            await DataSession(home).query(_WAITS, _ONE_AT_A_TIME)
+            role = TemporaryRole(config, STAND_IN, DataSession(there))
+            await role.superuser.query(_WAITS)
+            encoding = await role.superuser.query_value("SHOW server_encoding")
+            await role.superuser.set_settings({"client_encoding": encoding})
             try:
                 yield role
             finally:
                 await role.drop()
         except psycopg.Error as error:
-            raise ServerUnwilling(reason(error)) from None
+            raise ServerRefusedConnection(describe_error(error)) from None
 
 
 async def run_statement(link: Connection, statement: str | bytes) -> list[tuple[Any, ...]]:
@@ -168,4 +158,4 @@ async def run_statement(link: Connection, statement: str | bytes) -> list[tuple[
 
     Raises ServerUnwilling.
     """
-    return await fetch(link, cast("LiteralString", statement), within_s=None)
+    return await fetch_rows(link, cast("LiteralString", statement), within_s=None)

@@ -5,10 +5,10 @@ from pathlib import Path
 
 from psycopg.conninfo import make_conninfo
 
-from flightmode.postgres.settings import REWIND, SUPERUSER, PostgresConfig, conninfo, name_of
+from flightmode.postgres.settings import REWIND, SUPERUSER, PostgresConfig, member_slot_name, peer_conninfo
 
 
-def postgres(config: PostgresConfig) -> tuple[str, ...]:
+def postgres_argv(config: PostgresConfig) -> tuple[str, ...]:
     """The command that starts the postmaster."""
     return (str(config.bin_dir / "postgres"), "-D", str(config.data_dir))
 
@@ -19,7 +19,7 @@ timeline and syncs it (XLogInitNewTimeline of xlog.c).
 For 16 MB, the disk of a small server takes 0.1 s."""
 
 
-def initdb(config: PostgresConfig, into: Path, password_file: Path) -> tuple[str, ...]:
+def initdb_argv(config: PostgresConfig, into: Path, password_file: Path) -> tuple[str, ...]:
     """Create a cluster with checksums.
 
     The superuser logs in locally, so nobody keeps its password.
@@ -38,21 +38,21 @@ def initdb(config: PostgresConfig, into: Path, password_file: Path) -> tuple[str
     )
 
 
-def setting(config: PostgresConfig, name: str) -> tuple[str, ...]:
+def show_setting_argv(config: PostgresConfig, name: str) -> tuple[str, ...]:
     """Print a setting's value from the configuration files.  The server need not run."""
     return (str(config.bin_dir / "postgres"), "-C", name, "-D", str(config.data_dir))
 
 
-def controldata(config: PostgresConfig) -> tuple[str, ...]:
+def controldata_argv(config: PostgresConfig) -> tuple[str, ...]:
     return (str(config.bin_dir / "pg_controldata"), f"--pgdata={config.data_dir}")
 
 
-def slot(config: PostgresConfig, member: str, verb: str) -> tuple[str, ...]:
+def slot_argv(config: PostgresConfig, member: str, verb: str) -> tuple[str, ...]:
     """Drop or create this node's slot on `member`.  `verb` is drop-slot or create-slot."""
     return (
         str(config.bin_dir / "pg_receivewal"),
-        f"--dbname={_of_a_copy(config, member)}",
-        f"--slot={name_of(config.name)}",
+        f"--dbname={_clone_conninfo(config, member)}",
+        f"--slot={member_slot_name(config.name)}",
         f"--{verb}",
         "--no-password",
         *(("--if-not-exists",) if verb == "create-slot" else ()),
@@ -63,7 +63,7 @@ _STALLS_S = 300
 """A clone whose disk or network stalls for longer than this starts over."""
 
 
-def _of_a_copy(config: PostgresConfig, member: str) -> str:
+def _clone_conninfo(config: PostgresConfig, member: str) -> str:
     """Return the connection string for a clone, under a name that no commit waits for (I5).
 
     With a slot, pg_basebackup reports received WAL as flushed.  Under the member's name it would
@@ -72,7 +72,7 @@ def _of_a_copy(config: PostgresConfig, member: str) -> str:
     The timeouts are long: nobody waits for a clone, and a short stall must not cost hours.
     """
     return make_conninfo(
-        conninfo(config, member),
+        peer_conninfo(config, member),
         application_name=f"copy of {config.name}",
         options=f"-c wal_sender_timeout={_STALLS_S}s",
         keepalives_idle="30",
@@ -81,9 +81,7 @@ def _of_a_copy(config: PostgresConfig, member: str) -> str:
     )
 
 
-def basebackup(
-    config: PostgresConfig, member: str, into: Path, spaces: Mapping[str, str]
-) -> tuple[str, ...]:
+def basebackup_argv(config: PostgresConfig, member: str, into: Path, spaces: Mapping[str, str]) -> tuple[str, ...]:
     """Clone `member`, with the WAL that the clone needs.  Our slot retains that WAL.
 
     `spaces` maps each tablespace's directory on `member` to its directory here.
@@ -93,8 +91,8 @@ def basebackup(
     return (
         str(config.bin_dir / "pg_basebackup"),
         f"--pgdata={into}",
-        f"--dbname={_of_a_copy(config, member)}",
-        f"--slot={name_of(config.name)}",
+        f"--dbname={_clone_conninfo(config, member)}",
+        f"--slot={member_slot_name(config.name)}",
         "--wal-method=stream",
         "--checkpoint=fast",
         f"--max-rate={config.copy_mb_per_s}M",
@@ -103,13 +101,13 @@ def basebackup(
     )
 
 
-def rewind(config: PostgresConfig, member: str, *, syncs: bool = True) -> tuple[str, ...]:
+def rewind_argv(config: PostgresConfig, member: str, *, syncs: bool = True) -> tuple[str, ...]:
     """Rewind this node against `member`.  pg_rewind runs crash recovery first if it has to.
 
     Without `syncs`, the caller must make the directory durable.
     """
     # The planner overrates the query that lists the files, and would compile it for a long time.
-    source = conninfo(config, member, REWIND, dbname=SUPERUSER, options="-c jit=off")
+    source = peer_conninfo(config, member, REWIND, dbname=SUPERUSER, options="-c jit=off")
     return (
         str(config.bin_dir / "pg_rewind"),
         f"--target-pgdata={config.data_dir}",

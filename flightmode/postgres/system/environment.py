@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from flightmode.model.text_file import decoded
+from flightmode.model.text_file import decode_text_file
 from flightmode.postgres.settings import PostgresConfig
 
 ENVIRONMENT: Final = "environment"
@@ -18,27 +18,27 @@ SETTING: Final = re.compile(rf"\s*({_WORD}(?:\.{_WORD})*)\s*(?:=\s*|\s+)('(?:[^'
 """Matches a line that sets a value, with the syntax of guc-file.l."""
 
 
-def environment_of(config: PostgresConfig) -> tuple[tuple[str, str], ...]:
+def server_environment(config: PostgresConfig) -> tuple[tuple[str, str], ...]:
     """Return the environment of this node's server."""
     own = {"PATH": os.environ.get("PATH", "/usr/bin:/bin")}
     path = config.secrets_dir / ENVIRONMENT
-    theirs = environment_in(decoded(path.read_bytes())) if path.exists() else {}
+    theirs = parse_environment_file(decode_text_file(path.read_bytes())) if path.exists() else {}
     # Pin the locale: a database must be read with the sort order that it was written with.
     return tuple({**own, **theirs, "LC_ALL": "C.UTF-8"}.items())
 
 
-def environment_in(text: str) -> dict[str, str]:
+def parse_environment_file(text: str) -> dict[str, str]:
     """Parse an environment file."""
     found = (SETTING.match(line) for line in text.splitlines())
-    return {each[1]: plain(each[2]) for each in found if each is not None}
+    return {each[1]: unquote_value(each[2]) for each in found if each is not None}
 
 
-def environment_text(variables: Mapping[str, str]) -> str:
-    """The opposite of `environment_in`."""
+def render_environment_file(variables: Mapping[str, str]) -> str:
+    """The opposite of `parse_environment_file`."""
     quoted = {name: value.replace("'", "''") for name, value in variables.items()}
     return "".join(f"{name} = '{value}'\n" for name, value in quoted.items())
 
 
-def plain(value: str) -> str:
+def unquote_value(value: str) -> str:
     """Remove the quotes from a value."""
     return value[1:-1].replace("''", "'") if value.startswith("'") else value

@@ -10,7 +10,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from flightmode.errors import DataModes, typed
+from flightmode.errors import DataDirModeUnsafe, shell_quote
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.process.guarded_path import GuardedPath
 
@@ -23,7 +23,7 @@ NEXT = ".next"
 """Ends the name of a restored directory that is about to replace the data directory."""
 
 
-def write(config: PostgresConfig, path: Path, text: str, mtime_ns: int | None = None) -> None:
+def write_durably(config: PostgresConfig, path: Path, text: str, mtime_ns: int | None = None) -> None:
     """Write a file durably, with mode 0600, owned by PostgreSQL's user.  Skips unchanged text.
 
     In the data directory this works on a full disk too.  A primary that has lost its standby to a
@@ -36,19 +36,19 @@ def write(config: PostgresConfig, path: Path, text: str, mtime_ns: int | None = 
     path.parent.mkdir(parents=True, exist_ok=True)
     spare = config.data_dir / _SPARE
     try:
-        _write(config, path, text, mtime_ns)
+        _write_atomically(config, path, text, mtime_ns)
     except OSError as failure:
         if failure.errno != errno.ENOSPC or path.parent != spare.parent or not spare.exists():
             raise
         spare.unlink()
-        _write(config, path, text, mtime_ns)
+        _write_atomically(config, path, text, mtime_ns)
     if path.parent == config.data_dir and not spare.exists():
         with suppress(OSError):
             # The spare file can't be recreated while the disk is full.
-            _write(config, spare, secrets.token_hex(_SPARE_BYTES // 2))
+            _write_atomically(config, spare, secrets.token_hex(_SPARE_BYTES // 2))
 
 
-def _write(config: PostgresConfig, path: Path, text: str, mtime_ns: int | None = None) -> None:
+def _write_atomically(config: PostgresConfig, path: Path, text: str, mtime_ns: int | None = None) -> None:
     number, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
     try:
         with os.fdopen(number, "w") as file:
@@ -57,7 +57,7 @@ def _write(config: PostgresConfig, path: Path, text: str, mtime_ns: int | None =
             if mtime_ns is not None:
                 os.utime(file.fileno(), ns=(mtime_ns, mtime_ns))
             os.fsync(file.fileno())
-        own(config, Path(name))
+        chown_to_postgres(config, Path(name))
         Path(name).replace(path)
     except OSError:
         Path(name).unlink()
@@ -65,7 +65,7 @@ def _write(config: PostgresConfig, path: Path, text: str, mtime_ns: int | None =
     sync_directory(path.parent)
 
 
-def bring_to_present(path: Path) -> None:
+def reset_future_mtime(path: Path) -> None:
     """Reset an mtime that is in the future because the wall clock was set back.
 
     Otherwise every reload would seem to be older than the file.
@@ -89,7 +89,7 @@ def sync_directory(path: Path) -> None:
         os.close(number)
 
 
-def own(config: PostgresConfig, path: Path) -> None:
+def chown_to_postgres(config: PostgresConfig, path: Path) -> None:
     """Give the file to PostgreSQL's user, if this process is root.  It follows no link."""
     if os.geteuid() == 0:
         os.chown(path, config.uid, config.gid, follow_symlinks=False)
@@ -102,7 +102,7 @@ def copy(source: Path, target: Path) -> None:
         shutil.copyfileobj(given, made, 1 << 20)
 
 
-def check_private(config: PostgresConfig, data_dir: Path) -> None:
+def check_owner_and_mode(config: PostgresConfig, data_dir: Path) -> None:
     """Check the data directory's owner and mode.  Raises DataModes.
 
     PostgreSQL would refuse to start, and would give the reason only in its log.
@@ -111,35 +111,35 @@ def check_private(config: PostgresConfig, data_dir: Path) -> None:
     if os.geteuid() == 0 and found.st_uid != config.uid:
         owner = f"{config.user}:"
         text = f"{data_dir} does not belong to {config.user}, the user that runs PostgreSQL"
-        raise DataModes(text, hint=f"chown -R {typed(owner)} {typed(data_dir)}")
+        raise DataDirModeUnsafe(text, hint=f"chown -R {shell_quote(owner)} {shell_quote(data_dir)}")
     if found.st_mode & 0o077:
         text = f"{data_dir} is accessible to users other than its owner"
-        raise DataModes(text, hint=f"chmod 700 {typed(data_dir)}")
+        raise DataDirModeUnsafe(text, hint=f"chmod 700 {shell_quote(data_dir)}")
 
 
-def fresh_directory(config: PostgresConfig, path: Path) -> None:
+def create_empty_directory(config: PostgresConfig, path: Path) -> None:
     """Create an empty directory for PostgreSQL's user.  Deletes what an unfinished attempt left."""
     shutil.rmtree(path, ignore_errors=False) if path.exists() else None
     path.mkdir(mode=0o700, parents=True)
-    own(config, path)
+    chown_to_postgres(config, path)
 
 
-def set_aside(data_dir: Path) -> Path:
+def set_data_dir_aside(data_dir: Path) -> Path:
     """Rename a data directory that a clone replaces.
 
     It may hold WAL that no other node has (I10).
     """
-    cancel_exchange(data_dir)
-    return data_dir.rename(kept_name(data_dir))
+    cancel_data_dir_swap(data_dir)
+    return data_dir.rename(set_aside_path(data_dir))
 
 
-def kept_name(data_dir: Path) -> Path:
+def set_aside_path(data_dir: Path) -> Path:
     """Return the path for a data directory that is replaced now."""
     stamp = time.strftime("%Y%m%dT%H%M%S", time.gmtime())
     return data_dir.with_name(f"{data_dir.name}{_REPLACED}{stamp}")
 
 
-def cancel_exchange(data_dir: Path) -> None:
+def cancel_data_dir_swap(data_dir: Path) -> None:
     """Make an in-place restore fail that has not replaced this directory yet (`exchange.py`)."""
     for waiting in data_dir.parent.glob(f"{glob.escape(data_dir.name)}{_REPLACED}*{NEXT}"):
         # The restore itself may have renamed it first.
@@ -147,8 +147,8 @@ def cancel_exchange(data_dir: Path) -> None:
             waiting.rename(waiting.with_suffix(""))
 
 
-def fixed(data_dir: Path) -> str | None:
-    """Return why `set_aside` can't rename the directory or would leave its data behind, or None."""
+def find_rename_obstacle(data_dir: Path) -> str | None:
+    """Return why `set_data_dir_aside` can't rename the directory or would leave its data behind, or None."""
     if data_dir.is_symlink():
         return f"is a link to {data_dir.readlink()}: set postgres.data_dir to that path"
     if data_dir.is_mount():
@@ -156,13 +156,13 @@ def fixed(data_dir: Path) -> str | None:
     return None
 
 
-def replaced(data_dir: Path) -> tuple[str, ...]:
+def list_replaced_data_dirs(data_dir: Path) -> tuple[str, ...]:
     """Return the names of the replaced data directories that still exist, oldest first."""
     found = data_dir.parent.glob(f"{data_dir.name}{_REPLACED}*")
     return tuple(sorted(each.name for each in found if each.is_dir()))
 
 
-def unfinished(data_dir: Path) -> Path:
+def unfinished_marker_path(data_dir: Path) -> Path:
     """Return the path of the marker for an unfinished rewind.
 
     It lies beside the data directory, because pg_rewind removes files that its source lacks early

@@ -11,7 +11,7 @@ T = TypeVar("T")
 WITHIN_S: Final = 0.4
 
 
-class Disk:
+class NonblockingReader:
     """Runs each read in a thread.
 
     A read that still hangs is not repeated, since each holds a thread.
@@ -20,7 +20,7 @@ class Disk:
     def __init__(self) -> None:
         self._asked: dict[str, asyncio.Future[Any]] = {}
 
-    async def ask(self, what: str, call: Callable[[], T]) -> T:
+    async def read(self, what: str, call: Callable[[], T]) -> T:
         """Run `call` and return its result.
 
         Raises DiskSilent after a timeout, or what `call` raises.
@@ -32,12 +32,12 @@ class Disk:
         self._asked[what] = asking
         await asyncio.wait({asking}, timeout=WITHIN_S)
         if not asking.done():
-            asking.add_done_callback(_forget)
+            asking.add_done_callback(_discard_late_result)
             raise DiskSilent(f"the disk did not answer within {WITHIN_S:g} s: {what}")
         return asking.result()
 
 
-def _forget(asking: "asyncio.Future[T]") -> None:
+def _discard_late_result(asking: "asyncio.Future[T]") -> None:
     """Discard a late result, because it is stale."""
     if not asking.cancelled():
         asking.exception()

@@ -5,7 +5,7 @@ import pwd
 from flightmode.errors import ConfigInvalid
 
 
-def system_user(name: str) -> pwd.struct_passwd:
+def look_up_system_user(name: str) -> pwd.struct_passwd:
     """Look up the user.  Raises ConfigInvalid."""
     try:
         return pwd.getpwnam(name)
@@ -15,7 +15,7 @@ def system_user(name: str) -> pwd.struct_passwd:
         raise ConfigInvalid("flightmode.toml", (text,), hint=hint) from None
 
 
-def staging_user(name: str) -> pwd.struct_passwd:
+def look_up_staging_user(name: str) -> pwd.struct_passwd:
     """Look up the user of a staging copy.  Raises ConfigInvalid."""
     try:
         return pwd.getpwnam(name)

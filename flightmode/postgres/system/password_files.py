@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from flightmode.model.text_file import decoded
+from flightmode.model.text_file import decode_text_file
 from flightmode.postgres.settings import MONITOR, REPLICATION, REWIND, PostgresConfig
 from flightmode.postgres.system import files
 
@@ -10,29 +10,27 @@ OWN = {REPLICATION: "replication", REWIND: "rewind", MONITOR: "monitor"}
 """Maps each role that only Flightmode uses to the file with its password."""
 
 
-def password(config: PostgresConfig, secret: str) -> str:
+def read_password(config: PostgresConfig, secret: str) -> str:
     """Read a password from its file."""
-    return decoded(Path(config.secrets_dir / secret).read_bytes()).strip()
+    return decode_text_file(Path(config.secrets_dir / secret).read_bytes()).strip()
 
 
-def write(config: PostgresConfig) -> bool:
+def write_pgpass(config: PostgresConfig) -> bool:
     """Write the password file for connections to the peers, and return whether it changed.
 
     If so, a primary must update its roles.
     """
-    path, text = config.passfile, lines(config)
+    path, text = config.passfile, render_pgpass(config)
     before = path.read_text() if path.exists() else text
-    files.write(config, path, text)
+    files.write_durably(config, path, text)
     return text != before
 
 
-def lines(config: PostgresConfig) -> str:
+def render_pgpass(config: PostgresConfig) -> str:
     """Return the text of the password file (manual, 34.16)."""
-    return "".join(
-        f"*:*:*:{role}:{escaped(password(config, secret))}\n" for role, secret in OWN.items()
-    )
+    return "".join(f"*:*:*:{role}:{escape_password(read_password(config, secret))}\n" for role, secret in OWN.items())
 
 
-def escaped(password: str) -> str:
+def escape_password(password: str) -> str:
     """Escape colons and backslashes for a password file."""
     return password.replace("\\", "\\\\").replace(":", "\\:")

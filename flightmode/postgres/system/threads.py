@@ -12,14 +12,14 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-async def in_thread(call: Callable[P, T], /, *values: P.args, **named: P.kwargs) -> T:
+async def run_in_thread(call: Callable[P, T], /, *values: P.args, **named: P.kwargs) -> T:
     """Like `asyncio.to_thread`, but a cancelled call returns only after the thread has ended."""
     working = asyncio.ensure_future(asyncio.to_thread(call, *values, **named))
-    await until_over(working)
+    await wait_despite_cancel(working)
     return working.result()
 
 
-async def until_over(work: "asyncio.Future[Any]") -> None:
+async def wait_despite_cancel(work: "asyncio.Future[Any]") -> None:
     """Wait until `work` is done.  A cancellation meanwhile is raised afterwards."""
     cancelled: asyncio.CancelledError | None = None
     while not work.done():

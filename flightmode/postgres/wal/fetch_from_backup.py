@@ -22,16 +22,16 @@ from typing import Final, Protocol
 import structlog
 
 from flightmode.errors import ArchiveError, PostgresError
-from flightmode.model.archive import Segment, StoredFile
+from flightmode.model.backup_archive import StoredFile, WalSegment
 from flightmode.model.lsn import Lsn
 from flightmode.postgres.datadir import controldata
 from flightmode.postgres.datadir import rewind_wal as segments
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import commands, files, password_files
-from flightmode.postgres.system.run import run
-from flightmode.postgres.system.threads import in_thread
-from flightmode.postgres.wal.leader_queries import Source
-from flightmode.postgres.wal.logical_slots import segment_of
+from flightmode.postgres.system.run_program import run_as_postgres
+from flightmode.postgres.system.threads import run_in_thread
+from flightmode.postgres.wal.leader_queries import LeaderQueries
+from flightmode.postgres.wal.logical_slots import segment_number
 
 _log = structlog.get_logger("postgres.refilling")
 
@@ -51,156 +51,149 @@ _HEADER: Final = struct.Struct("=HHIQ")
 """The header of a WAL page.  The last field is the page's own address (XLogPageHeaderData)."""
 
 
-class Backups(Protocol):
+class WalArchiveReader(Protocol):
     """The part of the backup repository's interface that this module uses."""
 
-    async def segments(self, folder: str = "") -> dict[str, StoredFile]: ...
+    async def list_segments(self, folder: str = "") -> dict[str, StoredFile]: ...
 
-    async def fetch(self, name: str, into: Path) -> None: ...
+    async def fetch_segment(self, name: str, into: Path) -> None: ...
 
 
-class Leader(Protocol):
+class UpstreamServer(Protocol):
     """The server that the standby will follow.
 
     Each call raises PostgresError without an answer.
     """
 
-    async def timeline(self) -> int:
+    async def read_timeline(self) -> int:
         """Return the timeline that it writes."""
 
-    async def new_slot(self) -> Lsn:
+    async def recreate_slot(self) -> Lsn:
         """Recreate this node's slot, and return the position from which it retains WAL."""
 
     async def database_bytes(self) -> int: ...
 
 
 @dataclass(frozen=True, slots=True)
-class _Lack:
+class _MissingWal:
     """The segments to fetch: from the last complete local one up to the leader's oldest."""
 
-    segments: tuple[Segment, ...]
+    segments: tuple[WalSegment, ...]
     size: int
     replayed: Lsn
     """The position up to which WAL has been replayed."""
 
     @property
-    def names(self) -> list[str]:
-        return [each.name(self.size) for each in self.segments]
+    def segment_names(self) -> list[str]:
+        return [each.file_name(self.size) for each in self.segments]
 
     @property
-    def bytes(self) -> int:
+    def total_bytes(self) -> int:
         return len(self.segments) * self.size
 
 
-class FromBackups:
-    """Implements `port.Refilling`."""
+class BackupWalRefiller:
+    """Implements `port.WalRefiller`."""
 
     def __init__(
         self,
         config: PostgresConfig,
-        backups: Callable[[], Backups],
-        leader: Callable[[PostgresConfig, str], Leader] = Source,
+        backups: Callable[[], WalArchiveReader],
+        leader: Callable[[PostgresConfig, str], UpstreamServer] = LeaderQueries,
         stored_within_s: float = _STORED_WITHIN_S,
     ) -> None:
         """`backups` is called for each use, because keys and flightmode.toml can change."""
         self._config, self._backups, self._leader = config, backups, leader
         self._stored_within_s = stored_within_s
 
-    async def refill(self, member: str) -> None:
+    async def fetch_missing_wal(self, member: str) -> None:
         try:
-            await self._refill(member)
+            await self._fetch_and_install_wal(member)
         except OSError as failure:
             raise PostgresError(f"can't put the WAL in place: {failure}") from None
         finally:
-            await in_thread(segments.forget, self._config.data_dir)
+            await run_in_thread(segments.remove_saved_segments, self._config.data_dir)
 
-    async def _refill(self, member: str) -> None:
+    async def _fetch_and_install_wal(self, member: str) -> None:
         config, leader = self._config, self._leader(self._config, member)
-        backups = await in_thread(self._backups)
-        await in_thread(password_files.write, config)
-        control = controldata.fields(await run(config, commands.controldata(config)))
-        size, timeline = (
-            int(control[name])
-            for name in ("Bytes per WAL segment", "Latest checkpoint's TimeLineID")
-        )
+        backups = await run_in_thread(self._backups)
+        await run_in_thread(password_files.write_pgpass, config)
+        control = controldata.parse_fields(await run_as_postgres(config, commands.controldata_argv(config)))
+        size, timeline = (int(control[name]) for name in ("Bytes per WAL segment", "Latest checkpoint's TimeLineID"))
         redo, replayed = (
             Lsn.parse(control[name])
             for name in ("Latest checkpoint's REDO location", "Minimum recovery ending location")
         )
         wal = config.data_dir / "pg_wal"
-        last = await in_thread(_last, wal, Segment(timeline, redo // size), size)
+        last = await run_in_thread(_find_last_segment, wal, WalSegment(timeline, redo // size), size)
         # Check this first, because a new slot hides that WAL is missing.
         await _check_timeline(leader, timeline)
-        begins = await leader.new_slot() // size
+        begins = await leader.recreate_slot() // size
         if begins <= last.number:
             _log.info("no WAL is missing", leader=member)
             return
         numbers = range(last.number - 1, begins)
-        lack = _Lack(tuple(Segment(timeline, number) for number in numbers), size, replayed)
-        within_s = await self._worth(leader, lack)
+        lack = _MissingWal(tuple(WalSegment(timeline, number) for number in numbers), size, replayed)
+        within_s = await self._estimate_clone_time_s(leader, lack)
         began_s = time.monotonic()
         try:
             async with asyncio.timeout(within_s):
-                await self._fetch(backups, leader, lack)
+                await self._fetch_segments(backups, leader, lack)
         except TimeoutError:
-            raise ArchiveError(
-                f"WAL did not arrive within {within_s:.0f} s: a copy is quicker"
-            ) from None
-        await in_thread(_put, config, lack)
+            raise ArchiveError(f"WAL did not arrive within {within_s:.0f} s: a copy is quicker") from None
+        await run_in_thread(_verify_and_install, config, lack)
         took_s = round(time.monotonic() - began_s, 1)
         _log.info("fetched WAL from the backups", segments=len(lack.segments), took_s=took_s)
 
-    async def _worth(self, leader: Leader, lack: _Lack) -> float:
+    async def _estimate_clone_time_s(self, leader: UpstreamServer, lack: _MissingWal) -> float:
         """Return the time limit, which is the time that a clone would take.
 
         Raises PostgresError if a clone is quicker.  WAL must be replayed too, so fetching more WAL
         than the size of the database never pays.
         """
         config, database = self._config, await leader.database_bytes()
-        free = (await in_thread(shutil.disk_usage, config.data_dir / "pg_wal")).free
-        if lack.bytes >= database or lack.bytes > free / 2:
-            text = f"{lack.bytes >> 20} MB of WAL are missing, and the database has"
+        free = (await run_in_thread(shutil.disk_usage, config.data_dir / "pg_wal")).free
+        if lack.total_bytes >= database or lack.total_bytes > free / 2:
+            text = f"{lack.total_bytes >> 20} MB of WAL are missing, and the database has"
             raise PostgresError(f"{text} {database >> 20} MB: a copy is quicker")
         return _LEAST_S + database / (config.copy_mb_per_s << 20)
 
-    async def _fetch(self, backups: Backups, leader: Leader, lack: _Lack) -> None:
+    async def _fetch_segments(self, backups: WalArchiveReader, leader: UpstreamServer, lack: _MissingWal) -> None:
         """Fetch the missing segments into a directory beside pg_wal."""
-        stored = await _stored(backups, lack.names, self._stored_within_s)
-        first, *others = lack.names
+        stored = await _wait_until_archived(backups, lack.segment_names, self._stored_within_s)
+        first, *others = lack.segment_names
         if any(stored[name] < stored[first] - _BESIDE_S for name in others):
-            raise ArchiveError(
-                f"WAL after {first} was stored before it: two timelines may have the ID {first[:8]}"
-            )
-        place = segments.aside(self._config.data_dir)
-        await in_thread(files.fresh_directory, self._config, place)
-        for begin in range(0, len(lack.names), _AT_ONCE):
+            raise ArchiveError(f"WAL after {first} was stored before it: two timelines may have the ID {first[:8]}")
+        place = segments.saved_wal_dir(self._config.data_dir)
+        await run_in_thread(files.create_empty_directory, self._config, place)
+        for begin in range(0, len(lack.segment_names), _AT_ONCE):
             await _check_timeline(leader, lack.segments[0].timeline)
-            some = lack.names[begin : begin + _AT_ONCE]
+            some = lack.segment_names[begin : begin + _AT_ONCE]
             ended = await asyncio.gather(
-                *(backups.fetch(name, place / name) for name in some), return_exceptions=True
+                *(backups.fetch_segment(name, place / name) for name in some), return_exceptions=True
             )
             for each in ended:
                 if each is not None:
                     raise each
 
 
-async def _check_timeline(leader: Leader, ours: int) -> None:
+async def _check_timeline(leader: UpstreamServer, ours: int) -> None:
     """Raise PostgresError if the leader has another timeline or is gone.
 
     If it is gone, the operator may want this node to lead.
     """
-    written = await leader.timeline()
+    written = await leader.read_timeline()
     if written != ours:
         raise PostgresError(f"the leader is on timeline {written}, but this node is on {ours}")
 
 
-async def _stored(backups: Backups, names: Sequence[str], within_s: float) -> dict[str, float]:
+async def _wait_until_archived(backups: WalArchiveReader, names: Sequence[str], within_s: float) -> dict[str, float]:
     """Return when each segment was archived, waiting for the newest ones.  Raises ArchiveError."""
     until_s = time.monotonic() + within_s
     while True:
         found: dict[str, float] = {}
         for folder in sorted({name[:16] for name in names}):
-            found |= {name: file.wall_s for name, file in (await backups.segments(folder)).items()}
+            found |= {name: file.wall_s for name, file in (await backups.list_segments(folder)).items()}
         missing = [name for name in names if name not in found]
         if not missing:
             return found
@@ -211,21 +204,21 @@ async def _stored(backups: Backups, names: Sequence[str], within_s: float) -> di
         await asyncio.sleep(_POLL_S)
 
 
-def _address(page: bytes) -> int:
+def _page_lsn(page: bytes) -> int:
     """Return the WAL position in a page's header.  It exposes a recycled segment file."""
     return int(_HEADER.unpack_from(page)[3]) if len(page) >= _HEADER.size else -1
 
 
-def _is_written(wal: Path, segment: Segment, size: int) -> bool:
+def _is_segment_written(wal: Path, segment: WalSegment, size: int) -> bool:
     """Whether the segment file holds its own WAL, and is not a recycled file."""
-    path = wal / segment.name(size)
+    path = wal / segment.file_name(size)
     if not path.exists():
         return False
     with path.open("rb") as file:
-        return _address(file.read(_HEADER.size)) == segment.number * size
+        return _page_lsn(file.read(_HEADER.size)) == segment.number * size
 
 
-def _last(wal: Path, redo: Segment, size: int) -> Segment:
+def _find_last_segment(wal: Path, redo: WalSegment, size: int) -> WalSegment:
     """Return the last local segment that holds WAL.
 
     Recovery starts in `redo`.  Raises PostgresError.
@@ -234,45 +227,43 @@ def _last(wal: Path, redo: Segment, size: int) -> Segment:
     if max(names, default="")[:8] > f"{redo.timeline:08X}":
         raise PostgresError(f"{max(names)} is from a later timeline than this node's data")
     here = [
-        Segment(redo.timeline, segment_of(name, size))
+        WalSegment(redo.timeline, segment_number(name, size))
         for name in names
         if len(name) == _WHOLE_NAME and int(name[:8], 16) == redo.timeline
     ]
-    last = max((each for each in here if _is_written(wal, each, size)), default=redo)
+    last = max((each for each in here if _is_segment_written(wal, each, size)), default=redo)
     for number in range(min(redo.number, last.number - 1), last.number + 1):
-        each = Segment(redo.timeline, number)
-        if not _is_written(wal, each, size):
-            raise PostgresError(f"{each.name(size)} is missing on this node")
+        each = WalSegment(redo.timeline, number)
+        if not _is_segment_written(wal, each, size):
+            raise PostgresError(f"{each.file_name(size)} is missing on this node")
     return last
 
 
-def _put(config: PostgresConfig, lack: _Lack) -> None:
+def _verify_and_install(config: PostgresConfig, lack: _MissingWal) -> None:
     """Verify the fetched segments, and move them into pg_wal.
 
     On ArchiveError nothing has changed.  After an interruption, recovery stops at the first missing
     segment, as it did before.
     """
-    place, wal, size = segments.aside(config.data_dir), config.data_dir / "pg_wal", lack.size
-    whole, cut, *_ = lack.names
+    place, wal, size = (segments.saved_wal_dir(config.data_dir), config.data_dir / "pg_wal", lack.size)
+    whole, cut, *_ = lack.segment_names
     for each in lack.segments:
-        path = place / each.name(size)
-        if path.stat().st_size != size or not _is_written(place, each, size):
+        path = place / each.file_name(size)
+        if path.stat().st_size != size or not _is_segment_written(place, each, size):
             raise ArchiveError(f"{path.name} in the backups is not a complete segment")
         # PostgreSQL uses 0600, but pgBackRest makes files readable by the group.
         path.chmod(0o600)
         with path.open("rb") as file:
             os.fsync(file.fileno())
-    written = _written(wal / cut, Lsn(lack.segments[1].number * size), lack.replayed)
-    if not all(
-        _same(wal / name, place / name, end) for name, end in ((whole, size), (cut, written))
-    ):
+    written = _valid_wal_bytes(wal / cut, Lsn(lack.segments[1].number * size), lack.replayed)
+    if not all(_have_same_prefix(wal / name, place / name, end) for name, end in ((whole, size), (cut, written))):
         raise ArchiveError(f"{whole} or {cut} differs between the backups and this node")
-    for name in lack.names[1:]:
+    for name in lack.segment_names[1:]:
         (place / name).replace(wal / name)
     files.sync_directory(wal)
 
 
-def _written(cut: Path, begin: Lsn, replayed: Lsn) -> int:
+def _valid_wal_bytes(cut: Path, begin: Lsn, replayed: Lsn) -> int:
     """Return how many bytes of this segment are certainly WAL,
     and must match the archive (I2, I10).
 
@@ -283,17 +274,17 @@ def _written(cut: Path, begin: Lsn, replayed: Lsn) -> int:
     with cut.open("rb") as file:
         while True:
             file.seek(end + _PAGE)
-            if _address(file.read(_HEADER.size)) != begin + end + _PAGE:
+            if _page_lsn(file.read(_HEADER.size)) != begin + end + _PAGE:
                 break
             end += _PAGE
     return max(end, replayed - begin)
 
 
-def _same(one: Path, other: Path, end: int) -> bool:
+def _have_same_prefix(one: Path, other: Path, end: int) -> bool:
     """Whether the first `end` bytes are equal.  Reads in pieces, since a segment may be 1 GB."""
     with one.open("rb") as ours, other.open("rb") as theirs:
         pieces = (min(_PIECE, end - at) for at in range(0, end, _PIECE))
         return all(ours.read(piece) == theirs.read(piece) for piece in pieces)
 
 
-__all__ = ["FromBackups"]
+__all__ = ["BackupWalRefiller"]

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.sql.connection import fetch, is_at_home, local
+from flightmode.postgres.sql.connection import fetch_rows, is_on_postgres_database, local_connection
 
 STEP_S: Final = 0.2
 _EARLY_S: Final = 3.0
@@ -31,7 +31,7 @@ _PAD: Final = "SELECT pg_logical_emit_message(true, 'flightmode', repeat(' ', %s
 
 
 @dataclass(frozen=True, slots=True)
-class Ending:
+class SegmentDeadline:
     """A segment that has a change, and so will be ended.  The times are on the wall clock."""
 
     number: int
@@ -39,7 +39,7 @@ class Ending:
     due_s: float
 
 
-def step_bytes(ending: Ending, wall_s: float, size: int, free: int, unconfirmed: int) -> int:
+def padding_bytes_due(ending: SegmentDeadline, wall_s: float, size: int, free: int, unconfirmed: int) -> int:
     """Return how much padding is due now.  Pure.
 
     The segment fills evenly until its end, so a server that writes enough gets none.
@@ -52,19 +52,17 @@ def step_bytes(ending: Ending, wall_s: float, size: int, free: int, unconfirmed:
     return int(min(max(free * STEP_S / max(left_s, STEP_S), _LEAST_BYTES), _MOST_BYTES))
 
 
-async def pad(
-    config: PostgresConfig, ending: Ending, wall_s: Callable[[], float] = time.time
-) -> None:
+async def pad_segment(config: PostgresConfig, ending: SegmentDeadline, wall_s: Callable[[], float] = time.time) -> None:
     """Fill the segment until it is full, or due.  Raises PostgresError.
 
     Does nothing if commits wait for no standby, or if a logical consumer would get the padding.
     PostgreSQL decodes a message only for the slots of the database that wrote it.
     """
-    async with local(config) as link:
-        while is_at_home(link) and ending.opened_s <= (now_s := wall_s()) < ending.due_s:
-            ((at, size, unconfirmed, is_decoded),) = await fetch(link, _LOOK, within_s=_ANSWER_S)
+    async with local_connection(config) as link:
+        while is_on_postgres_database(link) and ending.opened_s <= (now_s := wall_s()) < ending.due_s:
+            ((at, size, unconfirmed, is_decoded),) = await fetch_rows(link, _LOOK, within_s=_ANSWER_S)
             if at // size != ending.number or unconfirmed is None or is_decoded:
                 return
-            if step := step_bytes(ending, now_s, size, size - at % size, unconfirmed):
-                await fetch(link, _PAD, (step,), within_s=_ANSWER_S)
+            if step := padding_bytes_due(ending, now_s, size, size - at % size, unconfirmed):
+                await fetch_rows(link, _PAD, (step,), within_s=_ANSWER_S)
             await asyncio.sleep(STEP_S)

@@ -8,10 +8,10 @@ from typing import Final
 
 from flightmode.errors import PostgresError
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History, file_name
+from flightmode.model.timeline import TimelineHistory, history_file_name
 from flightmode.postgres.datadir import timeline_history as history
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.sql.connection import fetch, local
+from flightmode.postgres.sql.connection import fetch_rows, local_connection
 
 HOLD: Final = "archive_hold"
 """The slot that keeps WAL until it is archived.  Its name must not look like a node's slot."""
@@ -47,12 +47,12 @@ _ADVANCE: Final = "SELECT pg_replication_slot_advance(%s, %s::pg_lsn)"
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class WalWritePosition:
     """How far a primary has written WAL."""
 
     system_identifier: str
     position: Lsn
-    history: History
+    history: TimelineHistory
     segment_bytes: int
     settled: str | None = None
     """If two looks give the same value, no commit lies between them.  None says nothing."""
@@ -64,14 +64,14 @@ class Written:
 
 
 @dataclass(frozen=True, slots=True)
-class Replayed:
+class WalReplayPosition:
     """How far a standby has replayed WAL."""
 
     position: Lsn
     segment_bytes: int
 
 
-class Archiving:
+class LocalWal:
     """WAL operations on the local server.  Every call can raise PostgresError."""
 
     def __init__(self, config: PostgresConfig, slot: str = HOLD) -> None:
@@ -88,58 +88,58 @@ class Archiving:
 
     async def checksum(self, name: str) -> str | None:
         """Return the SHA-1 of a segment in pg_wal, or None if it is not there."""
-        return await asyncio.to_thread(_checksum, self.wal / name)
+        return await asyncio.to_thread(_file_sha1, self.wal / name)
 
-    async def written(self) -> Written | None:
+    async def read_wal_position(self) -> WalWritePosition | None:
         """Return the primary's WAL position, or None on a standby."""
-        async with local(self._config) as link:
-            if (await fetch(link, _IS_STANDBY, within_s=_ANSWER_S))[0][0]:
+        async with local_connection(self._config) as link:
+            if (await fetch_rows(link, _IS_STANDBY, within_s=_ANSWER_S))[0][0]:
                 return None
-            (row,) = await fetch(link, _LOOK, within_s=_ANSWER_S)
+            (row,) = await fetch_rows(link, _LOOK, within_s=_ANSWER_S)
         system, position, timeline, size, settled, controlled, checkpoint_s, started_s = row
-        known = history.read(self._config.data_dir, timeline)
+        known = history.read_history(self._config.data_dir, timeline)
         if known is None:
             raise PostgresError(f"the history of timeline {timeline} is missing")
         checkpoint_s = checkpoint_s if controlled == timeline else None
         # A promotion writes this file.  A restore has written it before the server's start.
-        promoted_s = (self.wal / file_name(timeline)).stat().st_mtime if timeline > 1 else 0.0
+        promoted_s = (self.wal / history_file_name(timeline)).stat().st_mtime if timeline > 1 else 0.0
         since_s = max(started_s, promoted_s)
-        return Written(system, Lsn.parse(position), known, size, settled, checkpoint_s, since_s)
+        return WalWritePosition(system, Lsn.parse(position), known, size, settled, checkpoint_s, since_s)
 
-    async def replayed(self) -> Replayed | None:
+    async def read_replay_position(self) -> WalReplayPosition | None:
         """Return the replay position, or None on a primary or a standby that has just started."""
-        async with local(self._config) as link:
-            ((position, size),) = await fetch(link, _REPLAYED, within_s=_ANSWER_S)
-        return None if position is None else Replayed(Lsn.parse(position), size)
+        async with local_connection(self._config) as link:
+            ((position, size),) = await fetch_rows(link, _REPLAYED, within_s=_ANSWER_S)
+        return None if position is None else WalReplayPosition(Lsn.parse(position), size)
 
-    async def hold(self, since: Lsn) -> None:
+    async def retain_wal(self, since: Lsn) -> None:
         """Keep all WAL from `since` on, even across a promotion.  Call it again to advance.
 
         `max_slot_wal_keep_size` is the limit.  Beyond it PostgreSQL invalidates the slot, and a new
         slot keeps the WAL that is left.
         """
-        async with local(self._config) as link:
-            rows = await fetch(link, _HELD, (self._slot,), within_s=_ANSWER_S)
+        async with local_connection(self._config) as link:
+            rows = await fetch_rows(link, _HELD, (self._slot,), within_s=_ANSWER_S)
             if rows and rows[0][1] == "lost":
-                await fetch(link, _DROP, (self._slot,), within_s=_ANSWER_S)
+                await fetch_rows(link, _DROP, (self._slot,), within_s=_ANSWER_S)
             if not rows or rows[0][1] == "lost":
-                await fetch(link, _CREATE, (self._slot,), within_s=_ANSWER_S)
-                rows = await fetch(link, _HELD, (self._slot,), within_s=_ANSWER_S)
+                await fetch_rows(link, _CREATE, (self._slot,), within_s=_ANSWER_S)
+                rows = await fetch_rows(link, _HELD, (self._slot,), within_s=_ANSWER_S)
             if rows[0][0] is not None and Lsn.parse(rows[0][0]) < since:
-                await fetch(link, _ADVANCE, (self._slot, str(since)), within_s=_ANSWER_S)
+                await fetch_rows(link, _ADVANCE, (self._slot, str(since)), within_s=_ANSWER_S)
 
-    async def release(self) -> None:
+    async def release_wal(self) -> None:
         """Drop the slot, because backups are no longer configured."""
-        async with local(self._config) as link:
-            if await fetch(link, _HELD, (self._slot,), within_s=_ANSWER_S):
-                await fetch(link, _DROP, (self._slot,), within_s=_ANSWER_S)
+        async with local_connection(self._config) as link:
+            if await fetch_rows(link, _HELD, (self._slot,), within_s=_ANSWER_S):
+                await fetch_rows(link, _DROP, (self._slot,), within_s=_ANSWER_S)
 
     async def finish_segment(self) -> str:
         """Commit a marker and switch to a new segment.  Return the name of the finished one."""
-        async with local(self._config) as link:
+        async with local_connection(self._config) as link:
             # A point-in-time restore ends at the first commit after its target, so write a commit.
-            await fetch(link, _MARK, within_s=_ANSWER_S)
-            ((name,),) = await fetch(link, _SWITCH, within_s=_ANSWER_S)
+            await fetch_rows(link, _MARK, within_s=_ANSWER_S)
+            ((name,),) = await fetch_rows(link, _SWITCH, within_s=_ANSWER_S)
         return str(name)
 
     async def end_segment(self) -> None:
@@ -147,21 +147,21 @@ class Archiving:
 
         Does nothing if it is empty.
         """
-        async with local(self._config) as link:
-            await fetch(link, _SWITCH, within_s=_ANSWER_S)
+        async with local_connection(self._config) as link:
+            await fetch_rows(link, _SWITCH, within_s=_ANSWER_S)
 
-    async def backup_waits(self) -> bool:
+    async def is_backup_waiting(self) -> bool:
         """Whether a backup waits for its checkpoint."""
-        async with local(self._config) as link:
-            return bool(await fetch(link, _BACKUP_WAITS, within_s=_ANSWER_S))
+        async with local_connection(self._config) as link:
+            return bool(await fetch_rows(link, _BACKUP_WAITS, within_s=_ANSWER_S))
 
     async def checkpoint(self) -> None:
         """Run a fast checkpoint.  It also makes a running spread checkpoint finish at once."""
-        async with local(self._config) as link:
-            await fetch(link, "CHECKPOINT", within_s=None)
+        async with local_connection(self._config) as link:
+            await fetch_rows(link, "CHECKPOINT", within_s=None)
 
 
-def _checksum(path: Path) -> str | None:
+def _file_sha1(path: Path) -> str | None:
     try:
         with path.open("rb") as file:
             return hashlib.file_digest(file, "sha1").hexdigest()

@@ -10,16 +10,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.archive import expected
+from flightmode.model.backup_archive import expected_segments
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History
+from flightmode.model.timeline import TimelineHistory
 from flightmode.postgres.datadir import timeline_history as history
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.sql.connection import fetch, local
+from flightmode.postgres.sql.connection import fetch_rows, local_connection
 from flightmode.postgres.system import files
-from flightmode.postgres.system.threads import in_thread
-from flightmode.postgres.wal.logical_slots import segment_of
-from flightmode.postgres.wal.retention import Archiving
+from flightmode.postgres.system.threads import run_in_thread
+from flightmode.postgres.wal.logical_slots import segment_number
+from flightmode.postgres.wal.retention import LocalWal
 
 SLOT: Final = "their_archive_hold"
 """The slot that keeps WAL for the user's archive.  Its name must not look like a node's slot."""
@@ -46,7 +46,7 @@ class WalPosition:
     """The local server's WAL position and history."""
 
     position: Lsn
-    history: History
+    history: TimelineHistory
     segment_bytes: int
 
 
@@ -55,92 +55,94 @@ class UserArchive:
 
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
-        self._holding = Archiving(config, SLOT)
+        self._holding = LocalWal(config, SLOT)
         self._holds = True
 
-    async def place(self) -> WalPosition | None:
+    async def read_position(self) -> WalPosition | None:
         """Return the server's WAL position, or None if the user has no archive that needs help."""
-        async with local(self._config) as link:
-            ((active, position, timeline, size),) = await fetch(link, _LOOK, within_s=_ANSWER_S)
-        known = history.read(self._config.data_dir, timeline) if active else None
+        async with local_connection(self._config) as link:
+            ((active, position, timeline, size),) = await fetch_rows(link, _LOOK, within_s=_ANSWER_S)
+        known = history.read_history(self._config.data_dir, timeline) if active else None
         return None if known is None else WalPosition(Lsn.parse(position or "0/0"), known, size)
 
-    async def hold(self, since: Lsn) -> None:
+    async def retain_wal(self, since: Lsn) -> None:
         """Keep the WAL from `since` on, which this node may have to archive."""
         self._holds = True
-        await self._holding.hold(since)
+        await self._holding.retain_wal(since)
 
-    async def release(self) -> None:
+    async def release_wal(self) -> None:
         """Drop the slot.  May be repeated."""
         if self._holds:
-            await self._holding.release()
+            await self._holding.release_wal()
             self._holds = False
 
-    async def leads(self, term: int) -> None:
+    async def record_leadership(self, term: int) -> None:
         """Record that this node leads in `term`,
         so its .ready files show what the archive lacks."""
-        await in_thread(files.write, self._config, self._status / _MARK, self._led(term))
+        await run_in_thread(
+            files.write_durably, self._config, self._archive_status_dir / _MARK, self._leader_mark_text(term)
+        )
 
     async def has_led(self, term: int) -> bool:
         """Whether archive_status is still the one that this node had as the leader of `term`."""
-        return await in_thread(self._has_led, term)
+        return await run_in_thread(self._has_leader_mark, term)
 
-    def _has_led(self, term: int) -> bool:
-        mark = self._status / _MARK
-        return mark.exists() and mark.read_text() == self._led(term)
+    def _has_leader_mark(self, term: int) -> bool:
+        mark = self._archive_status_dir / _MARK
+        return mark.exists() and mark.read_text() == self._leader_mark_text(term)
 
-    def _led(self, term: int) -> str:
+    def _leader_mark_text(self, term: int) -> str:
         return f"{self._config.name} led term {term}"
 
-    async def waits_since(self, place: WalPosition) -> Lsn:
+    async def oldest_unarchived_lsn(self, place: WalPosition) -> Lsn:
         """Return the start of the oldest segment that awaits archiving,
         or else of the current one."""
-        return await in_thread(self._waits_since, place)
+        return await run_in_thread(self._oldest_unarchived_lsn, place)
 
-    def _waits_since(self, place: WalPosition) -> Lsn:
+    def _oldest_unarchived_lsn(self, place: WalPosition) -> Lsn:
         size, now = place.segment_bytes, place.position // place.segment_bytes
-        waiting = (_number(each.name, size) for each in self._status.glob("*.ready"))
+        waiting = (_parse_segment_number(each.name, size) for each in self._archive_status_dir.glob("*.ready"))
         return Lsn(min([now, *(each for each in waiting if each is not None)]) * size)
 
-    async def store_again(self, place: WalPosition, since: Lsn) -> tuple[str, ...]:
+    async def mark_for_rearchiving(self, place: WalPosition, since: Lsn) -> tuple[str, ...]:
         """Mark the segments from `since` up to the start of this timeline for archiving.
 
         Returns the names of those that are missing here.
         """
         size, before = place.segment_bytes, place.history.ancestors
         until = before[-1].end // size if before else 0
-        names = [each.name(size) for each in expected(place.history, since // size, until, size)]
-        return await in_thread(self._mark, names)
+        names = [each.file_name(size) for each in expected_segments(place.history, since // size, until, size)]
+        return await run_in_thread(self._mark_ready_to_archive, names)
 
-    def _mark(self, names: Iterable[str]) -> tuple[str, ...]:
+    def _mark_ready_to_archive(self, names: Iterable[str]) -> tuple[str, ...]:
         lost = []
         for name in names:
-            done, ready = (self._status / f"{name}.{state}" for state in ("done", "ready"))
+            done, ready = (self._archive_status_dir / f"{name}.{state}" for state in ("done", "ready"))
             if ready.exists():
                 continue
-            if not (self._status.parent / name).exists():
+            if not (self._archive_status_dir.parent / name).exists():
                 lost.append(name)
             elif done.exists():
                 done.rename(ready)
             else:
-                files.write(self._config, ready, "")
-        files.sync_directory(self._status)
+                files.write_durably(self._config, ready, "")
+        files.sync_directory(self._archive_status_dir)
         return tuple(lost)
 
     @property
-    def _status(self) -> Path:
+    def _archive_status_dir(self) -> Path:
         return self._config.data_dir / "pg_wal" / "archive_status"
 
 
-async def is_archiving(config: PostgresConfig) -> bool:
+async def has_user_archive(config: PostgresConfig) -> bool:
     """Whether the user has an archive of their own, in any mode.  Raises PostgresError."""
-    async with local(config) as link:
-        return bool((await fetch(link, _ARCHIVES, within_s=_ANSWER_S))[0][0])
+    async with local_connection(config) as link:
+        return bool((await fetch_rows(link, _ARCHIVES, within_s=_ANSWER_S))[0][0])
 
 
-def _number(name: str, size: int) -> int | None:
+def _parse_segment_number(name: str, size: int) -> int | None:
     """Return the segment number of a status file, or None if it is not about a segment."""
     segment = name.partition(".")[0]
     if len(segment) != 24 or name.count(".") != 1:
         return None
-    return segment_of(segment, size)
+    return segment_number(segment, size)

@@ -8,15 +8,13 @@ from typing import Final
 
 from flightmode import process
 from flightmode.errors import PostgresCommandFailed
-from flightmode.model.archive import Commit
+from flightmode.model.backup_archive import WalCommit
 from flightmode.model.lsn import Lsn
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import files
 
 _ENVIRONMENT: Final = {"LC_ALL": "C", "TZ": "UTC"}
-_ENDED: Final = re.compile(
-    r"lsn: (\S+), prev \S+ desc: (?:COMMIT|ABORT)(?:_PREPARED \d+:)? ([\d-]+ [\d:.]+) UTC"
-)
+_ENDED: Final = re.compile(r"lsn: (\S+), prev \S+ desc: (?:COMMIT|ABORT)(?:_PREPARED \d+:)? ([\d-]+ [\d:.]+) UTC")
 
 
 class SegmentReader:
@@ -25,11 +23,11 @@ class SegmentReader:
     def __init__(self, config: PostgresConfig, spool: Path) -> None:
         self._config, self.spool = config, spool
 
-    async def make_room(self) -> None:
+    async def reset_directories(self) -> None:
         """Create the directory, or empty it."""
-        await asyncio.to_thread(files.fresh_directory, self._config, self.spool)
+        await asyncio.to_thread(files.create_empty_directory, self._config, self.spool)
 
-    async def commits(self, segment: Path) -> list[Commit]:
+    async def read_commits(self, segment: Path) -> list[WalCommit]:
         """Return the commits and rollbacks that lie wholly in a segment, and delete the file.
 
         pg_waldump fails at a record that the segment cuts off, so its exit status says nothing.
@@ -38,11 +36,11 @@ class SegmentReader:
         config = self._config
         argv = (str(config.bin_dir / "pg_waldump"), "--rmgr=Transaction", str(segment))
         try:
-            ended = await process.run(argv, _ENVIRONMENT, user=process.User(config.uid, config.gid))
+            ended = await process.run_program(argv, _ENVIRONMENT, user=process.ProgramUser(config.uid, config.gid))
         except OSError as error:
             raise PostgresCommandFailed(f"{argv[0]}: {error.strerror}") from None
         await asyncio.to_thread(segment.unlink)
         return [
-            Commit(Lsn.parse(lsn), datetime.fromisoformat(at).replace(tzinfo=UTC).timestamp())
+            WalCommit(Lsn.parse(lsn), datetime.fromisoformat(at).replace(tzinfo=UTC).timestamp())
             for lsn, at in _ENDED.findall(ended.output)
         ]

@@ -7,20 +7,17 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Self
 
-from flightmode.provision.systems import SYSTEMS
+from flightmode.provision.supported_distros import SYSTEMS
 
 EXTENSION, FENCE = "lib_native.so", "flightmode-fence"
 """The names that cargo gives them."""
 
-_PROCESSORS = {
-    "x86_64": (62, b"/lib64/ld-linux-x86-64.so.2"),
-    "aarch64": (183, b"/lib/ld-linux-aarch64.so.1"),
-}
+_PROCESSORS = {"x86_64": (62, b"/lib64/ld-linux-x86-64.so.2"), "aarch64": (183, b"/lib/ld-linux-aarch64.so.1")}
 """The `e_machine` of an ELF header (elf(5)), and the path of the dynamic loader."""
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class HostPlatform:
     """What decides whether a host can use a wheel."""
 
     version: str
@@ -34,7 +31,7 @@ class Kind:
         return f"{SYSTEMS[self.version]} on {self.machine}"
 
     @property
-    def glibc(self) -> int:
+    def glibc_version(self) -> int:
         return SYSTEMS[self.version].glibc
 
     @property
@@ -43,7 +40,7 @@ class Kind:
 
 
 KINDS = tuple(
-    Kind(version, machine, python)
+    HostPlatform(version, machine, python)
     for version in SYSTEMS
     for machine in _PROCESSORS
     for python in sorted({each.python for each in SYSTEMS.values()})
@@ -58,7 +55,7 @@ class Binaries:
     extension: bytes
     fence: bytes
 
-    def fit(self, kind: Kind) -> bool:
+    def can_run_on(self, kind: HostPlatform) -> bool:
         """Whether such a host can run both.
 
         The files themselves decide.  A wheel's tag `linux_x86_64` does not say that it was built
@@ -69,17 +66,17 @@ class Binaries:
             if content[:4] != b"\x7fELF" or int.from_bytes(content[18:20], "little") != machine:
                 return False
             needed = [int(minor) for minor in re.findall(rb"\0GLIBC_2\.(\d+)", content)]
-            if not needed or max(needed) > kind.glibc:
+            if not needed or max(needed) > kind.glibc_version:
                 return False
         return b"\0" + loader + b"\0" in self.fence
 
-    def packed(self) -> bytes:
+    def to_tar(self) -> bytes:
         """Return a tar archive of both."""
         return tar({EXTENSION: self.extension, FENCE: self.fence})
 
     @classmethod
-    def unpacked(cls, archive: bytes) -> Self:
-        """The reverse of `packed`."""
+    def from_tar(cls, archive: bytes) -> Self:
+        """The reverse of `to_tar`."""
         files = untar(archive)
         return cls(files[EXTENSION], files[FENCE])
 

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from flightmode.pki.files import make_directory, write_private
+from flightmode.pki.private_files import make_private_directory, write_private
 
 KEEP_DAYS = 60.0
 """How long an entry stays after its last use."""
@@ -18,15 +18,15 @@ KEEP_DAYS = 60.0
 _CHECKSUM = hashlib.sha256().digest_size
 
 
-def cache() -> Path:
+def cache_dir() -> Path:
     """Return `$XDG_CACHE_HOME/flightmode/wheels`, by default under ~/.cache."""
     base = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
     return Path(base) / "flightmode" / "wheels"
 
 
-def load(name: str) -> bytes | None:
+def load_archive(name: str) -> bytes | None:
     """Return the archive of this name, or None if it is missing or damaged."""
-    path = cache() / f"{name}.tar"
+    path = cache_dir() / f"{name}.tar"
     try:
         content = path.read_bytes()
     except OSError:
@@ -37,22 +37,22 @@ def load(name: str) -> bytes | None:
     return archive if archive and checksum == hashlib.sha256(archive).digest() else None
 
 
-def store(name: str, archive: bytes) -> None:
+def store_archive(name: str, archive: bytes) -> None:
     """Save an archive, unless the cache can't be written, as on a full disk.
 
     A checksum follows the archive, where tar(1) ignores it.
     """
     with suppress(OSError):
-        make_directory(cache())
-        _remove_unused(cache())
-        write_private(cache() / f"{name}.tar", archive + hashlib.sha256(archive).digest())
+        make_private_directory(cache_dir())
+        _remove_unused(cache_dir())
+        write_private(cache_dir() / f"{name}.tar", archive + hashlib.sha256(archive).digest())
 
 
-def kept(name: str, make: Callable[[], bytes]) -> bytes:
+def load_or_create_archive(name: str, make: Callable[[], bytes]) -> bytes:
     """Return the archive of this name; `make` creates it if necessary.  Raises what `make` does."""
-    archive = load(name)
+    archive = load_archive(name)
     if archive is None:
-        store(name, archive := make())
+        store_archive(name, archive := make())
     return archive
 
 

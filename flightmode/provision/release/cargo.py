@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 
 from flightmode.errors import RequestWrong, StepFailed
-from flightmode.provision.release.binaries import EXTENSION, FENCE, Binaries, Kind
-from flightmode.provision.release.source import Files, workspace
+from flightmode.provision.release.binaries import EXTENSION, FENCE, Binaries, HostPlatform
+from flightmode.provision.release.source import Files, read_cargo_workspace
 
 PROFILE = "SETUPTOOLS_RUST_CARGO_PROFILE"
 """The variable that chooses cargo's profile.  `pip install` obeys it too."""
@@ -32,23 +32,23 @@ def cargo_argv(profile: str) -> list[str]:
     return ["cargo", "build", "--locked", "--profile", profile, "--target-dir", "target", *packages]
 
 
-def output_of(profile: str) -> str:
+def cargo_output_dir(profile: str) -> str:
     """Return the directory in which that command leaves them."""
     return _OUTPUT[profile]
 
 
-def compiles_here_for(kind: Kind) -> bool:
+def can_compile_locally_for(kind: HostPlatform) -> bool:
     """Whether this machine has cargo, and such a host could run what it compiles."""
     if sys.platform != "linux" or os.environ.get("FLIGHTMODE_RUST") == "no":
         return False
     library, number = platform.libc_ver()
-    is_old_enough = library == "glibc" and int(number.split(".")[1]) <= kind.glibc
+    is_old_enough = library == "glibc" and int(number.split(".")[1]) <= kind.glibc_version
     return is_old_enough and platform.machine() == kind.machine and bool(shutil.which("cargo"))
 
 
-def compile_here(checkout: Path, sources: Files, profile: str) -> Binaries:
+def compile_locally(checkout: Path, sources: Files, profile: str) -> Binaries:
     """Compile in the checkout, which must still have these sources.  Raises StepFailed."""
-    outputs = [checkout / output_of(profile) / name for name in (EXTENSION, FENCE)]
+    outputs = [checkout / cargo_output_dir(profile) / name for name in (EXTENSION, FENCE)]
     # Otherwise old binaries could pass for new ones.  Cargo links them again, even if up to date.
     for path in outputs:
         path.unlink(missing_ok=True)
@@ -62,7 +62,7 @@ def compile_here(checkout: Path, sources: Files, profile: str) -> Binaries:
     )
     if done.returncode != 0:
         raise StepFailed(f"cargo failed in {checkout}:\n{done.stderr.strip()[-_TAIL:]}")
-    if workspace(checkout) != sources:
+    if read_cargo_workspace(checkout) != sources:
         raise StepFailed(f"the Rust sources in {checkout} changed while cargo compiled them")
     try:
         return Binaries(*(path.read_bytes() for path in outputs))

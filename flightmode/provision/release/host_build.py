@@ -19,13 +19,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from flightmode.errors import HostUnfit, StepFailed
-from flightmode.provision.apt_install import UPDATE, locked_apt
-from flightmode.provision.release.binaries import EXTENSION, FENCE, Binaries, Kind, tar
-from flightmode.provision.release.cargo import cargo_argv, output_of
-from flightmode.provision.release.wheels import Release
-from flightmode.provision.systems import NAMED, SYSTEMS, System
+from flightmode.provision.apt_install import UPDATE, locked_apt_command
+from flightmode.provision.release.binaries import EXTENSION, FENCE, Binaries, HostPlatform, tar
+from flightmode.provision.release.cargo import cargo_argv, cargo_output_dir
+from flightmode.provision.release.wheels import FlightmodeRelease
+from flightmode.provision.supported_distros import NAMED, SYSTEMS, DistroRelease
 from flightmode.provision.throwaway_user import render_systemd_run
-from flightmode.remote.port import Remote
+from flightmode.remote.port import RemoteHost
 
 BUILDS = "/var/cache/flightmode-build"
 JOB_MB = 700
@@ -51,15 +51,15 @@ echo "disk $(df -PB1M /usr /var/cache | awk 'NR > 1 { print $4 }' | sort -n | he
 ! grep -qas '^postgres: .*walsender' /proc/[0-9]*/cmdline || echo "primary yes"
 ! systemctl is-active --quiet 'flightmode-build-*' || echo "compiles yes"
 """
-"""A shell script that prints what `Builder` holds, and changes nothing."""
+"""A shell script that prints what `BuildHost` holds, and changes nothing."""
 
 
 @dataclass(frozen=True, slots=True)
-class Builder:
+class BuildHost:
     """A host, and what it has to offer to a compiler."""
 
     name: str
-    kind: Kind
+    kind: HostPlatform
     cores: int
     memory_mb: int
     """What is available now."""
@@ -70,7 +70,7 @@ class Builder:
     """An earlier run has started a build here, which has taken its memory already."""
 
     @property
-    def lacks(self) -> str:
+    def reason_cannot_compile(self) -> str:
         """Why it can't compile, or nothing."""
         if self.compiles:
             return ""
@@ -82,19 +82,19 @@ class Builder:
         return ""
 
     @property
-    def jobs(self) -> int:
+    def max_parallel_jobs(self) -> int:
         """How many compiler processes fit into its memory."""
         return max(1, min(self.cores, self.memory_mb // JOB_MB))
 
 
-async def look_at(name: str, remote: Remote) -> Builder:
+async def inspect_build_host(name: str, remote: RemoteHost) -> BuildHost:
     """Ask a host for its kind and its free resources.  Raises HostUnfit."""
     answer = await remote.run(LOOK)
     said = {key: value for key, _, value in (x.partition(" ") for x in answer.out.splitlines())}
     try:
         # A bare host has no Python yet, and will get its distribution's.
         python = said.get("python") or SYSTEMS[said["version"]].python
-        kind = Kind(said["version"], said["machine"], python)
+        kind = HostPlatform(said["version"], said["machine"], python)
         amounts = [int(said[key]) for key in ("cores", "MemAvailable:", "SwapFree:", "disk")]
     except (KeyError, ValueError):
         kind = None
@@ -104,19 +104,19 @@ async def look_at(name: str, remote: Remote) -> Builder:
         raise HostUnfit(f"{text}: {' '.join((answer.out + answer.err).split())[-_TAIL:]}")
     cores, memory_mb, swap_mb, disk_mb = amounts
     is_primary, compiles = "primary" in said, "compiles" in said
-    return Builder(name, kind, cores, memory_mb, swap_mb, disk_mb, is_primary, compiles)
+    return BuildHost(name, kind, cores, memory_mb, swap_mb, disk_mb, is_primary, compiles)
 
 
-async def install_compiler(builder: Builder, remote: Remote) -> None:
+async def install_compiler(builder: BuildHost, remote: RemoteHost) -> None:
     """Install the host's own Rust.  It never removes a package for that.  Raises StepFailed."""
     rust = SYSTEMS[builder.kind.version].rust
     packages = " ".join((*rust, "gcc", "libc6-dev", "ca-certificates"))
     install = f"install -q -y --no-install-recommends --no-remove {packages}"
-    await _run(builder, remote, locked_apt(UPDATE, install), within_s=_APT_WITHIN_S)
+    await _run_or_fail(builder, remote, locked_apt_command(UPDATE, install), within_s=_APT_WITHIN_S)
 
 
-async def compile_there(
-    builder: Builder, remote: Remote, release: Release, tell: Callable[[str], None]
+async def compile_on_host(
+    builder: BuildHost, remote: RemoteHost, release: FlightmodeRelease, tell: Callable[[str], None]
 ) -> Binaries:
     """Compile on the host, and return the result.  `tell` gets the progress.  Raises StepFailed.
 
@@ -124,42 +124,42 @@ async def compile_there(
     """
     home, unit = f"{BUILDS}/{release.build_id}", f"flightmode-build-{release.build_id}"
     system = SYSTEMS[builder.kind.version]
-    script = {"build.sh": _build_script(system, release.profile, builder.jobs).encode()}
-    sources = tar({**release.source.rust, **script})
-    await _run(builder, remote, _start_command(builder, home, unit), stdin=sources)
-    status, log = await _wait(builder, remote, home, unit, tell)
+    script = {"build.sh": _render_build_script(system, release.profile, builder.max_parallel_jobs).encode()}
+    sources = tar({**release.source.rust_files, **script})
+    await _run_or_fail(builder, remote, _start_build_command(builder, home, unit), stdin=sources)
+    status, log = await _wait_for_build(builder, remote, home, unit, tell)
     if status != "0":
-        raise StepFailed(_failure(builder, status, log, home))
+        raise StepFailed(_describe_build_failure(builder, status, log, home))
     fetch = f"tar -cz -C {home}/target {EXTENSION} {FENCE} >{home}/result"
-    encoded = await _run(builder, remote, f"{fetch} && base64 {home}/result")
+    encoded = await _run_or_fail(builder, remote, f"{fetch} && base64 {home}/result")
     try:
-        binaries = Binaries.unpacked(base64.b64decode(encoded))
+        binaries = Binaries.from_tar(base64.b64decode(encoded))
     except (KeyError, ValueError, tarfile.TarError):
         raise StepFailed(f"{builder.name}'s build did not leave two plain files") from None
-    if not binaries.fit(builder.kind):
+    if not binaries.can_run_on(builder.kind):
         raise StepFailed(f"{builder.name} compiled programs that do not fit {builder.kind}")
     return binaries
 
 
-async def clean_up(builder: Builder, remote: Remote, release: Release) -> None:
+async def remove_build_dirs(builder: BuildHost, remote: RemoteHost, release: FlightmodeRelease) -> None:
     """Remove this build's directory, and those of builds that failed days ago."""
     old = f"find {BUILDS} -mindepth 1 -maxdepth 1 -mtime +1 -exec rm -rf {{}} +"
     last = f"rmdir --ignore-fail-on-non-empty {BUILDS}"
-    await _run(builder, remote, f"rm -rf {BUILDS}/{release.build_id} && {old} && {last}")
+    await _run_or_fail(builder, remote, f"rm -rf {BUILDS}/{release.build_id} && {old} && {last}")
 
 
-def _build_script(system: System, profile: str, jobs: int) -> str:
+def _render_build_script(system: DistroRelease, profile: str, jobs: int) -> str:
     cargo, *arguments = cargo_argv(profile)
     return f"""export CARGO_HOME="$PWD/cargo" PYO3_NO_PYTHON=1 PYO3_BUILD_EXTENSION_MODULE=1
 export CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=100 CARGO_TERM_COLOR=never
 export RUSTC=/usr/bin/rustc{system.rust_suffix}
 /usr/bin/{cargo}{system.rust_suffix} {shlex.join(arguments)} --jobs {jobs} &&
-    cp {output_of(profile)}/{EXTENSION} {output_of(profile)}/{FENCE} target/
+    cp {cargo_output_dir(profile)}/{EXTENSION} {cargo_output_dir(profile)}/{FENCE} target/
 printf "\\n{_ENDED}%s\\n" $?
 """
 
 
-def _start_command(builder: Builder, home: str, unit: str) -> str:
+def _start_build_command(builder: BuildHost, home: str, unit: str) -> str:
     """Return a shell command that reads the sources and starts the unit, unless it runs."""
     properties = (
         "Nice=19",
@@ -190,31 +190,31 @@ def _render_is_running(unit: str) -> str:
     return f"systemctl is-active {unit} | grep -qxE 'active|(de)?activating'"
 
 
-async def _wait(
-    builder: Builder, remote: Remote, home: str, unit: str, tell: Callable[[str], None]
+async def _wait_for_build(
+    builder: BuildHost, remote: RemoteHost, home: str, unit: str, tell: Callable[[str], None]
 ) -> tuple[str, str]:
     """Wait until the unit has ended.  Return cargo's exit status, if any, and its last output."""
     ask = f"""if {_render_is_running(unit)}; then echo running; else echo ended; fi
 tail -c 20000 {home}/log 2>/dev/null || true"""
     began_s, due_s = time.monotonic(), 0.0
     while True:
-        state, _, log = (await _run(builder, remote, ask)).partition("\n")
+        state, _, log = (await _run_or_fail(builder, remote, ask)).partition("\n")
         if state != "running":
             ended = re.search(rf"\n{_ENDED}(\d+)\n", log)
             return (ended[1], log[: ended.start()]) if ended else ("", log)
         passed_s = time.monotonic() - began_s
         if passed_s >= due_s:
             due_s = passed_s + REPORT_EVERY_S
-            tell(f"{passed_s:.0f} s: {_progress(log)}")
+            tell(f"{passed_s:.0f} s: {_parse_cargo_progress(log)}")
         await asyncio.sleep(_POLL_S)
 
 
-def _progress(log: str) -> str:
+def _parse_cargo_progress(log: str) -> str:
     counts = re.findall(r"Building \[.*?\] (\d+)/(\d+)", log)
     return f"{' of '.join(counts[-1])} parts are compiled" if counts else "downloading Rust crates"
 
 
-def _failure(builder: Builder, status: str, log: str, home: str) -> str:
+def _describe_build_failure(builder: BuildHost, status: str, log: str, home: str) -> str:
     if not status:
         why = "the build ended without a status, as after a reboot or at its time limit"
     elif "SIGKILL" in log or status == "137":
@@ -229,13 +229,8 @@ def _failure(builder: Builder, status: str, log: str, home: str) -> str:
     )
 
 
-async def _run(
-    builder: Builder,
-    remote: Remote,
-    command: str,
-    *,
-    stdin: bytes | None = None,
-    within_s: float = 600.0,
+async def _run_or_fail(
+    builder: BuildHost, remote: RemoteHost, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
 ) -> str:
     done = await remote.run(command, stdin=stdin, within_s=within_s)
     if done.status != 0:

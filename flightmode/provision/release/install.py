@@ -6,7 +6,7 @@ and after a power loss a file may exist without its content.  Two operators may 
 
 import shlex
 
-from flightmode.provision.facts import AGAIN, COMPLETE, CURRENT, RELEASES
+from flightmode.provision.host_facts import AGAIN, COMPLETE, CURRENT, RELEASES
 
 _HELD = 75
 LOCK = "/run/flightmode-release.lock"
@@ -27,7 +27,7 @@ def unpack_command(release: str) -> str:
     wheels have arrived, so that nobody waits for a slow line.
     """
     told = f"another run has been installing a release for {_WAIT_S} s: {LOCK} is held"
-    taken = f"flock -E {_HELD} -w {_WAIT_S} {LOCK} sh -c {shlex.quote(_unpacking(release))}"
+    taken = f"flock -E {_HELD} -w {_WAIT_S} {LOCK} sh -c {shlex.quote(_render_unpack_script(release))}"
     return f"""mkdir -p {RELEASES}
 find {RELEASES} -maxdepth 1 -name '.coming.*' -mmin +{2 * COMES_WITHIN_S // 60} -exec rm -rf {{}} +
 wheels=$(mktemp -d {RELEASES}/.coming.XXXXXX) || exit 1
@@ -42,7 +42,7 @@ status=$?
 exit $status"""
 
 
-def _unpacking(release: str) -> str:
+def _render_unpack_script(release: str) -> str:
     return f"""set -e
 whole() {{
     [ -e "$1/{COMPLETE}" ] && "$1/bin/python3" -I -c "import flightmode" 2>/dev/null

@@ -24,7 +24,7 @@ _ABOUT = ("entry_points.txt", "licenses/LICENSE")
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class ReleaseSource:
     """One Flightmode, as it is installed on this machine."""
 
     version: str
@@ -38,37 +38,39 @@ class Source:
     """The checkout that it runs from, in an editable install."""
 
     @property
-    def rust(self) -> Files:
+    def rust_files(self) -> Files:
         """The cargo workspace."""
-        return rust_in(self.package)
+        return extract_rust_files(self.package)
 
 
-def read_source(package: Path, installed: Distribution) -> Source:
+def read_source(package: Path, installed: Distribution) -> ReleaseSource:
     """Read the package in this directory, which is an installed one or part of a checkout."""
-    files = _tree(package, "flightmode/", {"__pycache__"})
+    files = _read_file_tree(package, "flightmode/", {"__pycache__"})
     root, stamp = package.parent, f"flightmode/{version.STAMP}"
     if stamp in files or not (root / "Cargo.toml").exists():
         number = files.setdefault(stamp, f"{installed.version}\n".encode()).decode().strip()
-        return Source(number, files, _about(installed, number), _binaries(package, installed))
+        return ReleaseSource(
+            number, files, _read_package_metadata(installed, number), _find_installed_binaries(package, installed)
+        )
     # A checkout's binaries may be older than its sources, or unoptimized: hosts don't get them.
-    number = version.of_source(root)
+    number = version.version_from_source(root)
     files[stamp] = f"{number}\n".encode()
-    files |= {RUST + name: content for name, content in workspace(root).items()}
-    return Source(number, files, _about(installed, number), checkout=root)
+    files |= {RUST + name: content for name, content in read_cargo_workspace(root).items()}
+    return ReleaseSource(number, files, _read_package_metadata(installed, number), checkout=root)
 
 
-def workspace(checkout: Path) -> Files:
+def read_cargo_workspace(checkout: Path) -> Files:
     """Return the files of a checkout that cargo needs.  setup.py selects the same ones."""
     top = {name: (checkout / name).read_bytes() for name in ("Cargo.toml", "Cargo.lock")}
-    return top | _tree(checkout / "rust", "rust/", {"target", "tests", "examples"})
+    return top | _read_file_tree(checkout / "rust", "rust/", {"target", "tests", "examples"})
 
 
-def rust_in(wheel: Files) -> Files:
+def extract_rust_files(wheel: Files) -> Files:
     """Return the cargo workspace among the files of a wheel."""
     return {name.removeprefix(RUST): wheel[name] for name in wheel if name.startswith(RUST)}
 
 
-def digest(files: Files) -> str:
+def hash_files(files: Files) -> str:
     """Return a short hash of the names and contents."""
     total = hashlib.sha256()
     for name, content in sorted(files.items()):
@@ -77,7 +79,7 @@ def digest(files: Files) -> str:
     return total.hexdigest()[:12]
 
 
-def _tree(top: Path, prefix: str, unused: Collection[str]) -> dict[str, bytes]:
+def _read_file_tree(top: Path, prefix: str, unused: Collection[str]) -> dict[str, bytes]:
     files = {}
     # In a checkout, the runbook is a link into docs/.
     for directory, below, names in os.walk(top, followlinks=True):
@@ -88,7 +90,7 @@ def _tree(top: Path, prefix: str, unused: Collection[str]) -> dict[str, bytes]:
     return files
 
 
-def _about(installed: Distribution, number: str) -> Files:
+def _read_package_metadata(installed: Distribution, number: str) -> Files:
     """The metadata of an editable install has the version of the day when it was made."""
     metadata = installed.read_text("METADATA") or installed.read_text("PKG-INFO") or ""
     texts = {name: installed.read_text(name) for name in _ABOUT}
@@ -96,7 +98,7 @@ def _about(installed: Distribution, number: str) -> Files:
     return {name: text.encode() for name, text in texts.items() if text is not None}
 
 
-def _binaries(package: Path, installed: Distribution) -> Binaries | None:
+def _find_installed_binaries(package: Path, installed: Distribution) -> Binaries | None:
     recorded = [Path(str(each.locate())) for each in installed.files or () if each.name == FENCE]
     # `pip install --target` puts programs beside the package, and records another place.
     fences = [path for path in (package.parent / "bin" / FENCE, *recorded) if path.is_file()]

@@ -12,45 +12,45 @@ from typing import Any
 from flightmode.config import Config
 from flightmode.errors import HostRefused, HostUnreachable, RequestUnfinished, StepFailed
 from flightmode.model.member import NodeKind
-from flightmode.provision.desired import ETCD
-from flightmode.provision.node_users import CLOSING
-from flightmode.provision.plan import TAKEOVER, Plan, Step
+from flightmode.provision.desired_state import ETCD
+from flightmode.provision.plan import TAKEOVER, HostPlan, ProvisionStep
+from flightmode.provision.user_separation import CLOSING
 
 
-def in_two(plan: Plan) -> tuple[Plan, Plan]:
+def split_off_restarts(plan: HostPlan) -> tuple[HostPlan, HostPlan]:
     """Split a plan into the steps that run everywhere at once, and the restarts that take turns."""
-    return _split(plan, lambda step: not step.in_turn)
+    return _split_plan(plan, lambda step: not step.in_turn)
 
 
-def packages_apart(plan: Plan) -> tuple[Plan, Plan]:
+def split_after_packages(plan: HostPlan) -> tuple[HostPlan, HostPlan]:
     """Split a serving node's plan after the step that the standbys must take before the primary."""
     due = [at for at, step in enumerate(plan.steps) if step.standbys_first and plan.has_database]
     first = plan.steps[: max(due, default=-1) + 1]
-    return _split(plan, lambda step: step in first)
+    return _split_plan(plan, lambda step: step in first)
 
 
-def etcd_apart(plan: Plan) -> tuple[Plan, Plan]:
+def split_off_etcd_restart(plan: HostPlan) -> tuple[HostPlan, HostPlan]:
     """Split a plan into the restart of etcd and the other steps.
 
     If etcd is down, a restarting member waits for a second one, so all must restart at once.
     That loses nothing.
     """
-    return _split(plan, _is_etcd_s)
+    return _split_plan(plan, _is_etcd_restart)
 
 
-def proxy_apart(plan: Plan) -> tuple[Plan, Plan]:
+def split_off_proxy_takeover(plan: HostPlan) -> tuple[HostPlan, HostPlan]:
     """Split a plan into the other steps and the proxy's takeover, which needs a primary.
 
     The secrets are closed only after that.
     """
-    return _split(plan, lambda step: step.title not in (TAKEOVER, CLOSING))
+    return _split_plan(plan, lambda step: step.title not in (TAKEOVER, CLOSING))
 
 
-def _is_etcd_s(step: Step) -> bool:
+def _is_etcd_restart(step: ProvisionStep) -> bool:
     return step.title == f"restart {ETCD}"
 
 
-def _split(plan: Plan, comes_first: Callable[[Step], bool]) -> tuple[Plan, Plan]:
+def _split_plan(plan: HostPlan, comes_first: Callable[[ProvisionStep], bool]) -> tuple[HostPlan, HostPlan]:
     first = tuple(step for step in plan.steps if comes_first(step))
     then = tuple(step for step in plan.steps if not comes_first(step))
     of = plan.of or len(plan.steps)
@@ -58,7 +58,7 @@ def _split(plan: Plan, comes_first: Callable[[Step], bool]) -> tuple[Plan, Plan]
     return replace(plan, steps=first, of=of), replace(plan, steps=then, done=done, of=of)
 
 
-def order(config: Config, primary: str | None) -> list[str]:
+def order_nodes(config: Config, primary: str | None) -> list[str]:
     """Return the nodes in order: witnesses, standbys, and the primary."""
     nodes = config.nodes.items()
     witnesses = [name for name, node in nodes if node.kind is NodeKind.WITNESS]
@@ -66,8 +66,8 @@ def order(config: Config, primary: str | None) -> list[str]:
     return [*witnesses, *standbys, *([primary] if primary in config.nodes else [])]
 
 
-def listed_in_order(
-    plans: Sequence[Plan], switches_over: str | None = None, drains: Collection[str] = ()
+def format_rolling_steps(
+    plans: Sequence[HostPlan], switches_over: str | None = None, drains: Collection[str] = ()
 ) -> list[str]:
     """One line for each step of a rolling change, in the order in which the steps run.
 
@@ -81,18 +81,18 @@ def listed_in_order(
             lines.append(f"{plan.name}: drain, so that customers use the other machines")
         if plan.steps and plan.name == switches_over:
             lines.append(f"{plan.name}: switch over to a standby")
-        lines += [f"{plan.name}: {title}" for title in plan.titles]
+        lines += [f"{plan.name}: {title}" for title in plan.step_titles]
         if is_drained:
             lines.append(f"{plan.name}: undrain, and wait until it serves customers again")
     return lines
 
 
-def restarts_etcd(plan: Plan) -> bool:
+def restarts_etcd(plan: HostPlan) -> bool:
     """Whether the plan takes an etcd member away briefly, so that the others must be up."""
-    return any(map(_is_etcd_s, plan.steps))
+    return any(map(_is_etcd_restart, plan.steps))
 
 
-def worse(before: Mapping[str, Any] | None, now: Mapping[str, Any]) -> tuple[str, ...]:
+def list_new_problems(before: Mapping[str, Any] | None, now: Mapping[str, Any]) -> tuple[str, ...]:
     """List what the cluster lacks now and did not lack before.  Both are answers of /status.
 
     A cluster whose status was unknown, or that took no writes, has nothing to lose.
@@ -114,19 +114,19 @@ def worse(before: Mapping[str, Any] | None, now: Mapping[str, Any]) -> tuple[str
             found.append(f"{new['name']} is silent")
         elif served and not new["streaming"] and new["name"] != now["writes"]:
             found.append(f"{new['name']} is not streaming")
-    if _is_held_twice(before) and not _is_held_twice(now):
+    if _has_sync_standby(before) and not _has_sync_standby(now):
         found.append("no standby holds every commit")
     return tuple(found)
 
 
-def _is_held_twice(status: Mapping[str, Any]) -> bool:
+def _has_sync_standby(status: Mapping[str, Any]) -> bool:
     return any(node["sync"] and node["name"] != status["writes"] for node in status["nodes"])
 
 
-async def one_by_one(
-    plans: Sequence[Plan],
+async def run_host_by_host(
+    plans: Sequence[HostPlan],
     ordered: Callable[[], Awaitable[Sequence[str]]],
-    bring: Callable[[Plan], Awaitable[None]],
+    bring: Callable[[HostPlan], Awaitable[None]],
     back: Callable[[str], Awaitable[None]],
 ) -> None:
     """Run the plans one host at a time, and wait with `back` after each.
@@ -149,6 +149,4 @@ async def one_by_one(
             await back(turn)
         except RequestUnfinished as failure:
             text = f"{turn} was restarted, and {failure.message}{spared}"
-            raise RequestUnfinished(
-                f"{text}; run the command again to continue", hint=failure.hint_text
-            ) from None
+            raise RequestUnfinished(f"{text}; run the command again to continue", hint=failure.hint_text) from None

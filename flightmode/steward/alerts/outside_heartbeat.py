@@ -15,13 +15,13 @@ import aiohttp
 import structlog
 from yarl import URL
 
-from flightmode.model.drill import DRILL_DUTY, Drills
+from flightmode.health.major_upgrade_status import hide_upgrade_findings
+from flightmode.health.outside_heartbeat import HEARTBEAT_DUTY, HURT, HeartbeatPing, reason_to_withhold_ping
+from flightmode.model.drill import DRILL_DUTY, DrillsRecord
 from flightmode.model.status import Status
-from flightmode.parts.drills.rules.effects import without_drills
-from flightmode.preflight.major_upgrade import without_upgrade
-from flightmode.preflight.outside_heartbeat import HEARTBEAT_DUTY, HURT, Ping, objection
-from flightmode.steward.duty import Duty, DutyContext, Where
-from flightmode.steward.web_request import FAILURES, reason_of
+from flightmode.parts.drills.rules.alert_suppression import drop_drill_findings
+from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
+from flightmode.steward.website_probe import FAILURES, describe_request_error
 
 _log = structlog.get_logger("steward.heartbeat")
 
@@ -43,46 +43,40 @@ _IGNORED: Final = {
 ReadStatus = Callable[[], Awaitable[Status | None]]
 
 
-class Speaker(Protocol):
+class AlertSender(Protocol):
     """The part of this node that sends alerts."""
 
     def is_sending(self) -> bool:
         """Whether this node currently watches for alerts, and can deliver them."""
 
-    async def is_first(self) -> bool:
+    async def is_preferred_sender(self) -> bool:
         """Whether this node would send the alerts without etcd."""
 
 
-def duty_of(
-    url: str,
-    speaker: Speaker | None,
-    every_s: float,
-    status: ReadStatus,
-    now_s: Callable[[], float],
+def build_heartbeat_duty(
+    url: str, speaker: AlertSender | None, every_s: float, status: ReadStatus, now_s: Callable[[], float]
 ) -> Duty:
     """Build the duty.  With `speaker` None there is nobody to alert, so any node may ping."""
-    beat = Heartbeat(url, every_s, status, now_s)
+    beat = OutsideHeartbeat(url, every_s, status, now_s)
 
     async def alone() -> None:
-        if speaker is None or await speaker.is_first():
-            await beat.look()
+        if speaker is None or await speaker.is_preferred_sender():
+            await beat.ping_if_due()
 
     async def work(context: DutyContext) -> None:
-        outcome = await beat.look(await context.reports.report(Drills, DRILL_DUTY), context.wall_s)
+        outcome = await beat.ping_if_due(await context.reports.read_report(DrillsRecord, DRILL_DUTY), context.wall_s)
         if outcome is not None:
-            await context.reports.publish(Ping(context.wall_s, every_s, *outcome))
+            await context.reports.publish(HeartbeatPing(context.wall_s, every_s, *outcome))
 
     fit = (lambda: True) if speaker is None else speaker.is_sending
     look_s = min(every_s, _LOOK_S)
-    return Duty(HEARTBEAT_DUTY, Where.ANYWHERE, look_s, work, _LASTS_S, fit=fit, alone=alone)
+    return Duty(HEARTBEAT_DUTY, DutyPlacement.ANYWHERE, look_s, work, _LASTS_S, fit=fit, alone=alone)
 
 
-class Heartbeat:
+class OutsideHeartbeat:
     """Pings the URL of a dead man's switch."""
 
-    def __init__(
-        self, url: str, every_s: float, status: ReadStatus, now_s: Callable[[], float]
-    ) -> None:
+    def __init__(self, url: str, every_s: float, status: ReadStatus, now_s: Callable[[], float]) -> None:
         self._url, self._every_s = url.strip().rstrip("/"), every_s
         self._status, self._now_s = status, now_s
         self._looked_s = self._due_s = -math.inf
@@ -93,16 +87,14 @@ class Heartbeat:
         """Whether the service has answered as Healthchecks does.  Others may count `/fail` as a
         success."""
 
-    async def look(
-        self, drills: Drills | None = None, wall_s: float = 0.0
-    ) -> tuple[str, str] | None:
-        """Ping if that is due.  Return the `problem` and `withheld` of `Ping`, or else None.
+    async def ping_if_due(self, drills: DrillsRecord | None = None, wall_s: float = 0.0) -> tuple[str, str] | None:
+        """Ping if that is due.  Return the `problem` and `withheld` of `HeartbeatPing`, or else None.
 
         What a drill or a major upgrade explains at `wall_s` is no failure.
         """
         status = await self._status()
         withheld, now_s = (
-            objection(status and without_drills(without_upgrade(status), drills, wall_s)),
+            reason_to_withhold_ping(status and drop_drill_findings(hide_upgrade_findings(status), drills, wall_s)),
             self._now_s(),
         )
         if not withheld:
@@ -147,4 +139,4 @@ class Heartbeat:
                     return "the address leads to a web page, such as a login page"
                 return _IGNORED.get((await reply.content.read(100)).strip(), "")
         except FAILURES as failure:
-            return reason_of(failure, _WITHIN_S)
+            return describe_request_error(failure, _WITHIN_S)

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.alert.budget import DAY_S
+from flightmode.alert.message_budget import DAY_S
 from flightmode.errors import NotDelivered
 
 _REFUSED_S: Final = 60.0
@@ -18,7 +18,7 @@ _QUOTA_S: Final = 600.0
 
 
 @dataclass(frozen=True, slots=True)
-class Wait:
+class RetryBackoff:
     """A pause after a failure."""
 
     since_s: float
@@ -27,41 +27,41 @@ class Wait:
     count: int = 1
     """How many attempts have failed in a row."""
 
-    def lasts(self, wall_s: float) -> bool:
+    def is_active(self, wall_s: float) -> bool:
         """Whether the wait still lasts.  It ends if the clock was set back to before its start."""
         return 0 <= wall_s - self.since_s < self.for_s
 
 
 @dataclass(slots=True)
-class Retries:
+class AddressRetries:
     """The failures of one address.
 
     A provider's request to wait holds for all messages.  A refusal holds only for the refused one,
     so that a new alarm is tried at once.
     """
 
-    _busy: Wait | None = None
-    _refused: dict[str, Wait] = field(default_factory=dict)
+    _busy: RetryBackoff | None = None
+    _refused: dict[str, RetryBackoff] = field(default_factory=dict)
 
-    def obstacle(self, subject: str, wall_s: float) -> NotDelivered | None:
+    def blocking_failure(self, subject: str, wall_s: float) -> NotDelivered | None:
         """Return the failure because of which this message must not be tried now, if any."""
         refused = self._refused.get(subject)
         if refused is not None:
             is_given_up = refused.count >= _REFUSALS and refused.failure.status in _BAD_TEXT
-            if is_given_up or refused.lasts(wall_s):
+            if is_given_up or refused.is_active(wall_s):
                 return refused.failure
-        return self._busy.failure if self._busy is not None and self._busy.lasts(wall_s) else None
+        return self._busy.failure if self._busy is not None and self._busy.is_active(wall_s) else None
 
-    def failed(self, subject: str, failure: NotDelivered, wall_s: float) -> None:
+    def record_failure(self, subject: str, failure: NotDelivered, wall_s: float) -> None:
         """Record that the address did not take this message."""
         if failure.refused:
             before = self._refused[subject].count if subject in self._refused else 0
             for_s = min(_REFUSED_S * 2 ** min(before, _REFUSALS), _SLOWEST_S)
-            self._refused[subject] = Wait(wall_s, for_s, failure, before + 1)
+            self._refused[subject] = RetryBackoff(wall_s, for_s, failure, before + 1)
         # ntfy begins a new day at midnight UTC.
         wait_s = min(_QUOTA_S, DAY_S - wall_s % DAY_S + 1) if failure.daily else failure.wait_s
-        self._busy = Wait(wall_s, wait_s, failure)
+        self._busy = RetryBackoff(wall_s, wait_s, failure)
 
-    def worked(self) -> None:
+    def record_success(self) -> None:
         """Record that the address took a message.  It may have been repaired, so try all again."""
         self._refused.clear()

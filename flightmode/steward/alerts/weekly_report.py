@@ -10,24 +10,24 @@ from datetime import datetime, tzinfo
 from typing import Any, Final, Protocol
 
 from flightmode.errors import RecordUnreadable
-from flightmode.model.drill import Drills
+from flightmode.health.preflight import DAY_S, ExpiringToken, run_flight_checks
+from flightmode.health.preflight_facts import ASKED, FlightApiAnswers, FlightExpectations, build_flight_facts
+from flightmode.health.weekly_readiness import WeekReadiness, add_check_results, add_drill_results
+from flightmode.model.drill import DrillsRecord
 from flightmode.model.entry_overview import PATH as ENTRY_PATH
 from flightmode.model.entry_overview import EntryOverview
 from flightmode.model.status import Status
-from flightmode.parts.drills.store.facts import DRILL_PATHS, drills_in
-from flightmode.parts.entry.rules.preflight import EntryFacts
-from flightmode.preflight.flight import DAY_S, Token, checks
-from flightmode.preflight.flight_facts import ASKED, Answers, Expected, facts_from
-from flightmode.preflight.week import Week, with_drills, with_look
+from flightmode.parts.drills.store.preflight_facts import DRILL_PATHS, decode_drill_facts
+from flightmode.parts.entry.rules.preflight import EntryPreflightFacts
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
-from flightmode.store.limit_reports import reports_in
+from flightmode.store.limit_reports import decode_limit_reports
 
 NAME: Final = "week"
 EVERY_S: Final = 3600.0
 
 
-class StatusClient(Protocol):
+class WeeklyStatusSource(Protocol):
     """Reads the cluster's state from the nodes' APIs."""
 
     async def status(self) -> Status | None:
@@ -37,14 +37,14 @@ class StatusClient(Protocol):
         """Return the first valid answer of a node.  None if no node answers."""
 
 
-class Judging:
+class WeeklyReportDuty:
     """Runs the same checks as `flightmode preflight`."""
 
     def __init__(
         self,
-        client: StatusClient,
-        expected: Expected,
-        tokens: Callable[[], Awaitable[Sequence[Token]]],
+        client: WeeklyStatusSource,
+        expected: FlightExpectations,
+        tokens: Callable[[], Awaitable[Sequence[ExpiringToken]]],
         zone: tzinfo,
         wall_s: Callable[[], float],
     ) -> None:
@@ -58,36 +58,34 @@ class Judging:
         if status is None:
             # The alarms already report that no node answers.
             return
-        alerts, backups, readings, history, limits = await asyncio.gather(
-            *map(self._client.ask, ASKED)
-        )
+        alerts, backups, readings, history, limits = await asyncio.gather(*map(self._client.ask, ASKED))
         expected = replace(self._expected, tokens=await self._tokens())
-        entry = await self._entry() if expected.has_entry else None
-        drills = drills_in(*await asyncio.gather(*map(self._client.ask, DRILL_PATHS)))
+        entry = await self._collect_entry_facts() if expected.has_entry else None
+        drills = decode_drill_facts(*await asyncio.gather(*map(self._client.ask, DRILL_PATHS)))
         wall_s = self._wall_s()
-        if drills is not None and _is_disturbed(drills.drills, wall_s):
+        if drills is not None and _is_drill_running(drills.drills, wall_s):
             return
-        reports = reports_in(limits)
-        answers = Answers(status, alerts, backups, readings, history, reports, entry, drills)
-        found = checks(facts_from(answers, expected, wall_s, wall_s + DAY_S))
-        before = await context.reports.report(Week, NAME) or Week()
-        week = with_look(before, self._date_of(wall_s), found)
+        reports = decode_limit_reports(limits)
+        answers = FlightApiAnswers(status, alerts, backups, readings, history, reports, entry, drills)
+        found = run_flight_checks(build_flight_facts(answers, expected, wall_s, wall_s + DAY_S))
+        before = await context.reports.read_report(WeekReadiness, NAME) or WeekReadiness()
+        week = add_check_results(before, self._local_date(wall_s), found)
         if drills is not None:
-            week = with_drills(week, drills.results, self._date_of)
+            week = add_drill_results(week, drills.results, self._local_date)
         await context.reports.publish(week)
 
-    def _date_of(self, wall_s: float) -> str:
+    def _local_date(self, wall_s: float) -> str:
         return datetime.fromtimestamp(wall_s, self._zone).date().isoformat()
 
-    async def _entry(self) -> EntryFacts:
+    async def _collect_entry_facts(self) -> EntryPreflightFacts:
         """Look at the web entry.  It asks for no test record, which would change DNS each hour."""
         answer = await self._client.ask(ENTRY_PATH)
         try:
-            return EntryFacts(None if answer is None else codec.from_data(EntryOverview, answer))
+            return EntryPreflightFacts(None if answer is None else codec.from_data(EntryOverview, answer))
         except RecordUnreadable as wrong:
-            return EntryFacts(None, wrong.message)
+            return EntryPreflightFacts(None, wrong.message)
 
 
-def _is_disturbed(drills: Drills, wall_s: float) -> bool:
+def _is_drill_running(drills: DrillsRecord, wall_s: float) -> bool:
     """Whether a drill runs.  The look would then say nothing about the day."""
     return drills.request is not None and wall_s < drills.request.expires_wall_s

@@ -16,10 +16,15 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, Protocol
 
-from flightmode.backup.lineage import SKEW_S
-from flightmode.backup.restorable import Sample, newest, spans, usable_from
+from flightmode.backup.restorable_periods import (
+    WalPositionSample,
+    earliest_restore_time,
+    newest_restorable_time,
+    restorable_spans,
+)
+from flightmode.backup.timeline_lineage import SKEW_S
 from flightmode.errors import ArchiveError, ProgramMissing
-from flightmode.model.archive import (
+from flightmode.model.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
@@ -28,16 +33,16 @@ from flightmode.model.archive import (
     RehearsalRequest,
     WalReport,
 )
-from flightmode.model.cluster import ClusterState
+from flightmode.model.cluster_state import ClusterState
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History
-from flightmode.postgres.wal.padding import Ending
-from flightmode.postgres.wal.retention import Written
-from flightmode.repository.port import Archive
+from flightmode.model.timeline import TimelineHistory
+from flightmode.postgres.wal.padding import SegmentDeadline
+from flightmode.postgres.wal.retention import WalWritePosition
+from flightmode.repository.port import BackupArchive
 from flightmode.steward.backups import upload_wal
-from flightmode.steward.backups.audit import Audit, Reader
 from flightmode.steward.backups.forced_failovers import ReadForced, read_no_forced
-from flightmode.steward.backups.upload_wal import Round, Uploader
+from flightmode.steward.backups.upload_wal import UploadRound, WalUploader
+from flightmode.steward.backups.verify_stored_wal import StoredWalAudit, WalSegmentReader
 from flightmode.steward.duty import DutyContext
 
 _AUDIT_EVERY_S: Final = 3600.0
@@ -50,10 +55,10 @@ _SOUGHT: Final = 100
 """How many missing segments are published to the other nodes at a time."""
 
 
-class Server(upload_wal.Server, Protocol):
+class PrimaryWalSource(upload_wal.LocalWalFiles, Protocol):
     """The WAL operations that this duty needs from the local server."""
 
-    async def written(self) -> Written | None: ...
+    async def read_wal_position(self) -> WalWritePosition | None: ...
 
     async def end_segment(self) -> None: ...
 
@@ -61,7 +66,7 @@ class Server(upload_wal.Server, Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class _Heard:
+class _CachedReports:
     """What etcd said last.  The duty goes on with it while etcd is away."""
 
     term: int = 0
@@ -71,14 +76,14 @@ class _Heard:
     """The id of the newest request for a rehearsal."""
 
 
-class KeepArchive:
+class WalArchiveDuty:
     """Stores WAL, and reports which moments can be restored."""
 
     def __init__(
         self,
-        server: Server,
-        archive: Archive,
-        reader: Reader,
+        server: PrimaryWalSource,
+        archive: BackupArchive,
+        reader: WalSegmentReader,
         wall_s: Callable[[], float] = time.time,
         every_s: float = 60.0,
         place: str = "",
@@ -92,23 +97,21 @@ class KeepArchive:
         """
         self._every_s, self._place = every_s, place
         self._server, self._archive, self._reader, self._wall_s = server, archive, reader, wall_s
-        self._audit = Audit(archive, reader)
-        self._make_uploader = partial(
-            Uploader, server, archive, read_forced=read_forced, inherit=inherit
-        )
+        self._audit = StoredWalAudit(archive, reader)
+        self._make_uploader = partial(WalUploader, server, archive, read_forced=read_forced, inherit=inherit)
         self._uploader = self._make_uploader(self._audit)
         self._try_write = try_write
         self._wrote: tuple[Lsn, float] | None = None
         """How far the WAL was stored at the last write to the storage, and when that was."""
-        self._heard = _Heard()
-        self._samples = deque[Sample](maxlen=1000)
+        self._heard = _CachedReports()
+        self._samples = deque[WalPositionSample](maxlen=1000)
         self._settled: str | None = None
-        """`Written.settled` at the last sample."""
+        """`WalWritePosition.settled` at the last sample."""
         self._open: tuple[int, float] = (0, 0.0)
         """The number of the unfinished segment, and the earliest time at which it began."""
-        self.ending: Ending | None = None
+        self.ending: SegmentDeadline | None = None
         """The unfinished segment, if it had a change at the last look."""
-        self._primary: tuple[str, History, int] | None = None
+        self._primary: tuple[str, TimelineHistory, int] | None = None
         """The system identifier, history and term of the last round."""
         self._first_seen_s = 0.0
         self._audited_s: float | None = None
@@ -120,17 +123,17 @@ class KeepArchive:
         """In which term the last commit for a `EndMarkerRequest` was made, and for which."""
 
     async def work(self, context: DutyContext) -> None:
-        if await self._awaits_swap(context.state):
+        if await self._is_upgrade_undecided(context.state):
             return
         term, reports = context.state.term, context.reports
-        before = await reports.report(WalReport, ARCHIVE_DUTY)
-        kept = await reports.report(BackupReport, BACKUP_DUTY)
-        rehearsal = await reports.wish(RehearsalRequest, REHEARSAL_DUTY)
-        self._heard = _Heard(term, before, kept, None if rehearsal is None else rehearsal.id)
-        wish = await reports.wish(EndMarkerRequest, ARCHIVE_DUTY)
+        before = await reports.read_report(WalReport, ARCHIVE_DUTY)
+        kept = await reports.read_report(BackupReport, BACKUP_DUTY)
+        rehearsal = await reports.read_request(RehearsalRequest, REHEARSAL_DUTY)
+        self._heard = _CachedReports(term, before, kept, None if rehearsal is None else rehearsal.id)
+        wish = await reports.read_request(EndMarkerRequest, ARCHIVE_DUTY)
         if wish is not None and (before is None or before.wish != wish.id):
-            await self._mark(term, wish)
-        written = await self._look(context.wall_s)
+            await self._write_end_marker(term, wish)
+        written = await self._sample_and_end_segment(context.wall_s)
         if written is None:
             return
         if before is None or before.system_identifier != written.system_identifier:
@@ -138,56 +141,56 @@ class KeepArchive:
             before = WalReport(context.me, context.wall_s, written.system_identifier, at)
         known = replace(before, node=context.me, wall_s=context.wall_s, problem=None, sought=())
         try:
-            await self._store(written, context.wall_s, can_seek=True)
-            await self._write_if_idle(context.wall_s)
+            await self._upload_or_audit_wal(written, context.wall_s, can_seek=True)
+            await self._probe_storage_if_idle(context.wall_s)
         except (ArchiveError, ProgramMissing) as failure:
             await reports.publish(replace(known, problem=str(failure)))
             raise
-        known = self._report(replace(known, emptied_wall_s=self._emptied(before, context.wall_s)))
+        known = self._build_report(replace(known, emptied_wall_s=self._storage_emptied_wall_s(before, context.wall_s)))
         if wish is not None and self._marked == (term, wish.id) and not known.sought:
             known = replace(known, wish=wish.id)
         await reports.publish(replace(known, term=term))
 
-    async def _write_if_idle(self, wall_s: float) -> None:
+    async def _probe_storage_if_idle(self, wall_s: float) -> None:
         """Find an outage before the next change needs the storage.  A failure is tried again."""
         assert self._uploader.catalog is not None
-        until = self._uploader.catalog.lineage.live.until
+        until = self._uploader.catalog.lineage.live_branch.until
         if self._try_write is not None and self._wrote is not None and self._wrote[0] == until:
             if 0 <= wall_s - self._wrote[1] < _WRITE_EVERY_S:
                 return
             await self._try_write()
         self._wrote = (until, wall_s)
 
-    async def _awaits_swap(self, state: ClusterState) -> bool:
+    async def _is_upgrade_undecided(self, state: ClusterState) -> bool:
         """Whether the server is an upgraded one that the cluster may still give up."""
         upgrade = state.upgrade
         if upgrade is None or upgrade.old_identifier != state.system_identifier:
             return False
-        written = await self._server.written()
+        written = await self._server.read_wal_position()
         return written is None or written.system_identifier != state.system_identifier
 
-    async def alone(self) -> None:
+    async def work_without_etcd(self) -> None:
         """Store WAL without etcd, if this node runs a primary (B8).
 
         The WAL of a primary that was replaced does no harm: no later branch uses its file names.
         """
         wall_s = self._wall_s()
-        written = await self._look(wall_s)
+        written = await self._sample_and_end_segment(wall_s)
         if written is not None:
-            await self._store(written, wall_s, can_seek=False)
+            await self._upload_or_audit_wal(written, wall_s, can_seek=False)
 
-    async def _mark(self, term: int, wish: EndMarkerRequest) -> None:
+    async def _write_end_marker(self, term: int, wish: EndMarkerRequest) -> None:
         """Write the end marker once for each request, because each one ends a segment."""
-        if self._marked != (term, wish.id) and await self._server.written() is not None:
+        if self._marked != (term, wish.id) and await self._server.read_wal_position() is not None:
             await self._server.finish_segment()
             self._marked = (term, wish.id)
 
-    async def _look(self, wall_s: float) -> Written | None:
+    async def _sample_and_end_segment(self, wall_s: float) -> WalWritePosition | None:
         """Sample the primary's position, and end the segment if it is needed in the storage.
 
         That is so in a new term, after a backup, and when it has had a change for long enough.
         """
-        written = await self._server.written()
+        written = await self._server.read_wal_position()
         if written is None:
             return None
         primary = (written.system_identifier, written.history, self._heard.term)
@@ -195,37 +198,37 @@ class KeepArchive:
         set_back = bool(self._samples) and wall_s < self._samples[-1].wall_s - SKEW_S
         is_new = primary != self._primary or set_back
         if is_new:
-            self._forget(written, wall_s)
-        self._sample(wall_s, written)
+            self._reset_for_new_primary(written, wall_s)
+        self._record_wal_position(wall_s, written)
         kept = self._heard.kept or BackupReport("", wall_s)
         labels = (*(each.label for each in kept.backups), kept.damaged or "")
         # The sample must be late enough to make the first moment after the backup restorable.
-        if any(0 < usable_from(each) - wall_s <= 2 for each in kept.backups[-1:]):
+        if any(0 < earliest_restore_time(each) - wall_s <= 2 for each in kept.backups[-1:]):
             labels = self._labels
         if is_new or labels != self._labels:
             self._audited_s = None
-        elif not self._is_overdue(written, wall_s):
+        elif not self._is_segment_overdue(written, wall_s):
             return written
         await self._server.end_segment()
         self._primary, self._labels = primary, labels
-        after = await self._server.written()
+        after = await self._server.read_wal_position()
         if after is None or after.history != written.history:
             return None
         self._open = (after.position // after.segment_bytes, wall_s)
         return after
 
-    async def _later(self, now: Round) -> Round:
+    async def _refresh_round(self, now: UploadRound) -> UploadRound:
         """Continue a long round.  The next one deals with a new primary, or a clock set back."""
         wall_s, same = self._wall_s(), (now.written.system_identifier, now.written.history)
-        written = await self._server.written() if wall_s >= now.wall_s else None
+        written = await self._server.read_wal_position() if wall_s >= now.wall_s else None
         if written is None or (written.system_identifier, written.history) != same:
             return now
-        self._sample(wall_s, written)
-        if self._is_overdue(written, wall_s):
+        self._record_wal_position(wall_s, written)
+        if self._is_segment_overdue(written, wall_s):
             await self._server.end_segment()
         return replace(now, written=written, wall_s=wall_s)
 
-    def _is_overdue(self, written: Written, wall_s: float) -> bool:
+    def _is_segment_overdue(self, written: WalWritePosition, wall_s: float) -> bool:
         """Whether the unfinished segment has a change, and is as old as `every_s` allows."""
         number = written.position // written.segment_bytes
         if number != self._open[0]:
@@ -233,10 +236,10 @@ class KeepArchive:
             self._open = (number, self._samples[-2].wall_s)
         has_change = self._samples[-1].position > number * written.segment_bytes
         lasts_s = self._every_s - _ROUND_S
-        self.ending = Ending(*self._open, self._open[1] + lasts_s) if has_change else None
+        self.ending = SegmentDeadline(*self._open, self._open[1] + lasts_s) if has_change else None
         return has_change and not 0 <= wall_s - self._open[1] < lasts_s
 
-    def _forget(self, written: Written, wall_s: float) -> None:
+    def _reset_for_new_primary(self, written: WalWritePosition, wall_s: float) -> None:
         """Drop what was known of an earlier primary, whose WAL positions may be reused."""
         self._samples.clear()
         self._settled = None
@@ -245,10 +248,10 @@ class KeepArchive:
             self._first_seen_s = wall_s
         if system != written.system_identifier:
             self._archive.prepared = False
-            self._audit = Audit(self._archive, self._reader)
+            self._audit = StoredWalAudit(self._archive, self._reader)
             self._uploader = self._make_uploader(self._audit)
 
-    def _sample(self, wall_s: float, written: Written) -> None:
+    def _record_wal_position(self, wall_s: float, written: WalWritePosition) -> None:
         """Record the WAL position that covers this moment.
 
         An idle server writes a little WAL that changes no data.  So if no transaction changed
@@ -257,15 +260,15 @@ class KeepArchive:
         rests = written.settled is not None and written.settled == self._settled
         position = self._samples[-1].position if rests else written.position
         self._settled = written.settled
-        self._samples.append(Sample(wall_s, position))
+        self._samples.append(WalPositionSample(wall_s, position))
 
-    async def _store(self, written: Written, wall_s: float, *, can_seek: bool) -> None:
+    async def _upload_or_audit_wal(self, written: WalWritePosition, wall_s: float, *, can_seek: bool) -> None:
         kept, audited_s = self._heard.kept, self._audited_s
         runs = not can_seek or (kept is not None and kept.running is not None)
-        covered = partial(newest, self._samples)
+        covered = partial(newest_restorable_time, self._samples)
         news_s = 0.0 if kept is None else kept.wall_s
         first_s = self._first_seen_s
-        now = Round(written, wall_s, first_s, runs, can_seek, covered, self._later, news_s)
+        now = UploadRound(written, wall_s, first_s, runs, can_seek, covered, self._refresh_round, news_s)
         # If this round fails, the next lists the storage: some uploads may have succeeded.
         self._audited_s = None
         if not self._archive.prepared:
@@ -277,26 +280,26 @@ class KeepArchive:
         is_fresh = audited_s is not None and 0 <= wall_s - audited_s <= _AUDIT_EVERY_S
         is_fresh = is_fresh and not (can_seek and self._uploader.is_provisional)
         if reads or not is_fresh or not await self._uploader.upload_new(now):
-            now = await self._uploader.audit(now, self._reported(written))
+            now = await self._uploader.reconcile_repository(now, self._last_own_report(written))
             audited_s = wall_s
         assert self._uploader.catalog is not None
         if reads:
-            self._audit.plan_reading(self._uploader.catalog, day, asked=read[1] != asked)
+            self._audit.queue_daily_segments(self._uploader.catalog, day, asked=read[1] != asked)
         elif not is_fresh:
-            self._audit.plan_retry(self._uploader.catalog)
+            self._audit.queue_damaged_segments(self._uploader.catalog)
         self._read = (day, asked)
-        if await self._audit.read_some(self._uploader.catalog):
-            await self._uploader.audit(now, None)
-            self._audit.plan_retry(self._uploader.catalog)
+        if await self._audit.verify_next_segments(self._uploader.catalog):
+            await self._uploader.reconcile_repository(now, None)
+            self._audit.queue_damaged_segments(self._uploader.catalog)
         # Only a listing shows what the other nodes have stored.
         self._audited_s = None if self._uploader.sought else audited_s
 
-    def _reported(self, written: Written) -> WalReport | None:
+    def _last_own_report(self, written: WalWritePosition) -> WalReport | None:
         stored = self._heard.stored
         is_ours = stored is not None and stored.system_identifier == written.system_identifier
         return stored if is_ours else None
 
-    def _emptied(self, before: WalReport, wall_s: float) -> float | None:
+    def _storage_emptied_wall_s(self, before: WalReport, wall_s: float) -> float | None:
         """Return when the storage lost all backups.  A new steward prepares it like a new one."""
         assert self._uploader.catalog is not None
         if before.place != self._place:
@@ -305,11 +308,11 @@ class KeepArchive:
         stays = any(each.began_wall_s <= before.wall_s for each in backups)
         return before.emptied_wall_s if stays or before.newest_wall_s is None else wall_s
 
-    def _report(self, known: WalReport) -> WalReport:
+    def _build_report(self, known: WalReport) -> WalReport:
         catalog = self._uploader.catalog
         assert catalog is not None
-        live = catalog.lineage.live
-        offered = spans(catalog.contents.backups, (live,))
+        live = catalog.lineage.live_branch
+        offered = restorable_spans(catalog.contents.usable_backups, (live,))
         return replace(
             known,
             until=live.until,

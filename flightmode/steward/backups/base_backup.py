@@ -1,32 +1,32 @@
-"""The leader's duty `backups`: takes a backup when one is due, or when the operator asks."""
+"""The leader's duty `usable_backups`: takes a backup when one is due, or when the operator asks."""
 
 from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
 import structlog
 
-from flightmode.backup.due import Plan, covered, due, spread
-from flightmode.backup.read_back import list_unreadable, mark_unreadable
-from flightmode.backup.restorable import on_timeline, proven, usable_from
-from flightmode.backup.retention import damaged_label, outdated
+from flightmode.backup.read_back import list_unreadable_backups, mark_unreadable
+from flightmode.backup.restorable_periods import backups_on_timeline, earliest_restore_time, usable_backups
+from flightmode.backup.retention import newest_label_if_damaged, outdated_backup_labels
+from flightmode.backup.schedule import BackupSchedule, due_backup_kind, has_backup_after_gaps, spread_checkpoint_wait_s
 from flightmode.errors import ArchiveError, BackupCutShort, ProgramMissing
-from flightmode.model.archive import (
+from flightmode.model.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
-    Backup,
     BackupKind,
     BackupReport,
     BackupRequest,
-    Branch,
-    Contents,
+    BaseBackup,
+    LineageBranch,
     RehearsalReport,
+    RepositoryContents,
     WalReport,
 )
-from flightmode.model.timeline import History
-from flightmode.postgres.wal.retention import Written
-from flightmode.repository.port import Archive
-from flightmode.steward.backups.expire import Expiry
+from flightmode.model.timeline import TimelineHistory
+from flightmode.postgres.wal.retention import WalWritePosition
+from flightmode.repository.port import BackupArchive
+from flightmode.steward.backups.expire import BackupExpiry
 from flightmode.steward.duty import DutyContext
 
 _log = structlog.get_logger("steward.backing_up")
@@ -40,35 +40,35 @@ _OFFERED_S: Final = 30.0
 _NOT_REMOVED: Final = "the last backup is complete, but old ones can't be removed: "
 
 
-class Server(Protocol):
+class BackupSource(Protocol):
     """The operations that this duty needs from the local server."""
 
-    async def written(self) -> Written | None: ...
+    async def read_wal_position(self) -> WalWritePosition | None: ...
 
     async def checkpoint(self) -> None: ...
 
-    async def backup_waits(self) -> bool: ...
+    async def is_backup_waiting(self) -> bool: ...
 
 
 @dataclass(frozen=True, slots=True)
-class _Unproven:
+class _UnprovenBackup:
     """A complete backup whose WAL may not be stored yet, and the request that it answers."""
 
-    backup: Backup
+    backup: BaseBackup
     wish: str | None
 
 
-class BackUp:
+class BaseBackupDuty:
     """Takes one backup at a time, and then expires old ones."""
 
-    def __init__(self, server: Server, archive: Archive, plan: Plan) -> None:
+    def __init__(self, server: BackupSource, archive: BackupArchive, plan: BackupSchedule) -> None:
         self._server = server
         self._archive = archive
         self._plan = plan
-        self._expiry = Expiry(archive, plan)
-        self._listed: tuple[int, float, Contents] | None = None
+        self._expiry = BackupExpiry(archive, plan)
+        self._listed: tuple[int, float, RepositoryContents] | None = None
         """The last listing, with its term and time."""
-        self._unproven: _Unproven | None = None
+        self._unproven: _UnprovenBackup | None = None
         self._unreadable: tuple[str, ...] = ()
         """The backups that the rehearsals could not read."""
         self._cut_short = False
@@ -76,30 +76,30 @@ class BackUp:
         self._spreads = False
         """A backup with a spread checkpoint is under way."""
 
-    def is_proving(self, wall_s: float) -> bool:
+    def is_awaiting_proof(self, wall_s: float) -> bool:
         """Whether a backup has just ended, and only waits for the next rounds to be proven."""
         new = self._unproven
         return new is not None and abs(wall_s - new.backup.ended_wall_s) <= _OFFERED_S
 
-    async def hurry(self, context: DutyContext) -> None:
-        """The duty `hurry`: finish a spread checkpoint at once if the backup has become urgent."""
+    async def checkpoint_if_urgent(self, context: DutyContext) -> None:
+        """The duty `checkpoint_if_urgent`: finish a spread checkpoint at once if the backup has become urgent."""
         if not self._spreads:
             return
-        wish = await context.reports.wish(BackupRequest, BACKUP_DUTY)
-        kept = await context.reports.report(BackupReport, BACKUP_DUTY)
-        stored = await context.reports.report(WalReport, ARCHIVE_DUTY)
+        wish = await context.reports.read_request(BackupRequest, BACKUP_DUTY)
+        kept = await context.reports.read_report(BackupReport, BACKUP_DUTY)
+        stored = await context.reports.read_report(WalReport, ARCHIVE_DUTY)
         if kept is None or stored is None:
             return
         asked = wish is not None and wish.id != kept.wish
-        if (asked or not covered(stored.gaps, kept.backups)) and await self._server.backup_waits():
+        if (asked or not has_backup_after_gaps(stored.gaps, kept.backups)) and await self._server.is_backup_waiting():
             await self._server.checkpoint()
 
     async def work(self, context: DutyContext) -> None:
-        stored = await context.reports.report(WalReport, ARCHIVE_DUTY)
+        stored = await context.reports.read_report(WalReport, ARCHIVE_DUTY)
         if stored is None or stored.node != context.me:
             # This node has not prepared the repository yet.
             return
-        before = await context.reports.report(BackupReport, BACKUP_DUTY) or BackupReport(
+        before = await context.reports.read_report(BackupReport, BACKUP_DUTY) or BackupReport(
             context.me, context.wall_s
         )
         if stored.problem is not None:
@@ -111,8 +111,8 @@ class BackUp:
             # The report is from before this steward started.  The duty `archive` prepares the
             # repository now, and needs the same lock of pgBackRest as a backup.
             return
-        written = await self._server.written()
-        live = None if stored.lineage is None else stored.lineage.live
+        written = await self._server.read_wal_position()
+        live = None if stored.lineage is None else stored.lineage.live_branch
         if written is None or live is None or live.history != written.history:
             return
         if written.system_identifier != stored.system_identifier:
@@ -120,35 +120,35 @@ class BackUp:
             return
         if self._listed is not None and self._listed[0] != context.state.term:
             self._listed = self._unproven = None
-        tried = await context.reports.report(RehearsalReport, REHEARSAL_DUTY)
-        self._unreadable = list_unreadable(tried)
+        tried = await context.reports.read_report(RehearsalReport, REHEARSAL_DUTY)
+        self._unreadable = list_unreadable_backups(tried)
         if self._listed is not None:
             self._listed = (*self._listed[:2], mark_unreadable(self._listed[2], self._unreadable))
         now = replace(before, node=context.me, wall_s=context.wall_s, running=None, hindrance=None)
         if self._unproven is None:
-            now = await self._if_due(context, now, stored, written)
-        now = await self._settled(context, now, live)
+            now = await self._back_up_if_due(context, now, stored, written)
+        now = await self._confirm_then_expire(context, now, live)
         # A backup that has just failed was published as running.
         if now != replace(before, wall_s=now.wall_s) or self._failed_s == context.wall_s:
             await context.reports.publish(now)
 
-    async def _if_due(
-        self, context: DutyContext, now: BackupReport, stored: WalReport, written: Written
+    async def _back_up_if_due(
+        self, context: DutyContext, now: BackupReport, stored: WalReport, written: WalWritePosition
     ) -> BackupReport:
         """Take a backup if one is due or was asked for."""
-        wish = await context.reports.wish(BackupRequest, BACKUP_DUTY)
+        wish = await context.reports.read_request(BackupRequest, BACKUP_DUTY)
         if wish is not None and wish.id == now.wish:
             wish = None
         for fresh in (False, True):
-            contents = await self._contents(context, fresh=fresh)
-            now = _with_contents(now, contents, written.history)
-            kind = self._kind(contents, written.history, stored, wish, context.wall_s)
+            contents = await self._cached_backup_listing(context, fresh=fresh)
+            now = _add_backups_to_report(now, contents, written.history)
+            kind = self._choose_backup_kind(contents, written.history, stored, wish, context.wall_s)
             if kind is None:
                 return now
         assert kind is not None
         await context.reports.publish(replace(now, running=kind))
         was_cut_short = self._cut_short
-        spread_s = spread(self._plan, now.backups, stored.gaps, written.checkpoint_s)
+        spread_s = spread_checkpoint_wait_s(self._plan, now.backups, stored.gaps, written.checkpoint_s)
         if wish is not None or was_cut_short:
             # Don't spread the checkpoint if the operator waits, or if the wait may have broken the
             # last backup.
@@ -159,17 +159,17 @@ class BackUp:
             now = replace(now, wish=wish.id)
         return replace(now, problem=problem)
 
-    def _kind(
+    def _choose_backup_kind(
         self,
-        contents: Contents,
-        history: History,
+        contents: RepositoryContents,
+        history: TimelineHistory,
         stored: WalReport,
         wish: BackupRequest | None,
         wall_s: float,
     ) -> BackupKind | None:
         # Damaged backups count here, or the next one would be due at once and fill the storage.
-        made = on_timeline(history, contents.complete)
-        kind = due(self._plan, made, stored.gaps, wall_s)
+        made = backups_on_timeline(history, contents.complete)
+        kind = due_backup_kind(self._plan, made, stored.gaps, wall_s)
         if made and made[-1].unreadable:
             kind = BackupKind.FULL
         if wish is not None:
@@ -182,10 +182,10 @@ class BackUp:
             return BackupKind.FULL
         return kind
 
-    async def _list_backups(self) -> Contents:
-        return mark_unreadable(await self._archive.contents(), self._unreadable)
+    async def _list_backups(self) -> RepositoryContents:
+        return mark_unreadable(await self._archive.read_contents(), self._unreadable)
 
-    async def _contents(self, context: DutyContext, *, fresh: bool = False) -> Contents:
+    async def _cached_backup_listing(self, context: DutyContext, *, fresh: bool = False) -> RepositoryContents:
         """Return the stored backups, from a listing that is at most an hour old."""
         listed = self._listed
         if not fresh and listed is not None and 0 <= context.wall_s - listed[1] <= _LIST_EVERY_S:
@@ -194,7 +194,7 @@ class BackUp:
             contents = await self._list_backups()
         except (ArchiveError, ProgramMissing) as failure:
             self._listed = None if listed is None else (listed[0], 0.0, listed[2])
-            before = await context.reports.report(BackupReport, BACKUP_DUTY)
+            before = await context.reports.read_report(BackupReport, BACKUP_DUTY)
             # A first report would say that there are no backups.
             if before is not None:
                 now = replace(before, node=context.me, wall_s=context.wall_s, running=None)
@@ -230,36 +230,36 @@ class BackUp:
             _log.warning("the new backup can't be checked", why=failure.message)
             return f"the last backup is complete, but it could not be checked: {failure.message}"
         self._listed = (context.state.term, context.wall_s, contents)
-        self._unproven = _Unproven(contents.complete[-1], wish)
+        self._unproven = _UnprovenBackup(contents.complete[-1], wish)
         return None
 
-    async def _settled(self, context: DutyContext, now: BackupReport, live: Branch) -> BackupReport:
+    async def _confirm_then_expire(self, context: DutyContext, now: BackupReport, live: LineageBranch) -> BackupReport:
         """Wait until the last backup is proven (B5).  Then expire what it replaces."""
         if self._listed is None:
             return now
         new = self._unproven
-        now = _with_contents(now, self._listed[2], live.history)
-        if new is not None and _waits(new.backup, live, context.wall_s):
+        now = _add_backups_to_report(now, self._listed[2], live.history)
+        if new is not None and _is_awaiting_wal(new.backup, live, context.wall_s):
             return replace(now, running=new.backup.kind)
-        if new is not None and not new.backup.damaged and not proven(live, (new.backup,)):
+        if new is not None and not new.backup.damaged and not usable_backups(live, (new.backup,)):
             now = replace(now, problem="the last backup can't be used: some of its WAL is lost")
-        now = await self._expire(context, now, live)
+        now = await self._expire_old_backups(context, now, live)
         if new is None:
             return now
         self._unproven = None
-        return await self._with_size(replace(now, wish=new.wish or now.wish))
+        return await self._add_repository_size(replace(now, wish=new.wish or now.wish))
 
-    async def _expire(self, context: DutyContext, now: BackupReport, live: Branch) -> BackupReport:
+    async def _expire_old_backups(self, context: DutyContext, now: BackupReport, live: LineageBranch) -> BackupReport:
         assert self._listed is not None
-        tried = await context.reports.report(RehearsalReport, REHEARSAL_DUTY)
+        tried = await context.reports.read_report(RehearsalReport, REHEARSAL_DUTY)
         passed, contents = None if tried is None else tried.passed, self._listed[2]
-        is_pinned = passed in outdated(contents.complete, live, self._plan)
+        is_pinned = passed in outdated_backup_labels(contents.complete, live, self._plan)
         now = replace(now, pinned=passed if is_pinned else None)
 
-        async def announce(left: Contents) -> None:
+        async def announce(left: RepositoryContents) -> None:
             # A removal that fails may have happened, so these backups stay out of the report.
             nonlocal now
-            now = _with_contents(now, left, live.history)
+            now = _add_backups_to_report(now, left, live.history)
             await context.reports.publish(now)
 
         try:
@@ -273,29 +273,31 @@ class BackUp:
         self._listed = (context.state.term, context.wall_s, after)
         if (now.problem or "").startswith(_NOT_REMOVED):
             now = replace(now, problem=None)
-        return _with_contents(now, after, live.history)
+        return _add_backups_to_report(now, after, live.history)
 
-    async def _with_size(self, now: BackupReport) -> BackupReport:
+    async def _add_repository_size(self, now: BackupReport) -> BackupReport:
         """Add the size of the repository.  A failure here is no reason to repeat the backup."""
         try:
-            return replace(now, stored_bytes=await self._archive.size())
+            return replace(now, stored_bytes=await self._archive.total_bytes())
         except ArchiveError as failure:
             _log.warning("the backups can't be counted", why=failure.message)
             return now
 
 
-def _waits(backup: Backup, live: Branch, wall_s: float) -> bool:
+def _is_awaiting_wal(backup: BaseBackup, live: LineageBranch, wall_s: float) -> bool:
     """Whether the duty `archive` has yet to store the WAL of a new backup."""
-    if backup.damaged or not on_timeline(live.history, (backup,)):
+    if backup.damaged or not backups_on_timeline(live.history, (backup,)):
         return False
-    is_offered = (live.newest_wall_s or 0.0) >= usable_from(backup)
+    is_offered = (live.newest_wall_s or 0.0) >= earliest_restore_time(backup)
     is_recent = abs(wall_s - backup.ended_wall_s) <= _OFFERED_S
     return live.until < backup.stop or live.since > backup.start or (is_recent and not is_offered)
 
 
-def _with_contents(report: BackupReport, contents: Contents, history: History) -> BackupReport:
-    backups = on_timeline(history, contents.backups)
-    abandoned = tuple(each for each in contents.backups if each not in backups)
-    damaged = damaged_label(contents.complete)
+def _add_backups_to_report(
+    report: BackupReport, contents: RepositoryContents, history: TimelineHistory
+) -> BackupReport:
+    backups = backups_on_timeline(history, contents.usable_backups)
+    abandoned = tuple(each for each in contents.usable_backups if each not in backups)
+    damaged = newest_label_if_damaged(contents.complete)
     report = replace(report, ancestry=contents.ancestry)
     return replace(report, backups=backups, abandoned=abandoned, damaged=damaged)

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from flightmode.errors import StoreError
-from flightmode.model.cluster import FORCED, HistoryEntry
+from flightmode.model.cluster_state import FORCED, LeaderChange
 from flightmode.store import codec, keys
 from flightmode.store.port import Store
 
@@ -17,11 +17,11 @@ ReadForced = Callable[[], Awaitable[tuple[float, ...] | None]]
 async def read_forced_failovers(store: Store, cluster: str) -> tuple[float, ...] | None:
     """Return their times, or None if etcd is silent: WAL must be stored all the same."""
     try:
-        taken = await store.read(keys.histories(cluster))
+        taken = await store.read(keys.history_prefix(cluster))
     except StoreError as silence:
         _log.warning("earlier forced failovers are unknown", why=silence.message)
         return None
-    entries = (codec.load_at(HistoryEntry, taken, key) for key in taken.entries)
+    entries = (codec.load_from_snapshot(LeaderChange, taken, key) for key in taken.entries)
     return tuple(each.wall_s for each in entries if each and each.reason.endswith(FORCED))
 
 

@@ -1,4 +1,4 @@
-"""The leader's duty `timeline`: tells the agents the highest timeline in the repository (B3).
+"""The leader's duty `archived_timeline`: tells the agents the highest timeline in the repository (B3).
 
 The duty `archive` finds that number.  Agents don't read its report, which is large, and lies
 outside the keys that they read before each decision.
@@ -6,7 +6,7 @@ outside the keys that they read before each decision.
 
 from typing import Final
 
-from flightmode.model.archive import ARCHIVE_DUTY, WalReport
+from flightmode.model.backup_archive import ARCHIVE_DUTY, WalReport
 from flightmode.model.timeline import StoredTimeline
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
@@ -16,15 +16,15 @@ NAME: Final = "timeline"
 EVERY_S: Final = 5.0
 
 
-async def publish(cluster: str, store: Store, context: DutyContext) -> None:
+async def publish_highest_timeline(cluster: str, store: Store, context: DutyContext) -> None:
     """Raise the number in etcd to the reported one.  It never falls.  Raises StoreError."""
-    report = await context.reports.report(WalReport, ARCHIVE_DUTY) if context.leads else None
+    report = await context.reports.read_report(WalReport, ARCHIVE_DUTY) if context.is_leader else None
     if report is None or report.lineage is None:
         return
-    key = keys.timeline(cluster)
+    key = keys.archived_timeline(cluster)
     now = StoredTimeline(report.system_identifier, report.lineage.highest)
     taken = await store.read(key)
-    before = codec.load_at(StoredTimeline, taken, key)
+    before = codec.load_from_snapshot(StoredTimeline, taken, key)
     is_ours = before is not None and before.system_identifier == now.system_identifier
     if before is not None and is_ours and before.highest >= now.highest:
         return

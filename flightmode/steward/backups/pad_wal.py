@@ -3,20 +3,20 @@
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from flightmode.model.distance import NEAR_S, longest_s
-from flightmode.postgres.wal.padding import Ending
+from flightmode.model.network_latency import NEAR_S, longest_round_trip_s
+from flightmode.postgres.wal.padding import SegmentDeadline
 from flightmode.steward.duty import DutyContext
 
 NAME: Final = "pad"
 
 
-async def work(
-    ending: Callable[[], Ending | None],
-    pad: Callable[[Ending], Awaitable[None]],
+async def pad_ending_segment(
+    ending: Callable[[], SegmentDeadline | None],
+    pad: Callable[[SegmentDeadline], Awaitable[None]],
     context: DutyContext,
 ) -> None:
     """Pad the segment that the duty `archive` will end, if the synchronous standby is distant."""
     mine = (each.round_trips for each in context.members if each.name == context.me)
     trips = (each for each in next(mine, ()) if each.to in context.state.sync)
-    if context.leads and longest_s(trips) >= NEAR_S and (segment := ending()) is not None:
+    if context.is_leader and longest_round_trip_s(trips) >= NEAR_S and (segment := ending()) is not None:
         await pad(segment)

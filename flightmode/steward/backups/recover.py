@@ -13,23 +13,21 @@ from math import ceil
 from pathlib import Path
 from typing import Final, Protocol
 
-from flightmode.backup.lineage import keeps_commits
-from flightmode.backup.recovery import Recovery, is_after, must_reach, stopped_early
+from flightmode.backup.restore_plan import RestorePlan, has_stopped_early, is_after, required_end_lsn
+from flightmode.backup.timeline_lineage import keeps_commits
 from flightmode.errors import ArchiveError, ArchiveUnreachable, MomentUnreachable
-from flightmode.model.archive import Backup, Commit, Replay, Target
+from flightmode.model.backup_archive import BaseBackup, RecoveryOutcome, RecoveryTarget, WalCommit
 from flightmode.model.lsn import Lsn
-from flightmode.repository.port import Archive
-from flightmode.steward.backups.wal_feed import Pause, WalFeed
+from flightmode.repository.port import BackupArchive
+from flightmode.steward.backups.wal_prefetch import Pause, WalFeed
 
-_WRONG_CLOCK: Final = (
-    "the next commit has a time after that moment, but was stored before it, so a clock was wrong"
-)
+_WRONG_CLOCK: Final = "the next commit has a time after that moment, but was stored before it, so a clock was wrong"
 
-Renew = Callable[[], Awaitable[Recovery]]
+Renew = Callable[[], Awaitable[RestorePlan]]
 """Has the primary store its latest WAL, and plans again.  Raises MomentUnreachable."""
 
 
-class Copy(Protocol):
+class RestoreSandbox(Protocol):
     """A directory for restored data, and its temporary server."""
 
     @property
@@ -38,24 +36,24 @@ class Copy(Protocol):
     @property
     def spool(self) -> Path: ...
 
-    async def make_room(self) -> None: ...
+    async def reset_directories(self) -> None: ...
 
-    def check_room(self, needed: int) -> None: ...
+    def check_free_space(self, needed: int) -> None: ...
 
-    def check_apart(self, wall_s: float | None) -> None: ...
+    def check_tablespace_clash(self, wall_s: float | None) -> None: ...
 
     async def replay(
-        self, target: Target, serve: Callable[[str], Awaitable[Path | str | None]]
-    ) -> Replay: ...
+        self, target: RecoveryTarget, serve: Callable[[str], Awaitable[Path | str | None]]
+    ) -> RecoveryOutcome: ...
 
-    async def commits(self, segment: Path) -> list[Commit]: ...
+    async def read_commits(self, segment: Path) -> list[WalCommit]: ...
 
 
 @dataclass(frozen=True, slots=True)
-class Restored:
+class CompletedRestore:
     """A restore that is proven complete.  Its server runs."""
 
-    backup: Backup
+    backup: BaseBackup
     last_commit_wall_s: float | None
     """The time of the last transaction in the restored data.  None: it ended before the backup."""
 
@@ -69,35 +67,33 @@ class Restored:
 class Recoverer:
     """Carries out the plan of a restore in `copy`."""
 
-    archive: Archive
-    copy: Copy
+    archive: BackupArchive
+    copy: RestoreSandbox
     report: Callable[[str], None]
     pause: Pause = asyncio.sleep
 
-    async def recover(self, recovery: Recovery, renew: Renew | None = None) -> Restored:
+    async def recover(self, recovery: RestorePlan, renew: Renew | None = None) -> CompletedRestore:
         """Restore, and leave the server running.  After a failure the caller deletes the copy.
 
         Raises MomentUnreachable, which names the last commit that it reached.  Also raises
         NoRoomForCopy, ArchiveError and PostgresError.
         """
-        backup = await self._fill(recovery)
+        backup = await self._restore_base_backup(recovery)
         self.report("replaying WAL up to that moment")
-        replay = await self._reach(recovery, renew, Replay(None))
+        replay = await self._replay_to_target(recovery, renew, RecoveryOutcome(None))
         if replay.half_dropped and recovery.target.wall_s is not None:
-            replay = await self._before_drop(recovery, backup, replay)
+            replay = await self._restore_to_before_drop(recovery, backup, replay)
         for name in replay.half_dropped:
             self.report(f"the database {name} was being dropped at that moment, and is unusable")
-        return Restored(backup, replay.last_commit_wall_s)
+        return CompletedRestore(backup, replay.last_commit_wall_s)
 
-    async def _fill(self, recovery: Recovery) -> Backup:
+    async def _restore_base_backup(self, recovery: RestorePlan) -> BaseBackup:
         """Restore the files of the best backup that can be read."""
         for backup in recovery.backups:
             # Clean up before checking the space, which an earlier restore may still occupy.
-            await self.copy.make_room()
-            self.copy.check_room(backup.database_bytes)
-            self.report(
-                f"restoring {backup.database_bytes / 1e9:.2f} GB from backup {backup.label}"
-            )
+            await self.copy.reset_directories()
+            self.copy.check_free_space(backup.database_bytes)
+            self.report(f"restoring {backup.database_bytes / 1e9:.2f} GB from backup {backup.label}")
             try:
                 await self.archive.restore(self.copy.data_dir, backup.label)
             except ArchiveError as failure:
@@ -106,69 +102,73 @@ class Recoverer:
                 self.report(f"backup {backup.label} can't be read: {failure.message}")
             else:
                 break
-        self.copy.check_apart(recovery.target.wall_s)
+        self.copy.check_tablespace_clash(recovery.target.wall_s)
         return backup
 
-    async def _reach(self, recovery: Recovery, renew: Renew | None, replay: Replay) -> Replay:
+    async def _replay_to_target(
+        self, recovery: RestorePlan, renew: Renew | None, replay: RecoveryOutcome
+    ) -> RecoveryOutcome:
         """Replay to the target, or to the end of the WAL if that provably covers the target.
 
         `replay` is the outcome of the previous try.
         """
-        target, feed, failure = recovery.target, self._feed(recovery), None
-        if target != Target(target.timeline):
-            replay, failure = await self._replay(feed, target, replay)
+        target, feed, failure = recovery.target, self._build_wal_feed(recovery), None
+        if target != RecoveryTarget(target.timeline):
+            replay, failure = await self._run_recovery(feed, target, replay)
             if replay.reached is not None:
                 last_s = replay.last_commit_wall_s or recovery.backups[0].ended_wall_s
-                if stopped_early(recovery, replay.reached, last_s):
-                    raise _short(recovery, replay, ArchiveError(_WRONG_CLOCK))
+                if has_stopped_early(recovery, replay.reached, last_s):
+                    raise _target_unreached_error(recovery, replay, ArchiveError(_WRONG_CLOCK))
                 return replay
-        needed = must_reach(recovery, replay.last_commit_wall_s)
+        needed = required_end_lsn(recovery, replay.last_commit_wall_s)
         if needed is None and failure is None and renew is not None:
             try:
                 renewed = await renew()
             except MomentUnreachable as silence:
-                text = f"{_short(recovery, replay, None).message}. {silence.message}"
+                text = f"{_target_unreached_error(recovery, replay, None).message}. {silence.message}"
                 raise MomentUnreachable(text, hint=silence.hint_text) from None
             if not keeps_commits(recovery.branch.history, renewed.branch.history):
                 text = "that moment is in a history that the backups have only just got: try again"
                 raise MomentUnreachable(text)
-            return await self._reach(renewed, None, replay)
+            return await self._replay_to_target(renewed, None, replay)
         if needed is None or target.before is not None:
-            raise _short(recovery, replay, failure)
-        return await self._to_end(recovery, feed, replay, needed)
+            raise _target_unreached_error(recovery, replay, failure)
+        return await self._promote_at_wal_end(recovery, feed, replay, needed)
 
-    async def _to_end(
-        self, recovery: Recovery, feed: WalFeed, before: Replay, needed: Lsn
-    ) -> Replay:
+    async def _promote_at_wal_end(
+        self, recovery: RestorePlan, feed: WalFeed, before: RecoveryOutcome, needed: Lsn
+    ) -> RecoveryOutcome:
         """Promote at the end of the WAL.  A recovery that has a target refuses to do that.
 
         `feed` served the first try.  It withholds a segment that failed then, because that segment
         may have come back, with commits after the target.
         """
-        target = Target(recovery.target.timeline)
-        replay, failure = await self._replay(feed, target, before)
+        target = RecoveryTarget(recovery.target.timeline)
+        replay, failure = await self._run_recovery(feed, target, before)
         if replay.reached is None or replay.reached < needed:
-            raise _short(recovery, replay, failure or _unsound(recovery, replay))
+            raise _target_unreached_error(recovery, replay, failure or _unexpected_end_error(recovery, replay))
         wall_s = recovery.target.wall_s
         if wall_s is not None and is_after(replay.last_commit_wall_s, wall_s):
             # The storage has served other content than in the first try.
             raise ArchiveUnreachable("the backup storage failed during the restore: try again")
         return replay
 
-    def _feed(self, recovery: Recovery) -> WalFeed:
+    def _build_wal_feed(self, recovery: RestorePlan) -> WalFeed:
         return WalFeed(self.archive, recovery, self.copy.spool, self.pause)
 
-    async def _replay(
-        self, feed: WalFeed, target: Target, before: Replay
-    ) -> tuple[Replay, ArchiveError | None]:
+    async def _run_recovery(
+        self, feed: WalFeed, target: RecoveryTarget, before: RecoveryOutcome
+    ) -> tuple[RecoveryOutcome, ArchiveError | None]:
         """Run one recovery.  Also return why its WAL ended, if a segment could not be had."""
         async with aclosing(feed):
-            replay = await self.copy.replay(target, feed.serve)
+            replay = await self.copy.replay(target, feed.provide_file)
         # A recovery that continues begins at a restartpoint, which may lie after the last commit.
         last_s = replay.last_commit_wall_s or before.last_commit_wall_s
-        return replace(replay, last_commit_wall_s=last_s), feed.failure
+        return replace(replay, last_commit_wall_s=last_s), feed.first_fetch_error
 
-    async def _before_drop(self, recovery: Recovery, backup: Backup, first: Replay) -> Replay:
+    async def _restore_to_before_drop(
+        self, recovery: RestorePlan, backup: BaseBackup, first: RecoveryOutcome
+    ) -> RecoveryOutcome:
         """Restore again, and stop right after the last wanted commit.
 
         A time only stops recovery at the next commit.  DROP DATABASE deletes its files before its
@@ -176,44 +176,46 @@ class Recoverer:
         """
         assert first.reached is not None
         self.report("a DROP DATABASE follows that moment: restoring again, to stop before it")
-        before = await self._after_commit(recovery, backup, first)
-        target = Target(recovery.target.timeline, before=before)
+        before = await self._lsn_after_last_commit(recovery, backup, first)
+        target = RecoveryTarget(recovery.target.timeline, before=before)
         # The first recovery may have had more WAL, because the primary stored its latest.
         size = recovery.segment_bytes
         end = Lsn(max(recovery.end, (first.reached // size + 1) * size))
         again = replace(recovery, backups=(backup,), end=end)
-        await self._fill(again)
-        replay, failure = await self._replay(self._feed(again), target, Replay(None))
+        await self._restore_base_backup(again)
+        replay, failure = await self._run_recovery(self._build_wal_feed(again), target, RecoveryOutcome(None))
         if replay.reached is None or replay.last_commit_wall_s != first.last_commit_wall_s:
-            raise _short(
+            raise _target_unreached_error(
                 recovery, replay, failure or ArchiveError("a DROP DATABASE lies at that moment")
             )
         return replay
 
-    async def _after_commit(self, recovery: Recovery, backup: Backup, first: Replay) -> Lsn:
+    async def _lsn_after_last_commit(self, recovery: RestorePlan, backup: BaseBackup, first: RecoveryOutcome) -> Lsn:
         """Return an LSN between the last commit of `first` and the next record."""
         assert first.reached is not None
         size = recovery.segment_bytes
         for number in range((first.reached - 1) // size, backup.stop // size - 1, -1):
-            name = recovery.segment(number).name(size)
+            name = recovery.segment_to_replay(number).file_name(size)
             stored = recovery.files.get(name)
             checksum = None if stored is None else stored.checksum
-            await self.archive.fetch(name, self.copy.spool / name, checksum)
-            found = await self.copy.commits(self.copy.spool / name)
+            await self.archive.fetch_segment(name, self.copy.spool / name, checksum)
+            found = await self.copy.read_commits(self.copy.spool / name)
             earlier = [each.lsn for each in found if each.lsn < first.reached]
             if earlier:
                 return Lsn(max(earlier[-1] + 1, backup.stop))
         return backup.stop
 
 
-def _unsound(recovery: Recovery, replay: Replay) -> ArchiveError:
+def _unexpected_end_error(recovery: RestorePlan, replay: RecoveryOutcome) -> ArchiveError:
     """Say why a recovery ended early although it got every segment that it asked for."""
     if replay.reached is None or replay.reached < recovery.end:
         return ArchiveError("the stored WAL has a damaged record")
     return ArchiveError(f"the WAL from {recovery.end} to {recovery.branch.until} is missing")
 
 
-def _short(recovery: Recovery, replay: Replay, failure: ArchiveError | None) -> MomentUnreachable:
+def _target_unreached_error(
+    recovery: RestorePlan, replay: RecoveryOutcome, failure: ArchiveError | None
+) -> MomentUnreachable:
     """Build the error of a recovery that ended early.  It names the last commit."""
     text = "the stored WAL ends before that moment"
     if failure is not None:

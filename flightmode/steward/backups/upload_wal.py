@@ -10,28 +10,34 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, Protocol
 
-from flightmode.backup import gaps
-from flightmode.backup.lineage import advanced, as_of, date_new_branch, outline, with_live
-from flightmode.backup.restorable import on_timeline
-from flightmode.errors import ArchiveError, ArchiveTaken, StoredDiffers
-from flightmode.model.archive import (
+from flightmode.backup import wal_gaps
+from flightmode.backup.restorable_periods import backups_on_timeline
+from flightmode.backup.timeline_lineage import (
+    advance_lineage,
+    drop_future_times,
+    lineage_fingerprint,
+    new_branch_start_time,
+    replace_live_branch,
+)
+from flightmode.errors import ArchiveError, ArchiveTaken, StoredFileDiffers
+from flightmode.model.backup_archive import (
     AT_ONCE,
-    Branch,
-    Catalog,
-    Cause,
-    Gap,
+    ArchiveGap,
+    ArchiveGapCause,
+    BackupCatalog,
     Lineage,
-    Segment,
+    LineageBranch,
     StoredFile,
     WalReport,
-    expected,
+    WalSegment,
+    expected_segments,
 )
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.wal.retention import Written
+from flightmode.postgres.wal.retention import WalWritePosition
 from flightmode.repository.catalog import read_catalog
-from flightmode.repository.port import Archive
-from flightmode.steward.backups.audit import Audit, first_needed
+from flightmode.repository.port import BackupArchive
 from flightmode.steward.backups.forced_failovers import ReadForced, read_no_forced
+from flightmode.steward.backups.verify_stored_wal import StoredWalAudit, oldest_needed_segment
 
 _GIVES_UP_S: Final = 60.0
 """If no node has stored a missing segment for this long, it counts as lost."""
@@ -47,7 +53,7 @@ Inherit = Callable[[Sequence[str]], Awaitable[Sequence[str]]]
 """Copies these segments from the backups with the previous passphrase, and returns its finds."""
 
 
-class Server(Protocol):
+class LocalWalFiles(Protocol):
     """The local server's pg_wal."""
 
     @property
@@ -57,10 +63,10 @@ class Server(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Round:
+class UploadRound:
     """What one round knows of the primary and the cluster."""
 
-    written: Written
+    written: WalWritePosition
     wall_s: float
     first_seen_wall_s: float
     """When this steward first saw the primary on its timeline."""
@@ -70,78 +76,78 @@ class Round:
     """Whether the other nodes hear of the segments that this node lacks."""
     newest: Callable[[Lsn, float | None], float | None]
     """Returns the newest moment that the WAL before an LSN covers, given the one known before."""
-    later: Callable[["Round"], Awaitable["Round"]]
+    later: Callable[["UploadRound"], Awaitable["UploadRound"]]
     """Looks at the same primary again, and ends its segment if that is due."""
     backups_wall_s: float = 0.0
     """When the duty `backups` last had news."""
 
     @property
-    def last(self) -> int:
+    def current_segment_number(self) -> int:
         """The number of the segment that is being written."""
         return self.written.position // self.written.segment_bytes
 
 
 @dataclass(slots=True)
-class _Pushed:
+class _UploadResult:
     """What has become of some segments."""
 
-    stored: list[Segment] = field(default_factory=list)
-    absent: list[Segment] = field(default_factory=list)
-    foreign: list[Segment] = field(default_factory=list)
+    stored: list[WalSegment] = field(default_factory=list)
+    absent: list[WalSegment] = field(default_factory=list)
+    foreign: list[WalSegment] = field(default_factory=list)
 
 
-class Uploader:
+class WalUploader:
     """Stores WAL.  Its methods raise ArchiveError and ProgramMissing."""
 
     def __init__(
         self,
-        server: Server,
-        archive: Archive,
-        audit: Audit,
+        server: LocalWalFiles,
+        archive: BackupArchive,
+        audit: StoredWalAudit,
         read_forced: ReadForced = read_no_forced,
         inherit: Inherit | None = None,
     ) -> None:
         self._read_forced, self._inherit = read_forced, inherit
         self._server, self._archive, self._audit = server, archive, audit
-        self.catalog: Catalog | None = None
+        self.catalog: BackupCatalog | None = None
         """The last audit's catalog, with the current lineage."""
         self.is_provisional = False
         """The lineage may lack a forced failover of 0.1.0, because etcd was silent.  It is then
         neither recorded nor reported, so the next audit on any node asks etcd again."""
-        self.sought: tuple[Segment, ...] = ()
+        self.sought: tuple[WalSegment, ...] = ()
         """The segments that are neither stored nor here, and that another node may have."""
         self._seeking: tuple[int, float] = (0, 0.0)
         """The number of sought segments, and when that number last changed."""
-        self._compared = Segment(0, 0)
+        self._compared = WalSegment(0, 0)
         """The stored segments before this one are known to have the content of ours."""
         self._backups_wall_s = 0.0
-        """`Round.backups_wall_s` of the last audit."""
+        """`UploadRound.backups_wall_s` of the last audit."""
         self._recorded_full: str | None = None
         """The newest full backup when this steward last stored the lineage."""
 
-    async def upload_new(self, now: Round) -> bool:
+    async def upload_new(self, now: UploadRound) -> bool:
         """Upload the segments that were finished since.  Return False if an audit is needed."""
         assert self.catalog is not None
-        live, size = self.catalog.lineage.live, now.written.segment_bytes
+        live, size = self.catalog.lineage.live_branch, now.written.segment_bytes
         if not _needs_wal(self.catalog, now):
             if now.backups_wall_s != self._backups_wall_s:
                 # A backup that is reported as failed may be stored: only its answer was lost.
                 return False
-            live = _without_wal(live, now)
-        elif any(gap.begin < now.last * size and live.until < gap.end for gap in live.gaps):
+            live = _empty_branch(live, now)
+        elif any(gap.begin < now.current_segment_number * size and live.until < gap.end for gap in live.gaps):
             # These names were taken.  Only a listing shows whether they still are.
             return False
         else:
-            new = expected(live.history, live.until // size, now.last, size)
-            pushed = await self._push(tuple(new), size)
+            new = expected_segments(live.history, live.until // size, now.current_segment_number, size)
+            pushed = await self._upload_segments(tuple(new), size)
             if pushed.absent or pushed.foreign:
                 return False
-            live = _stored_until(live, now.last, now)
-        self._compared = Segment(live.history.timeline, now.last)
-        self.catalog = replace(self.catalog, lineage=with_live(self.catalog.lineage, live))
+            live = _extend_branch(live, now.current_segment_number, now)
+        self._compared = WalSegment(live.history.timeline, now.current_segment_number)
+        self.catalog = replace(self.catalog, lineage=replace_live_branch(self.catalog.lineage, live))
         return True
 
-    async def audit(self, now: Round, reported: WalReport | None) -> Round:
+    async def reconcile_repository(self, now: UploadRound, reported: WalReport | None) -> UploadRound:
         """List the repository, upload what it lacks, find the gaps, and record the lineage.
 
         `reported` is the last report of this cluster in etcd.  The result replaces `now`: WAL may
@@ -150,41 +156,43 @@ class Uploader:
         history, size = now.written.history, now.written.segment_bytes
         mine = None if self.catalog is None or self.is_provisional else self.catalog.lineage
         told = None if reported is None else reported.lineage
-        catalog, now = await self._listed(now, (mine, told))
+        catalog, now = await self._list_while_uploading(now, (mine, told))
         if catalog.contents.system_identifier is None:
             # Without this error nothing would need the WAL, and the nodes would discard it.
             raise ArchiveError(_EMPTY)
-        theirs = catalog.lineage.live.history.timeline
+        theirs = catalog.lineage.live_branch.history.timeline
         if theirs > history.timeline:
             text = f"the backups follow timeline {theirs}, but this primary has {history.timeline}"
             raise ArchiveTaken(text, hint="flightmode status")
-        began_s = date_new_branch(catalog.lineage, now.first_seen_wall_s, now.written.since_wall_s)
-        lineage = advanced(catalog.lineage, history, began_s, size)
-        catalog = await self._inherit_wal(replace(catalog, lineage=lineage), now)
-        given_up: tuple[Gap, ...] = ()
+        began_s = new_branch_start_time(catalog.lineage, now.first_seen_wall_s, now.written.since_wall_s)
+        lineage = advance_lineage(catalog.lineage, history, began_s, size)
+        catalog = await self._fill_passphrase_gap(replace(catalog, lineage=lineage), now)
+        given_up: tuple[ArchiveGap, ...] = ()
         if mine is None and told is None and (reported is not None or catalog.recorded is None):
-            catalog = await self._taken_over(catalog, now)
+            catalog = await self._mark_legacy_gaps_lost(catalog, now)
             lineage, given_up = catalog.lineage, () if reported is None else reported.gaps
-        if as_of(catalog.recorded, now.wall_s) != catalog.recorded:
+        if drop_future_times(catalog.recorded, now.wall_s) != catalog.recorded:
             # Replace the record before its times look plausible.
             catalog = replace(catalog, recorded=None)
         if _needs_wal(catalog, now):
-            catalog = await self._complete(catalog, now, given_up)
+            catalog = await self._upload_missing_segments(catalog, now, given_up)
         else:
             self.sought = ()
-            catalog = replace(catalog, lineage=with_live(lineage, _without_wal(lineage.live, now)))
+            catalog = replace(catalog, lineage=replace_live_branch(lineage, _empty_branch(lineage.live_branch, now)))
         earlier = []
         for each in lineage.branches[:-1]:
-            causes = self._audit.causes(each, catalog, size)
-            earlier.append(await self._audit.with_gaps(each, causes, catalog, size, now.wall_s))
-        lineage = replace(lineage, branches=(*earlier, catalog.lineage.live))
-        self.catalog = await self._recorded(replace(catalog, lineage=lineage))
-        self._compared = Segment(history.timeline, now.last)
+            causes = self._audit.unusable_segment_causes(each, catalog, size)
+            earlier.append(await self._audit.add_gaps_to_branch(each, causes, catalog, size, now.wall_s))
+        lineage = replace(lineage, branches=(*earlier, catalog.lineage.live_branch))
+        self.catalog = await self._store_lineage(replace(catalog, lineage=lineage))
+        self._compared = WalSegment(history.timeline, now.current_segment_number)
         self._backups_wall_s = now.backups_wall_s
-        self._audit.forget()
+        self._audit.clear_results()
         return now
 
-    async def _listed(self, now: Round, known: Iterable[Lineage | None]) -> tuple[Catalog, Round]:
+    async def _list_while_uploading(
+        self, now: UploadRound, known: Iterable[Lineage | None]
+    ) -> tuple[BackupCatalog, UploadRound]:
         """List the repository, and keep uploading meanwhile.
 
         Over SFTP each file costs a request, so the WAL of a month takes minutes to list.
@@ -192,13 +200,11 @@ class Uploader:
         history = now.written.history
         known = tuple(known)
         forced_s = () if any(known) else await self._read_forced()
-        listing = asyncio.create_task(
-            read_catalog(self._archive, history, known, now.wall_s, forced_s or ())
-        )
+        listing = asyncio.create_task(read_catalog(self._archive, history, known, now.wall_s, forced_s or ()))
         try:
             while not (await asyncio.wait({listing}, timeout=_MEANWHILE_S))[0]:
                 # A new timeline must be recorded before its WAL is stored.
-                if self.catalog is not None and self.catalog.lineage.live.history == history:
+                if self.catalog is not None and self.catalog.lineage.live_branch.history == history:
                     now = await now.later(now)
                     await self.upload_new(now)
             found = listing.result()
@@ -209,115 +215,117 @@ class Uploader:
             listing.cancel()
             await asyncio.gather(listing, return_exceptions=True)
 
-    async def _inherit_wal(self, catalog: Catalog, now: Round) -> Catalog:
+    async def _fill_passphrase_gap(self, catalog: BackupCatalog, now: UploadRound) -> BackupCatalog:
         """Close the gap between the first backup with a new passphrase and this node's WAL.
 
         Only a stanza without a lineage inherits: a thief may have the previous passphrase.
         """
         if self._inherit is None or catalog.recorded is not None:
             return catalog
-        live, size = catalog.lineage.live, now.written.segment_bytes
-        if not on_timeline(live.history, catalog.contents.complete):
+        live, size = catalog.lineage.live_branch, now.written.segment_bytes
+        if not backups_on_timeline(live.history, catalog.contents.complete):
             return catalog
-        first = first_needed(live, catalog, size)
-        missing = gaps.missing(live.history, first, now.last, size, catalog.files)
-        names = (each.name(size) for each in missing)
+        first = oldest_needed_segment(live, catalog, size)
+        missing = wal_gaps.find_missing_segments(live.history, first, now.current_segment_number, size, catalog.files)
+        names = (each.file_name(size) for each in missing)
         copied = await self._inherit([x for x in names if not (self._server.wal / x).exists()])
         files = dict.fromkeys(copied, StoredFile(now.wall_s))
         return replace(catalog, files={**catalog.files, **files})
 
-    async def _taken_over(self, catalog: Catalog, now: Round) -> Catalog:
+    async def _mark_legacy_gaps_lost(self, catalog: BackupCatalog, now: UploadRound) -> BackupCatalog:
         """Count the segments that an older release has left out as lost, which is no alarm.
 
         It did not record what it had stored, so nothing shows that they have disappeared.
         """
         size, branches = now.written.segment_bytes, []
         for each in catalog.lineage.branches:
-            causes = dict.fromkeys(self._audit.causes(each, catalog, size), Cause.LOST)
-            causes |= gaps.causes_of(each.gaps, size)
-            branches.append(await self._audit.with_gaps(each, causes, catalog, size, now.wall_s))
+            causes = dict.fromkeys(self._audit.unusable_segment_causes(each, catalog, size), ArchiveGapCause.LOST)
+            causes |= wal_gaps.gap_cause_by_segment(each.gaps, size)
+            branches.append(await self._audit.add_gaps_to_branch(each, causes, catalog, size, now.wall_s))
         return replace(catalog, lineage=replace(catalog.lineage, branches=tuple(branches)))
 
-    async def _recorded(self, catalog: Catalog) -> Catalog:
+    async def _store_lineage(self, catalog: BackupCatalog) -> BackupCatalog:
         """Store the lineage if it has changed, and the .history files that are missing.
 
         After a failover, a restore needs the lineage.  So it is stored again after each full
         backup, or its object lock would end before that of the backup.
         """
-        full = max((each.full for each in catalog.contents.complete), default=None)
+        full = max((each.full_backup_label for each in catalog.contents.complete), default=None)
         is_old = catalog.lineage.highest > 1 and full != self._recorded_full
-        has_changed = outline(catalog.lineage) != outline(catalog.recorded)
+        has_changed = lineage_fingerprint(catalog.lineage) != lineage_fingerprint(catalog.recorded)
         if not self.is_provisional and (has_changed or is_old):
-            await self._archive.record(catalog.lineage)
+            await self._archive.store_lineage(catalog.lineage)
             self._recorded_full = full
         files = dict(catalog.files)
-        for name in gaps.history_files(catalog.lineage.live.history):
+        for name in wal_gaps.history_file_names(catalog.lineage.live_branch.history):
             if name not in files and (self._server.wal / name).exists():
-                await self._archive.push(self._server.wal / name)
+                await self._archive.push_segment(self._server.wal / name)
                 files[name] = StoredFile(0.0)
         return replace(catalog, recorded=catalog.lineage, files=files)
 
-    async def _complete(self, catalog: Catalog, now: Round, given_up: Sequence[Gap]) -> Catalog:
+    async def _upload_missing_segments(
+        self, catalog: BackupCatalog, now: UploadRound, given_up: Sequence[ArchiveGap]
+    ) -> BackupCatalog:
         """Upload every missing segment of the live branch, and bring that branch up to date.
 
         No node is asked for the segments in `given_up`.
         """
-        live, size = catalog.lineage.live, now.written.segment_bytes
-        if not live.until and not on_timeline(live.history, catalog.contents.complete):
-            live = _without_wal(live, now)
-        first = first_needed(live, catalog, size)
-        missing = gaps.missing(live.history, first, now.last, size, catalog.files)
+        live, size = catalog.lineage.live_branch, now.written.segment_bytes
+        if not live.until and not backups_on_timeline(live.history, catalog.contents.complete):
+            live = _empty_branch(live, now)
+        first = oldest_needed_segment(live, catalog, size)
+        missing = wal_gaps.find_missing_segments(live.history, first, now.current_segment_number, size, catalog.files)
         # A restore follows a new timeline as soon as it is recorded, so store its start before.
         begins = max((each.end // size for each in live.history.ancestors[-1:]), default=0)
-        pushed = await self._push([each for each in missing if each.number <= begins], size)
-        catalog = await self._recorded(catalog)
-        await self._push([each for each in missing if each.number > begins], size, pushed)
-        foreign = [*pushed.foreign, *await self._foreign(catalog, now)]
-        ours = {each.name(size): StoredFile(now.wall_s) for each in pushed.stored}
+        pushed = await self._upload_segments([each for each in missing if each.number <= begins], size)
+        catalog = await self._store_lineage(catalog)
+        await self._upload_segments([each for each in missing if each.number > begins], size, pushed)
+        foreign = [*pushed.foreign, *await self._find_foreign_segments(catalog, now)]
+        ours = {each.file_name(size): StoredFile(now.wall_s) for each in pushed.stored}
         catalog = replace(catalog, files={**catalog.files, **ours})
 
-        causes = self._audit.causes(live, catalog, size)
+        causes = self._audit.unusable_segment_causes(live, catalog, size)
         for each in pushed.stored:
             causes.pop(each.number, None)
-        causes |= dict.fromkeys((each.number for each in foreign), Cause.FOREIGN)
-        inherited = gaps.causes_of((*given_up, *live.gaps), size)
+        causes |= dict.fromkeys((each.number for each in foreign), ArchiveGapCause.FOREIGN)
+        inherited = wal_gaps.gap_cause_by_segment((*given_up, *live.gaps), size)
         new = [each for each in pushed.absent if each.number not in causes]
-        self.sought = self._still_sought([x for x in new if x.number not in inherited], now)
-        until = self.sought[0].number if self.sought else now.last
-        causes |= {x.number: inherited.get(x.number, Cause.LOST) for x in new if x.number < until}
+        self.sought = self._segments_still_awaited([x for x in new if x.number not in inherited], now)
+        until = self.sought[0].number if self.sought else now.current_segment_number
+        causes |= {x.number: inherited.get(x.number, ArchiveGapCause.LOST) for x in new if x.number < until}
         causes = {number: cause for number, cause in causes.items() if number >= first}
-        live = await self._audit.with_gaps(live, causes, catalog, size, now.wall_s)
-        live = _stored_until(replace(live, since=Lsn(min(live.since, first * size))), until, now)
-        return replace(catalog, lineage=with_live(catalog.lineage, live))
+        live = await self._audit.add_gaps_to_branch(live, causes, catalog, size, now.wall_s)
+        live = _extend_branch(replace(live, since=Lsn(min(live.since, first * size))), until, now)
+        return replace(catalog, lineage=replace_live_branch(catalog.lineage, live))
 
-    async def _foreign(self, catalog: Catalog, now: Round) -> list[Segment]:
+    async def _find_foreign_segments(self, catalog: BackupCatalog, now: UploadRound) -> list[WalSegment]:
         """Return the stored segments of our timeline that this server has not written (B3)."""
         size, timeline, found = now.written.segment_bytes, now.written.history.timeline, []
         for name, file in catalog.files.items():
             if file.checksum is None or int(name[:8], 16) != timeline:
                 continue
-            segment = Segment.parse(name, size)
-            if segment.number >= now.last:
+            segment = WalSegment.parse(name, size)
+            if segment.number >= now.current_segment_number:
                 found.append(segment)
             elif segment >= self._compared and (self._server.wal / name).exists():
                 differs = await self._server.checksum(name) not in (None, file.checksum)
                 found += [segment] if differs else []
         return found
 
-    async def _push(
-        self, segments: Sequence[Segment], size: int, pushed: _Pushed | None = None
-    ) -> _Pushed:
+    async def _upload_segments(
+        self, segments: Sequence[WalSegment], size: int, pushed: _UploadResult | None = None
+    ) -> _UploadResult:
         """Upload those of the segments that exist here, oldest first."""
-        pushed = pushed or _Pushed()
+        pushed = pushed or _UploadResult()
 
-        async def one(segment: Segment) -> None:
-            path = self._server.wal / segment.name(size)
+        async def one(segment: WalSegment) -> None:
+            path = self._server.wal / segment.file_name(size)
             if not path.exists():
                 pushed.absent.append(segment)
                 return
             try:
-                await self._archive.push(path)
-            except StoredDiffers:
+                await self._archive.push_segment(path)
+            except StoredFileDiffers:
                 pushed.foreign.append(segment)
             else:
                 pushed.stored.append(segment)
@@ -326,7 +334,7 @@ class Uploader:
             await asyncio.gather(*map(one, segments[begin : begin + AT_ONCE]))
         return pushed
 
-    def _still_sought(self, absent: Iterable[Segment], now: Round) -> tuple[Segment, ...]:
+    def _segments_still_awaited(self, absent: Iterable[WalSegment], now: UploadRound) -> tuple[WalSegment, ...]:
         """Return the segments that another node may still store, until progress stops."""
         found = tuple(sorted(absent, key=lambda each: each.number))
         count, since_s = self._seeking
@@ -336,21 +344,19 @@ class Uploader:
         return () if now.wall_s - since_s > _GIVES_UP_S else found
 
 
-def _needs_wal(catalog: Catalog, now: Round) -> bool:
+def _needs_wal(catalog: BackupCatalog, now: UploadRound) -> bool:
     """Nothing needs the WAL from before the first backup."""
-    return now.backup_runs or bool(on_timeline(now.written.history, catalog.contents.complete))
+    return now.backup_runs or bool(backups_on_timeline(now.written.history, catalog.contents.complete))
 
 
-def _without_wal(live: Branch, now: Round) -> Branch:
-    at = Lsn(now.last * now.written.segment_bytes)
-    return Branch(live.history, live.began_wall_s, since=at, until=at)
+def _empty_branch(live: LineageBranch, now: UploadRound) -> LineageBranch:
+    at = Lsn(now.current_segment_number * now.written.segment_bytes)
+    return LineageBranch(live.history, live.began_wall_s, since=at, until=at)
 
 
-def _stored_until(live: Branch, number: int, now: Round) -> Branch:
+def _extend_branch(live: LineageBranch, number: int, now: UploadRound) -> LineageBranch:
     until = Lsn(max(live.until, number * now.written.segment_bytes))
     # A gap may have been found before the cluster reached it.
-    later = tuple(
-        replace(gap, from_wall_s=now.newest(gap.begin, gap.from_wall_s) or 0.0) for gap in live.gaps
-    )
+    later = tuple(replace(gap, from_wall_s=now.newest(gap.begin, gap.from_wall_s) or 0.0) for gap in live.gaps)
     newest_s = now.newest(until, live.newest_wall_s)
     return replace(live, until=until, newest_wall_s=newest_s, gaps=later)

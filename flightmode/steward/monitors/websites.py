@@ -1,6 +1,6 @@
 """The duty `websites`: every node asks for the user's own sites, and tells all nodes the result.
 
-It needs no etcd.  `preflight/customers.py` judges what the nodes saw.
+It needs no etcd.  `health/customer_impact.py` judges what the nodes saw.
 """
 
 import asyncio
@@ -11,10 +11,10 @@ from typing import Any, Final
 
 import aiohttp
 
-from flightmode.model.customers import SITES_PATH, SiteLook, Sites
-from flightmode.preflight.site_failures import Trouble, after
-from flightmode.steward.duty import Duty, DutyContext, Where
-from flightmode.steward.web_request import Page, ask
+from flightmode.health.website_failures import SiteFailureStreak, update_failure_streak
+from flightmode.model.customer_verdict import SITES_PATH, WebsiteCheck, WebsiteChecks
+from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
+from flightmode.steward.website_probe import MonitoredPage, probe_page
 from flightmode.store import codec
 
 NAME: Final = "websites"
@@ -29,22 +29,22 @@ _TRUST_S: Final = 600.0
 Tell = Callable[[str, Mapping[str, Any]], Awaitable[None]]
 
 
-class Websites:
+class WebsiteMonitor:
     """Checks the sites in [websites] from this node."""
 
-    def __init__(self, pages: Mapping[str, Page], tell: Tell, now_s: Callable[[], float]) -> None:
+    def __init__(self, pages: Mapping[str, MonitoredPage], tell: Tell, now_s: Callable[[], float]) -> None:
         self._pages, self._tell, self._now_s = pages, tell, now_s
         self._asked_s = dict.fromkeys(pages, -math.inf)
-        self._troubles: dict[str, Trouble | None] = dict.fromkeys(pages)
+        self._troubles: dict[str, SiteFailureStreak | None] = dict.fromkeys(pages)
         self._trust: tuple[float, ssl.SSLContext] | None = None
 
-    def duty(self) -> Duty:
+    def build_duty(self) -> Duty:
         async def work(_: DutyContext) -> None:
-            await self.look()
+            await self.check_due_sites()
 
-        return Duty(NAME, Where.EVERYWHERE, _AILING_S, work, alone=self.look)
+        return Duty(NAME, DutyPlacement.EVERYWHERE, _AILING_S, work, alone=self.check_due_sites)
 
-    async def look(self) -> None:
+    async def check_due_sites(self) -> None:
         """Ask for the sites whose turn has come, and tell all nodes."""
         now_s = self._now_s()
         due = [
@@ -59,16 +59,16 @@ class Websites:
         # New connections each time, because a customer has no old one either.
         connector = aiohttp.TCPConnector(ssl=self._trust[1])
         async with aiohttp.ClientSession(connector=connector) as session:
-            await asyncio.gather(*(self._ask(session, name, now_s) for name in due))
+            await asyncio.gather(*(self._probe_site(session, name, now_s) for name in due))
         looks = (
-            SiteLook(name) if each is None else SiteLook(name, each.failing_s, each.evidence)
+            WebsiteCheck(name) if each is None else WebsiteCheck(name, each.failing_s, each.evidence)
             for name, each in self._troubles.items()
         )
-        await self._tell(SITES_PATH, {"sites": codec.to_data(Sites(tuple(looks)))})
+        await self._tell(SITES_PATH, {"sites": codec.to_data(WebsiteChecks(tuple(looks)))})
 
-    async def _ask(self, session: aiohttp.ClientSession, name: str, now_s: float) -> None:
+    async def _probe_site(self, session: aiohttp.ClientSession, name: str, now_s: float) -> None:
         self._asked_s[name] = now_s
         count = 1 if self._troubles[name] is None else _AILING_REQUESTS
-        for each in await asyncio.gather(*(ask(session, self._pages[name]) for _ in range(count))):
+        for each in await asyncio.gather(*(probe_page(session, self._pages[name]) for _ in range(count))):
             failure = None if each.is_healthy else each.evidence
-            self._troubles[name] = after(self._troubles[name], now_s, failure)
+            self._troubles[name] = update_failure_streak(self._troubles[name], now_s, failure)

@@ -126,9 +126,7 @@ def reader(driver, **options):
         return await driver(sql)
 
     name = driver.__name__
-    decorate = last_known(
-        max_age="1h", ignore="driver", scope=lambda: name, database=name, **options
-    )
+    decorate = last_known(max_age="1h", ignore="driver", scope=lambda: name, database=name, **options)
     return decorate(awaited if inspect.iscoroutinefunction(driver) else plain)
 
 

@@ -10,8 +10,8 @@ from typing import Any
 from ports import free_port
 
 from flightmode import _native
-from flightmode.model.traffic import PoolCounts, Sample
-from flightmode.proxy.traffic_report import sample_of
+from flightmode.model.proxy_traffic import PoolCounts, ProxySample
+from flightmode.proxy.traffic_report import sample_from_stats
 from tests.integration.proxy.frames import HOST
 from tests.integration.proxy.stage import PATIENT_LOGINS
 
@@ -34,9 +34,9 @@ class InProcess:
         self.proxy.reload(json.dumps(self.settings | sections))
         self.sample()
 
-    def sample(self) -> Sample:
+    def sample(self) -> ProxySample:
         """Read the counters.  A shard answers only after it has carried out the earlier orders."""
-        return sample_of(json.loads(self.proxy.stats()), time.monotonic())
+        return sample_from_stats(json.loads(self.proxy.stats()), time.monotonic())
 
     def pool(self, database: str = "postgres") -> PoolCounts:
         found = (each for each in self.sample().pools if each.database == database)

@@ -43,9 +43,7 @@ def test_everything_can_be_shown_also_when_nothing_has_happened(stage: Stage, wh
 def test_help_is_a_notice(stage: Stage):
     heard: list[str] = []
     with stage.console() as console:
-        console.connection.add_notice_handler(
-            lambda notice: heard.append(str(notice.message_primary))
-        )
+        console.connection.add_notice_handler(lambda notice: heard.append(str(notice.message_primary)))
         console("SHOW HELP")
     assert "RECONNECT" in heard[0]
 
@@ -133,9 +131,7 @@ def test_pitfall_37_who_may_do_what(stage: Stage):
         ("DRAIN soon", "22023"),
     ],
 )
-def test_what_the_console_does_not_know_is_an_error_and_it_goes_on(
-    stage: Stage, text: str, sqlstate: str
-):
+def test_what_the_console_does_not_know_is_an_error_and_it_goes_on(stage: Stage, text: str, sqlstate: str):
     with stage.console() as console:
         with pytest.raises(psycopg.Error) as caught:
             console(text)
@@ -336,7 +332,7 @@ def test_what_a_client_runs_that_is_sent_away_has_no_time_to_end():
         direct.execute("CREATE TABLE written (n int)")
         with client(stage.proxy.port, application_name="sent") as wire:
             words = "SELECT pg_sleep(0.9); INSERT INTO written VALUES (1)"
-            wire.send(query(words))
+            wire.send_write(query(words))
             active = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query = %s"
 
             def running() -> bool:

@@ -15,11 +15,11 @@ import pytest_asyncio
 
 from flightmode.agent.clock import SystemClock
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.failures import KILL, SWITCHOVER, Stage, rehearse
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.demo.lab.namespaces import NamespaceLab
-from flightmode.demo.load.proxied import Application, Seen
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.failure_scenarios import KILL, SWITCHOVER, ScenarioStage, run_scenario
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.demo.lab.namespace_lab import NamespaceLab
+from flightmode.demo.load.proxied_workload import ClientErrorSummary, ProxiedWorkload
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
 from tests.integration.server_dirs import with_logs
 from tests.wait import until
@@ -42,14 +42,14 @@ async def here() -> AsyncIterator[Live]:
 
     Its clients share two processors with other tests, so their transactions get more time.
     """
-    make_lab = LoopbackLab if NamespaceLab.missing() else NamespaceLab
+    make_lab = LoopbackLab if NamespaceLab.unavailable_reason() else NamespaceLab
     async with (
         with_logs(make_lab((*NODES, APP))) as lab,
         DemoCluster(lab, BIN, timing={**TIMING, "settle_s": 5.0}) as cluster,
     ):
         await cluster.start()
         await cluster.make_database()
-        yield Live(cluster, lab, cluster.operator_toml())
+        yield Live(cluster, lab, cluster.write_operator_toml())
 
 
 def program(name: str) -> str:
@@ -65,7 +65,7 @@ async def tables(here: Live) -> set[str]:
 
 async def test_an_application_notices_nothing_of_a_failover(here: Live, tmp_path: Path) -> None:
     """All four run at once. The database has exactly the orders that each program counted."""
-    url = here.cluster.proxied_url()
+    url = here.cluster.proxy_url()
     running: dict[str, asyncio.subprocess.Process] = {}
     try:
         for name in PROGRAMS:
@@ -88,16 +88,16 @@ async def test_an_application_notices_nothing_of_a_failover(here: Live, tmp_path
             return await tables(here) == {f"{name}_orders" for name in PROGRAMS}
 
         await until(all_write, "four programs to write")
-        async with Application(here.cluster.proxied(), writers=2) as others:
-            await others.prepare()
+        async with ProxiedWorkload(here.cluster.proxy_conninfo(), writers=2) as others:
+            await others.create_tables()
             others.start()
-            stage = Stage(here.cluster, others, SystemClock(), print)
-            killed, switched = [await rehearse(each, stage) for each in (KILL, SWITCHOVER)]
+            stage = ScenarioStage(here.cluster, others, SystemClock(), print)
+            killed, switched = [await run_scenario(each, stage) for each in (KILL, SWITCHOVER)]
             await others.stop()
         await all_live()
         assert killed.errors is not None
-        assert killed.errors.as_promised
-        assert switched.errors == Seen(0, 0, 0, ()), others.faults
+        assert killed.errors.has_only_allowed_errors
+        assert switched.errors == ClientErrorSummary(0, 0, 0, ()), others.faults
         for each in running.values():
             each.send_signal(signal.SIGTERM)
         said = {name: await each.communicate() for name, each in running.items()}
@@ -119,7 +119,7 @@ async def test_an_application_notices_nothing_of_a_failover(here: Live, tmp_path
 
 async def test_the_nodes_hear_of_a_client_that_gets_no_server(here: Live) -> None:
     """Other clients hold all servers of the pool in transactions. The cluster is healthy."""
-    url, size = here.cluster.proxied(), here.cluster.config.proxy.pool_size
+    url, size = here.cluster.proxy_conninfo(), here.cluster.config.proxy.pool_size
     async with AsyncExitStack() as others:
         for _ in range(size):
             link = await psycopg.AsyncConnection.connect(url)

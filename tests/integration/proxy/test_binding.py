@@ -54,18 +54,14 @@ def by_password(base: Path) -> dict[str, object]:
 
 @pytest.mark.parametrize("signed", SIGNED)
 def test_a_client_binds_to_a_certificate_of_any_hash(signed: str):
-    with staged(
-        client_tls=lambda base: certificate(base / "door.crt", SIGNED[signed]), auth=by_password
-    ) as stage:
+    with staged(client_tls=lambda base: certificate(base / "door.crt", SIGNED[signed]), auth=by_password) as stage:
         bound = {"sslmode": "require", "channel_binding": "require", "password": "any"}
         with stage.connect(**bound) as client:
             assert client.execute("SELECT 1").fetchone() == (1,)
 
 
 def test_a_certificate_without_a_hash_of_its_own_is_not_offered_to_bind_to():
-    with staged(
-        client_tls=lambda base: certificate(base / "door.crt", NO_HASH), auth=by_password
-    ) as stage:
+    with staged(client_tls=lambda base: certificate(base / "door.crt", NO_HASH), auth=by_password) as stage:
         wanted = {"sslmode": "require", "password": "any"}
         with stage.connect(channel_binding="prefer", **wanted) as client:
             assert client.execute("SELECT 1").fetchone() == (1,)

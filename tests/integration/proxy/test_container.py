@@ -16,14 +16,14 @@ from ports import free_port
 from psycopg.conninfo import conninfo_to_dict
 
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.demo.lab.namespace_lab import NamespaceLab
 from tests.integration.live_cluster import BIN, SLOW_DETECTION, needs_servers
 from tests.integration.server_dirs import with_logs
 from tests.wait import WAIT_S, until
 
-MISSING = NamespaceLab.missing()
+MISSING = NamespaceLab.unavailable_reason()
 
 pytestmark = [
     pytest.mark.integration,
@@ -42,9 +42,7 @@ async def container(directory: Path) -> AsyncIterator[Process]:
     """Yield a shell without a network, which has the directory read-only at /mnt."""
     script = f'mount --bind -o ro "$0" /mnt && cd / && exec setpriv {STRANGER} sh'
     argv = ["unshare", "--mount", "--net", "sh", "-c", script, str(directory)]
-    shell = await asyncio.create_subprocess_exec(
-        *argv, stdin=PIPE, stdout=PIPE, stderr=STDOUT, start_new_session=True
-    )
+    shell = await asyncio.create_subprocess_exec(*argv, stdin=PIPE, stdout=PIPE, stderr=STDOUT, start_new_session=True)
     try:
         yield shell
     finally:
@@ -78,7 +76,7 @@ async def test_a_container_keeps_working_through_a_takeover_a_restart_and_a_cras
         await cluster.start()
         await cluster.make_database()
         await until((directory / f".s.PGSQL.{port}").exists, "the proxy to create its socket")
-        password = conninfo_to_dict(cluster.proxied())["password"]
+        password = conninfo_to_dict(cluster.proxy_conninfo())["password"]
         psql = f"{BIN}/psql -XwqAt postgresql://app@%2Fmnt:{port}/ledger"
         ask = f"{psql} -c 'SELECT current_user'"
         async with container(directory) as shell:
@@ -94,7 +92,7 @@ async def test_a_container_keeps_working_through_a_takeover_a_restart_and_a_cras
             assert await typed(shell, "ls -A /mnt") == f".s.PGSQL.{port}"
 
             # One session asks before and after the takeover.  It waits for the old proxy's end.
-            old = cluster.process(APP, "proxy")
+            old = cluster.find_process(APP, "proxy")
             wait = f"while [ -e /proc/{old.pid} ]; do sleep 0.1; done"
             session = f"{psql} -c 'SELECT 1' -c '\\! echo THE-END; {wait}' -c 'SELECT 2'"
             assert await typed(shell, session) == "1"
@@ -104,8 +102,8 @@ async def test_a_container_keeps_working_through_a_takeover_a_restart_and_a_cras
 
             for number in (signal.SIGTERM, signal.SIGKILL):
                 assert await works()
-                os.kill(cluster.process(APP, "proxy").pid, number)
-                await cluster.process(APP, "proxy").wait()
+                os.kill(cluster.find_process(APP, "proxy").pid, number)
+                await cluster.find_process(APP, "proxy").wait()
                 assert not await works()
                 await cluster.start_proxy()
                 await until(works, f"the container to be served after {number.name}")

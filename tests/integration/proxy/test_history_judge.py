@@ -42,9 +42,7 @@ def judge() -> Iterator[Judge]:
 
 
 def parse_result(tag: str, columns: str, rows: str) -> Result:
-    cells = [
-        [None if x == "null" else x.strip("_") for x in row.split(",")] for row in rows.split()
-    ]
+    cells = [[None if x == "null" else x.strip("_") for x in row.split(",")] for row in rows.split()]
     named = tuple((name, TYPES.get(name, 25)) for name in columns.split())
     return Result(tag, named, tuple(map(tuple, cells)))
 
@@ -96,9 +94,7 @@ def find_kind(judge: Judge, text: str, **stored: str) -> str | None:
         ("08007 it has committed", {"101"}),
     ],
 )
-def test_the_stored_rows_must_fit_the_answer_to_a_commit(
-    judge: Judge, told: str, possible: set[str]
-) -> None:
+def test_the_stored_rows_must_fit_the_answer_to_a_commit(judge: Judge, told: str, possible: set[str]) -> None:
     history = f"""
         a1 BEGIN -> BEGIN
         a2 UPDATE outside# SET balance = balance + 1 -> UPDATE 1
@@ -158,9 +154,7 @@ def test_a_snapshot_hides_later_commits(judge: Judge, balance: int, kind: str | 
 
 
 @pytest.mark.parametrize(("balance", "kind"), [(201, None), (202, None), (200, "other rows")])
-def test_requests_that_overlap_run_in_any_order(
-    judge: Judge, balance: int, kind: str | None
-) -> None:
+def test_requests_that_overlap_run_in_any_order(judge: Judge, balance: int, kind: str | None) -> None:
     history = """
         a1 UPDATE outside# SET balance = balance + 1 ...
         b1 UPDATE outside# SET balance = balance * 2 -> UPDATE 1
@@ -168,9 +162,7 @@ def test_requests_that_overlap_run_in_any_order(
     assert find_kind(judge, history, outside=str(balance)) == kind
 
 
-@pytest.mark.parametrize(
-    ("now", "kind"), [(EARLY, None), (LATE, "different times that must be equal")]
-)
+@pytest.mark.parametrize(("now", "kind"), [(EARLY, None), (LATE, "different times that must be equal")])
 def test_a_transaction_has_one_time(judge: Judge, now: str, kind: str | None) -> None:
     history = f"""
         a1 BEGIN -> BEGIN

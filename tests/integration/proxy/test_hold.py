@@ -28,9 +28,7 @@ from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.skipif(
-        not (ROOT / "rust/proxy/Cargo.toml").exists(), reason="the data path is not built yet"
-    ),
+    pytest.mark.skipif(not (ROOT / "rust/proxy/Cargo.toml").exists(), reason="the data path is not built yet"),
 ]
 
 Connection = psycopg.AsyncConnection[tuple[object, ...]]
@@ -41,16 +39,12 @@ TABLES = (
     "ANALYZE big",
 )
 SLOW_VIEW = (
-    "CREATE VIEW slow AS SELECT n FROM big,"
-    " pg_sleep(CASE inet_server_port() WHEN {port} THEN {sleep_s} ELSE 0 END)"
+    "CREATE VIEW slow AS SELECT n FROM big, pg_sleep(CASE inet_server_port() WHEN {port} THEN {sleep_s} ELSE 0 END)"
 )
 """A view that hangs on the server with this port, and answers at once on the other one."""
 # The view hides pg_sleep, which would make the proxy take this statement for a write.
 LONG_READ = "SELECT count(*) FROM slow WHERE n > 0"
-LONG_WRITE = (
-    "INSERT INTO told SELECT 'write' FROM"
-    " (SELECT count(*) FROM big a, big b, big c WHERE a.n <> b.n) AS s"
-)
+LONG_WRITE = "INSERT INTO told SELECT 'write' FROM (SELECT count(*) FROM big a, big b, big c WHERE a.n <> b.n) AS s"
 POOL = 5
 """The number of clients in `IN_FLIGHT`, so that one more client has to wait."""
 
@@ -142,9 +136,7 @@ class Stage:
     def unconfirmed(self) -> int:
         """Count the commits on `ams` that wait for the standby."""
         with self.servers["ams"].connect() as connection:
-            row = connection.execute(
-                "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
-            ).fetchone()
+            row = connection.execute("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'").fetchone()
         assert row is not None
         return int(str(row[0]))
 
@@ -176,9 +168,7 @@ def stage(**times: float) -> Iterator[Stage]:
         servers["ams"].start()
         servers["ams"].sql(*TABLES, SLOW_VIEW.format(port=servers["ams"].port, sleep_s=NEVER_S))
         # A commit with synchronous_commit = on waits for a standby that never comes.
-        servers["ams"].sql(
-            "ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()"
-        )
+        servers["ams"].sql("ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
         servers["fra"].copy(servers["ams"])
         servers["fra"].start()
         ports = {name: server.port for name, server in servers.items()}
@@ -316,9 +306,7 @@ async def clients(scene: Scene) -> AsyncIterator[None]:
             await asyncio.to_thread(until_blocking, lambda count=count: scene.ready >= count, name)
         stage = scene.stage
         for text in (LONG_READ, LONG_WRITE, "COMMIT"):
-            await asyncio.to_thread(
-                until_blocking, lambda text=text: stage.running(text) == 1, text
-            )
+            await asyncio.to_thread(until_blocking, lambda text=text: stage.running(text) == 1, text)
         yield
 
 
@@ -352,14 +340,10 @@ async def test_a_failover_is_as_the_table_says_for_every_client(fault: str):
             with cut:
                 await asyncio.to_thread(FAULTS[fault], made)
                 scene.struck.set()
-                await asyncio.to_thread(
-                    until_blocking, lambda: is_held(made, fault), "all are held"
-                )
+                await asyncio.to_thread(until_blocking, lambda: is_held(made, fault), "all are held")
                 await asyncio.to_thread(made.promote)
                 # Until the proxy has heard of it, a COMMIT goes to a server that is only silent.
-                await asyncio.to_thread(
-                    until_blocking, lambda: made.counted("idle"), "served", equals=1
-                )
+                await asyncio.to_thread(until_blocking, lambda: made.counted("idle"), "served", equals=1)
                 scene.promoted.set()
         counts = {who: made.counted(who) for who in ("idle", "new", "waiting")}
         assert counts == {"idle": 1, "new": 1, "waiting": 1}
@@ -378,9 +362,7 @@ async def test_a_read_in_flight_runs_again_when_its_server_says_goodbye(how: str
                 asyncio.create_task(value(simple, LONG_READ)),
                 asyncio.create_task(value(extended, LONG_READ + " AND n > %s", (0,))),
             ]
-            await asyncio.to_thread(
-                until_blocking, lambda: made.running(LONG_READ), "both", equals=2
-            )
+            await asyncio.to_thread(until_blocking, lambda: made.running(LONG_READ), "both", equals=2)
             await asyncio.to_thread(made.servers["ams"].stop, immediate=how == "immediate")
             await asyncio.to_thread(made.promote)
             assert await asyncio.gather(*reads) == [8000] * 2
@@ -390,16 +372,13 @@ async def test_what_only_looks_like_a_read_does_not_write_twice():
     """A SELECT writes through a view. The write commits, and its answer is lost."""
     with stage() as made:
         made.servers["ams"].sql(
-            "CREATE FUNCTION noted() RETURNS text LANGUAGE sql"
-            " AS 'INSERT INTO told VALUES (''view'') RETURNING who'",
+            "CREATE FUNCTION noted() RETURNS text LANGUAGE sql AS 'INSERT INTO told VALUES (''view'') RETURNING who'",
             "CREATE VIEW noting AS SELECT noted() AS who",
         )
         async with await made.connect() as connection:
             await connection.execute("SET synchronous_commit = on")
             lost = asyncio.create_task(refusal(connection, "SELECT who FROM noting"))
-            await asyncio.to_thread(
-                until_blocking, lambda: made.counted("view"), "copied", equals=1
-            )
+            await asyncio.to_thread(until_blocking, lambda: made.counted("view"), "copied", equals=1)
             assert made.running("SELECT who") == 1, "it waits for a standby that never confirms"
             await asyncio.to_thread(made.kill)
             await asyncio.to_thread(made.promote)
@@ -418,9 +397,7 @@ async def test_what_is_sent_behind_a_read_that_runs_again_may_write():
             wire.enter_pipeline_mode()
             wire.send_query_params(LONG_READ.encode(), None)
             wire.pipeline_sync()
-            await asyncio.to_thread(
-                until_blocking, lambda: made.running(LONG_READ), "the read", equals=1
-            )
+            await asyncio.to_thread(until_blocking, lambda: made.running(LONG_READ), "the read", equals=1)
             await asyncio.to_thread(made.kill)
             await asyncio.to_thread(until_blocking, made.waiting, "it is held", equals=1)
             wire.send_query_params(b"INSERT INTO told VALUES ('behind')", None)
@@ -465,9 +442,7 @@ async def test_a_budget_that_is_over_keeps_the_connection():
             await open_one.execute("BEGIN")
             await open_one.execute("INSERT INTO told VALUES ('open')")
             read = asyncio.create_task(refusal(reader, LONG_READ))
-            await asyncio.to_thread(
-                until_blocking, lambda: made.running(LONG_READ), "the read", equals=1
-            )
+            await asyncio.to_thread(until_blocking, lambda: made.running(LONG_READ), "the read", equals=1)
             await asyncio.to_thread(made.kill)
             began_s = time.monotonic()
             assert await refusal(idle, "INSERT INTO told VALUES ('idle')") == "57P03"
@@ -488,12 +463,12 @@ def test_what_was_sent_behind_a_begin_that_nobody_took_is_not_carried_out_alone(
     with stage(hold_for_s=1) as made, frames.client(made.proxy.port) as wire:
         made.kill()
         values = [f"INSERT INTO told VALUES ('{each}')" for each in ("first", "second")]
-        wire.send(*map(query, ("BEGIN", *values, "COMMIT")))
+        wire.send_write(*map(query, ("BEGIN", *values, "COMMIT")))
         assert words(wire.until_ready()) == ["57P03", "E"]
         made.promote_whole()
         answers = [words(wire.until_ready()) for _ in range(3)]
         assert answers == [["25P02", "E"], ["25P02", "E"], ["ROLLBACK", "I"]]
-        assert wire.ask(query("SELECT count(*) FROM told"))[1] == "0"
+        assert wire.read(query("SELECT count(*) FROM told"))[1] == "0"
 
 
 async def test_a_statement_that_is_held_can_be_cancelled():
@@ -533,9 +508,7 @@ async def test_a_write_at_a_promoted_session_is_never_run_twice():
             await asyncio.to_thread(made.kill)
             await asyncio.to_thread(made.promote)
             lost = asyncio.create_task(refusal(connection, LONG_WRITE))
-            await asyncio.to_thread(
-                until_blocking, lambda: made.running(LONG_WRITE, "fra"), "the write", equals=1
-            )
+            await asyncio.to_thread(until_blocking, lambda: made.running(LONG_WRITE, "fra"), "the write", equals=1)
             made.servers["fra"].kill()
             assert await asyncio.wait_for(lost, WAIT_S) == "08007"
 

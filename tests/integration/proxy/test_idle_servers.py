@@ -61,9 +61,7 @@ def test_tenants_are_served_who_are_more_than_the_server_takes():
     """Each tenant has its own database, and the proxy keeps an idle server for each."""
     tenants = 20
     with staged(settings="max_connections = 16\n") as stage:
-        stage.server.sql(
-            "CREATE ROLE tenant LOGIN", *(f"CREATE DATABASE t{each}" for each in range(tenants))
-        )
+        stage.server.sql("CREATE ROLE tenant LOGIN", *(f"CREATE DATABASE t{each}" for each in range(tenants)))
         for _ in range(2):
             for each in range(tenants):
                 visit(stage, f"t{each}")

@@ -42,14 +42,14 @@ def test_what_follows_a_begin_that_was_refused_at_once_is_not_carried_out(mode: 
             direct.execute("CREATE TABLE t (a int)")
         one, other = (stack.enter_context(client(stage.proxy.port)) for _ in range(2))
         if mode == "transaction":
-            other.ask(query("BEGIN"))
+            other.read(query("BEGIN"))
         with reloaded(stage.proxy, times={"query_wait_s": 0.1}):
             until_blocking(lambda: begin_is_fatal(one), "a BEGIN is refused at once")
         if mode == "transaction":
-            other.ask(query("ROLLBACK"))
+            other.read(query("ROLLBACK"))
         with suppress(OSError):
-            one.send(query("INSERT INTO t VALUES (1)"))
-            one.send(query("COMMIT"))
+            one.send_write(query("INSERT INTO t VALUES (1)"))
+            one.send_write(query("COMMIT"))
         assert one.is_closed()
         assert stage.sql("SELECT count(*) FROM t") == 0
 
@@ -60,7 +60,7 @@ def begin_is_fatal(wire: Wire) -> bool:
     A stalled proxy refuses it late. After half a second, the client counts as waiting, and stays.
     """
     began_s = time.monotonic()
-    wire.send(query("BEGIN"))
+    wire.send_write(query("BEGIN"))
     tag, body = wire.next()
     assert tag == "E"
     if fields(body)["S"] == "FATAL":
@@ -74,10 +74,10 @@ def test_who_has_waited_for_the_answer_to_its_begin_stays():
     pool = {"pool_size": 1}
     with staged(databases={"*": pool}) as stage, ExitStack() as stack:
         one, other = (stack.enter_context(client(stage.proxy.port)) for _ in range(2))
-        other.ask(query("BEGIN"))
+        other.read(query("BEGIN"))
         with reloaded(stage.proxy, times={"query_wait_s": 0.8}):
             for begin in (query("BEGIN"), extended("BEGIN")):
-                assert one.ask(begin) == ["57P03", "I"]
+                assert one.read(begin) == ["57P03", "I"]
 
 
 def test_a_refused_block_leaves_a_server_with_state_to_its_client():
@@ -85,10 +85,10 @@ def test_a_refused_block_leaves_a_server_with_state_to_its_client():
     seen = "SELECT coalesce(current_setting('app.tenant', true), 'of nobody')"
     with staged(databases={"*": {"pool_mode": "statement"}}) as stage, ExitStack() as stack:
         one, other = (stack.enter_context(client(stage.proxy.port)) for _ in range(2))
-        assert one.ask(query(own))[-1] == "I"
-        one.send(query("BEGIN"), query("SELECT 1"))
+        assert one.read(query(own))[-1] == "I"
+        one.send_write(query("BEGIN"), query("SELECT 1"))
         assert one.next()[0] == "E"
-        assert other.ask(query(seen))[1] == "of nobody"
+        assert other.read(query(seen))[1] == "of nobody"
 
 
 @pytest.mark.timing
@@ -219,9 +219,7 @@ def test_a_database_has_no_more_servers_than_it_may_whoever_its_users_are():
         third = threading.Thread(target=lambda: come.append(ask_as(stage, "app")))
         third.start()
         with stage.console() as console:
-            until_blocking(
-                lambda: sum(r["cl_waiting"] for r in console("SHOW POOLS")), "it waits", equals=1
-            )
+            until_blocking(lambda: sum(r["cl_waiting"] for r in console("SHOW POOLS")), "it waits", equals=1)
         second.execute("COMMIT")
         third.join(timeout=WAIT_S)
         assert come == [("app",)]
@@ -340,9 +338,7 @@ def test_a_changed_password_is_known_soon(asking: Stage, limit_s: float):
     def comes_in(word: str) -> bool:
         return not refusal(asking, user=user, password=word)
 
-    with psycopg.connect(
-        host=str(asking.base), port=asking.server.port, user="postgres", autocommit=True
-    ) as direct:
+    with psycopg.connect(host=str(asking.base), port=asking.server.port, user="postgres", autocommit=True) as direct:
         direct.execute(f"CREATE ROLE {user} LOGIN PASSWORD 'old'".encode())
         until_blocking(lambda: comes_in("old"), "the new user comes in", limit_s)
         direct.execute(f"ALTER ROLE {user} PASSWORD 'new'".encode())
@@ -371,13 +367,9 @@ def test_who_is_known_comes_in_while_the_database_can_not_be_asked():
 def test_a_secret_that_the_server_refuses_is_asked_for_again_at_once():
     with asking_stage() as stage:
         stage.connect(user="bob", password="first").close()
-        with psycopg.connect(
-            host=str(stage.base), port=stage.server.port, user="postgres", autocommit=True
-        ) as direct:
+        with psycopg.connect(host=str(stage.base), port=stage.server.port, user="postgres", autocommit=True) as direct:
             direct.execute("ALTER ROLE bob PASSWORD 'second'")
-            direct.execute(
-                "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'bob'"
-            )
+            direct.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'bob'")
         until_blocking(lambda: "server_refused" in stage.proxy.log_tail(), "a server refused")
         with stage.connect(user="bob", password="second") as client:
             assert client.execute("SELECT 1").fetchone() == (1,)
@@ -416,9 +408,7 @@ def stop(client: psycopg.Connection[Any], stage: Stage, runs: str) -> None:
 
 
 def test_the_sessions_that_ask_are_few_and_outlive_their_end(asking: Stage):
-    with psycopg.connect(
-        host=str(asking.base), port=asking.server.port, user="postgres", autocommit=True
-    ) as direct:
+    with psycopg.connect(host=str(asking.base), port=asking.server.port, user="postgres", autocommit=True) as direct:
         mine = "FROM pg_stat_activity WHERE application_name = 'flightmode auth_query'"
         asking.connect(user="bob", password="first").close()
         # There is one session for known users, and one for all other names.
@@ -431,12 +421,7 @@ def test_the_sessions_that_ask_are_few_and_outlive_their_end(asking: Stage):
 
 def proxied(address: str, port: int) -> bytes:
     ips = socket.inet_aton(address) + socket.inet_aton("10.0.0.1")
-    return (
-        b"\r\n\r\n\0\r\nQUIT\n\x21\x11"
-        + struct.pack("!H", 12)
-        + ips
-        + struct.pack("!HH", port, 5432)
-    )
+    return b"\r\n\r\n\0\r\nQUIT\n\x21\x11" + struct.pack("!H", 12) + ips + struct.pack("!HH", port, 5432)
 
 
 def test_the_header_of_a_balancer_says_whom_a_client_is():

@@ -17,18 +17,9 @@ import pytest
 from postgres_servers import HOST, give
 from proxy_peers import Flightmode, Front
 
-from flightmode.config import parse
-from flightmode.provision.service_check import probe
-from tests.integration.proxy.frames import (
-    READY_IDLE,
-    Script,
-    Sham,
-    Wire,
-    fields,
-    frame,
-    sham,
-    startup,
-)
+from flightmode.config import parse_config
+from flightmode.provision.service_check import render_proxy_probe
+from tests.integration.proxy.frames import READY_IDLE, Script, Sham, Wire, fields, frame, sham, startup
 from tests.integration.server_dirs import room
 from tests.unit.provision.test_plan import TEXT
 from tests.wait import WAIT_S, also_timed, until_blocking
@@ -44,7 +35,7 @@ class Comer(Wire):
 
     def __init__(self, proxy: Flightmode, user: str) -> None:
         super().__init__(socket.create_connection((HOST, proxy.port), timeout=WAIT_S))
-        self.send(startup(user=user))
+        self.send_write(startup(user=user))
 
     def __enter__(self) -> "Comer":
         return self
@@ -63,7 +54,7 @@ class Comer(Wire):
         """Begin a SCRAM exchange, and return the salt and iteration count."""
         assert self.is_asked() == "SCRAM"
         first = b"n,,n=,r=abc"
-        self.send(frame(b"p", b"SCRAM-SHA-256\0" + struct.pack("!I", len(first)) + first))
+        self.send_write(frame(b"p", b"SCRAM-SHA-256\0" + struct.pack("!I", len(first)) + first))
         _, body = self.next()
         return body.partition(b",s=")[2].decode()
 
@@ -96,7 +87,7 @@ class Oracle:
                 return
             row = struct.pack("!HI", 1, len(LINE)) + LINE.encode()
             answer = (frame(b"1"), frame(b"2"), frame(b"D", row), frame(b"C", b"SELECT 1\0"))
-            wire.send(*answer, READY_IDLE)
+            wire.send_write(*answer, READY_IDLE)
 
 
 @dataclass
@@ -174,7 +165,7 @@ def test_names_that_nobody_has_keep_no_user_out_while_the_primary_hangs(limit_s:
         with here.comes("bob") as client:
             assert client.is_asked() == "SCRAM"
             # After a failed proof, the cached secret expires within a second.
-            client.send(frame(b"p", b"nonsense"))
+            client.send_write(frame(b"p", b"nonsense"))
             assert client.is_closed()
         doubted_s = time.monotonic()
         until_blocking(lambda: time.monotonic() > doubted_s + 1.1, "the answer is too old")
@@ -193,8 +184,8 @@ def test_names_that_nobody_has_keep_no_user_out_while_the_primary_hangs(limit_s:
 def test_provision_sees_that_a_proxy_behind_a_balancer_serves():
     with room("fm-logins-") as base:
         proxy = Flightmode(Front(base, {"ams": 1}, "ams"), proxy_protocol=True)
-        config = parse(f"{TEXT}[proxy]\nport = {proxy.port}\nproxy_protocol = true\n", name="it")
-        asks = [sys.executable, "-c", probe(config)]
+        config = parse_config(f"{TEXT}[proxy]\nport = {proxy.port}\nproxy_protocol = true\n", name="it")
+        asks = [sys.executable, "-c", render_proxy_probe(config)]
         try:
             proxy.start()
             assert subprocess.run(asks, check=False).returncode == 0

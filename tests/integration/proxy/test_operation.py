@@ -18,9 +18,9 @@ from ports import free_port
 from prometheus_client.parser import text_string_to_metric_families
 
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, NODES
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.proxy.takeover import path_of, peer_of
+from flightmode.demo.cluster.host_names import APP, NODES
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.proxy.takeover import peer_pid_and_uid, takeover_socket_path
 from tests.failure_logs import logs_below
 from tests.integration.live_cluster import BIN, SLOW_DETECTION, Live, needs_servers
 from tests.integration.server_dirs import with_logs
@@ -46,12 +46,10 @@ async def here() -> AsyncIterator[Live]:
     ):
         toml = cluster.directory / "app.toml"
         port, metrics = free_port(), free_port()
-        toml.write_text(
-            toml.read_text().replace("[proxy]", f"[proxy]\nport = {port}\nmetrics_port = {metrics}")
-        )
+        toml.write_text(toml.read_text().replace("[proxy]", f"[proxy]\nport = {port}\nmetrics_port = {metrics}"))
         await cluster.start()
         await cluster.make_database()
-        yield Live(cluster, lab, cluster.operator_toml())
+        yield Live(cluster, lab, cluster.write_operator_toml())
 
 
 def setting(here: Live, name: str) -> int:
@@ -61,7 +59,7 @@ def setting(here: Live, name: str) -> int:
 
 
 async def connect(here: Live, dbname: str = "ledger") -> Link:
-    conninfo = here.cluster.proxied().replace("port=6432", f"port={setting(here, 'port')}")
+    conninfo = here.cluster.proxy_conninfo().replace("port=6432", f"port={setting(here, 'port')}")
     return await psycopg.AsyncConnection.connect(conninfo, autocommit=True)
 
 
@@ -194,7 +192,7 @@ async def followed(here: Live) -> AsyncIterator[None]:
 
 @pytest.mark.timing
 async def test_a_proxy_that_is_told_to_end_cuts_no_transaction_off(here: Live) -> None:
-    process = here.cluster.process(APP, "proxy")
+    process = here.cluster.find_process(APP, "proxy")
     async with followed(here), await connect(here) as idle, await connect(here) as busy:
         await busy.execute("BEGIN")
         await busy.execute("CREATE TABLE IF NOT EXISTS ended (n int)")
@@ -244,13 +242,13 @@ async def keeps_coming(here: Live, told: asyncio.Event) -> int:
 
 def heirs_pid(here: Live) -> int:
     """Return the pid of the proxy that offers a takeover now, or 0 if none does."""
-    place = path_of(here.home(APP) / "run")
+    place = takeover_socket_path(here.home(APP) / "run")
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as link:
         try:
             link.connect(str(place))
         except (ConnectionRefusedError, FileNotFoundError):
             return 0
-        return peer_of(link)[0]
+        return peer_pid_and_uid(link)[0]
 
 
 async def hand_over(here: Live, how: str, busy: Link) -> int:
@@ -258,7 +256,7 @@ async def hand_over(here: Live, how: str, busy: Link) -> int:
 
     Return the number of rows that the other clients wrote.
     """
-    old, told = here.cluster.process(APP, "proxy"), asyncio.Event()
+    old, told = here.cluster.find_process(APP, "proxy"), asyncio.Event()
     # A proxy that has just started does not offer a takeover yet.
     await until(lambda: heirs_pid(here) == old.pid, "the proxy to be ready for an heir")
     async with asyncio.TaskGroup() as tasks:
@@ -290,9 +288,7 @@ async def hand_over(here: Live, how: str, busy: Link) -> int:
 
 
 @pytest.mark.parametrize("how", ["a new process is started", "by a signal"])
-async def test_a_proxy_is_replaced_and_nobody_between_transactions_notices(
-    here: Live, how: str
-) -> None:
+async def test_a_proxy_is_replaced_and_nobody_between_transactions_notices(here: Live, how: str) -> None:
     async with followed(here), AsyncExitStack() as stack:
         idle = [await stack.enter_async_context(await connect(here)) for _ in range(20)]
         for number, link in enumerate(idle):

@@ -9,8 +9,8 @@ from functools import partial
 
 import pytest
 
-from flightmode.proxy.cluster_watch import Watcher
-from flightmode.proxy.new_cluster import AFTER_S
+from flightmode.proxy.cluster_watch import ClusterWatcher
+from flightmode.proxy.detect_new_cluster import AFTER_S
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put, Store
@@ -46,7 +46,7 @@ async def test_a_proxy_hears_of_the_cluster_that_took_the_place_of_its_own() -> 
 
     async with EtcdCluster(1) as etcd:
         connect = partial(EtcdStore, etcd.endpoints(), etcd.client_tls(), clock=time.monotonic)
-        watcher = Watcher(connect, CLUSTER, POLICY, lambda: time.monotonic() + slept_s, heard)
+        watcher = ClusterWatcher(connect, CLUSTER, POLICY, lambda: time.monotonic() + slept_s, heard)
         watching = asyncio.create_task(watcher.run())
         for name, term in (("fra", 7), ("ams", 1)):
             store = connect(deadline_s=WAIT_S)

@@ -56,16 +56,12 @@ def test_all_clients_of_a_database_share_the_pool_of_its_own_user():
         by_password(stage)
         ada = stack.enter_context(stage.connect(user="ada", password="of-ada"))
         bob = stack.enter_context(stage.connect(user="bob", password="of-bob"))
-        told = [
-            each.execute("SELECT current_user, pg_backend_pid()").fetchone() for each in (ada, bob)
-        ]
+        told = [each.execute("SELECT current_user, pg_backend_pid()").fetchone() for each in (ada, bob)]
         assert told[0] == told[1]
         assert told[0] is not None
         assert told[0][0] == "shared"
         with stage.console() as console:
-            names = {
-                row["user"] for row in console("SHOW CLIENTS") if row["database"] == "postgres"
-            }
+            names = {row["user"] for row in console("SHOW CLIENTS") if row["database"] == "postgres"}
             assert names == {"ada", "bob"}
             assert console.one("SHOW POOLS", database="postgres")["user"] == "shared"
             assert console.one("SHOW USERS", name="ada")["current_client_connections"] == 1
@@ -78,9 +74,7 @@ def test_all_clients_of_a_database_share_the_pool_of_its_own_user():
         # Each client still logs in as itself, and the user list has another password.
         with pytest.raises(psycopg.OperationalError, match=r"authentication failed for user .bob."):
             stage.connect(user="bob", password="of-the-file")
-        with pytest.raises(
-            psycopg.OperationalError, match=r"authentication failed for user .shared."
-        ):
+        with pytest.raises(psycopg.OperationalError, match=r"authentication failed for user .shared."):
             stage.connect(user="bob", password="of-bob", dbname="listed")
         by_file = {"host": str(stage.base), "port": stage.server.port, "user": "postgres"}
         with psycopg.connect(**by_file, autocommit=True) as direct:
@@ -150,9 +144,7 @@ def test_a_user_has_no_more_servers_than_it_may_in_all_databases():
         third = threading.Thread(target=ask)
         third.start()
         with stage.console() as console:
-            until_blocking(
-                lambda: sum(r["cl_waiting"] for r in console("SHOW POOLS")), "it waits", equals=1
-            )
+            until_blocking(lambda: sum(r["cl_waiting"] for r in console("SHOW POOLS")), "it waits", equals=1)
         assert stage.sql(SERVERS.format("app")) == 2
         second.execute("COMMIT")
         third.join(timeout=WAIT_S)
@@ -169,9 +161,7 @@ def test_a_user_has_a_pool_of_its_own_size():
         asks = threading.Thread(target=lambda: clients[1].execute("SELECT 1"))
         asks.start()
         with stage.console() as console:
-            until_blocking(
-                lambda: console.one("SHOW POOLS", user="app")["cl_waiting"], "it waits", equals=1
-            )
+            until_blocking(lambda: console.one("SHOW POOLS", user="app")["cl_waiting"], "it waits", equals=1)
             assert console.one("SHOW USERS", name="app")["pool_size"] == "1"
         clients[0].execute("COMMIT")
         asks.join(timeout=WAIT_S)

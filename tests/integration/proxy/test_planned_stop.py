@@ -8,14 +8,14 @@ from functools import partial
 import pytest
 
 from flightmode.agent.clock import SystemClock
-from flightmode.config.derive import api_url
-from flightmode.demo.cluster.api_client import ask_for_switchover, until_well
+from flightmode.config.derived_values import api_url
+from flightmode.demo.cluster.api_client import request_switchover, wait_until_healthy
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, DATABASES, NODES
-from flightmode.demo.failures import Rehearsal, Stage, rehearse
-from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.demo.load.proxied import Application, Seen
-from flightmode.model.server import Run
+from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
+from flightmode.demo.failure_scenarios import FailureScenario, ScenarioStage, run_scenario
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.demo.load.proxied_workload import ClientErrorSummary, ProxiedWorkload
+from flightmode.model.postgres_state import PostgresRunState
 from flightmode.pki import client_context
 from tests.contract.test_api_over_https import ask
 from tests.integration.live_cluster import BIN
@@ -35,16 +35,16 @@ async def has_heard_the_proxy(cluster: DemoCluster, node: str) -> bool:
     return any(each["traffic"] for each in json.loads(body)["proxies"])
 
 
-async def switchover_past_a_busy_proxy(stage: Stage, primary: str) -> str:
+async def switchover_past_a_busy_proxy(stage: ScenarioStage, primary: str) -> str:
     cluster = stage.cluster
-    proxy = cluster.process(APP, "proxy")
+    proxy = cluster.find_process(APP, "proxy")
     proxy.send_signal(signal.SIGSTOP)
     try:
-        await ask_for_switchover(cluster, next(name for name in DATABASES if name != primary))
-        await cluster.until(lambda seen: seen.members[primary].parting, "the notice of the stop")
+        await request_switchover(cluster, next(name for name in DATABASES if name != primary))
+        await cluster.wait_until(lambda seen: seen.members[primary].parting, "the notice of the stop")
         await asyncio.sleep(BUSY_S)
-        seen = await cluster.until(lambda _: True, "etcd")
-        assert (seen.state.leader, seen.members[primary].run) == (primary, Run.PRIMARY)
+        seen = await cluster.wait_until(lambda _: True, "etcd")
+        assert (seen.state.leader, seen.members[primary].run) == (primary, PostgresRunState.PRIMARY)
     finally:
         proxy.send_signal(signal.SIGCONT)
     return ""
@@ -59,13 +59,13 @@ async def test_the_clients_of_a_busy_proxy_get_no_error() -> None:
         await cluster.start()
         await cluster.make_database()
         for node in DATABASES:
-            await until_well(cluster, node)
+            await wait_until_healthy(cluster, node)
             await until(partial(has_heard_the_proxy, cluster, node), "the proxy's report")
-        async with Application(cluster.proxied(), writers=4, clock=clock) as clients:
-            await clients.prepare()
+        async with ProxiedWorkload(cluster.proxy_conninfo(), writers=4, clock=clock) as clients:
+            await clients.create_tables()
             clients.start()
-            busy = Rehearsal("switchover", switchover_past_a_busy_proxy)
-            result = await rehearse(busy, Stage(cluster, clients, clock, print))
+            busy = FailureScenario("switchover", switchover_past_a_busy_proxy)
+            result = await run_scenario(busy, ScenarioStage(cluster, clients, clock, print))
         log = (cluster.directory / result.before / "agent.log").read_text()
-    assert result.errors == Seen(0, 0, 0, ()), clients.faults
+    assert result.errors == ClientErrorSummary(0, 0, 0, ()), clients.faults
     assert "have not confirmed" not in log

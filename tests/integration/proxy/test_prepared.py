@@ -56,9 +56,7 @@ FREES = run("DEALLOCATE s")
 DEALLOCATIONS = {
     "alone": [FREES + SYNC],
     "twice": [FREES + FREES + SYNC],
-    "by two portals": [
-        parse("DEALLOCATE s") + bind("", "p") + bind() + execute(0, "p") + execute() + SYNC
-    ],
+    "by two portals": [parse("DEALLOCATE s") + bind("", "p") + bind() + execute(0, "p") + execute() + SYNC],
     "by a named statement": [parse("DEALLOCATE s", "d") + SYNC, bind("d") + execute() + SYNC],
     "only bound": [parse("DEALLOCATE s") + bind() + SYNC],
     "behind an error": [run("SELECT 1/0") + FREES + SYNC],
@@ -77,8 +75,8 @@ def test_pitfall_10_deallocate_works_in_the_extended_protocol(stage: Stage, requ
 
     def answers(port: int) -> list[list[str]]:
         with client(port) as wire, client(port) as sharer, client(port) as stranger:
-            told = [sharer.ask(prepares), *map(wire.ask, [prepares, *requests, uses])]
-            return [*told, sharer.ask(uses), stranger.ask(uses)]
+            told = [sharer.read(prepares), *map(wire.read, [prepares, *requests, uses])]
+            return [*told, sharer.read(uses), stranger.read(uses)]
 
     assert answers(stage.proxy.port) == answers(stage.server.port)
 
@@ -107,9 +105,7 @@ MIGRATIONS = {
 
 
 @pytest.mark.parametrize("case", MIGRATIONS)
-async def test_pitfall_12_a_parse_after_a_migration_elsewhere_gets_the_new_types(
-    stage: Stage, case: str
-):
+async def test_pitfall_12_a_parse_after_a_migration_elsewhere_gets_the_new_types(stage: Stage, case: str):
     before, after, sql, value, expected = MIGRATIONS[case]
     stage.server.sql(
         "DROP TABLE IF EXISTS moved",

@@ -12,7 +12,7 @@ from ports import free_port
 from postgres_servers import Server
 
 from flightmode.config.proxy import Proxy
-from flightmode.proxy.idle_probe import knock, through
+from flightmode.proxy.idle_probe import probe_own_port, wrap_native_probe
 from tests.integration.proxy.frames import HOST
 from tests.integration.proxy.in_process import in_process
 from tests.integration.proxy.stage import certificate
@@ -53,9 +53,9 @@ def private(path: Path, text: str) -> str:
 async def test_a_probe_finds_what_a_pools_open_server_hides(server: Server, tmp_path: Path):
     auth = {"users_file": private(tmp_path / "users", '"app" "app"\n')}
     with in_process(server.port, auth=auth, server_tls=TLS) as here:
-        attempt, login = through(here.proxy.probe, here.proxy.stats), ("postgres", "app")
+        attempt, login = wrap_native_probe(here.proxy.probe, here.proxy.stats), ("postgres", "app")
         assert await attempt(login) == await attempt(None) == {"result": "passed"}
-        assert await knock(Proxy(port=here.port)) is None
+        assert await probe_own_port(Proxy(port=here.port)) is None
         stats = json.loads(here.proxy.stats())
         assert (stats["pools"], stats["logins"]) == (
             [],
@@ -88,10 +88,8 @@ async def test_with_auth_query_it_logs_in_as_the_last_client_did(server: Server,
     secret = private(tmp_path / "secret", "any\n")
     query = {"user": "postgres", "secret_file": secret, "database": "postgres", "sql": sql}
     with in_process(server.port, auth={"query": query}, server_tls=TLS, shards=3) as here:
-        attempt, login = through(here.proxy.probe, here.proxy.stats), ("postgres", "app")
-        psycopg.connect(
-            f"host={HOST} port={here.port} dbname=postgres user=app password=app"
-        ).close()
+        attempt, login = wrap_native_probe(here.proxy.probe, here.proxy.stats), ("postgres", "app")
+        psycopg.connect(f"host={HOST} port={here.port} dbname=postgres user=app password=app").close()
         assert await attempt(login) == {"result": "passed"}
         run(server, "ALTER ROLE app PASSWORD 'new'")
         found = await attempt(login)
@@ -103,11 +101,11 @@ async def test_a_silent_primary_or_port_fails_at_the_deadline(monkeypatch: pytes
     with socket.create_server((HOST, 0)) as silent:
         port = silent.getsockname()[1]
         with in_process(port) as here:
-            attempt = through(here.proxy.probe, here.proxy.stats)
+            attempt = wrap_native_probe(here.proxy.probe, here.proxy.stats)
             why = f"ams, port {port}: the server did not answer in time"
             assert await attempt(("postgres", "app")) == {"result": "unreachable", "why": why}
             here.elect(None)
             assert "no primary" in (await attempt(None))["why"]
-        assert await knock(Proxy(port=port)) == f"its own port {port} does not answer: timed out"
-    assert await knock(Proxy(port=free_port())) is not None
-    assert await knock(Proxy(port=free_port(), proxy_protocol=True)) is None
+        assert await probe_own_port(Proxy(port=port)) == f"its own port {port} does not answer: timed out"
+    assert await probe_own_port(Proxy(port=free_port())) is not None
+    assert await probe_own_port(Proxy(port=free_port(), proxy_protocol=True)) is None

@@ -29,9 +29,7 @@ def without_primary(*, hold_for_s: float = NEVER_S) -> Iterator[tuple[Stage, Con
             yield stage, console
 
 
-def comes(
-    beside: ThreadPoolExecutor, stage: Stage, console: Console
-) -> Future[psycopg.Connection[Any]]:
+def comes(beside: ThreadPoolExecutor, stage: Stage, console: Console) -> Future[psycopg.Connection[Any]]:
     coming = beside.submit(stage.connect, replication="database")
     until_blocking(lambda: len(console("SHOW CLIENTS")), "it is listed", equals=2)
     return coming

@@ -14,16 +14,7 @@ import pytest
 from postgres_servers import HOST
 from psycopg import connect
 
-from tests.integration.proxy.frames import (
-    SYNC,
-    Wire,
-    bind,
-    client,
-    execute,
-    fields,
-    frame,
-    query,
-)
+from tests.integration.proxy.frames import SYNC, Wire, bind, client, execute, fields, frame, query
 from tests.integration.proxy.stage import Console, Stage, staged
 
 pytestmark = pytest.mark.integration
@@ -96,7 +87,7 @@ def latin1(sql: str) -> bytes:
 
 def answer(wire: Wire, request: bytes) -> list[bytes | str]:
     """Send the request. Return its rows as bytes, and its error codes as text."""
-    wire.send(request)
+    wire.send_write(request)
     replies = wire.until_ready()
     return [body if tag == "D" else fields(body)["C"] for tag, body in replies if tag in "DE"]
 
@@ -113,7 +104,7 @@ class Shop:
     def interrupt(self) -> None:
         """Takes the only server. Fails if another client is pinned to it."""
         sets = query("SET app.tenant = 'neighbour'; SET work_mem = '9MB'")
-        assert self.neighbour.ask(sets) == ["SET", "SET", "I"]
+        assert self.neighbour.read(sets) == ["SET", "SET", "I"]
 
     def compare(self, *requests: bytes, pooled: bool, **startup: str) -> None:
         """Sends the requests directly and through the proxy, then compares what both see."""
@@ -149,7 +140,7 @@ def samples_of(direct: Wire, oid: int, form: int) -> Iterator[Value]:
 
 
 def every_type(direct: Wire, form: int) -> Iterator[tuple[str, Value]]:
-    rows = direct.ask(query(TYPES))[1:-2]
+    rows = direct.read(query(TYPES))[1:-2]
     assert len(rows) > 140
     for oid, name, has_binary in (row.split(",") for row in rows):
         if name.startswith(WITHOUT_INPUT) or (form == BINARY and has_binary == "f"):
@@ -174,9 +165,7 @@ def test_a_value_of_every_type_is_set_as_on_a_direct_connection(shop: Shop, form
 
 
 @pytest.mark.parametrize(("tenant", "rows"), [(12594, ["12594"]), (7, ["7"]), ("12", ["12"])])
-def test_a_tenant_of_psycopg_sees_only_its_own_rows(
-    shop: Shop, tenant: int | str, rows: list[str]
-) -> None:
+def test_a_tenant_of_psycopg_sees_only_its_own_rows(shop: Shop, tenant: int | str, rows: list[str]) -> None:
     with shop.stage.connect(user="app", dbname="shop") as connection:
         connection.execute("SELECT set_config('app.tenant', %s::text, false)", [tenant])
         shop.interrupt()
@@ -221,9 +210,7 @@ POOLED = {
         execute(portal="p") + SYNC,
         query("COMMIT"),
     ],
-    "a call among other statements": [
-        query("SELECT 1; SELECT 2, set_config('app.tenant', '12', false); SELECT 3")
-    ],
+    "a call among other statements": [query("SELECT 1; SELECT 2, set_config('app.tenant', '12', false); SELECT 3")],
     "a rollback": [query("BEGIN"), tenant("$1", Value(b"12")), query("ROLLBACK")],
     "minus zero": [query("SET app.tenant = -0")],
     "the same encoding again": [query("SET app.tenant = 'é'"), query("SET NAMES 'unicode'")],
@@ -244,9 +231,7 @@ MAY_PIN = {
     "a flag whose byte is the letter f": [with_flag(Value(b"f", BOOL, BINARY))],
     "a flag that is an integer": [with_flag(Value(bytes(4), INT4, BINARY), "::bool")],
     "a flag that is NULL": [with_flag(Value(None))],
-    "a SELECT without rows": [
-        query("SELECT set_config('app.tenant', '12', false), generate_series(1, 0)")
-    ],
+    "a SELECT without rows": [query("SELECT set_config('app.tenant', '12', false), generate_series(1, 0)")],
     "an identifier that is truncated": [query("SET app.tenant = " + "x" * 70)],
     "another encoding afterwards": [query("SET app.tenant = 'é'"), query("SET NAMES 'LATIN1'")],
     "another encoding for a transaction": [
@@ -265,10 +250,10 @@ def test_a_setting_is_exact_or_pins_its_client(shop: Shop, case: str) -> None:
 
 def test_null_restores_the_value_of_the_startup_packet(shop: Shop) -> None:
     with client(shop.stage.proxy.port, **LOGIN, options="-c app.tenant=7") as proxied:
-        proxied.ask(tenant("$1", Value(b"12")))
-        proxied.ask(tenant("$1", Value(None)))
+        proxied.read(tenant("$1", Value(b"12")))
+        proxied.read(tenant("$1", Value(None)))
         shop.interrupt()
-        assert proxied.ask(query("SELECT tenant FROM orders")) == ["T", "7", "SELECT 1", "I"]
+        assert proxied.read(query("SELECT tenant FROM orders")) == ["T", "7", "SELECT 1", "I"]
 
 
 def test_a_character_that_ends_in_a_backslash_is_kept(shop: Shop) -> None:
@@ -283,5 +268,5 @@ def test_the_same_bytes_in_two_encodings_are_two_tenants(shop: Shop) -> None:
     ):
         assert answer(french, sets) == answer(russian, sets)
         rows = query("SELECT ascii(tenant) FROM orders")
-        assert french.ask(rows)[1] == str(ord("é"))
-        assert russian.ask(rows)[1] == str(ord("й"))
+        assert french.read(rows)[1] == str(ord("é"))
+        assert russian.read(rows)[1] == str(ord("й"))

@@ -16,16 +16,16 @@ import pytest
 import pytest_asyncio
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-from flightmode.config.derive import locations_of
+from flightmode.config.derived_values import locations_of
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, DATABASES, NODES
-from flightmode.demo.lab.commands import run_beside
-from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
+from flightmode.demo.lab.namespace_lab import NamespaceLab
+from flightmode.demo.lab.run_commands import run_in_thread
 from tests.integration.live_cluster import BIN, TIMING, Live, Ran, needs_servers
 from tests.integration.server_dirs import with_logs
 from tests.wait import WAIT_S, until
 
-MISSING = NamespaceLab.missing()
+MISSING = NamespaceLab.unavailable_reason()
 
 pytestmark = [
     pytest.mark.integration,
@@ -66,7 +66,7 @@ class Site:
     async def check(self, host: str) -> Ran:
         """Run `flightmode proxy check` on that host."""
         argv = [
-            *self.live.lab.prefix(host),
+            *self.live.lab.command_prefix(host),
             *self._as_owner(),
             *self._types("proxy", host, "check"),
         ]
@@ -89,15 +89,13 @@ class Site:
 
     def app(self) -> dict[str, str]:
         """The credentials from the users file."""
-        told = conninfo_to_dict(self.cluster.proxied())
+        told = conninfo_to_dict(self.cluster.proxy_conninfo())
         return {name: str(told[name]) for name in ("user", "password")}
 
     async def connect(self, host: str, **who: str) -> Link:
         """Connect to the Unix socket of the proxy on that host."""
         where = {"host": str(self.live.home(host) / "run"), "port": "6432", "dbname": "ledger"}
-        return await psycopg.AsyncConnection.connect(
-            make_conninfo(**who, **where), autocommit=True, connect_timeout=10
-        )
+        return await psycopg.AsyncConnection.connect(make_conninfo(**who, **where), autocommit=True, connect_timeout=10)
 
     async def is_let_in(self, host: str, **who: str) -> bool:
         try:
@@ -112,7 +110,7 @@ class Site:
         where = locations_of(self.cluster.config, picture.state.leader).socket_dir
         psql = [str(BIN / "psql"), f"--host={where}", "--no-psqlrc", "--username=postgres"]
         commands = [f"--command={statement}" for statement in statements]
-        await run_beside([*self._as_owner(), *psql, "--dbname=postgres", *commands])
+        await run_in_thread([*self._as_owner(), *psql, "--dbname=postgres", *commands])
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -121,7 +119,7 @@ async def site() -> AsyncIterator[Site]:
         with_logs(NamespaceLab((*NODES, APP))) as lab,
         DemoCluster(lab, BIN, timing=TIMING) as cluster,
     ):
-        made = Site(Live(cluster, lab, cluster.operator_toml()))
+        made = Site(Live(cluster, lab, cluster.write_operator_toml()))
         of_nodes = (cluster.directory / "flightmode.toml").read_text()
         for node in DATABASES:
             made.toml(node).write_text(f'{of_nodes}[proxy]\nsocket_dir = "{node}/run"\n')
@@ -196,8 +194,8 @@ async def test_a_secret_of_auth_query_that_anybody_may_read_is_refused(site: Sit
 async def test_auth_query_asks_the_new_primary_after_a_switchover(site: Site) -> None:
     picture = await site.live.whole()
     await site.as_superuser("CREATE ROLE carol LOGIN PASSWORD 'carols'")
-    await site.live.done("switchover", "--to", picture.standby)
-    address = site.live.lab.hosts[picture.standby].address
+    await site.live.done("switchover", "--to", picture.standby_name)
+    address = site.live.lab.hosts[picture.standby_name].address
 
     async def is_followed() -> bool:
         async with await site.connect(APP, **site.app()) as app:
@@ -222,7 +220,7 @@ async def test_a_proxy_on_each_node_leads_to_the_primary_and_holds_through_its_l
     idle = [await site.connect(stays, **site.app()) for _ in range(3)]
     for link in idle:
         assert await value(link, "SELECT pg_is_in_recovery()") is False, "not of its own node"
-    await site.live.lab.power_loss(lost)
+    await site.live.lab.power_off(lost)
 
     async def asks(link: Link) -> None:
         # Read first: a write sent before the proxy notices the loss would have an unknown outcome.

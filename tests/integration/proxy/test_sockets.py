@@ -14,8 +14,8 @@ import pytest
 import tomlkit
 from ports import free_port
 
-from flightmode.config import parse
-from flightmode.provision.bundle import bundle_of
+from flightmode.config import parse_config
+from flightmode.provision.host_file_bundle import load_host_bundle
 from tests.wait import WAIT_S, until_blocking
 
 pytestmark = [pytest.mark.integration]
@@ -33,7 +33,7 @@ def toml(tmp_path_factory: pytest.TempPathFactory) -> Path:
     subprocess.run(argv, check=True, capture_output=True)
     path = tmp_path / "cluster" / "flightmode.toml"
     path.write_text(f'{path.read_text()}\n[provision.apps.web]\nhost = "10.0.0.9"\n')
-    bundle_of(parse(path.read_text(), name="it"), path, "web")
+    load_host_bundle(parse_config(path.read_text(), name="it"), path, "web")
     return path
 
 

@@ -46,10 +46,7 @@ class Pair:
     def news(self, primary: str | None, **lag_s: float) -> None:
         """Send a topology update with the lag of each standby, and wait until the proxy has it."""
         self.proxy.revision += 1
-        standbys = [
-            {"node": node, "lag_bytes": 0, "lag_s": lag, "replayed": "0/0"}
-            for node, lag in lag_s.items()
-        ]
+        standbys = [{"node": node, "lag_bytes": 0, "lag_s": lag, "replayed": "0/0"} for node, lag in lag_s.items()]
         news = {"term": self.proxy.term, "revision": self.proxy.revision, "primary": primary}
         assert self.proxy.process is not None
         assert self.proxy.process.stdin is not None
@@ -102,9 +99,7 @@ def is_at_standby(client: psycopg.Connection[tuple[Any, ...]]) -> bool:
 def has_lock(server: Server, granted: bool) -> bool:
     """Whether a session holds a lock on the table, or waits for one if `granted` is false."""
     with server.connect() as client:
-        found = client.execute(
-            "SELECT FROM pg_locks WHERE relation = 'told'::regclass AND granted = %s", (granted,)
-        )
+        found = client.execute("SELECT FROM pg_locks WHERE relation = 'told'::regclass AND granted = %s", (granted,))
         return found.rowcount > 0
 
 

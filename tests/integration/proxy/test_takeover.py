@@ -21,7 +21,7 @@ from proxy_peers import Flightmode, Front
 
 from flightmode import _native
 from flightmode.errors import TakeOverFailed
-from flightmode.proxy.takeover import Giver, Heir, listen, path_of
+from flightmode.proxy.takeover import TakeoverReceiver, TakeoverSender, listen_for_successor, takeover_socket_path
 from tests.integration.live_cluster import needs_servers
 from tests.integration.proxy.stage import certificate
 from tests.integration.server_dirs import room
@@ -88,8 +88,8 @@ class Handing:
     """A takeover in progress, with one thread for the old proxy and one for the new."""
 
     new: _native.Proxy
-    giver: Giver
-    heir: Heir
+    giver: TakeoverSender
+    heir: TakeoverReceiver
     threads: list[threading.Thread]
 
     def done(self) -> bool:
@@ -100,16 +100,16 @@ def hand_over(here: Hall, old: _native.Proxy, before: Handing | None = None) -> 
     """Start a takeover from `old`. `before` is the takeover in which `old` was the new proxy."""
     to_heir, to_old = here.links()
     inherits = (lambda: False) if before is None else before.threads[1].is_alive
-    giver = Giver(to_heir, old, inherits=inherits)
-    threads = [threading.Thread(target=lambda: giver.offer() and giver.give())]
+    giver = TakeoverSender(to_heir, old, inherits=inherits)
+    threads = [threading.Thread(target=lambda: giver.send_listening_sockets() and giver.hand_over_clients())]
     threads[0].start()
     kind, sockets, _, _ = socket.recv_fds(to_old, 16, 64)
     assert kind == b"L"
     new = here.proxy(list(sockets))
-    heir = Heir(to_old, list(sockets))
-    heir.begin()
+    heir = TakeoverReceiver(to_old, list(sockets))
+    heir.announce_ready()
     threads.append(
-        threading.Thread(target=heir.adopt_all, args=(new, _native.check_parcel)),
+        threading.Thread(target=heir.adopt_all_clients, args=(new, _native.check_parcel)),
     )
     threads[1].start()
     here.stack.callback(lambda: [thread.join(WAIT_S) for thread in threads])
@@ -206,7 +206,7 @@ def test_a_statement_can_be_cancelled_on_both_sides_of_it():
                 client.cancel_safe(timeout=WAIT_S)
                 for each in json.loads(handing.new.events(1)):
                     if each["event"] == "cancel_unknown":
-                        handing.heir.cancel(each["client"], each["secret"])
+                        handing.heir.forward_cancel(each["client"], each["secret"])
 
             striker = threading.Thread(target=strike)
             striker.start()
@@ -283,19 +283,19 @@ def test_a_heir_that_dies_leaves_every_client_where_it_was():
         old = here.proxy()
         idle = [here.connect() for _ in range(10)]
         to_heir, to_old = here.links()
-        giver = Giver(to_heir, old)
+        giver = TakeoverSender(to_heir, old)
         outcome: list[bool] = []
 
         def give() -> None:
-            assert giver.offer()
-            outcome.append(giver.give())
-            giver.keep(here.settings)
+            assert giver.send_listening_sockets()
+            outcome.append(giver.hand_over_clients())
+            giver.resume_serving(here.settings)
 
         thread = threading.Thread(target=give)
         thread.start()
         _, sockets, _, _ = socket.recv_fds(to_old, 16, 64)
-        heir = Heir(to_old, list(sockets))
-        heir.begin()
+        heir = TakeoverReceiver(to_old, list(sockets))
+        heir.announce_ready()
         # The new proxy receives one client, and dies before it answers.
         _, numbers, _, _ = socket.recv_fds(to_old, 65536, 1)
         for number in (*numbers, *sockets):
@@ -314,19 +314,19 @@ def test_a_client_that_the_heir_cannot_read_stays():
         old = here.proxy()
         client = here.connect()
         to_heir, to_old = here.links()
-        giver = Giver(to_heir, old)
-        thread = threading.Thread(target=lambda: giver.offer() and giver.give())
+        giver = TakeoverSender(to_heir, old)
+        thread = threading.Thread(target=lambda: giver.send_listening_sockets() and giver.hand_over_clients())
         thread.start()
         _, sockets, _, _ = socket.recv_fds(to_old, 16, 64)
-        heir = Heir(to_old, list(sockets))
+        heir = TakeoverReceiver(to_old, list(sockets))
         new = here.proxy(list(sockets))
-        heir.begin()
+        heir.announce_ready()
 
         def of_the_future(state: bytes) -> None:
             known = json.loads(state)
             _native.check_parcel(json.dumps(known | {"version": 99}).encode())
 
-        taking = threading.Thread(target=heir.adopt_all, args=(new, of_the_future))
+        taking = threading.Thread(target=heir.adopt_all_clients, args=(new, of_the_future))
         taking.start()
         assert client.execute("SELECT 1").fetchone() == (1,)
         until_blocking(lambda: clients_of(old), "it is back", equals=1)
@@ -344,7 +344,7 @@ def test_nobody_takes_over_while_a_database_is_paused():
         client = here.connect()
         old.command('{"command": "pause", "database": "postgres"}')
         to_heir, to_old = here.links()
-        assert not Giver(to_heir, old).offer()
+        assert not TakeoverSender(to_heir, old).send_listening_sockets()
         assert to_old.recv(16) == b"P"
         old.command('{"command": "resume", "database": "postgres"}')
         until_blocking(hand_over(here, old).done, "it is done")
@@ -352,14 +352,14 @@ def test_nobody_takes_over_while_a_database_is_paused():
 
 
 def test_nobody_is_found_where_nobody_runs(tmp_path: Path):
-    assert Heir.find(tmp_path) is None
-    listen(tmp_path).close()
-    assert Heir.find(tmp_path) is None, "its file is left of one that was killed"
-    assert path_of(tmp_path).stat().st_mode & 0o777 == 0o600
+    assert TakeoverReceiver.connect_to_old_proxy(tmp_path) is None
+    listen_for_successor(tmp_path).close()
+    assert TakeoverReceiver.connect_to_old_proxy(tmp_path) is None, "its file is left of one that was killed"
+    assert takeover_socket_path(tmp_path).stat().st_mode & 0o777 == 0o600
 
 
 def test_who_does_not_offer_its_sockets_is_not_taken_over(tmp_path: Path):
-    with listen(tmp_path) as listener:
+    with listen_for_successor(tmp_path) as listener:
 
         def refuse() -> None:
             listener.setblocking(True)
@@ -368,7 +368,7 @@ def test_who_does_not_offer_its_sockets_is_not_taken_over(tmp_path: Path):
         thread = threading.Thread(target=refuse)
         thread.start()
         with pytest.raises(TakeOverFailed):
-            Heir.find(tmp_path)
+            TakeoverReceiver.connect_to_old_proxy(tmp_path)
         thread.join()
 
 

@@ -19,9 +19,7 @@ from tests.wait import WAIT_S, until_blocking
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.integration,
-    pytest.mark.skipif(
-        not (ROOT / "rust/proxy/Cargo.toml").exists(), reason="the data path is not built yet"
-    ),
+    pytest.mark.skipif(not (ROOT / "rust/proxy/Cargo.toml").exists(), reason="the data path is not built yet"),
 ]
 SETTINGS = "wal_level = logical\nmax_replication_slots = 10\nmax_wal_senders = 10\n"
 ROWS = "CREATE TABLE told AS SELECT n, repeat('é', n % 50) AS word FROM generate_series(1, 5000) n"
@@ -123,9 +121,7 @@ def test_pg_dump_gives_the_same_as_direct(stage: Stage):
 
 def dumped(text: str) -> list[str]:
     """Return the lines of a dump, except those with its random key."""
-    return [
-        line for line in text.splitlines() if not line.startswith((r"\restrict", r"\unrestrict"))
-    ]
+    return [line for line in text.splitlines() if not line.startswith((r"\restrict", r"\unrestrict"))]
 
 
 def test_pg_restore_makes_it_again(stage: Stage):
@@ -135,9 +131,7 @@ def test_pg_restore_makes_it_again(stage: Stage):
     stage.run("pg_dump", "--table=told", "-Fc", "-f", archive)
     stage.run("psql", "-Xqc", "CREATE DATABASE restored")
     stage.run("pg_restore", "-d", "restored", archive)
-    assert (
-        stage.run("psql", "-XAt", "-d", "restored", "-c", "SELECT count(*) FROM told") == "5000\n"
-    )
+    assert stage.run("psql", "-XAt", "-d", "restored", "-c", "SELECT count(*) FROM told") == "5000\n"
     stage.run("psql", "-Xqc", "DROP DATABASE restored WITH (FORCE)")
 
 

@@ -16,14 +16,11 @@ OTHER_SEEDS = range(_FIRST_OTHER, _FIRST_OTHER + 20)
 """Each CI slice runs different seeds."""
 
 CORE_PLANS = {
-    "lost commits": (
-        "failover forced_failover burst restore_in_place forced_back idle restore_in_place"
-    ),
+    "lost commits": ("failover forced_failover burst restore_in_place forced_back idle restore_in_place"),
     "damage": "burst segment_missing backup_now stranger_stores segment_damaged audit",
     "expiry": "audit page_damaged backup_now restore_in_place backup_now backup_now",
     "outages": (
-        "only_etcd_fails only_etcd_fails storage_away clone_leads steward_crashes "
-        "second_cluster lose_everything"
+        "only_etcd_fails only_etcd_fails storage_away clone_leads steward_crashes second_cluster lose_everything"
     ),
     "older release": "failover restore_in_place exercise upgrade failover",
 }

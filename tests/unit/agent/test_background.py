@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.agent.background import keep_up
+from flightmode.agent.task_restart import restart_on_failure
 from tests.wait import WAIT_S
 
 
@@ -25,7 +25,7 @@ async def test_work_that_breaks_is_reported_and_begins_again() -> None:
         b"caf\xe9".decode()
 
     async with asyncio.timeout(WAIT_S):
-        await keep_up(work)
+        await restart_on_failure(work)
     assert lives == 2
     (context,) = told
     assert context["exception"].subgroup(UnicodeDecodeError) is not None
@@ -38,7 +38,7 @@ async def test_it_ends_when_the_agent_ends() -> None:
         running.set()
         await asyncio.Event().wait()
 
-    task = asyncio.create_task(keep_up(work))
+    task = asyncio.create_task(restart_on_failure(work))
     await running.wait()
     task.cancel()
     with pytest.raises(asyncio.CancelledError):

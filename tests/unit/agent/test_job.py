@@ -2,11 +2,11 @@
 
 import asyncio
 
-from flightmode.agent.act import Executor
-from flightmode.agent.job import JobRunner
-from flightmode.agent.ports import Hands
-from flightmode.agent.wakeup import Bell
-from flightmode.decide.builders import answer
+from flightmode.agent.action_executor import ActionExecutor
+from flightmode.agent.adapters import AgentAdapters
+from flightmode.agent.job_runner import JobRunner
+from flightmode.agent.wakeup import WakeupBell
+from flightmode.decide.builders import make_decision
 from flightmode.model.action import Clone
 from tests.unit.agent.test_lease import CLUSTER, Node
 from tests.unit.decide.views import follower
@@ -24,15 +24,15 @@ async def test_who_copies_a_leader_does_not_wait_for_it_once_another_one_leads()
     """Nothing else would end the clone, so the node would stay without data (S9)."""
     node = Node()
     await node.know()
-    bell = Bell()
+    bell = WakeupBell()
     jobs = JobRunner(node.clock, bell)
-    hands = Hands(node.clock, node.store, CLUSTER, Waiting(), None)  # type: ignore[arg-type]
-    executor = Executor("fra", hands, node.tracker, jobs, node.book)
-    await executor.act(answer(follower(), "x", "y", Clone(3, "ams")), 0.0)
+    hands = AgentAdapters(node.clock, node.store, CLUSTER, Waiting(), None)  # type: ignore[arg-type]
+    executor = ActionExecutor("fra", hands, node.tracker, jobs, node.book)
+    await executor.run_actions(make_decision(follower(), "x", "y", Clone(3, "ams")), 0.0)
     await asyncio.sleep(0)
-    jobs.give_up("ams")
+    jobs.cancel_if_source_stale("ams")
     await asyncio.sleep(0)
     assert jobs.running is not None
-    jobs.give_up("ber")
+    jobs.cancel_if_source_stale("ber")
     await bell.wait(WAIT_S)
     assert ["ams no longer leads" in (result.error or "") for result in jobs.results] == [True]

@@ -5,21 +5,21 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from flightmode.agent.act import Executor
-from flightmode.agent.job import JobRunner
+from flightmode.agent.action_executor import ActionExecutor
+from flightmode.agent.adapters import AgentAdapters
+from flightmode.agent.job_runner import JobRunner
 from flightmode.agent.lease import LeaseBook
-from flightmode.agent.ports import Hands
-from flightmode.agent.wakeup import Bell
-from flightmode.decide.builders import answer
+from flightmode.agent.wakeup import WakeupBell
+from flightmode.decide.builders import make_decision
 from flightmode.errors import StoreUnknown
 from flightmode.model.action import LiftFence, SwapState
-from flightmode.model.cluster import ClusterState, Handover, Mode
-from flightmode.model.lease import Leased
-from flightmode.model.server import FenceView
-from flightmode.model.view import Renewed
+from flightmode.model.cluster_state import ClusterState, CommitMode, Handover
+from flightmode.model.lease import PeerLease
+from flightmode.model.postgres_state import FenceView
+from flightmode.model.view import LastRenewal
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Op, Put, Txn
-from flightmode.store.tracker import Tracker
+from flightmode.store.view_tracker import StoreViewTracker
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.decide.views import POLICY, SYNC, follower
 
@@ -62,11 +62,11 @@ class Node:
 
     def __post_init__(self) -> None:
         self.store = Sick(self.etcd)
-        self.tracker = Tracker(self.store, CLUSTER, self.clock.now_s)
+        self.tracker = StoreViewTracker(self.store, CLUSTER, self.clock.now_s)
         self.book = LeaseBook("fra", POLICY, self.tracker, self.clock)
-        hands = Hands(self.clock, self.store, CLUSTER, None, None)
-        jobs = JobRunner(self.clock, Bell())
-        self.executor = Executor("fra", hands, self.tracker, jobs, self.book)
+        hands = AgentAdapters(self.clock, self.store, CLUSTER, None, None)
+        jobs = JobRunner(self.clock, WakeupBell())
+        self.executor = ActionExecutor("fra", hands, self.tracker, jobs, self.book)
 
     def agreed(self, state: ClusterState) -> None:
         self.etcd.commit((), (Put(keys.state(CLUSTER), codec.dump(state)),))
@@ -85,30 +85,30 @@ class Node:
     async def claim(self) -> str | None:
         """Try to claim the next term.  Return the error, or None on success."""
         revision = self.tracker.view.state_revision
-        state = replace(SYNC, term=4, leader="fra", mode=Mode.SOLO, sync=(), renewal=42)
+        state = replace(SYNC, term=4, leader="fra", mode=CommitMode.SOLO, sync=(), renewal=42)
         swap = SwapState("claim", revision, state)
-        (done,) = await self.executor.act(answer(follower(), "x", "y", swap), 0.0)
+        (done,) = await self.executor.run_actions(make_decision(follower(), "x", "y", swap), 0.0)
         return done.error
 
 
 async def test_a_promise_is_given_while_etcd_is_silent_and_stands_for_the_ttl() -> None:
     node = Node()
     await node.know()
-    assert node.book.asked("ams", 3) is None
+    assert node.book.give_promise("ams", 3) is None
     await node.fall_silent()
-    assert node.book.asked("ams", 3) == POLICY.ttl_s
+    assert node.book.give_promise("ams", 3) == POLICY.ttl_s
     assert node.book.granted_until_s == 105.0
     node.clock.at_s = 104.9
-    assert node.book.promised
+    assert node.book.has_promised
     node.clock.at_s = 105.0
-    assert not node.book.promised
+    assert not node.book.has_promised
 
 
 async def test_a_claim_that_was_decided_before_the_promise_is_not_sent() -> None:
     node = Node()
     await node.know()
     await node.fall_silent()
-    assert node.book.asked("ams", 3) is not None
+    assert node.book.give_promise("ams", 3) is not None
     node.store.silent = False
     assert "promised" in (await node.claim() or "")
     node.clock.at_s += POLICY.ttl_s
@@ -119,7 +119,7 @@ async def test_a_handover_is_taken_whatever_was_promised() -> None:
     node = Node()
     await node.know()
     await node.fall_silent()
-    assert node.book.asked("ams", 3) is not None
+    assert node.book.give_promise("ams", 3) is not None
     node.store.silent = False
     node.agreed(replace(SYNC, handover=Handover("fra", "died")))
     await node.tracker.read()
@@ -132,7 +132,7 @@ async def test_nothing_is_promised_beside_a_machine_of_the_same_name() -> None:
     await node.know()
     await node.fall_silent()
     node.book.alone = False
-    assert node.book.asked("ams", 3) is None
+    assert node.book.give_promise("ams", 3) is None
 
 
 async def test_nothing_is_promised_while_a_claim_is_in_doubt() -> None:
@@ -142,23 +142,23 @@ async def test_nothing_is_promised_while_a_claim_is_in_doubt() -> None:
     assert "silent" in (await node.claim() or "")
     # The doubt enters the view with the next read.  Until then, the view must forbid a promise
     # for another reason: it is still the one that led to the claim, in which etcd answers.
-    assert node.book.asked("ams", 3) is None, "before the next read"
+    assert node.book.give_promise("ams", 3) is None, "before the next read"
     await node.fall_silent()
-    assert node.book.asked("ams", 3) is None, "the view shows the doubt"
+    assert node.book.give_promise("ams", 3) is None, "the view shows the doubt"
     node.store.silent = False
     node.agreed(replace(SYNC, renewal=43))
     await node.tracker.read()
     await node.fall_silent()
-    assert node.book.asked("ams", 3) is not None, "the leader has renewed: that claim is lost"
+    assert node.book.give_promise("ams", 3) is not None, "the leader has renewed: that claim is lost"
 
 
 async def test_nothing_is_promised_while_a_claim_is_under_way() -> None:
     node = Node()
     await node.know()
     await node.fall_silent()
-    with node.book.claiming():
-        assert node.book.asked("ams", 3) is None
-    assert node.book.asked("ams", 3) is not None
+    with node.book.block_promises():
+        assert node.book.give_promise("ams", 3) is None
+    assert node.book.give_promise("ams", 3) is not None
 
 
 async def test_an_agent_that_is_new_promises_nothing_before_it_saw_a_renewal() -> None:
@@ -166,7 +166,7 @@ async def test_an_agent_that_is_new_promises_nothing_before_it_saw_a_renewal() -
     node.agreed(SYNC)
     await node.tracker.read()
     await node.fall_silent()
-    assert node.book.asked("ams", 3) is None
+    assert node.book.give_promise("ams", 3) is None
 
 
 async def stop(task: asyncio.Task[None]) -> None:
@@ -177,7 +177,7 @@ async def stop(task: asyncio.Task[None]) -> None:
 
 
 async def extended(
-    node: Node, promises: tuple[Leased, ...], *, before_s: float | None = None
+    node: Node, promises: tuple[PeerLease, ...], *, before_s: float | None = None
 ) -> list[tuple[int, float]]:
     """Return the deadlines that these promises give a leader's fence.
 
@@ -193,15 +193,15 @@ async def extended(
         async def status(self) -> FenceView:
             return self.seen
 
-        async def extend(self, term: int, deadline_s: float, counted_s: float) -> None:
+        async def extend_deadline(self, term: int, deadline_s: float, counted_s: float) -> None:
             assert counted_s in [each.sent_s for each in promises]
             told.append((term, deadline_s))
             self.seen = replace(self.seen, deadline_s=deadline_s)
 
-    task = asyncio.create_task(node.book.extend(Fence()))  # type: ignore[arg-type]
+    task = asyncio.create_task(node.book.extend_fence_on_promises(Fence()))  # type: ignore[arg-type]
     try:
         for leased in promises:
-            node.book.granted(leased)
+            node.book.accept_promise(leased)
             await asyncio.sleep(0)
             await asyncio.sleep(0)
     finally:
@@ -211,11 +211,11 @@ async def extended(
 
 async def test_a_promise_extends_the_fence_at_once_and_only_forward() -> None:
     promises = (
-        Leased("ams", 3, 99.0, 5.0),
-        Leased("ams", 3, 98.0, 5.0),
-        Leased("ams", 2, 99.5, 5.0),
-        Leased("lhr", 3, 99.6, 5.0),
-        Leased("ams", 3, 99.9, 5.0),
+        PeerLease("ams", 3, 99.0, 5.0),
+        PeerLease("ams", 3, 98.0, 5.0),
+        PeerLease("ams", 2, 99.5, 5.0),
+        PeerLease("lhr", 3, 99.6, 5.0),
+        PeerLease("ams", 3, 99.9, 5.0),
     )
     told = await extended(Node(), promises)
     assert told == [(3, pytest.approx(103.5)), (3, pytest.approx(104.4))]
@@ -223,15 +223,15 @@ async def test_a_promise_extends_the_fence_at_once_and_only_forward() -> None:
 
 async def test_a_promise_shortens_no_deadline() -> None:
     """A later deadline comes from a pause, and only the loop knows whether that has ended."""
-    promised = (Leased("ams", 3, 99.0, 5.0),)
+    promised = (PeerLease("ams", 3, 99.0, 5.0),)
     assert await extended(Node(), promised, before_s=160.0) == []
     assert len(await extended(Node(), promised, before_s=101.0)) == 1
 
 
 async def test_a_promise_gives_no_deadline_to_who_is_alone() -> None:
     node = Node()
-    node.tracker.renewed = Renewed(3, 99.9, solo=True)
-    assert await extended(node, (Leased("ams", 3, 99.0, 5.0),)) == []
+    node.tracker.renewed = LastRenewal(3, 99.9, solo=True)
+    assert await extended(node, (PeerLease("ams", 3, 99.0, 5.0),)) == []
 
 
 class SlowFence:
@@ -245,12 +245,12 @@ class SlowFence:
     async def status(self) -> FenceView:
         return FenceView(True, term=3, deadline_s=101.0)
 
-    async def extend(self, term: int, deadline_s: float, counted_s: float) -> None:
+    async def extend_deadline(self, term: int, deadline_s: float, counted_s: float) -> None:
         self.asked.set()
         await self.extends.wait()
         self.told.append("extend")
 
-    async def lift(self, term: int) -> None:
+    async def lift_deadline(self, term: int) -> None:
         self.told.append("lift")
 
 
@@ -259,13 +259,13 @@ async def test_a_promise_on_its_way_to_the_fence_does_not_overtake_the_lift() ->
     node, fence = Node(), SlowFence()
     node.agreed(replace(SYNC, leader="fra", sync=("ams",)))
     await node.tracker.read()
-    hands = Hands(node.clock, node.store, CLUSTER, None, fence)  # type: ignore[arg-type]
-    executor = Executor("fra", hands, node.tracker, JobRunner(node.clock, Bell()), node.book)
-    extending = asyncio.create_task(node.book.extend(fence))  # type: ignore[arg-type]
-    node.book.granted(Leased("ams", 3, 99.0, 5.0))
+    hands = AgentAdapters(node.clock, node.store, CLUSTER, None, fence)  # type: ignore[arg-type]
+    executor = ActionExecutor("fra", hands, node.tracker, JobRunner(node.clock, WakeupBell()), node.book)
+    extending = asyncio.create_task(node.book.extend_fence_on_promises(fence))  # type: ignore[arg-type]
+    node.book.accept_promise(PeerLease("ams", 3, 99.0, 5.0))
     await fence.asked.wait()
-    node.tracker.renewed = Renewed(3, 99.9, solo=True)
-    lifting = asyncio.create_task(executor.act(answer(follower(), "x", "y", LiftFence(3)), 0.0))
+    node.tracker.renewed = LastRenewal(3, 99.9, solo=True)
+    lifting = asyncio.create_task(executor.run_actions(make_decision(follower(), "x", "y", LiftFence(3)), 0.0))
     await asyncio.sleep(0)
     fence.extends.set()
     (done,) = await lifting

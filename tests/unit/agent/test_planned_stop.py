@@ -9,11 +9,11 @@ import pytest
 from flightmode.agent.planned_stop import stop_postgres
 from flightmode.agent.stop_notice import StopNotice
 from flightmode.errors import ServerSilent
-from flightmode.fence.port import StartRequest
+from flightmode.fence.port import FenceStartRequest
 from flightmode.model.action import StopPostgres
 from flightmode.model.lsn import NOWHERE
-from flightmode.model.planned_stop import Announcement, Confirmation, Roster
-from flightmode.model.server import Role
+from flightmode.model.planned_stop import ProxyRoster, StopAnnouncement, StopConfirmation
+from flightmode.model.postgres_state import PostgresRole
 from simulator.memory.fence import MemoryFence
 from tests.unit.agent.test_stop_notice import is_waiting
 from tests.wait import NEVER_S, WAIT_S
@@ -34,7 +34,7 @@ class Machine:
 
     # ------------------------------------------------------------------ the fence's process tree
 
-    def start(self, request: StartRequest) -> int:
+    def start(self, request: FenceStartRequest) -> int:
         self.pid = 7
         return self.pid
 
@@ -70,7 +70,7 @@ async def stopped(action: StopPostgres, *, answers: bool = True) -> list[str]:
     """Run the stop until no Postgres process is left, and return the recorded calls."""
     machine = Machine(answers=answers)
     fence = MemoryFence(machine.now_s, machine.wall_s, machine)
-    await fence.start(StartRequest(None, Role.STANDBY, 3, None))
+    await fence.start_postgres(FenceStartRequest(None, PostgresRole.STANDBY, 3, None))
     await stop_postgres(action, machine, fence, machine, lambda _: NOWHERE)
     assert machine.empty()
     return machine.happened
@@ -88,23 +88,21 @@ async def test_a_postgres_that_does_not_answer_is_stopped_all_the_same() -> None
 
 @pytest.mark.parametrize("fast", [True, False])
 async def test_where_no_client_is_to_be_spared_nobody_waits(fast: bool) -> None:
-    assert await stopped(StopPostgres(3, fast=fast, patience_s=2.0)) == [
-        "fast" if fast else "immediate"
-    ]
+    assert await stopped(StopPostgres(3, fast=fast, patience_s=2.0)) == ["fast" if fast else "immediate"]
 
 
 async def test_a_statement_on_its_way_from_a_distant_proxy_is_awaited() -> None:
     """PostgreSQL looks quiet meanwhile, so only the proxy's word may end that wait."""
     machine, notice = Machine(), StopNotice()
     fence = MemoryFence(machine.now_s, machine.wall_s, machine)
-    await fence.start(StartRequest(None, Role.STANDBY, 3, None))
-    busy = Confirmation("p1", 3, 100, idle=False)
-    notice.announced(Announcement(3, 100))
-    notice.hear(Roster((("web", busy),), complete=True))
+    await fence.start_postgres(FenceStartRequest(None, PostgresRole.STANDBY, 3, None))
+    busy = StopConfirmation("p1", 3, 100, idle=False)
+    notice.mark_announced(StopAnnouncement(3, 100))
+    notice.update_proxy_roster(ProxyRoster((("web", busy),), complete=True))
     action = StopPostgres(3, fast=True, patience_s=2.0, settle_s=0.5, on_the_way_s=NEVER_S)
     stop = asyncio.create_task(stop_postgres(action, machine, fence, machine, notice=notice))
     assert await is_waiting(stop)
     assert machine.happened == []
-    notice.hear(Roster((("web", replace(busy, idle=True)),), complete=True))
+    notice.update_proxy_roster(ProxyRoster((("web", replace(busy, idle=True)),), complete=True))
     await asyncio.wait_for(stop, WAIT_S)
     assert machine.happened == ["settle within 0.5 s", "fast"]

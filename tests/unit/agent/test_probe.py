@@ -4,26 +4,26 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from flightmode.agent.probe import Prober, failed
-from flightmode.agent.wakeup import Bell
-from flightmode.errors import ServerDeaf, ServerSilent, ServerUnwilling
-from flightmode.model.server import NOT_PROBED, Probe
+from flightmode.agent.primary_probe import PrimaryProber, record_probe_failure
+from flightmode.agent.wakeup import WakeupBell
+from flightmode.errors import ServerConnectTimeout, ServerRefusedConnection, ServerSilent
+from flightmode.model.postgres_state import NOT_PROBED, PrimaryProbe
 from flightmode.postgres.port import PROBE_S
 
-DEAF, STALLED = ServerDeaf("no new connection"), ServerSilent("a small write")
+DEAF, STALLED = ServerConnectTimeout("no new connection"), ServerSilent("a small write")
 
 
-def fail(*probes: tuple[ServerSilent, float, float]) -> Probe:
+def fail(*probes: tuple[ServerSilent, float, float]) -> PrimaryProbe:
     """Return the state after these failed probes, each with its start and end time."""
     seen = NOT_PROBED
     for failure, began_s, ended_s in probes:
-        seen = failed(seen, failure, began_s, ended_s)
+        seen = record_probe_failure(seen, failure, began_s, ended_s)
     return seen
 
 
 def test_a_hang_counts_from_the_begin_of_the_first_probe() -> None:
     seen = fail((DEAF, 10.0, 11.5), (DEAF, 11.6, 13.1))
-    assert seen == Probe(10.0, str(DEAF), 10.0, 13.1)
+    assert seen == PrimaryProbe(10.0, str(DEAF), 10.0, 13.1)
 
 
 def test_a_disk_that_stalls_is_told_from_a_deaf_postmaster() -> None:
@@ -51,11 +51,15 @@ def test_an_agent_that_is_slow_twice_has_not_waited_for_four_seconds() -> None:
 async def test_refused_writes_add_up_until_one_passes_and_never_count_as_a_hang() -> None:
     clock, outcomes = (
         Mock(),
-        [ServerUnwilling("no XIDs"), STALLED, ServerUnwilling("no"), None],
+        [ServerRefusedConnection("no XIDs"), STALLED, ServerRefusedConnection("no"), None],
     )
-    prober, postgres, seen = Prober(clock, Bell()), Mock(probe=AsyncMock(side_effect=outcomes)), []
+    prober, postgres, seen = (
+        PrimaryProber(clock, WakeupBell()),
+        Mock(probe=AsyncMock(side_effect=outcomes)),
+        [],
+    )
     for now_s in (10.0, 11.0, 12.0, 13.0):
         clock.now_s.return_value = now_s
-        await prober._once(postgres)
+        await prober._probe_once(postgres)
         seen.append((prober.seen.unwritten_since_s, prober.seen.failing_since_s))
     assert seen == [(10.0, None), (10.0, 11.0), (10.0, None), (None, None)]

@@ -6,13 +6,13 @@ import pytest
 
 from flightmode.agent import stop_notice
 from flightmode.agent.stop_notice import StopNotice
-from flightmode.model.planned_stop import Announcement, Confirmation, Roster
+from flightmode.model.planned_stop import ProxyRoster, StopAnnouncement, StopConfirmation
 from tests.wait import NEVER_S, WAIT_S
 
 
-def roster(revision: int | None) -> Roster:
-    said = None if revision is None else Confirmation("p1", 4, revision, idle=True)
-    return Roster((("web", said),), complete=True)
+def roster(revision: int | None) -> ProxyRoster:
+    said = None if revision is None else StopConfirmation("p1", 4, revision, idle=True)
+    return ProxyRoster((("web", said),), complete=True)
 
 
 async def is_waiting(task: asyncio.Task[None]) -> bool:
@@ -25,25 +25,25 @@ async def test_it_waits_for_etcd_and_then_for_the_proxy(monkeypatch: pytest.Monk
     monkeypatch.setattr(stop_notice, "TELLS_S", NEVER_S)
     monkeypatch.setattr(stop_notice, "CONFIRMS_S", NEVER_S)
     notice = StopNotice()
-    notice.hear(roster(None))
-    waiting = asyncio.create_task(notice.until_known())
+    notice.update_proxy_roster(roster(None))
+    waiting = asyncio.create_task(notice.wait_for_confirmations())
     assert await is_waiting(waiting)
-    notice.announced(Announcement(4, 100))
+    notice.mark_announced(StopAnnouncement(4, 100))
     assert await is_waiting(waiting)
-    notice.announced(Announcement(4, 105))
-    notice.hear(roster(101))
+    notice.mark_announced(StopAnnouncement(4, 105))
+    notice.update_proxy_roster(roster(101))
     await asyncio.wait_for(waiting, WAIT_S)
-    assert notice.proxies_are_idle()
+    assert notice.are_proxies_idle()
 
 
 def test_the_next_stop_needs_its_own_confirmation() -> None:
     notice = StopNotice()
-    notice.announced(Announcement(4, 100))
-    notice.hear(roster(100))
-    notice.withdrawn()
-    assert not notice.proxies_are_idle()
-    notice.announced(Announcement(4, 110))
-    assert not notice.proxies_are_idle()
+    notice.mark_announced(StopAnnouncement(4, 100))
+    notice.update_proxy_roster(roster(100))
+    notice.mark_withdrawn()
+    assert not notice.are_proxies_idle()
+    notice.mark_announced(StopAnnouncement(4, 110))
+    assert not notice.are_proxies_idle()
 
 
 async def test_a_proxy_that_does_not_confirm_cannot_prevent_the_stop(
@@ -51,7 +51,7 @@ async def test_a_proxy_that_does_not_confirm_cannot_prevent_the_stop(
 ) -> None:
     monkeypatch.setattr(stop_notice, "CONFIRMS_S", 0.01)
     notice = StopNotice()
-    notice.hear(roster(None))
-    notice.announced(Announcement(4, 100))
-    await asyncio.wait_for(notice.until_known(), WAIT_S)
-    assert not notice.proxies_are_idle()
+    notice.update_proxy_roster(roster(None))
+    notice.mark_announced(StopAnnouncement(4, 100))
+    await asyncio.wait_for(notice.wait_for_confirmations(), WAIT_S)
+    assert not notice.are_proxies_idle()

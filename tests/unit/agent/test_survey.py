@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.agent import survey
+from flightmode.agent import readiness_survey
 from flightmode.agent.clock import SystemClock
-from flightmode.model.survey import Readiness
+from flightmode.model.readiness_survey import NodeReadiness
 from tests.unit.decide.views import POLICY, follower
 
 PROXY = "10.0.0.9"
@@ -23,12 +23,12 @@ class Node:
     async def well(self) -> list[str]:
         return [node.name for node in POLICY.nodes]
 
-    async def readiness(self, proxies: tuple[str, ...]) -> Readiness:
+    async def readiness(self, proxies: tuple[str, ...]) -> NodeReadiness:
         self.looks += 1
         if self.looks == 1:
-            return Readiness()
+            return NodeReadiness()
         self.looked_again.set()
-        return Readiness(clients=self.comes)
+        return NodeReadiness(clients=self.comes)
 
 
 @pytest.mark.parametrize("comes", [(PROXY,), ()])
@@ -36,10 +36,10 @@ async def test_a_standby_that_misses_a_proxy_soon_looks_once_more(
     comes: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise `status` reports the proxy as cut off (FM673) for 25 s after a standby starts."""
-    monkeypatch.setattr(survey, "_CONNECTS_S", 0.0)
-    monkeypatch.setattr(survey, "READINESS_EVERY_S", 3600.0)
+    monkeypatch.setattr(readiness_survey, "_CONNECTS_S", 0.0)
+    monkeypatch.setattr(readiness_survey, "READINESS_EVERY_S", 3600.0)
     node, view = Node(comes), replace(follower(), policy=replace(POLICY, proxies=(PROXY,)))
-    surveyor = survey.Surveyor(SystemClock(), node, node, tmp_path)
+    surveyor = readiness_survey.ReadinessSurveyor(SystemClock(), node, node, tmp_path)
     running = asyncio.create_task(surveyor.run(lambda: view))
     try:
         await asyncio.wait_for(node.looked_again.wait(), 60)

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.alert.backups import backup_signals
+from flightmode.alert.backup_signals import backup_signals
 from flightmode.errors import BackupsLate, BackupsUnsound
-from flightmode.model.archive import BackupReport, RehearsalReport, WalReport
+from flightmode.model.backup_archive import BackupReport, RehearsalReport, WalReport
 from flightmode.model.lsn import Lsn
 
 NOW = 1.0e9

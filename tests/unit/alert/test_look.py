@@ -4,34 +4,32 @@ from datetime import UTC
 
 import pytest
 
-from flightmode.alert.book import news
-from flightmode.alert.due import Plan
-from flightmode.alert.from_status import took_over
-from flightmode.alert.limits import limit_signals
-from flightmode.alert.signal import ATTENTION, Level, Signal, reassures
-from flightmode.alert.texts import digest
+from flightmode.alert.alert_book import add_digest_event
+from flightmode.alert.due_messages import EscalationPlan
+from flightmode.alert.limit_signals import limit_signals
+from flightmode.alert.message_texts import render_digest
+from flightmode.alert.signal import ATTENTION, AlertLevel, AlertSignal, says_customers_are_fine
+from flightmode.alert.status_signals import failover_signal
+from flightmode.health.resource_shortages import Shortage
 from flightmode.model.status import StatusFinding
-from flightmode.preflight.limits import Shortage
 from tests.unit.alert.watch import ALONE, DOWN, ERRORS, LOST, NO_ETCD, Watch
 
 FINE = "Your customers notice nothing."
-LATE = Signal("FM001", "", Level.WARNING, FINE, "The backups are late.", "x")
-DAMAGED = Signal("FM002", "", Level.ALARM, FINE, "Some WAL is damaged.", "x")
-FLYING = Plan(("jo", "anna"), away=("jo",))
+LATE = AlertSignal("FM001", "", AlertLevel.WARNING, FINE, "The backups are late.", "x")
+DAMAGED = AlertSignal("FM002", "", AlertLevel.ALARM, FINE, "Some WAL is damaged.", "x")
+FLYING = EscalationPlan(("jo", "anna"), away=("jo",))
 
 
 def test_the_causes_of_an_outage_are_listed_under_it_and_send_nothing_themselves() -> None:
     watch = Watch(reported=(LATE,))
     (alarm,) = watch.sees("stopped", LOST, NO_ETCD, for_s=200)
     assert alarm.body.splitlines()[1:3] == [f"- {NO_ETCD.what}", f"- {LATE.cause}"]
-    assert not any(reassures(each.signal.customers) for each in watch.book.alerts)
-    assert "notice nothing" not in digest(watch.book.alerts, UTC)
+    assert not any(says_customers_are_fine(each.signal.customers) for each in watch.book.alerts)
+    assert "notice nothing" not in render_digest(watch.book.alerts, UTC)
 
 
 @pytest.mark.parametrize(("verdict", "title"), [("served", FINE), ("unknown", ATTENTION)])
-def test_only_the_verdict_lets_a_message_say_that_customers_are_fine(
-    verdict: str, title: str
-) -> None:
+def test_only_the_verdict_lets_a_message_say_that_customers_are_fine(verdict: str, title: str) -> None:
     (text,) = Watch(reported=(LATE,)).sees(verdict, for_s=1)
     assert text.title == f"shop: {title}"
 
@@ -78,27 +76,25 @@ def test_during_a_flight_the_deputy_hears_of_a_machine_that_stays_down() -> None
     assert [each.loud for each in watch.texts] == [False, False, True]
 
 
-@pytest.mark.parametrize(
-    ("plan", "outage_s", "told"), [(FLYING, 2, 1), (FLYING, 20, 0), (None, 2, 0)]
-)
+@pytest.mark.parametrize(("plan", "outage_s", "told"), [(FLYING, 2, 1), (FLYING, 20, 0), (None, 2, 0)])
 def test_during_a_flight_a_failover_is_a_quiet_message_to_the_deputy(
-    plan: Plan | None, outage_s: int, told: int
+    plan: EscalationPlan | None, outage_s: int, told: int
 ) -> None:
     """After an outage it is none, because customers waited for more than a moment."""
     watch = Watch() if plan is None else Watch(plan=plan)
     watch.sees("stopped", LOST, for_s=outage_s)
-    signal = took_over(4, "fra", "ams", "ams is silent")
+    signal = failover_signal(4, "fra", "ams", "ams is silent")
     assert signal is not None
-    watch.book = news(watch.book, signal, watch.now_s)
+    watch.book = add_digest_event(watch.book, signal, watch.now_s)
     assert [each.loud for each in watch.sees("served", for_s=30)] == [False] * told
     assert "jo" not in watch.people
-    assert ("a moment" in digest(watch.book.alerts, UTC)) is (outage_s == 2)
+    assert ("a moment" in render_digest(watch.book.alerts, UTC)) is (outage_s == 2)
 
 
 def test_a_wraparound_is_one_alarm() -> None:
     ids = Shortage("FM979", "", "The IDs have run out.", alarm=True, gone=True)
     refused = StatusFinding("FM685", "alarm", "ams refuses even a small write", hurts=True)
-    watch = Watch(plan=Plan(("jo",)), reported=tuple(limit_signals([ids])))
+    watch = Watch(plan=EscalationPlan(("jo",)), reported=tuple(limit_signals([ids])))
     assert watch.sees("served", for_s=12) == []
     (alarm,) = watch.sees("stopped", refused, for_s=30)
     assert (refused.what in alarm.body, ids.text in alarm.body) == (True, True)

@@ -2,25 +2,25 @@
 
 from dataclasses import replace
 
-from flightmode.alert.machines import SILENT_S, machine_signals, service_signals
-from flightmode.alert.signal import Level
+from flightmode.alert.machine_signals import SILENT_S, dependency_signals, machine_signals
+from flightmode.alert.signal import AlertLevel
 from flightmode.errors import DiskFillsSoon, ServiceSilent, StewardSilent
-from flightmode.preflight.flight import DAY_S, Dependencies, Dependency
-from flightmode.preflight.machine_load import HOUR_S, Hour, Readings, with_hour
+from flightmode.health.machine_load import HOUR_S, HourlyPeak, MachineReadings, add_load_sample
+from flightmode.health.preflight import DAY_S, DependenciesReport, DependencyState
 
 NOW = 100 * DAY_S
 
 
-def filling(full_in_s: float) -> Readings:
+def filling(full_in_s: float) -> MachineReadings:
     """Return readings of a half-full disk that, at its current rate, is full in `full_in_s`."""
-    found = Readings("ams", NOW, cores=2, memory_size=1, disk_size=2_000_000)
+    found = MachineReadings("ams", NOW, cores=2, memory_size=1, disk_size=2_000_000)
     for hour in range(24, 0, -1):
         used = int(1_000_000 * (1 - hour * HOUR_S / full_in_s))
-        found = with_hour(found, Hour(NOW - hour * HOUR_S, 1.0, 1, used))
+        found = add_load_sample(found, HourlyPeak(NOW - hour * HOUR_S, 1.0, 1, used))
     return found
 
 
-def codes(readings: Readings, *, heard: bool = True, until_s: float = NOW) -> list[str]:
+def codes(readings: MachineReadings, *, heard: bool = True, until_s: float = NOW) -> list[str]:
     signals = machine_signals([readings], ["ams"] if heard else [], NOW, until_s)
     return [each.code for each in signals]
 
@@ -39,12 +39,12 @@ def test_a_disk_has_to_last_three_days_and_during_a_flight_longer() -> None:
 
 
 def test_the_outage_of_somebody_else_is_news_and_calls_nobody() -> None:
-    found = Dependencies(NOW, (Dependency("mail", False, "HTTP 503"), Dependency("pay", True, "")))
-    (signal,) = service_signals(found, NOW + 60)
+    found = DependenciesReport(NOW, (DependencyState("mail", False, "HTTP 503"), DependencyState("pay", True, "")))
+    (signal,) = dependency_signals(found, NOW + 60)
     assert (signal.code, signal.subject) == (ServiceSilent.code, "mail")
-    assert signal.level is Level.NEWS
+    assert signal.level is AlertLevel.NEWS
     assert "move it to [websites]" in signal.cause
-    own = Dependencies(NOW, (Dependency("shop", False, "HTTP 500", is_own=True),))
-    assert list(service_signals(own, NOW)) == [], "the verdict has raised an alarm for it"
-    assert list(service_signals(found, NOW + 3600)) == [], "too old to be believed"
-    assert list(service_signals(None, NOW)) == []
+    own = DependenciesReport(NOW, (DependencyState("shop", False, "HTTP 500", is_own=True),))
+    assert list(dependency_signals(own, NOW)) == [], "the verdict has raised an alarm for it"
+    assert list(dependency_signals(found, NOW + 3600)) == [], "too old to be believed"
+    assert list(dependency_signals(None, NOW)) == []

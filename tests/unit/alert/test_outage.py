@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.alert.book import Alert, Book, Sent
-from flightmode.alert.due import Plan
-from flightmode.alert.from_status import PERHAPS, STOPPED
-from flightmode.alert.offline import OfflineBook, continued, joined
-from flightmode.alert.signal import Level, Signal
+from flightmode.alert.alert_book import Alert, AlertBook, SentMessage
+from flightmode.alert.due_messages import EscalationPlan
+from flightmode.alert.offline_merge import OfflineBook, merge_offline_book, merge_peer_messages
+from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.alert.status_signals import PERHAPS, STOPPED
 from flightmode.model.status import StatusFinding
 from flightmode.store import codec
 from tests.unit.alert.watch import ERRORS, LOST, STARTING, UNSEEN, WAITS, Watch
@@ -21,8 +21,8 @@ def test_an_outage_whose_causes_change_rings_once_and_ends_once(has_etcd: bool) 
     (alarm,) = watch.sees("stopped", LOST, for_s=52)
     assert watch.sees("stopped", STARTING, for_s=20) + watch.sees("hurt", ERRORS, for_s=21) == []
     (alert,) = watch.book.alerts
-    assert watch.book.find("FM653") == watch.book.find("FM682") == alert
-    assert alert.question == alarm.question
+    assert watch.book.find_alert("FM653") == watch.book.find_alert("FM682") == alert
+    assert alert.acknowledgement_id == alarm.question
     assert watch.sees("served", for_s=59) == []
     (end,) = watch.sees("served", for_s=1)
     assert end.body.startswith(
@@ -30,7 +30,7 @@ def test_an_outage_whose_causes_change_rings_once_and_ends_once(has_etcd: bool) 
         f"{'' if has_etcd else 'probably '}could not save anything.\nIt ended at 01 Jan 00:01 UTC."
     )
     assert ERRORS.what not in end.body
-    assert codec.load(Book, codec.dump(watch.book)) == watch.book
+    assert codec.load(AlertBook, codec.dump(watch.book)) == watch.book
 
 
 def test_measured_harm_rings_three_seconds_after_the_first_look_with_all_its_causes() -> None:
@@ -38,7 +38,7 @@ def test_measured_harm_rings_three_seconds_after_the_first_look_with_all_its_cau
     restart = replace(ERRORS, remedy="systemctl restart flightmode-proxy")
     (alarm,) = watch.sees("hurt", restart, WAITS, for_s=4)
     assert alarm.body.splitlines()[1:3] == [f"- {WAITS.what}", f"Run on web: {restart.remedy}"]
-    assert watch.book.find("FM975") is not None
+    assert watch.book.find_alert("FM975") is not None
 
 
 @pytest.mark.parametrize("finding", [WAITS, STARTING])
@@ -78,7 +78,7 @@ def test_unknown_neither_ends_an_outage_nor_repeats_it_nor_makes_a_new_one() -> 
     assert watch.sees("unknown", for_s=900, every_s=10, writes=False) == []
     watch.acknowledge()
     assert watch.sees("stopped", STARTING, for_s=20) == []
-    assert [each.open for each in watch.book.alerts] == [True]
+    assert [each.is_open for each in watch.book.alerts] == [True]
 
 
 def test_an_outage_that_could_not_be_seen_to_end_does_not_silence_the_next() -> None:
@@ -89,12 +89,8 @@ def test_an_outage_that_could_not_be_seen_to_end_does_not_silence_the_next() -> 
     assert [each.loud for each in watch.sees("stopped", STARTING, UNSEEN, for_s=9)] == [True]
 
 
-@pytest.mark.parametrize(
-    ("kind", "calm_s", "rings"), [(0, 40, 0), (1, 10, 0), (1, 40, 1), (0, 70, 1)]
-)
-def test_an_acknowledgement_covers_the_outage_but_no_new_harm_after_it(
-    kind: int, calm_s: int, rings: int
-) -> None:
+@pytest.mark.parametrize(("kind", "calm_s", "rings"), [(0, 40, 0), (1, 10, 0), (1, 40, 1), (0, 70, 1)])
+def test_an_acknowledgement_covers_the_outage_but_no_new_harm_after_it(kind: int, calm_s: int, rings: int) -> None:
     watch = Watch()
     watch.sees("hurt", WAITS, for_s=20)
     watch.acknowledge()
@@ -113,18 +109,18 @@ def test_an_outage_that_keeps_coming_back_is_not_called_resolved_each_time() -> 
 
 def test_the_alerts_of_the_released_version_become_one() -> None:
     """It raised one for each cause, and Jo has acknowledged the first."""
-    lost = Signal("FM653", "", Level.ALARM, PERHAPS, "silent", "x", after_s=8.0)
+    lost = AlertSignal("FM653", "", AlertLevel.ALARM, PERHAPS, "silent", "x", after_s=8.0)
     starting = replace(lost, code="FM652", customers=STOPPED)
-    first = Alert("A1", lost, 0.0, 90.0, None, 1, "Jo", 20.0, (Sent("jo", 8.0),))
-    book = Book((first, Alert("A2", starting, 91.0, 99.0)), next_id=3, looked_wall_s=99.0)
+    first = Alert("A1", lost, 0.0, 90.0, None, 1, "Jo", 20.0, (SentMessage("jo", 8.0),))
+    book = AlertBook((first, Alert("A2", starting, 91.0, 99.0)), next_id=3, looked_wall_s=99.0)
     watch = Watch(book, now_s=100.0)
     assert watch.sees("hurt", ERRORS, for_s=400, every_s=10) == []
     assert [(each.id, each.acknowledged_by) for each in watch.book.alerts] == [("A1", "Jo")]
 
 
 def test_a_failover_that_the_released_version_began_to_watch_rings_nobody() -> None:
-    starting = Signal("FM652", "", Level.ALARM, STOPPED, "starting", "x", after_s=8.0)
-    watch = Watch(Book((Alert("A1", starting, 0.0, 1.0),), 2, looked_wall_s=1.0), now_s=2.0)
+    starting = AlertSignal("FM652", "", AlertLevel.ALARM, STOPPED, "starting", "x", after_s=8.0)
+    watch = Watch(AlertBook((Alert("A1", starting, 0.0, 1.0),), 2, looked_wall_s=1.0), now_s=2.0)
     assert watch.sees("stopped", STARTING, for_s=3) + watch.sees("served", for_s=70) == []
 
 
@@ -135,13 +131,13 @@ def test_another_node_continues_the_outage_under_another_cause() -> None:
     said = OfflineBook("wit", 100.0, witness.book)
     ams = Watch(now_s=100.0, plan=replace(witness.plan, people=()))
     ams.sees("stopped", STARTING, for_s=10)
-    for book in (joined(ams.book, said), continued(ams.book, [said])):
+    for book in (merge_offline_book(ams.book, said), merge_peer_messages(ams.book, [said])):
         assert [(each.raised_wall_s, each.acknowledged_by) for each in book.alerts] == [(0, "Jo")]
         assert [each.got for each in book.stretches] == ["probably stopped", "stopped"]
     later = Watch(now_s=100.0, plan=ams.plan)
     later.sees("served", for_s=70)
     later.sees("hurt", ERRORS, for_s=10)
-    assert continued(later.book, [said]) == later.book, "that outage had ended"
+    assert merge_peer_messages(later.book, [said]) == later.book, "that outage had ended"
 
 
 @pytest.mark.parametrize("is_acknowledged", [True, False])
@@ -150,7 +146,7 @@ def test_harm_that_people_live_with_does_not_silence_a_worse_one(
     verdict: str, worse: StatusFinding, is_acknowledged: bool
 ) -> None:
     """Some statements fail until Monday.  A failover meanwhile rings nobody."""
-    watch = Watch(plan=Plan(("jo",), repeat_every_s=3600.0))
+    watch = Watch(plan=EscalationPlan(("jo",), repeat_every_s=3600.0))
     watch.sees("hurt", ERRORS, for_s=10)
     if is_acknowledged:
         watch.acknowledge()

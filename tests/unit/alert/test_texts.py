@@ -3,15 +3,15 @@
 from dataclasses import replace
 from datetime import UTC
 
-from flightmode.alert.book import CALM_S, Book, acknowledged, noted
-from flightmode.alert.due import Kind, Message
-from flightmode.alert.signal import Level, Signal
-from flightmode.alert.texts import text_of
+from flightmode.alert.alert_book import CALM_S, AlertBook, apply_signals, record_acknowledgement
+from flightmode.alert.due_messages import AlertMessage, AlertMessageKind
+from flightmode.alert.message_texts import render_message
+from flightmode.alert.signal import AlertLevel, AlertSignal
 
-DOWN = Signal(
+DOWN = AlertSignal(
     "FM902",
     "",
-    Level.ALARM,
+    AlertLevel.ALARM,
     "Your customers can't save anything.",
     "No primary.",
     "flightmode status",
@@ -19,8 +19,8 @@ DOWN = Signal(
 
 
 def test_an_alarm_begins_with_the_customers_and_ends_with_what_to_type() -> None:
-    (alert,) = noted(Book(), [DOWN], 0.0).alerts
-    text = text_of(Message(Kind.RAISED, alert, "jo"), "shop", UTC)
+    (alert,) = apply_signals(AlertBook(), [DOWN], 0.0).alerts
+    text = render_message(AlertMessage(AlertMessageKind.RAISED, alert, "jo"), "shop", UTC)
     assert text.title == "shop: Your customers can't save anything."
     assert text.body.splitlines() == [
         "No primary. (since 01 Jan 00:00 UTC)",
@@ -32,13 +32,13 @@ def test_an_alarm_begins_with_the_customers_and_ends_with_what_to_type() -> None
 
 
 def test_an_alarm_names_its_page_once() -> None:
-    (alert,) = noted(Book(), [replace(DOWN, command="flightmode explain FM902")], 0.0).alerts
-    assert text_of(Message(Kind.RAISED, alert, "jo"), "shop", UTC).body.count("explain") == 1
+    (alert,) = apply_signals(AlertBook(), [replace(DOWN, command="flightmode explain FM902")], 0.0).alerts
+    assert render_message(AlertMessage(AlertMessageKind.RAISED, alert, "jo"), "shop", UTC).body.count("explain") == 1
 
 
 def test_the_end_says_how_long_it_took_and_asks_nothing() -> None:
-    book = acknowledged(noted(Book(), [DOWN], 0.0), "A1", "Anna", 5.0)
-    (alert,) = noted(noted(book, [DOWN], 300.0), [], 300.0 + 5 * CALM_S).alerts
-    text = text_of(Message(Kind.CLEARED, alert, "jo"), "shop", UTC)
+    book = record_acknowledgement(apply_signals(AlertBook(), [DOWN], 0.0), "A1", "Anna", 5.0)
+    (alert,) = apply_signals(apply_signals(book, [DOWN], 300.0), [], 300.0 + 5 * CALM_S).alerts
+    text = render_message(AlertMessage(AlertMessageKind.CLEARED, alert, "jo"), "shop", UTC)
     assert "after 5 min. Anna had acknowledged it." in text.body
     assert (text.loud, text.question) == (False, "")

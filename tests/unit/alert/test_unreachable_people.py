@@ -2,57 +2,67 @@
 
 from dataclasses import replace
 
-from flightmode.alert.book import Book, noted
-from flightmode.alert.due import Plan, due
-from flightmode.alert.signal import Level, Signal
-from flightmode.alert.unreachable_people import Trouble, after, reach_signals, unreached
+from flightmode.alert.alert_book import AlertBook, apply_signals
+from flightmode.alert.due_messages import EscalationPlan, list_due_messages
+from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.alert.unreachable_people import (
+    DeliveryFailure,
+    bad_address_signals,
+    unreached_people,
+    update_delivery_failures,
+)
 
 NAMES = {"jo": "Jo", "anna": "Anna"}
-PLAN = Plan(("jo", "anna"))
-SILENT = Trouble("jo", 100.0, "ntfy can't be reached: TimeoutError")
-REFUSED = Trouble("jo", 100.0, "Telegram refused the message: HTTP 401", sure=True)
+PLAN = EscalationPlan(("jo", "anna"))
+SILENT = DeliveryFailure("jo", 100.0, "ntfy can't be reached: TimeoutError")
+REFUSED = DeliveryFailure("jo", 100.0, "Telegram refused the message: HTTP 401", sure=True)
 
 
-def told(*troubles: Trouble) -> list[str]:
-    return [each.cause for each in reach_signals(troubles, NAMES)]
+def told(*troubles: DeliveryFailure) -> list[str]:
+    return [each.cause for each in bad_address_signals(troubles, NAMES)]
 
 
 def test_a_network_error_of_one_node_says_nothing_of_the_person() -> None:
     """The node itself may be cut off.  Another node soon takes over the alerts and tries again."""
-    one = after((), [SILENT], "ams")
-    assert told(*one) == told(*after(one, [SILENT], "ams")) == []
-    both = after(one, [replace(SILENT, since_wall_s=130.0)], "fra")
+    one = update_delivery_failures((), [SILENT], "ams")
+    assert told(*one) == told(*update_delivery_failures(one, [SILENT], "ams")) == []
+    both = update_delivery_failures(one, [replace(SILENT, since_wall_s=130.0)], "fra")
     assert told(*both) == ["Jo can't be reached: ntfy can't be reached: TimeoutError."]
     assert both[0].since_wall_s == 100.0
-    assert told(*after(both, [SILENT], "fra")), "it stays proven"
+    assert told(*update_delivery_failures(both, [SILENT], "fra")), "it stays proven"
 
 
 def test_a_delivery_ends_it() -> None:
-    assert told(*after((), [REFUSED], "ams")) == [
+    assert told(*update_delivery_failures((), [REFUSED], "ams")) == [
         "Jo can't be reached: Telegram refused the message: HTTP 401."
     ]
-    assert after(after((), [REFUSED], "ams"), [Trouble("jo", 200.0, "")], "ams") == ()
+    assert (
+        update_delivery_failures(
+            update_delivery_failures((), [REFUSED], "ams"),
+            [DeliveryFailure("jo", 200.0, "")],
+            "ams",
+        )
+        == ()
+    )
 
 
 def test_another_address_of_theirs_is_enough_to_reach_them() -> None:
     by_mail = replace(REFUSED, by="mailto")
-    assert told(by_mail) == [
-        "Jo can only be reached by mailto: Telegram refused the message: HTTP 401."
-    ]
-    assert (unreached([by_mail]), unreached([REFUSED])) == ({}, {"jo": REFUSED.why})
+    assert told(by_mail) == ["Jo can only be reached by mailto: Telegram refused the message: HTTP 401."]
+    assert (unreached_people([by_mail]), unreached_people([REFUSED])) == ({}, {"jo": REFUSED.why})
 
 
 def test_somebody_who_is_no_longer_in_the_file_is_no_warning() -> None:
     assert told(replace(REFUSED, person="bo")) == []
 
 
-def whom(*troubles: Trouble) -> list[str]:
+def whom(*troubles: DeliveryFailure) -> list[str]:
     """Return the recipients of the warning about Jo and of a warning about a disk."""
-    disk = Signal("FM664", "ams", Level.WARNING, "Nothing.", "85 % are used", "df")
-    book = Book(troubles=troubles)
+    disk = AlertSignal("FM664", "ams", AlertLevel.WARNING, "Nothing.", "85 % are used", "df")
+    book = AlertBook(troubles=troubles)
     for wall_s in (1000.0, 1600.0):
-        book = noted(book, [*reach_signals([REFUSED], NAMES), disk], wall_s)
-    return [each.person for each in due(book, PLAN, 1600.0)]
+        book = apply_signals(book, [*bad_address_signals([REFUSED], NAMES), disk], wall_s)
+    return [each.person for each in list_due_messages(book, PLAN, 1600.0)]
 
 
 def test_the_first_person_who_can_be_reached_is_told() -> None:

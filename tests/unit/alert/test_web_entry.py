@@ -1,20 +1,20 @@
 """The alerts about the web entry, and their timing."""
 
-from flightmode.alert.from_status import got_of
-from flightmode.alert.stretches import Got
-from flightmode.alert.texts import Text
+from flightmode.alert.message_texts import AlertText
+from flightmode.alert.service_periods import ServiceLevel
+from flightmode.alert.status_signals import service_level_from_status
+from flightmode.health.outside_heartbeat import HURT, reason_to_withhold_ping
 from flightmode.model.status import Status
-from flightmode.preflight.outside_heartbeat import HURT, objection
 from flightmode.store import codec
 from tests.unit.alert.watch import Watch
-from tests.unit.preflight.sites import A2, DAY_S, SHOP, Shop
+from tests.unit.health.sites import A2, DAY_S, SHOP, Shop
 
 
 def status_of(shop: Shop) -> Status:
     return codec.from_data(Status, shop.status().model_dump(mode="json"))
 
 
-def messages(watch: Watch, shop: Shop, for_s: int, every_s: int = 5) -> list[Text]:
+def messages(watch: Watch, shop: Shop, for_s: int, every_s: int = 5) -> list[AlertText]:
     status = status_of(shop)
     findings = status.findings or ()
     return watch.sees(str(status.customers), *findings, for_s=for_s, every_s=every_s)
@@ -46,9 +46,12 @@ def test_a_drain_with_its_reboot_is_quiet_and_a_forgotten_one_rings() -> None:
 def test_maintenance_is_quiet_but_not_served_and_a_forgotten_one_rings() -> None:
     watch, planned = Watch(), SHOP.maintains(60).without_apps().website_fails()
     assert messages(watch, planned, 3600, 20) == []
-    assert (got_of(status_of(planned)), objection(status_of(planned))) == (Got.HURT, "")
+    assert (
+        service_level_from_status(status_of(planned)),
+        reason_to_withhold_ping(status_of(planned)),
+    ) == (ServiceLevel.HURT, "")
     assert [each.loud for each in messages(watch, planned.maintains(3600), 10)] == [True]
-    assert objection(status_of(planned.maintains(3600))) == HURT
+    assert reason_to_withhold_ping(status_of(planned.maintains(3600))) == HURT
 
 
 def test_a_layout_that_the_user_chose_is_one_warning_and_never_rings() -> None:

@@ -3,12 +3,12 @@
 from dataclasses import dataclass, field, replace
 from datetime import UTC
 
-from flightmode.alert.book import Book, Sent, acknowledged, sent
-from flightmode.alert.due import Kind, Plan, due
-from flightmode.alert.from_status import sooner
-from flightmode.alert.look import look_at, looked
-from flightmode.alert.signal import Signal
-from flightmode.alert.texts import Text, text_of
+from flightmode.alert.alert_book import AlertBook, SentMessage, record_acknowledgement, record_sent_message
+from flightmode.alert.due_messages import AlertMessageKind, EscalationPlan, list_due_messages
+from flightmode.alert.message_texts import AlertText, render_message
+from flightmode.alert.observation import apply_observation, observation_from_status
+from flightmode.alert.signal import AlertSignal
+from flightmode.alert.status_signals import shorten_delays_for_flight
 from flightmode.model.status import Status, StatusFinding
 
 LOST = StatusFinding("FM653", "alarm", "ams and fra are silent", hurts=True)
@@ -23,13 +23,13 @@ UNSEEN = StatusFinding("FM686", "warning", "the proxy on web does not report", n
 
 @dataclass
 class Watch:
-    book: Book = field(default_factory=Book)
+    book: AlertBook = field(default_factory=AlertBook)
     now_s: float = 0.0
-    plan: Plan = field(default_factory=lambda: Plan(("jo", "anna")))
+    plan: EscalationPlan = field(default_factory=lambda: EscalationPlan(("jo", "anna")))
     has_etcd: bool = True
-    reported: tuple[Signal, ...] = ()
+    reported: tuple[AlertSignal, ...] = ()
     """The signals from other sources than the status."""
-    texts: list[Text] = field(default_factory=list)
+    texts: list[AlertText] = field(default_factory=list)
     people: list[str] = field(default_factory=list)
     """The recipient of each text."""
 
@@ -40,7 +40,7 @@ class Watch:
         for_s: int,
         every_s: int = 1,
         writes: bool = True,
-    ) -> list[Text]:
+    ) -> list[AlertText]:
         """Look at this status for some time, and return the messages of that time."""
         status = Status(
             store_reachable=self.has_etcd,
@@ -48,20 +48,23 @@ class Watch:
             customers=verdict,
             findings=findings,
         )
-        look, before = look_at(status), len(self.texts)
+        look, before = observation_from_status(status), len(self.texts)
         signals = (*look.signals, *self.reported)
-        look = replace(look, signals=tuple(map(sooner, signals)) if self.plan.away else signals)
+        look = replace(
+            look,
+            signals=tuple(map(shorten_delays_for_flight, signals)) if self.plan.away else signals,
+        )
         for _ in range(for_s // every_s):
-            self.book = looked(self.book, look, self.now_s)
-            for each in due(self.book, self.plan, self.now_s):
-                message = Sent(each.person, self.now_s, each.kind is Kind.CLEARED)
-                self.book = sent(self.book, each.alert.id, message)
-                self.texts.append(text_of(each, "shop", UTC))
+            self.book = apply_observation(self.book, look, self.now_s)
+            for each in list_due_messages(self.book, self.plan, self.now_s):
+                message = SentMessage(each.person, self.now_s, each.kind is AlertMessageKind.CLEARED)
+                self.book = record_sent_message(self.book, each.alert.id, message)
+                self.texts.append(render_message(each, "shop", UTC))
                 self.people.append(each.person)
             self.now_s += every_s
         return self.texts[before:]
 
     def acknowledge(self, name: str = "A1") -> None:
-        found = self.book.find(name)
+        found = self.book.find_alert(name)
         assert found is not None
-        self.book = acknowledged(self.book, found.id, "Jo", self.now_s)
+        self.book = record_acknowledgement(self.book, found.id, "Jo", self.now_s)

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from flightmode.api.app import Access, make_app
+from flightmode.api.app import AccessControl, make_app
 from flightmode.store import keys
 from flightmode.store.port import Delete
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -27,7 +27,7 @@ class Node:
     def __init__(self) -> None:
         self.face, self.store = Later(), MemoryStore(MemoryCluster())
         deputies = frozenset(("deputy.anna", "deputy.bo"))
-        access = Access(TOKEN, NAMES, deputies, "Jo")
+        access = AccessControl(TOKEN, NAMES, deputies, "Jo")
         self.app = make_app(self.face, self.store, "main", access)
 
     async def pauses(self, who: str, for_s: float = HOUR_S) -> Reply:
@@ -46,10 +46,7 @@ async def test_deputies_may_pause_for_one_hour_in_any_six() -> None:
         told = refused.json["error"]
         assert (refused.status, told["code"]) == (403, "FM501")
         assert "deputy.anna did so 90 min ago" in told["message"]
-        assert (
-            "The next pause is allowed at 14:00 UTC, in 4 h. If it can't wait, call Jo"
-            in (told["message"])
-        )
+        assert "The next pause is allowed at 14:00 UTC, in 4 h. If it can't wait, call Jo" in (told["message"])
     node.face.passed_s = 6 * HOUR_S
     assert (await node.pauses("deputy.bo")).status == 202, "a refusal is no pause"
 

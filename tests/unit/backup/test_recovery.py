@@ -4,18 +4,18 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.backup.recovery import must_reach, plan
+from flightmode.backup.restore_plan import plan_restore, required_end_lsn
 from flightmode.errors import MomentUnreachable
-from flightmode.model.archive import Branch, Cause, Gap, Target
+from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, LineageBranch, RecoveryTarget
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.timeline import History, Switch
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from tests.unit.steward.backups.fake_restore import SIZE, Storage, backup, name_of
 
-MORNING = History(3, (Switch(1, Lsn(2 * SIZE + 50)),))
+MORNING = TimelineHistory(3, (TimelineSwitch(1, Lsn(2 * SIZE + 50)),))
 WENT_BACK = Storage(
     {name_of(*each): [] for each in ((1,), (2,), (3,), (4,), (5,), (2, 3), (3, 3))},
     (backup(1, 5.0), backup(4, 40.0), backup(3, 110.0, timeline=3)),
-    (Branch(History(1)), Branch(MORNING, 100.0)),
+    (LineageBranch(TimelineHistory(1)), LineageBranch(MORNING, 100.0)),
 ).catalog()
 """At the time 100, the cluster was restored in place to its second segment."""
 
@@ -33,8 +33,8 @@ WENT_BACK = Storage(
 def test_a_restore_follows_the_history_that_was_live_at_its_moment(
     wall_s: float | None, timeline: int, labels: list[str], end: int
 ) -> None:
-    recovery = plan(WENT_BACK, wall_s)
-    assert recovery.target == Target(timeline, wall_s)
+    recovery = plan_restore(WENT_BACK, wall_s)
+    assert recovery.target == RecoveryTarget(timeline, wall_s)
     assert [each.label for each in recovery.backups] == labels
     assert (recovery.end, recovery.taken, recovery.is_live) == (end * SIZE, 4, timeline == 3)
 
@@ -45,26 +45,26 @@ def test_an_abandoned_backup_stays_unused_when_the_live_wal_has_passed_it() -> N
         (backup(1, 5.0), backup(4, 40.0)),
         WENT_BACK.lineage.branches,
     )
-    assert [each.label for each in plan(wal.catalog(), None).backups] == ["b1"]
+    assert [each.label for each in plan_restore(wal.catalog(), None).backups] == ["b1"]
 
 
 def test_a_restore_to_an_lsn_starts_before_that_lsn() -> None:
-    recovery = plan(WENT_BACK, None, Lsn(3 * SIZE))
-    assert recovery.target == Target(3, before=Lsn(3 * SIZE))
+    recovery = plan_restore(WENT_BACK, None, Lsn(3 * SIZE))
+    assert recovery.target == RecoveryTarget(3, before=Lsn(3 * SIZE))
     assert [each.label for each in recovery.backups] == ["b1"]
-    assert must_reach(recovery, None) == 3 * SIZE
+    assert required_end_lsn(recovery, None) == 3 * SIZE
 
 
 def test_a_backup_that_is_later_damaged_or_without_wal_is_not_used() -> None:
     backups = (replace(backup(1, 5.0), damaged=True), backup(1, 30.0), backup(2, 10.0))
     with pytest.raises(MomentUnreachable, match="no backup from before"):
-        plan(Storage({name_of(1): []}, backups).catalog(), 20.0)
+        plan_restore(Storage({name_of(1): []}, backups).catalog(), 20.0)
 
 
 def test_another_clusters_segment_is_not_the_end_of_the_wal() -> None:
-    gap = Gap(Lsn(2 * SIZE), Lsn(3 * SIZE), 10.0, Cause.FOREIGN)
-    wal = Storage({name_of(1): [], name_of(2): []}, branches=(Branch(History(1), gaps=(gap,)),))
-    recovery = plan(wal.catalog(), None)
+    gap = ArchiveGap(Lsn(2 * SIZE), Lsn(3 * SIZE), 10.0, ArchiveGapCause.FOREIGN)
+    wal = Storage({name_of(1): [], name_of(2): []}, branches=(LineageBranch(TimelineHistory(1), gaps=(gap,)),))
+    recovery = plan_restore(wal.catalog(), None)
     assert (recovery.end, recovery.foreign) == (2 * SIZE, {2})
 
 
@@ -83,7 +83,7 @@ def test_another_clusters_segment_is_not_the_end_of_the_wal() -> None:
 def test_a_recovery_that_ran_out_of_wal_must_reach_what_covers_its_moment(
     wall_s: float | None, last_s: float | None, needed: int | None
 ) -> None:
-    gap = Gap(Lsn(2 * SIZE), Lsn(3 * SIZE), 20.0)
-    live = Branch(History(1), until=Lsn(6 * SIZE), newest_wall_s=50.0, gaps=(gap,))
+    gap = ArchiveGap(Lsn(2 * SIZE), Lsn(3 * SIZE), 20.0)
+    live = LineageBranch(TimelineHistory(1), until=Lsn(6 * SIZE), newest_wall_s=50.0, gaps=(gap,))
     catalog = Storage({name_of(1): []}, branches=(live,)).catalog()
-    assert must_reach(plan(catalog, wall_s), last_s) == needed
+    assert required_end_lsn(plan_restore(catalog, wall_s), last_s) == needed

@@ -6,13 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flightmode.backup.due import Plan
-from flightmode.backup.retention import expirable
-from flightmode.model.archive import Backup, BackupKind, Branch
+from flightmode.backup.retention import expirable_backup_labels
+from flightmode.backup.schedule import BackupSchedule
+from flightmode.model.backup_archive import BackupKind, BaseBackup, LineageBranch
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History, Switch
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 
-LIVE = Branch(History(3, (Switch(1, Lsn(10)),)), until=Lsn(100))
+LIVE = LineageBranch(TimelineHistory(3, (TimelineSwitch(1, Lsn(10)),)), until=Lsn(100))
 
 
 def left(letters: str, keep_full: int, days: Sequence[float] = ()) -> str:
@@ -29,9 +29,9 @@ def left(letters: str, keep_full: int, days: Sequence[float] = ()) -> str:
         kind = BackupKind.FULL if each.isupper() else BackupKind.INCREMENTAL
         stop, timeline = Lsn(101 if each == "W" else 50), 1 if each == "A" else 3
         day = days[at] if days else at
-        backups.append(Backup(label, kind, day, day, Lsn(40), stop, 1, 1, timeline, each in "Xx"))
-    gone = expirable(backups, LIVE, Plan(1, 1, keep_full), str(letters.find("R")))
-    return "".join(x for x, each in zip(letters, backups, strict=True) if each.full not in gone)
+        backups.append(BaseBackup(label, kind, day, day, Lsn(40), stop, 1, 1, timeline, each in "Xx"))
+    gone = expirable_backup_labels(backups, LIVE, BackupSchedule(1, 1, keep_full), str(letters.find("R")))
+    return "".join(x for x, each in zip(letters, backups, strict=True) if each.full_backup_label not in gone)
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from flightmode.backup.times import parse_since
+from flightmode.backup.time_parsing import parse_since
 from flightmode.errors import MomentUnclear
 
 ZONE = ZoneInfo("Asia/Tokyo")

@@ -6,34 +6,32 @@ from itertools import permutations
 import pytest
 
 from flightmode.backup.stanzas import (
-    birth_in,
-    born_from,
-    clear_choice,
-    lost_children,
-    stanza_at,
-    unclear,
+    ambiguous_cluster_error,
+    children_without_backup,
+    choose_cluster_to_restore,
+    new_cluster_ancestry,
+    parse_stanza_name,
+    stanza_at_time,
 )
 from flightmode.errors import MomentUnreachable
-from flightmode.model.stanza import Birth, StoredCluster
+from flightmode.model.stanza import ClusterOrigin, StoredCluster
 
 HOUR, DAY, YEAR = 3600.0, 86400.0, 365 * 86400.0
 NOW = 1_800_000_000.0
 
 
 def first(silent_s: float) -> StoredCluster:
-    return StoredCluster((Birth("main"),), NOW - silent_s)
+    return StoredCluster((ClusterOrigin("main"),), NOW - silent_s)
 
 
 def child(parent: StoredCluster, age_s: float, silent_s: float | None) -> StoredCluster:
-    ancestry = born_from(parent.ancestry, NOW - age_s, NOW - age_s - 60, None)
+    ancestry = new_cluster_ancestry(parent.ancestry, NOW - age_s, NOW - age_s - 60, None)
     return StoredCluster(ancestry, None if silent_s is None else NOW - silent_s)
 
 
-def choice(
-    *clusters: StoredCluster, at_s: float | None = None, every_s: float = DAY
-) -> StoredCluster | None:
+def choice(*clusters: StoredCluster, at_s: float | None = None, every_s: float = DAY) -> StoredCluster | None:
     """Return the choice, which must not depend on the order."""
-    (found,) = {clear_choice(each, at_s, every_s) for each in permutations(clusters)}
+    (found,) = {choose_cluster_to_restore(each, at_s, every_s) for each in permutations(clusters)}
     return found
 
 
@@ -48,9 +46,7 @@ def test_an_exercise_of_last_year_is_passed_over() -> None:
 
 @pytest.mark.parametrize("silent_s", [60, 23 * HOUR], ids=["busy", "idle"])
 @pytest.mark.parametrize("exercise_silent_s", [0, HOUR / 2])
-def test_after_an_exercise_an_hour_ago_a_person_chooses(
-    silent_s: float, exercise_silent_s: float
-) -> None:
+def test_after_an_exercise_an_hour_ago_a_person_chooses(silent_s: float, exercise_silent_s: float) -> None:
     production = first(silent_s)
     assert choice(production, child(production, HOUR, exercise_silent_s)) is None
 
@@ -86,8 +82,8 @@ def test_a_cluster_that_was_lost_before_its_first_backup_is_named_but_not_chosen
     lost = first(2 * HOUR)
     brief, other = child(lost, HOUR, None), child(lost, DAY, 0)
     assert choice(lost, brief) == lost
-    assert lost_children((lost, brief, other), "main") == [brief.birth]
-    assert lost_children((lost, brief, other), other.birth.stanza) == []
+    assert children_without_backup((lost, brief, other), "main") == [brief.birth]
+    assert children_without_backup((lost, brief, other), other.birth.stanza) == []
 
 
 def test_only_the_clusters_that_existed_at_the_moment_count() -> None:
@@ -101,34 +97,32 @@ def test_only_the_clusters_that_existed_at_the_moment_count() -> None:
 
 def test_a_storage_without_backups_is_an_error() -> None:
     with pytest.raises(MomentUnreachable, match="no backup of this cluster"):
-        choice(StoredCluster((Birth("main"),), None))
+        choice(StoredCluster((ClusterOrigin("main"),), None))
 
 
 def test_a_moment_is_in_the_stanza_of_the_ancestor_that_served_then() -> None:
     third = child(child(first(0), DAY, 0), HOUR, 0).ancestry
     moments = (-1.0, NOW - DAY - 1, NOW - DAY, NOW - HOUR - 1, NOW, None)
-    assert [stanza_at(third, each) for each in moments] == [
-        third[each].stanza for each in (0, 0, 1, 1, 2, 2)
-    ]
+    assert [stanza_at_time(third, each) for each in moments] == [third[each].stanza for each in (0, 0, 1, 1, 2, 2)]
 
 
 def test_a_new_stanza_differs_from_its_parent_s_even_if_the_clock_is_behind() -> None:
-    second = born_from((Birth("main"),), NOW + 0.5, NOW, None)
-    third = born_from(second, NOW - HOUR, NOW, None)
+    second = new_cluster_ancestry((ClusterOrigin("main"),), NOW + 0.5, NOW, None)
+    third = new_cluster_ancestry(second, NOW - HOUR, NOW, None)
     stanzas = ["main", "main--20270115T080000Z", "main--20270115T080001Z"]
     assert [each.stanza for each in third] == stanzas
 
 
 def test_only_stanzas_of_this_name_are_recognised() -> None:
-    assert birth_in("main", "main") == Birth("main")
-    assert birth_in("main", "main--20270115T080000Z") == Birth("main--20270115T080000Z", NOW)
+    assert parse_stanza_name("main", "main") == ClusterOrigin("main")
+    assert parse_stanza_name("main", "main--20270115T080000Z") == ClusterOrigin("main--20270115T080000Z", NOW)
     others = ("main2", "main--2", "domain--20270115T080000Z", "main--20271315T080000Z", ".")
-    assert [birth_in("main", each) for each in others] == [None] * len(others)
+    assert [parse_stanza_name("main", each) for each in others] == [None] * len(others)
 
 
 def test_the_refusal_shows_each_cluster_with_its_origin_and_last_write() -> None:
     production = first(60)
-    error = unclear("choose", (child(production, HOUR, None), production), UTC)
+    error = ambiguous_cluster_error("choose", (child(production, HOUR, None), production), UTC)
     assert error.message.splitlines() == [
         "choose:",
         "  main",

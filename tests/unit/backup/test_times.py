@@ -5,7 +5,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from flightmode.backup.times import moment, told
+from flightmode.backup.time_parsing import format_full_time, parse_past_time
 from flightmode.errors import MomentUnclear
 
 BERLIN = ZoneInfo("Europe/Berlin")
@@ -59,7 +59,7 @@ NOW = datetime(2026, 12, 21, 14, 0, tzinfo=UTC).timestamp()
     ],
 )
 def test_a_time_is_read_in_the_zone_of_who_writes_it(text: str, utc: str) -> None:
-    found = datetime.fromtimestamp(moment(text, NOW, BERLIN), UTC).replace(tzinfo=None)
+    found = datetime.fromtimestamp(parse_past_time(text, NOW, BERLIN), UTC).replace(tzinfo=None)
     assert found == datetime.fromisoformat(utc)
 
 
@@ -98,32 +98,32 @@ def test_a_time_is_read_in_the_zone_of_who_writes_it(text: str, utc: str) -> Non
 )
 def test_what_is_unclear_is_an_error(text: str, why: str) -> None:
     with pytest.raises(MomentUnclear, match=why):
-        moment(text, NOW, BERLIN)
+        parse_past_time(text, NOW, BERLIN)
 
 
 def test_both_readings_of_an_hour_that_came_twice_can_be_written() -> None:
     with pytest.raises(MomentUnclear) as unclear:
-        moment("2026-10-25 02:30", NOW, BERLIN)
+        parse_past_time("2026-10-25 02:30", NOW, BERLIN)
     first, second = unclear.value.message.split('"')[1::2]
-    assert moment(second, NOW, BERLIN) - moment(first, NOW, BERLIN) == 3600
+    assert parse_past_time(second, NOW, BERLIN) - parse_past_time(first, NOW, BERLIN) == 3600
 
 
 def test_a_moment_is_told_in_full() -> None:
-    assert told(NOW, BERLIN) == "Monday 2026-12-21 15:00:00 CET (UTC+0100)"
+    assert format_full_time(NOW, BERLIN) == "Monday 2026-12-21 15:00:00 CET (UTC+0100)"
 
 
 @pytest.mark.parametrize("zone", ["Europe/Berlin", "America/Sao_Paulo", "Asia/Kolkata", "UTC"])
 def test_a_printed_moment_can_be_pasted_in_another_zone(zone: str) -> None:
-    assert moment(told(NOW, ZoneInfo(zone)), NOW, ZoneInfo("Asia/Tokyo")) == NOW
+    assert parse_past_time(format_full_time(NOW, ZoneInfo(zone)), NOW, ZoneInfo("Asia/Tokyo")) == NOW
 
 
 def test_a_date_without_a_year_is_the_nearest_one() -> None:
     new_year = datetime(2027, 1, 1, 8, 0, tzinfo=UTC).timestamp()
-    assert moment("Dec 31 23:00", new_year, UTC) == new_year - 9 * 3600
+    assert parse_past_time("Dec 31 23:00", new_year, UTC) == new_year - 9 * 3600
 
 
 def test_a_time_with_a_zone_and_no_date_is_of_that_zones_day() -> None:
     night = datetime(2026, 12, 22, 1, 0, tzinfo=UTC).timestamp()
-    assert moment("00:30 UTC", night, ZoneInfo("America/Los_Angeles")) == night - 1800
+    assert parse_past_time("00:30 UTC", night, ZoneInfo("America/Los_Angeles")) == night - 1800
     with pytest.raises(MomentUnclear, match="write the date"):
-        moment("yesterday 14:00 UTC", night, ZoneInfo("America/Los_Angeles"))
+        parse_past_time("yesterday 14:00 UTC", night, ZoneInfo("America/Los_Angeles"))

@@ -47,9 +47,7 @@ def test_a_committed_row_must_be_found():
     assert kinds(views, [ORDER]) == ["wrong read"]
 
 
-@pytest.mark.parametrize(
-    ("told", "right"), [(Told.COMMITTED, {5}), (Told.ROLLED_BACK, {0}), (Told.UNKNOWN, {0, 5})]
-)
+@pytest.mark.parametrize(("told", "right"), [(Told.COMMITTED, {5}), (Told.ROLLED_BACK, {0}), (Told.UNKNOWN, {0, 5})])
 def test_a_lone_update_counts_at_most_once(told, right):
     views = [View("a", told, added=[Addition("cash", 5)])]
     for cash in (0, 5, 10):
@@ -62,9 +60,7 @@ def test_its_rows_decide_whether_an_unknown_transaction_counts():
     assert kinds(views, [ORDER], cash=0) == kinds(views, [], cash=5) == ["wrong balance"]
 
 
-@pytest.mark.parametrize(
-    ("first", "second", "expected"), [(5, 8, []), (8, 3, []), (5, 3, ["wrong read"])]
-)
+@pytest.mark.parametrize(("first", "second", "expected"), [(5, 8, []), (8, 3, []), (5, 3, ["wrong read"])])
 def test_the_balances_that_clients_read_must_follow_from_each_other(first, second, expected):
     views = [
         View("a", Told.COMMITTED, added=[Addition("cash", 5, first)]),

@@ -7,20 +7,8 @@ import pytest
 
 from chaos.checkers import judge
 from chaos.checkers.cycles import components
-from chaos.history import (
-    Done,
-    Final,
-    History,
-    Recorder,
-    Restored,
-    Round,
-    StateSeen,
-    Txn,
-    Way,
-    What,
-    load,
-)
-from flightmode.demo.load.ledger import Outcome
+from chaos.history import Done, Final, History, Recorder, Restored, Round, StateSeen, Txn, Way, What, load
+from flightmode.demo.load.lost_commit_check import CommitOutcome
 
 
 def row(at_s: float, sequence: int, *, node: str = "ams", timeline: int = 1) -> Txn:
@@ -28,7 +16,7 @@ def row(at_s: float, sequence: int, *, node: str = "ams", timeline: int = 1) -> 
         0,
         Way.DIRECT,
         What.ROW,
-        Outcome.ACKNOWLEDGED,
+        CommitOutcome.ACKNOWLEDGED,
         at_s,
         at_s + 0.1,
         at_s + 0.2,
@@ -68,8 +56,8 @@ SOUND = History(
     txns=(
         row(0.0, 0),
         row(1.0, 1),
-        replace(row(2.0, 2), outcome=Outcome.UNKNOWN),
-        replace(row(2.0, 3), outcome=Outcome.REJECTED),
+        replace(row(2.0, 2), outcome=CommitOutcome.UNKNOWN),
+        replace(row(2.0, 3), outcome=CommitOutcome.REJECTED),
         row(5.0, 4, node="fra", timeline=2),
         listed(0.0, 1, {0: (), 1: ()}),
         listed(1.0, 2, {0: (1,), 1: ()}, key=1),

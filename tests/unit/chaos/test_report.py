@@ -4,14 +4,14 @@ from dataclasses import replace
 
 from chaos.history import Done, History, Round, Txn, Way, What
 from chaos.report import gap_s, rows, story, told
-from flightmode.demo.load.ledger import Outcome
+from flightmode.demo.load.lost_commit_check import CommitOutcome
 
 POWER = Done("power", "primary", "ams")
 ROUND = Round(1, (POWER,), 10.0, 14.0, 16.0, 90.0)
 
 
 def commit(at_s: float, way: Way = Way.DIRECT) -> Txn:
-    done = Outcome.ACKNOWLEDGED
+    done = CommitOutcome.ACKNOWLEDGED
     return Txn(0, way, What.ROW, done, at_s, at_s, at_s, "ams", 1, sequence=int(at_s * 10))
 
 

@@ -7,20 +7,23 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.cli.commands.changes import tell
-from flightmode.cli.commands.undo import _is_confirmed
+from flightmode.cli.commands.changes import print_changes
+from flightmode.cli.commands.undo import _ask_confirmation
 from flightmode.errors import ChangesIncomplete
 from flightmode.model.lsn import Lsn
-from flightmode.model.transaction import Change, Loss, Transaction, TransactionId
-from flightmode.parts.undo.changes.ranking import Question
-from flightmode.parts.undo.operations.changes import Answer, Unread
+from flightmode.model.transaction import ObjectChange, ObjectLoss, TransactionId, TransactionSummary
+from flightmode.parts.undo.changes.ranking import ChangesQuery
+from flightmode.parts.undo.operations.changes import ChangesResult, UnreadWalPeriod
 
-CHANGES = (Change("shop", "public.a", Loss.TRUNCATE), Change("shop", "public.b", None, 0, 1200, 3))
-FOUND = [Transaction(TransactionId(2, Lsn(0xAB8)), 1e9, CHANGES, whole=False)]
+CHANGES = (
+    ObjectChange("shop", "public.a", ObjectLoss.TRUNCATE),
+    ObjectChange("shop", "public.b", None, 0, 1200, 3),
+)
+FOUND = [TransactionSummary(TransactionId(2, Lsn(0xAB8)), 1e9, CHANGES, whole=False)]
 
 
 def test_each_change_has_a_line_below_the_id(capsys: pytest.CaptureFixture[str]) -> None:
-    tell(Answer(FOUND, [], None, 0), Question(0), json=False)
+    print_changes(ChangesResult(FOUND, [], None, 0), ChangesQuery(0), json=False)
     _, first, second, _ = (" ".join(each.split()) for each in capsys.readouterr().out.splitlines())
     assert first.startswith("2-AB8 2001-09-")
     assert first.endswith(" shop public.a TRUNCATE")
@@ -28,7 +31,7 @@ def test_each_change_has_a_line_below_the_id(capsys: pytest.CaptureFixture[str])
 
 
 def test_it_says_what_the_list_leaves_out(capsys: pytest.CaptureFixture[str]) -> None:
-    tell(Answer(FOUND, [], None, 0, 5000, ["public.cache"]), Question(0), json=False)
+    print_changes(ChangesResult(FOUND, [], None, 0, 5000, ["public.cache"]), ChangesQuery(0), json=False)
     *_, more, unlogged, _ = capsys.readouterr().out.splitlines()
     assert more.startswith("5,000 transactions changed rows")
     assert unlogged.endswith("can't be seen or undone: public.cache")
@@ -36,19 +39,21 @@ def test_it_says_what_the_list_leaves_out(capsys: pytest.CaptureFixture[str]) ->
 
 def test_unread_wal_is_an_error_after_the_list(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(ChangesIncomplete, match="is not stored"):
-        tell(Answer(FOUND, [Unread(1, 2, "it is not stored")], None, 0), Question(0), json=True)
+        print_changes(
+            ChangesResult(FOUND, [UnreadWalPeriod(1, 2, "it is not stored")], None, 0),
+            ChangesQuery(0),
+            json=True,
+        )
     assert json.loads(capsys.readouterr().out)["transactions"][0]["id"] == "2-AB8"
 
 
 @pytest.mark.parametrize("typed", ["y\n", "YES\n", "\n", "n\n", "yesterday\n", ""])
 @pytest.mark.parametrize("is_pipe", [True, False])
-def test_only_a_yes_confirms(
-    typed: str, is_pipe: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_only_a_yes_confirms(typed: str, is_pipe: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     source, sink = os.pipe()
     os.write(sink, typed.encode())
     os.close(sink)
     (tmp_path / "typed").write_text(typed)
     with os.fdopen(source) as pipe, (tmp_path / "typed").open() as file:
         monkeypatch.setattr("sys.stdin", pipe if is_pipe else file)
-        assert asyncio.run(_is_confirmed()) == (typed in ("y\n", "YES\n"))
+        assert asyncio.run(_ask_confirmation()) == (typed in ("y\n", "YES\n"))

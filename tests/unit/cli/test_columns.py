@@ -15,24 +15,24 @@ from hypothesis import strategies as st
 from rich.cells import cell_len
 from rich.text import Text
 
-from flightmode.api.routes.status import status_of
+from flightmode.api.routes.status import build_cluster_status
 from flightmode.cli.commands import backup, changes, check, failover, provision, staging
-from flightmode.cli.main import app, fail
-from flightmode.cli.preflight_report import by_the_clock, checks_json, show_checks
-from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, decision_view, out, status_view
-from flightmode.cli.terminal import Folded
-from flightmode.cli.wrap import wrapped
-from flightmode.daemon.check import Finding
+from flightmode.cli.line_wrap import wrap_line
+from flightmode.cli.main import app, exit_with_error
+from flightmode.cli.output import out, print_json, render_decision, render_status
+from flightmode.cli.preflight_report import checks_json, format_upcoming_time, show_checks
+from flightmode.cli.progress import make_progress_printer
+from flightmode.cli.terminal import FoldedRenderable
+from flightmode.daemon.node_checks import NodeCheckResult
 from flightmode.errors import RequestWrong
+from flightmode.health.preflight import FlightCheck
 from flightmode.model.lsn import Lsn
-from flightmode.model.progress import Progress
-from flightmode.model.transaction import Change, Transaction, TransactionId
-from flightmode.operations.explain import page
-from flightmode.parts.undo.changes.ranking import Question
-from flightmode.parts.undo.operations.changes import Answer
-from flightmode.preflight.flight import Check
-from flightmode.provision.plan import Plan, Step
+from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.model.transaction import ObjectChange, TransactionId, TransactionSummary
+from flightmode.operations.explain import read_runbook_page
+from flightmode.parts.undo.changes.ranking import ChangesQuery
+from flightmode.parts.undo.operations.changes import ChangesResult
+from flightmode.provision.plan import HostPlan, ProvisionStep
 from tests.unit.commands import flightmode
 from tests.unit.views import NOW_S, view
 
@@ -50,7 +50,7 @@ WALL_S = 1.8e9
 
 
 def status() -> dict[str, Any]:
-    found = status_of(view(), None, NOW_S).model_dump(mode="json")
+    found = build_cluster_status(view(), None, NOW_S).model_dump(mode="json")
     finding = {"level": "alarm", "code": "FM682", "what": WHY, "remedy": COMMAND, "node": NODE}
     found["nodes"][1] |= {"name": NODE, "job": "checkpoint", "lag_bytes": 123_456_789}
     return found | {"headline": WHY, "findings": [finding], "backups_unknown": WHY}
@@ -72,30 +72,30 @@ def backups() -> dict[str, Any]:
 
 def error() -> None:
     with pytest.raises(SystemExit):
-        fail(RequestWrong(f"{WHY}\n{WHY}", hint=COMMAND), [])
+        exit_with_error(RequestWrong(f"{WHY}\n{WHY}", hint=COMMAND), [])
 
 
 def changed() -> None:
-    change = Change("shop_production", "public.subscriptions_invoice_item", None, 9, 120_000, 3_000)
-    found = [Transaction(TransactionId(2, Lsn(0x1A2B3C4D5E)), WALL_S, (change,), whole=False)]
-    changes.tell(Answer(found, [], None, 0, 0, ["public.cache END"]), Question(0), json=False)
+    change = ObjectChange("shop_production", "public.subscriptions_invoice_item", None, 9, 120_000, 3_000)
+    found = [TransactionSummary(TransactionId(2, Lsn(0x1A2B3C4D5E)), WALL_S, (change,), whole=False)]
+    changes.print_changes(ChangesResult(found, [], None, 0, 0, ["public.cache END"]), ChangesQuery(0), json=False)
 
 
 DECISION = {"wall_s": WALL_S, "node": NODE, "rule": "follow", "why": WHY, "problem": WHY}
 COPY = {"urls": [], "notes": [f"{WHY}: {COMMAND}"], "until_wall_s": WALL_S}
 SCREENS: dict[str, Callable[[], object]] = {
-    "status": lambda: out.print(status_view(status())),
-    "status --watch": lambda: out.print(Folded(status_view(status())), crop=True),
-    "preflight": lambda: show_checks([Check("dependencies", False, WHY, COMMAND)], WALL_S),
-    "check": lambda: check._show([Finding("warning", WHY, COMMAND)]),
+    "status": lambda: out.print(render_status(status())),
+    "status --watch": lambda: out.print(FoldedRenderable(render_status(status())), crop=True),
+    "preflight": lambda: show_checks([FlightCheck("dependencies", False, WHY, COMMAND)], WALL_S),
+    "check": lambda: check._print_findings([NodeCheckResult("warning", WHY, COMMAND)]),
     "error": error,
-    "staging up": lambda: staging._show(COPY, NODE),
-    "why": lambda: out.print(decision_view({**DECISION, "did": [WHY]})),
-    "backup list": lambda: backup._show(backups(), 0.02),
+    "staging up": lambda: staging._print_database_urls(COPY, NODE),
+    "why": lambda: out.print(render_decision({**DECISION, "did": [WHY]})),
+    "backup list": lambda: backup._print_backups(backups(), 0.02),
     "changes": changed,
-    "failover": lambda: out.print(failover.explained(status(), NODE), WHY),
-    "progress": lambda: reporter(json=False)(Progress(NODE, 3, 40, WHY, ended=True, said=WHY)),
-    "plan": lambda: provision.show_plan([Plan(NODE, (), (Step(WHY),))], json=False),
+    "failover": lambda: out.print(failover.build_candidates_table(status(), NODE), WHY),
+    "progress": lambda: make_progress_printer(json=False)(ProvisionProgress(NODE, 3, 40, WHY, ended=True, said=WHY)),
+    "plan": lambda: provision.show_plan([HostPlan(NODE, (), (ProvisionStep(WHY),))], json=False),
 }
 WITH_COMMAND = ("status", "status --watch", "preflight", "check", "error", "staging up")
 
@@ -152,20 +152,18 @@ def test_commands_and_urls_are_never_broken(capsys: Capsys) -> None:
 
 
 def test_a_live_picture_folds_a_command_that_is_too_wide(capsys: Capsys) -> None:
-    out.print(Folded(Text(TOO_WIDE)), crop=True)
+    out.print(FoldedRenderable(Text(TOO_WIDE)), crop=True)
     assert capsys.readouterr().out.replace("\n", "") == TOO_WIDE
 
 
 @given(st.lists(st.text("ab:`-注 ", max_size=9), max_size=30), st.integers(20, 60))
 def test_wrapping_changes_only_spaces(words: list[str], width: int) -> None:
     text = " ".join(words)
-    assert " ".join(each.plain for each in wrapped(Text(text), width)).split() == text.split()
+    assert " ".join(each.plain for each in wrap_line(Text(text), width)).split() == text.split()
 
 
-def test_the_width_can_be_chosen_and_json_is_never_wrapped(
-    capsys: Capsys, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    as_json(WHY.replace('"', ""))
+def test_the_width_can_be_chosen_and_json_is_never_wrapped(capsys: Capsys, monkeypatch: pytest.MonkeyPatch) -> None:
+    print_json(WHY.replace('"', ""))
     assert capsys.readouterr().out.count("\n") == 1
     monkeypatch.setenv("COLUMNS", "50")
     out.print(WHY)
@@ -177,8 +175,8 @@ def test_the_width_can_be_chosen_and_json_is_never_wrapped(
 
 def test_preflight_tells_faults_from_what_is_not_known_yet(capsys: Capsys) -> None:
     by_s = time.time() + 3600
-    waiting = Check("capacity", False, "not measured yet", pending=True, known_by_wall_s=by_s)
-    broken = Check("disk", False, "full", "df")
+    waiting = FlightCheck("capacity", False, "not measured yet", pending=True, known_by_wall_s=by_s)
+    broken = FlightCheck("disk", False, "full", "df")
     show_checks([waiting], WALL_S)
     line, known, _, answer = capsys.readouterr().out.splitlines()
     assert (line.split()[:2], known.split()[:2]) == (["WAIT", "capacity"], ["known", "by"])
@@ -191,15 +189,13 @@ def test_preflight_tells_faults_from_what_is_not_known_yet(capsys: Capsys) -> No
 
 def test_a_time_is_named_by_the_owners_calendar() -> None:
     zone = ZoneInfo("Asia/Tokyo")  # It is 17:00 there, on a Friday.
-    named = [by_the_clock(WALL_S + each * 3600 - 1, WALL_S, zone) for each in (1, 8, 45)]
+    named = [format_upcoming_time(WALL_S + each * 3600 - 1, WALL_S, zone) for each in (1, 8, 45)]
     assert named == ["18:00 today", "01:00 tomorrow", "14:00 on Sunday"]
 
 
-@pytest.mark.parametrize(
-    ("customers", "colour"), [("hurt", "red"), ("stopped", "red"), ("unknown", "yellow")]
-)
+@pytest.mark.parametrize(("customers", "colour"), [("hurt", "red"), ("stopped", "red"), ("unknown", "yellow")])
 def test_the_headline_is_red_while_customers_are_hurt(customers: str, colour: str) -> None:
-    headline, *_ = out.render(status_view(status() | {"customers": customers, "green": False}))
+    headline, *_ = out.render(render_status(status() | {"customers": customers, "green": False}))
     assert str(headline.style) == f"bold {colour}"
 
 
@@ -226,7 +222,7 @@ def test_every_help_fits(capsys: Capsys) -> None:
 def test_every_page_of_the_runbook_fits_and_keeps_its_commands(capsys: Capsys) -> None:
     for each in (files("flightmode") / "runbook").iterdir():
         name = each.name.removesuffix(".md")
-        blocks = re.findall(r"```\w*\n(.*?)```", page(name), re.DOTALL)
+        blocks = re.findall(r"```\w*\n(.*?)```", read_runbook_page(name), re.DOTALL)
         commands = [line.strip() for block in blocks for line in block.splitlines()]
         shown = flightmode(capsys, "explain", name).out
         assert [line for line in commands if line not in shown] == [], name

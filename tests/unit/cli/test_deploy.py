@@ -11,9 +11,9 @@ import pytest
 from flightmode.cli.commands import deploy
 from flightmode.errors import NodeUnreachable, RequestWrong
 from flightmode.operations.checks import flight_guard
-from flightmode.operations.clients.api import Answer
-from flightmode.parts.app.operations.commit import Packed
-from flightmode.parts.app.operations.deploy import Deploys
+from flightmode.operations.clients.api import NodeResponse
+from flightmode.parts.app.operations.commit import PackedRelease
+from flightmode.parts.app.operations.deploy import Deployer
 from tests.unit.commands import flightmode
 from tests.unit.operations.app.two_machines import WITH_ENTRY, Site
 
@@ -27,13 +27,15 @@ def test_the_verbs_wait_for_the_landing_and_print_json(
         if not during_flight:
             raise RequestWrong("jo is flying")
 
-    monkeypatch.setattr(deploy, "nobody_flies", nobody_flies)
-    monkeypatch.setattr(deploy, "nobody_is_known_to_fly", nobody_flies)
-    monkeypatch.setattr(deploy, "Deploys", partial(Deploys, connect=site.connect))
+    monkeypatch.setattr(deploy, "require_no_flight", nobody_flies)
+    monkeypatch.setattr(deploy, "refuse_known_flight", nobody_flies)
+    monkeypatch.setattr(deploy, "Deployer", partial(Deployer, connect=site.connect))
     monkeypatch.setattr(
-        deploy, "pack", lambda _, rev, __: Packed(rev.lower(), rev, "", b"", "Not deployed")
+        deploy,
+        "pack_release",
+        lambda _, rev, __: PackedRelease(rev.lower(), rev, "", b"", "Not deployed"),
     )
-    monkeypatch.setattr(deploy, "place", lambda _: site.here)
+    monkeypatch.setattr(deploy, "load_cluster_dir", lambda _: site.here)
     anyway = ("-c", path, "--during-flight")
     assert "jo is flying" in flightmode(capsys, "rollback", "-c", path).err
     first = flightmode(capsys, "deploy", *anyway)
@@ -52,15 +54,15 @@ def test_only_a_known_flight_stops_a_rollback(
 ) -> None:
     site = Site(monkeypatch, WITH_ENTRY + "[people.jo]\n")
 
-    async def best(*_: object) -> Answer:
+    async def best(*_: object) -> NodeResponse:
         if not site.nodes_answer:
             raise NodeUnreachable("no node answers")
-        return Answer("wit", 200, {"flight": {"by": "jo", "landed_wall_s": None}})
+        return NodeResponse("wit", 200, {"flight": {"by": "jo", "landed_wall_s": None}})
 
-    nodes = nullcontext(SimpleNamespace(best=best))
-    monkeypatch.setattr(flight_guard, "by_operator", lambda *_: nodes)
-    monkeypatch.setattr(deploy, "Deploys", partial(Deploys, connect=site.connect))
-    monkeypatch.setattr(deploy, "place", lambda _: site.here)
+    nodes = nullcontext(SimpleNamespace(get_best=best))
+    monkeypatch.setattr(flight_guard, "operator_client", lambda *_: nodes)
+    monkeypatch.setattr(deploy, "Deployer", partial(Deployer, connect=site.connect))
+    monkeypatch.setattr(deploy, "load_cluster_dir", lambda _: site.here)
     for release in "ab":
         asyncio.run(site.deploy(release))
     assert "jo is flying" in flightmode(capsys, "rollback").err

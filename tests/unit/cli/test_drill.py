@@ -13,23 +13,23 @@ import pytest
 
 from flightmode.cli.commands import drill as command
 from flightmode.cli.main import run
-from flightmode.errors import AgentUnseen, DrillInTheWay, DrillUnseen, NodeUnreachable
+from flightmode.errors import AgentUnavailable, DrillInProgress, DrillOutcomeUnknown, NodeUnreachable
 from flightmode.model.drill import (
-    Drills,
+    DrillKind,
+    DrillMeasurements,
+    DrillPlan,
+    DrillPlanList,
+    DrillRefusal,
+    DrillRequest,
+    DrillResultHistory,
     DrillsAnswer,
-    Figures,
-    History,
-    Kind,
-    Plan,
-    Plans,
-    Reason,
-    Request,
-    Verdict,
+    DrillsRecord,
+    DrillVerdict,
 )
 from flightmode.operations import flight
 from flightmode.operations.checks import flight_guard
-from flightmode.operations.clients.api import Answer
-from flightmode.parts.drills.operations.requests import Drilling
+from flightmode.operations.clients.api import NodeResponse
+from flightmode.parts.drills.operations.drill_client import DrillClient
 from flightmode.store import codec
 from tests.unit.drill_values import NOW, plan, result, running
 
@@ -38,30 +38,32 @@ from tests.unit.drill_values import NOW, plan, result, running
 class Nodes:
     """The API of a cluster whose first node is silent.  Each look shows the next of `steps`."""
 
-    plans: tuple[Plan, ...] = (plan(),)
-    steps: list[Drills | BaseException] = field(default_factory=list)
-    now: Drills = field(default_factory=Drills)
+    plans: tuple[DrillPlan, ...] = (plan(),)
+    steps: list[DrillsRecord | BaseException] = field(default_factory=list)
+    now: DrillsRecord = field(default_factory=DrillsRecord)
     posted: list[tuple[str, Any]] = field(default_factory=list)
     status: int = 200
     wall_s: float = NOW + 7260
     nodes: tuple[str, ...] = ("ams", "fra")
 
-    async def get(self, node: str, path: str) -> Answer:
+    async def get(self, node: str, path: str) -> NodeResponse:
         if node == "ams":
             raise NodeUnreachable("ams is silent")
         return replace(await self.best(path), status=self.status)
 
-    async def best(self, path: str) -> Answer:
+    async def best(self, path: str) -> NodeResponse:
         if path != "/drills":
-            found = History((result(Kind.LINK),)) if "history" in path else Plans("a", self.plans)
-            return Answer("fra", 200, codec.to_data(found))
+            found = (
+                DrillResultHistory((result(DrillKind.LINK),)) if "history" in path else DrillPlanList("a", self.plans)
+            )
+            return NodeResponse("fra", 200, codec.to_data(found))
         if self.posted and self.steps:
             if isinstance(step := self.steps.pop(0), BaseException):
                 raise step
             self.now = step
         text = json.dumps(codec.to_data(DrillsAnswer(self.wall_s, self.now)))
         ours = self.posted[0][1].get("id", "r1") if self.posted else "r1"
-        return Answer("fra", 200, json.loads(text.replace('"r1"', f'"{ours}"')))
+        return NodeResponse("fra", 200, json.loads(text.replace('"r1"', f'"{ours}"')))
 
     async def post(self, path: str, body: object) -> None:
         self.posted.append((path, body))
@@ -72,9 +74,7 @@ class Nodes:
 
 
 Types = Callable[[str], tuple[object, str]]
-HERE = SimpleNamespace(
-    tls=lambda *_: None, config=SimpleNamespace(cluster=SimpleNamespace(name="shop"))
-)
+HERE = SimpleNamespace(tls=lambda *_: None, config=SimpleNamespace(cluster=SimpleNamespace(name="shop")))
 
 
 @pytest.fixture
@@ -87,8 +87,8 @@ def nodes(monkeypatch: pytest.MonkeyPatch) -> Nodes:
 
     for module in (command, flight):
         monkeypatch.setattr(module, "by_operator", connected)
-    monkeypatch.setattr(command, "place", lambda _: HERE)
-    monkeypatch.setattr("flightmode.parts.drills.operations.requests.POLL_S", 0.0)
+    monkeypatch.setattr(command, "load_cluster_dir", lambda _: HERE)
+    monkeypatch.setattr("flightmode.parts.drills.operations.drill_client.POLL_S", 0.0)
     monkeypatch.setattr("typer.prompt", lambda *_, **__: "another")
     return made
 
@@ -107,9 +107,7 @@ def types(capsys: pytest.CaptureFixture[str]) -> Types:
 def test_it_announces_and_starts_nothing_without_the_name(nodes: Nodes, types: Types) -> None:
     status, text = types("host")
     assert (status, nodes.posted) == (1, [])
-    said = (
-        "machine ams fault ams stops expect a short pause limit writes may pause for 8 s way back"
-    )
+    said = "machine ams fault ams stops expect a short pause limit writes may pause for 8 s way back"
     assert said in text
 
 
@@ -118,7 +116,7 @@ def test_it_shows_each_step_once_and_the_figures(nodes: Nodes, types: Types) -> 
         running(),
         NodeUnreachable("for a moment"),
         running(),
-        Drills(recent=(result(),)),
+        DrillsRecord(recent=(result(),)),
     ]
     status, text = types("host --yes")
     assert (status, text.count("the fault is on at ams")) == (0, 1)
@@ -126,25 +124,23 @@ def test_it_shows_each_step_once_and_the_figures(nodes: Nodes, types: Types) -> 
     assert (nodes.posted[0][1]["kinds"], nodes.posted[0][1]["cluster"]) == (["host"], "shop")
 
 
-@pytest.mark.parametrize("verdict", [each for each in Verdict if each is not Verdict.PASSED])
-def test_nothing_but_a_pass_exits_with_0(nodes: Nodes, types: Types, verdict: Verdict) -> None:
-    nodes.steps = [Drills(recent=(result(verdict=verdict, figures=Figures(1.0, 9, 0)),))]
+@pytest.mark.parametrize("verdict", [each for each in DrillVerdict if each is not DrillVerdict.PASSED])
+def test_nothing_but_a_pass_exits_with_0(nodes: Nodes, types: Types, verdict: DrillVerdict) -> None:
+    nodes.steps = [DrillsRecord(recent=(result(verdict=verdict, figures=DrillMeasurements(1.0, 9, 0)),))]
     status, text = types("host --yes")
     assert status == 1
     assert f"9 0 unknown - host: {verdict}: its reason" in text
 
 
 def test_an_earlier_pass_is_not_this_ones(nodes: Nodes, types: Types) -> None:
-    nodes.now = Drills(recent=(result(request="r0"),))
+    nodes.now = DrillsRecord(recent=(result(request="r0"),))
     assert types("host --yes")[0] == 75
 
 
-def test_all_skips_what_does_not_apply_and_names_what_did_not_run(
-    nodes: Nodes, types: Types
-) -> None:
-    waits = plan(Kind.LINK, refusals=(Reason("too soon", wait_s=30),))
-    nodes.plans = (plan(), Plan(Kind.ENTRY, not_applicable="no entry"), waits)
-    nodes.steps = [Drills(recent=(result(),))]
+def test_all_skips_what_does_not_apply_and_names_what_did_not_run(nodes: Nodes, types: Types) -> None:
+    waits = plan(DrillKind.LINK, refusals=(DrillRefusal("too soon", wait_s=30),))
+    nodes.plans = (plan(), DrillPlan(DrillKind.ENTRY, not_applicable="no entry"), waits)
+    nodes.steps = [DrillsRecord(recent=(result(),))]
     status, text = types("--all --yes --json")
     said = json.loads(text)
     assert (status, said["passed"], said["not_run"]) == (1, False, ["link"])
@@ -155,9 +151,12 @@ def test_all_skips_what_does_not_apply_and_names_what_did_not_run(
 
 
 def test_all_runs_what_the_guard_allows_but_does_not_pass(nodes: Nodes, types: Types) -> None:
-    gone = Plan(Kind.WITNESS, not_applicable="no witness")
-    nodes.plans = (plan(), plan(Kind.ENTRY, refusals=(Reason("no DNS"),)), gone)
-    nodes.now, nodes.steps = Drills(failed=(Kind.WITNESS,)), [Drills(recent=(result(),))]
+    gone = DrillPlan(DrillKind.WITNESS, not_applicable="no witness")
+    nodes.plans = (plan(), plan(DrillKind.ENTRY, refusals=(DrillRefusal("no DNS"),)), gone)
+    nodes.now, nodes.steps = (
+        DrillsRecord(failed=(DrillKind.WITNESS,)),
+        [DrillsRecord(recent=(result(),))],
+    )
     status, text = types("--all --yes")
     assert (status, nodes.posted[0][1]["kinds"]) == (1, ["host", "witness"])
     assert "entry: refused: no DNS" in text
@@ -170,7 +169,7 @@ def test_it_says_why_it_starts_nothing(nodes: Nodes, types: Types) -> None:
 
     refuses("--yes host", "options belong behind `host`")
     refuses("--all --abort", "either")
-    nodes.plans = (plan(refusals=(Reason("no backup", "flightmode backup now"),)),)
+    nodes.plans = (plan(refusals=(DrillRefusal("no backup", "flightmode backup now"),)),)
     refuses("host --yes", "`host`: no backup hint: flightmode backup now")
     nodes.plans = (plan(not_applicable="no standby"),)
     refuses("host --yes", "host: no standby")
@@ -181,7 +180,7 @@ def test_it_says_why_it_starts_nothing(nodes: Nodes, types: Types) -> None:
 
 
 def test_ctrl_c_aborts_and_watches_the_way_back(nodes: Nodes, types: Types) -> None:
-    aborted = Drills(recent=(result(verdict=Verdict.ABORTED),))
+    aborted = DrillsRecord(recent=(result(verdict=DrillVerdict.ABORTED),))
     nodes.steps = [running(), KeyboardInterrupt(), NodeUnreachable("no etcd"), running(), aborted]
     status, text = types("host --yes")
     assert (status, nodes.posted[-1][0]) == (130, "/drills/abort")
@@ -195,65 +194,63 @@ def test_ctrl_c_does_not_abort_the_drill_of_another(nodes: Nodes, types: Types) 
 
 def test_without_a_kind_it_shows_what_runs_and_what_ran(nodes: Nodes, types: Types) -> None:
     assert types("--abort") == (0, "no drill is running")
-    nodes.now = replace(running(), request=Request("r1", (Kind.ALERT,), "jo", NOW, NOW))
+    nodes.now = replace(running(), request=DrillRequest("r1", (DrillKind.ALERT,), "jo", NOW, NOW))
     _, text = types("")
     for words in ("host has run for 2 h", "waiting: alert", "primary never", "link passed 2 h ago"):
         assert words in text
     assert json.loads(types("--json")[1])["last"]["link"]["verdict"] == "passed"
-    nodes.steps = [Drills(recent=(result(verdict=Verdict.ABORTED),))]
+    nodes.steps = [DrillsRecord(recent=(result(verdict=DrillVerdict.ABORTED),))]
     assert (types("--abort")[0], nodes.posted) == (0, [("/drills/abort", {})])
 
 
 def test_an_abort_passes_over_the_witness(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
     async def refuse(*_: object) -> None:
-        raise AgentUnseen("this node is the witness")
+        raise AgentUnavailable("this node is the witness")
 
     nodes.now = running()
     monkeypatch.setattr(nodes, "post_to", refuse)
-    assert asyncio.run(Drilling(nodes).abort()) == "r1"  # type: ignore[arg-type]
+    assert asyncio.run(DrillClient(nodes).abort()) == "r1"  # type: ignore[arg-type]
     assert nodes.posted == [("/drills/abort", {})]
 
 
 def test_it_does_not_wait_for_ever(nodes: Nodes) -> None:
     nodes.now = running()
-    drilling = Drilling(nodes, count(step=100).__next__)  # type: ignore[arg-type]
-    with pytest.raises(DrillUnseen, match="no steward continues"):
-        asyncio.run(drilling.watch("r1", print))
+    drilling = DrillClient(nodes, count(step=100).__next__)  # type: ignore[arg-type]
+    with pytest.raises(DrillOutcomeUnknown, match="no steward continues"):
+        asyncio.run(drilling.watch_progress("r1", print))
     nodes.status = 503
-    with pytest.raises(DrillUnseen, match="no node has told"):
-        asyncio.run(drilling.watch("r1", print))
+    with pytest.raises(DrillOutcomeUnknown, match="no node has told"):
+        asyncio.run(drilling.watch_progress("r1", print))
 
 
 def test_nobody_flies_during_a_drill(nodes: Nodes) -> None:
     nodes.now = running()
-    with pytest.raises(DrillInTheWay):
-        asyncio.run(flight.fly(HERE, NOW))  # type: ignore[arg-type]
+    with pytest.raises(DrillInProgress):
+        asyncio.run(flight.start_flight(HERE, NOW))  # type: ignore[arg-type]
     assert nodes.posted == []
 
 
 @pytest.mark.parametrize(
     ("kinds", "after_s", "refuses"),
     [
-        ((Kind.HOST,), 0, True),
-        ((Kind.RESTORE, Kind.HOST), 0, True),
-        ((Kind.RESTORE,), 0, False),
-        ((Kind.HOST,), 900, False),
+        ((DrillKind.HOST,), 0, True),
+        ((DrillKind.RESTORE, DrillKind.HOST), 0, True),
+        ((DrillKind.RESTORE,), 0, False),
+        ((DrillKind.HOST,), 900, False),
     ],
 )
 def test_nothing_is_restarted_beside_a_fault(
-    monkeypatch: pytest.MonkeyPatch, kinds: tuple[Kind, ...], after_s: float, refuses: bool
+    monkeypatch: pytest.MonkeyPatch, kinds: tuple[DrillKind, ...], after_s: float, refuses: bool
 ) -> None:
-    drills = replace(running(kinds[0]), request=Request("r1", kinds[1:], "jo", NOW, NOW + 9000))
+    drills = replace(running(kinds[0]), request=DrillRequest("r1", kinds[1:], "jo", NOW, NOW + 9000))
     said = {"/alerts": {"flight": None}, "/drills": DrillsAnswer(NOW + after_s, drills)}
 
-    async def best(path: str, *_: object) -> Answer:
-        return Answer("fra", 200, codec.to_data(said[path]))
+    async def best(path: str, *_: object) -> NodeResponse:
+        return NodeResponse("fra", 200, codec.to_data(said[path]))
 
-    monkeypatch.setattr(
-        flight_guard, "by_operator", lambda *_: nullcontext(SimpleNamespace(best=best))
-    )
+    monkeypatch.setattr(flight_guard, "operator_client", lambda *_: nullcontext(SimpleNamespace(get_best=best)))
     here: Any = HERE
-    asyncio.run(flight_guard.nobody_is_known_to_fly(here, during_flight=False, report=print))
-    asyncio.run(flight_guard.nobody_flies(here, during_flight=False, during_drill=True))
-    with pytest.raises(DrillInTheWay) if refuses else nullcontext():
-        asyncio.run(flight_guard.nobody_flies(here, during_flight=False))
+    asyncio.run(flight_guard.refuse_known_flight(here, during_flight=False, report=print))
+    asyncio.run(flight_guard.require_no_flight(here, during_flight=False, during_drill=True))
+    with pytest.raises(DrillInProgress) if refuses else nullcontext():
+        asyncio.run(flight_guard.require_no_flight(here, during_flight=False))

@@ -14,8 +14,8 @@ from typer.testing import CliRunner
 
 from flightmode.cli.commands.drill_disaster import disaster
 from flightmode.errors import (
-    CopyLeft,
     DisasterDrillFailed,
+    DrillCopyNotRemoved,
     HostUnfit,
     HostUnreachable,
     NodeUnreachable,
@@ -24,19 +24,19 @@ from flightmode.errors import (
     RequestWrong,
     StepFailed,
 )
-from flightmode.model.drill import Kind, Result, Verdict
-from flightmode.model.progress import Progress
-from flightmode.model.stanza import Birth
+from flightmode.model.drill import DrillKind, DrillResultRecord, DrillVerdict
+from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.model.stanza import ClusterOrigin
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
 from flightmode.operations.rollout.provision import Amend
-from flightmode.parts.drills.disaster import copy_dir, port
-from flightmode.parts.drills.disaster.spares import MARK
-from flightmode.parts.drills.disaster.steps import RESTORE
-from flightmode.pki import Authority
-from flightmode.provision.desired import AUTHORITY, FENCE, Wanted
-from flightmode.provision.step import Plan, Step
-from flightmode.remote.port import Ran, Remote
+from flightmode.parts.drills.disaster import cluster_access, copy_dir
+from flightmode.parts.drills.disaster.provision_steps import RESTORE
+from flightmode.parts.drills.disaster.spare_checks import MARK
+from flightmode.pki import CertificateAuthority
+from flightmode.provision.desired_state import AUTHORITY, FENCE, DesiredHost
+from flightmode.provision.step import HostPlan, ProvisionStep
+from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.repository import ancestry_file
 from tests.unit.provision.disaster.production import HOSTS, TOML
 
@@ -56,13 +56,13 @@ class Spare:
     committed: dict[str, Any] = field(default_factory=dict)
     changes: int = 0
 
-    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
         if "boot_id" in command:
             mark = f"mark {self.mark}\ntrace /etc/flightmode\n" if self.mark else ""
             data = "trace /srv/data\n" if self.has_data else ""
-            return Ran(0, f"boot {self.host}\n{self.facts}{mark}{data}end\n", "")
+            return RemoteCommandResult(0, f"boot {self.host}\n{self.facts}{mark}{data}end\n", "")
         if command.endswith(f"cat {AUTHORITY}"):
-            return Ran(0, self.authority, "")
+            return RemoteCommandResult(0, self.authority, "")
         self.changes += 1
         if f"> {MARK}" in command:
             self.mark = command.split()[4]
@@ -70,7 +70,7 @@ class Spare:
             self.has_data = self.keeps_data
         elif " /etc/flightmode " in command:
             self.mark = ""
-        return Ran(0, json.dumps(self.committed) if "psql" in command else "", "")
+        return RemoteCommandResult(0, json.dumps(self.committed) if "psql" in command else "", "")
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
         raise AssertionError(path)
@@ -90,42 +90,47 @@ class Site:
     failure: BaseException | None = None
     restores: bool = True
     answers: bool = True
-    own: port.OwnBackups = field(default_factory=lambda: port.OwnBackups("main--1", 1000.0))
-    stored: list[Result] = field(default_factory=list)
+    own: cluster_access.ProductionBackups = field(
+        default_factory=lambda: cluster_access.ProductionBackups("main--1", 1000.0)
+    )
+    stored: list[DrillResultRecord] = field(default_factory=list)
     sent: bytes = b""
 
     @asynccontextmanager
-    async def remotes(
-        self, copy: ClusterDir, hosts: Sequence[Wanted]
-    ) -> AsyncIterator[Mapping[str, Remote]]:
+    async def connect_to_hosts(
+        self, copy: ClusterDir, hosts: Sequence[DesiredHost]
+    ) -> AsyncIterator[Mapping[str, RemoteHost]]:
         if away := self.away & {each.host for each in hosts}:
             raise HostUnreachable(f"{away} can't be reached")
         yield {each.name: self.spares[each.host] for each in hosts}
 
-    async def provision(self, copy: ClusterDir, amend: Amend, _: float, report: Report) -> None:
+    async def provision_copy(self, copy: ClusterDir, amend: Amend, _: float, report: Report) -> None:
         assert {each.mark for each in self.spares.values()} == {copy.config.cluster.name}
         for each in self.spares.values():
             each.has_data = True
         if self.failure is not None:
             raise self.failure
-        (plan,) = amend([Plan("spare1", (), (Step(f"start {FENCE}"),))])
-        self.sent = plan.steps[plan.titles.index(RESTORE)].stdin
-        births = (Birth("main"), Birth("main--1"), Birth("main--2", 1100.0, 1000.0))
+        (plan,) = amend([HostPlan("spare1", (), (ProvisionStep(f"start {FENCE}"),))])
+        self.sent = plan.steps[plan.step_titles.index(RESTORE)].stdin
+        births = (
+            ClusterOrigin("main"),
+            ClusterOrigin("main--1"),
+            ClusterOrigin("main--2", 1100.0, 1000.0),
+        )
         said = f"1042.0\n{ancestry_file.dump(births)}" if self.restores else ""
-        report(Progress("spare1", 1, 1, RESTORE, True, 0.0, said, ended_s=time.monotonic()))
+        report(ProvisionProgress("spare1", 1, 1, RESTORE, True, 0.0, said, ended_s=time.monotonic()))
 
-    async def status(self, copy: ClusterDir) -> dict[str, Any]:
+    async def fetch_copy_status(self, copy: ClusterDir) -> dict[str, Any]:
         nodes = [
-            {"name": name, "kind": each.kind.value}
-            | dict.fromkeys(("heard", "streaming", "sync"), name in self.alive)
+            {"name": name, "kind": each.kind.value} | dict.fromkeys(("heard", "streaming", "sync"), name in self.alive)
             for name, each in copy.config.nodes.items()
         ]
         return {"writes": "spare1", "store_reachable": True, "nodes": nodes}
 
-    async def backups(self, production: ClusterDir) -> port.OwnBackups:
-        return self.own if self.answers else port.OwnBackups()
+    async def fetch_backup_info(self, production: ClusterDir) -> cluster_access.ProductionBackups:
+        return self.own if self.answers else cluster_access.ProductionBackups()
 
-    async def store(self, production: ClusterDir, result: Result) -> None:
+    async def store_result(self, production: ClusterDir, result: DrillResultRecord) -> None:
         assert production.path == self.toml
         if not self.answers:
             raise NodeUnreachable("no node answers")
@@ -146,7 +151,7 @@ class Site:
     @property
     def is_untouched(self) -> bool:
         changed = any(each.changes for each in self.spares.values())
-        return not (changed or self.stored or copy_dir.copies_left())
+        return not (changed or self.stored or copy_dir.list_leftover_copies())
 
 
 @pytest.fixture
@@ -162,7 +167,7 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     spares[HOSTS[0]].committed = {"standbys": ["flightmode_spare2"], "databases": {"shop": 8000}}
     found = Site(home / "flightmode.toml", spares, {"spare1", "spare2", "spare3"})
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    monkeypatch.setattr(port, "NETWORK", found)
+    monkeypatch.setattr(cluster_access, "NETWORK", found)
     return found
 
 
@@ -179,9 +184,9 @@ def test_a_drill_reports_records_and_removes_and_leaves_the_directory_alone(site
     assert "its synchronous standby spare2 had it" in ran.stdout
     assert "backups are late" not in ran.stdout
     (result,) = site.stored
-    assert (result.kind, result.verdict) == (Kind.DISASTER, Verdict.PASSED)
+    assert (result.kind, result.verdict) == (DrillKind.DISASTER, DrillVerdict.PASSED)
     assert result.figures.whole_after_s is not None
-    assert (site.with_data, copy_dir.copies_left()) == ([], [])
+    assert (site.with_data, copy_dir.list_leftover_copies()) == ([], [])
     assert contents(site.toml.parent) == before
     assert [each for each in range(1, 5) if f"open-{each}".encode() in site.sent] == [1, 2, 3]
 
@@ -224,9 +229,7 @@ def test_one_machine_of_production_keeps_all_from_being_changed(site: Site, fact
     assert site.is_untouched
 
 
-@pytest.mark.parametrize(
-    "flaw", ["restore", "no proof", "unhealthy", "no standby", "database missing"]
-)
+@pytest.mark.parametrize("flaw", ["restore", "no proof", "unhealthy", "no standby", "database missing"])
 def test_a_copy_with_a_flaw_fails_the_drill_and_is_removed(site: Site, flaw: str) -> None:
     committed = site.spares[HOSTS[0]].committed
     site.failure = StepFailed(f"spare1: {RESTORE}: damaged") if flaw == "restore" else None
@@ -237,8 +240,8 @@ def test_a_copy_with_a_flaw_fails_the_drill_and_is_removed(site: Site, flaw: str
     ran = site.drills()
     assert isinstance(ran.exception, DisasterDrillFailed)
     assert "passed" not in ran.stdout
-    assert [each.verdict for each in site.stored] == [Verdict.FAILED]
-    assert (site.with_data, copy_dir.copies_left()) == ([], [])
+    assert [each.verdict for each in site.stored] == [DrillVerdict.FAILED]
+    assert (site.with_data, copy_dir.list_leftover_copies()) == ([], [])
 
 
 @pytest.mark.parametrize(
@@ -255,53 +258,53 @@ def test_other_trouble_raises_no_alarm_in_production(site: Site, failure: HostUn
 def test_an_interrupted_drill_says_what_is_left_and_that_can_be_removed(site: Site) -> None:
     site.failure = KeyboardInterrupt()
     ran = site.drills()
-    (name,) = copy_dir.copies_left()
+    (name,) = copy_dir.list_leftover_copies()
     assert f"The copy {name} is left on {', '.join(HOSTS)}" in ran.stderr
     assert ran.stderr.count(f"flightmode drill disaster --remove {name}") == 2
     assert site.types("--remove", name).exit_code == 0
-    assert (site.with_data, copy_dir.copies_left(), site.stored) == ([], [], [])
+    assert (site.with_data, copy_dir.list_leftover_copies(), site.stored) == ([], [], [])
 
 
 def test_a_kept_copy_has_no_key_and_its_removal_goes_as_far_as_it_can(site: Site) -> None:
     assert site.drills("--keep").exit_code == 0
-    (name,) = copy_dir.copies_left()
+    (name,) = copy_dir.list_leftover_copies()
     assert site.with_data == list(HOSTS)
-    assert not any(b"open-" in each for each in contents(copy_dir.home_of_copies()).values())
+    assert not any(b"open-" in each for each in contents(copy_dir.copies_root_dir()).values())
     site.away = {HOSTS[1]}
-    assert isinstance(site.types("--remove", name).exception, CopyLeft)
-    assert (site.with_data, copy_dir.copies_left()) == ([HOSTS[1]], [name])
+    assert isinstance(site.types("--remove", name).exception, DrillCopyNotRemoved)
+    assert (site.with_data, copy_dir.list_leftover_copies()) == ([HOSTS[1]], [name])
     site.away = set()
     assert site.types("--remove", name).exit_code == 0
-    assert (site.with_data, copy_dir.copies_left()) == ([], [])
+    assert (site.with_data, copy_dir.list_leftover_copies()) == ([], [])
 
 
 def test_data_that_survives_the_removal_is_an_error(site: Site) -> None:
     site.spares[HOSTS[0]].keeps_data = True
     ran = site.drills()
-    assert isinstance(ran.exception, CopyLeft)
+    assert isinstance(ran.exception, DrillCopyNotRemoved)
     assert "are deleted" not in ran.stdout
-    (name,) = copy_dir.copies_left()
-    assert isinstance(site.types("--remove", name).exception, CopyLeft)
+    (name,) = copy_dir.list_leftover_copies()
+    assert isinstance(site.types("--remove", name).exception, DrillCopyNotRemoved)
 
 
 def test_the_removal_spares_machines_that_have_got_another_job(site: Site) -> None:
     site.drills("--keep")
-    (name,) = copy_dir.copies_left()
+    (name,) = copy_dir.list_leftover_copies()
     site.spares[HOSTS[0]].mark = "drill-20200101-0000-0000"
-    site.spares[HOSTS[1]].authority = Authority.create("main").pem.decode()
+    site.spares[HOSTS[1]].authority = CertificateAuthority.create("main").pem.decode()
     site.types("--remove", name)
     assert site.with_data == list(HOSTS[:2])
 
 
 def test_the_backups_of_another_cluster_do_not_pass_for_production_s(site: Site) -> None:
-    site.own = port.OwnBackups("main--7")
+    site.own = cluster_access.ProductionBackups("main--7")
     assert isinstance(site.drills("--backups-of", "main--1").exception, RequestWrong)
     assert site.is_untouched
     assert isinstance(site.drills().exception, DisasterDrillFailed)
-    assert [each.verdict for each in site.stored] == [Verdict.FAILED]
+    assert [each.verdict for each in site.stored] == [DrillVerdict.FAILED]
 
 
 def test_the_backups_in_a_storage_that_production_has_left_do_not_pass(site: Site) -> None:
-    site.own = port.OwnBackups("main--1", 1000.0 + 86400)
+    site.own = cluster_access.ProductionBackups("main--1", 1000.0 + 86400)
     assert "older than production's newest backup" in str(site.drills().exception)
-    assert ([each.verdict for each in site.stored], site.with_data) == ([Verdict.FAILED], [])
+    assert ([each.verdict for each in site.stored], site.with_data) == ([DrillVerdict.FAILED], [])

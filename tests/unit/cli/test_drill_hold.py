@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from flightmode.cli.verbs import HOLD_DRILLS, VERBS
-from flightmode.errors import DrillInTheWay, RequestWrong
-from flightmode.model.drill import HOLD_PATH, Drills, DrillsAnswer, Request
-from flightmode.operations.clients.https import Line
-from flightmode.operations.local.cluster_dir import place
-from flightmode.parts.drills.operations import hold as drill_hold
+from flightmode.errors import DrillInProgress, RequestWrong
+from flightmode.model.drill import HOLD_PATH, DrillRequest, DrillsAnswer, DrillsRecord
+from flightmode.operations.clients.https import HttpsConnection
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.parts.drills.operations import hold
 from flightmode.parts.drills.operations.hold import hold_drills, send_hold
 from flightmode.store import codec
 from tests.unit.commands import flightmode
@@ -28,16 +28,16 @@ LEAVE_THE_CLUSTER_ALONE |= {"status-page", "monitoring", "staging", "run", "psql
 class Nodes:
     """Only fra answers.  `holds` has each command, and whether it said that it has ended."""
 
-    drills: Drills = field(default_factory=Drills)
+    drills: DrillsRecord = field(default_factory=DrillsRecord)
     holds: list[tuple[str, bool]] = field(default_factory=list)
     renewed: threading.Event = field(default_factory=threading.Event)
 
 
 @pytest.fixture
 def nodes(toml: Path, monkeypatch: pytest.MonkeyPatch) -> Nodes:
-    made, host = Nodes(), place(toml).config.nodes["fra"].host
+    made, host = Nodes(), load_cluster_dir(toml).config.nodes["fra"].host
 
-    async def ask(line: Line, _: str, path: str, body: bytes, **__: object) -> tuple[int, bytes]:
+    async def ask(line: HttpsConnection, _: str, path: str, body: bytes, **__: object) -> tuple[int, bytes]:
         if line.host != host or path != HOLD_PATH:
             raise ConnectionRefusedError("refused")
         asked = json.loads(body)
@@ -46,8 +46,8 @@ def nodes(toml: Path, monkeypatch: pytest.MonkeyPatch) -> Nodes:
             made.renewed.set()
         return 202, codec.dump(DrillsAnswer(NOW, made.drills))
 
-    monkeypatch.setattr(Line, "ask", ask)
-    monkeypatch.setattr(drill_hold, "send_hold", send_hold)
+    monkeypatch.setattr(HttpsConnection, "request", ask)
+    monkeypatch.setattr(hold, "send_hold", send_hold)
     return made
 
 
@@ -62,7 +62,7 @@ def test_a_command_holds_while_it_works_and_ends_its_hold_after_a_failure(
     async def fail(*_: object, **__: object) -> None:
         raise RequestWrong(f"held: {nodes.holds}")
 
-    monkeypatch.setattr("flightmode.cli.commands.apply_and_renew._apply", fail)
+    monkeypatch.setattr("flightmode.cli.commands.config_certs_passwords._apply_config", fail)
     assert "held: []" in flightmode(capsys, "config", "apply", "--plan", "--config", toml).err
     ran = flightmode(capsys, "config", "apply", "--config", toml)
     assert "held: [('config apply', False)]" in ran.err
@@ -72,13 +72,13 @@ def test_a_command_holds_while_it_works_and_ends_its_hold_after_a_failure(
 def test_a_hold_is_renewed_and_only_an_urgent_command_runs_beside_a_fault(
     nodes: Nodes, toml: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    nodes.drills = replace(running(), request=Request("r1", (), "jo", NOW, NOW + 900))
-    with pytest.raises(DrillInTheWay), hold_drills(toml, "undo"):
+    nodes.drills = replace(running(), request=DrillRequest("r1", (), "jo", NOW, NOW + 900))
+    with pytest.raises(DrillInProgress), hold_drills(toml, "undo"):
         pytest.fail("the command ran")
     assert nodes.holds == [("undo", False), ("undo", True)]
     nodes.holds.clear()
     nodes.renewed.clear()
-    monkeypatch.setattr(drill_hold, "RENEW_S", 0.01)
+    monkeypatch.setattr(hold, "RENEW_S", 0.01)
     with hold_drills(toml, "rollback", is_urgent=True):
         assert nodes.renewed.wait(30)
     for each in threading.enumerate():

@@ -10,15 +10,15 @@ import pytest
 from starlette.applications import Starlette
 
 from flightmode.api.app import make_app
-from flightmode.api.state.evidence import Inbox
-from flightmode.cli.entry_report import entry_view
-from flightmode.cli.show import out
+from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.cli.entry_report import render_entry_status
+from flightmode.cli.output import out
 from flightmode.errors import NodeUnreachable
-from flightmode.model.entry import AppState, DnsLedger, Drain, FailoverTrial, Trial, Wishes
+from flightmode.model.entry import AppState, DnsDutyState, DnsProviderTrial, EntryRequests, FailoverTrial, MachineDrain
 from flightmode.model.entry_overview import EntryOverview
-from flightmode.operations.clients.api import Answer, Cluster
-from flightmode.parts.entry.api.reports import Entries
-from flightmode.parts.entry.operations import nodes
+from flightmode.operations.clients.api import ClusterClient, NodeResponse
+from flightmode.parts.entry.api.report_cache import EntryReportCache
+from flightmode.parts.entry.operations import node_requests
 from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.routes.test_entry import ACCESS
@@ -26,17 +26,7 @@ from tests.unit.api.test_app import Face
 from tests.unit.asgi import call
 from tests.unit.commands import Ran, flightmode
 from tests.unit.config.test_parsing import GOOD
-from tests.unit.parts.entry.rules.overviews import (
-    NODES,
-    ONE,
-    SITE,
-    TWO,
-    WELL,
-    heard,
-    ledger,
-    probes,
-    report,
-)
+from tests.unit.parts.entry.rules.overviews import NODES, ONE, SITE, TWO, WELL, heard, ledger, probes, report
 from tests.unit.views import WALL_S
 
 ENTRY = f"""
@@ -58,8 +48,8 @@ class World:
     store: MemoryStore = field(default_factory=lambda: MemoryStore(MemoryCluster()))
     under_way: list[int] = field(default_factory=lambda: [0])
     """What web1 handles at each look after a drain.  The last number stays."""
-    meddle: Callable[[Wishes], Wishes] = lambda wishes: wishes
-    dns: DnsLedger = field(default_factory=lambda: ledger(ONE, TWO))
+    meddle: Callable[[EntryRequests], EntryRequests] = lambda wishes: wishes
+    dns: DnsDutyState = field(default_factory=lambda: ledger(ONE, TWO))
     failover: list[FailoverTrial] = field(default_factory=list)
     """Its state at each look after the test records.  The last one stays."""
     dies_at_post: str = ""
@@ -69,22 +59,22 @@ class World:
 
     def __post_init__(self) -> None:
         self.records = EntryRecords(self.store, "main")
-        self.entries = Entries(SITE, self.records, lambda: 0.0, lambda: WALL_S)
+        self.entries = EntryReportCache(SITE, self.records, lambda: 0.0, lambda: WALL_S)
         self._apps: dict[str, Starlette] = {}
 
     def types(self, *words: object) -> Ran:
         return flightmode(self.capsys, *words, "--config", self.config)
 
     @property
-    def wishes(self) -> Wishes:
+    def wishes(self) -> EntryRequests:
         return asyncio.run(self.records.read()).wishes.value
 
-    async def ask(self, method: str, node: str, url: str, body: object) -> Answer:
+    async def ask(self, method: str, node: str, url: str, body: object) -> NodeResponse:
         if node in self.dead:
             raise NodeUnreachable(f"{node} does not answer")
         await self._follow()
         if self.lacks not in self._apps:
-            inbox = Inbox(lambda: 0.0, entries=None if self.lacks else self.entries)
+            inbox = ReportInbox(lambda: 0.0, entries=None if self.lacks else self.entries)
             self._apps[self.lacks] = make_app(Face(), self.store, "main", ACCESS, inbox=inbox)
         path, _, query = url.partition("?")
         path = path.replace("/entry", "/unknown") if self.lacks == "route" else path
@@ -93,46 +83,44 @@ class World:
         if method == "POST" and node == self.dies_at_post:
             self.dead.add(node)
             raise NodeUnreachable(f"{node} does not answer")
-        return Answer(node, reply.status, reply.json)
+        return NodeResponse(node, reply.status, reply.json)
 
     async def _follow(self) -> None:
         state = await self.records.read()
-        await self.records.replace(state.certificate, WELL.certificate)
+        await self.records.compare_and_swap(state.certificate, WELL.certificate)
         stored = state.wishes
         if (wishes := self.meddle(stored.value)) != stored.value:
-            stored = await self.records.replace(stored, wishes) or stored
+            stored = await self.records.compare_and_swap(stored, wishes) or stored
         is_drained = any(each.machine == "web1" for each in wishes.drains)
         count = self.under_way.pop(0) if is_drained and self.under_way[1:] else self.under_way[0]
         app, on = AppState("web1", True, is_drained, count), wishes.maintenance is not None
         for name in ("web1", "web2"):
             told = report(name, app, obeys=stored.revision, in_maintenance=on)
-            self.entries.hear(*heard(told, ago_s=0))
-        dns = ledger(TWO, removed_ago_s=60) if wishes.withdrawn else self.dns
+            self.entries.store_report(*heard(told, ago_s=0))
+        dns = ledger(TWO, removed_ago_s=60) if wishes.withdrawn_machines else self.dns
         if self.failover and len(state.trials) == len(NODES):
             trial = self.failover.pop(0) if self.failover[1:] else self.failover[0]
             dns = replace(dns, trials=(replace(trial, id=wishes.trial),))
-        await self.records.replace(state.dns, dns)
+        await self.records.compare_and_swap(state.dns, dns)
         for each in () if state.probes else probes():
-            await self.records.publish(each)
+            await self.records.write_node_record(each)
         tried = {each.node for each in state.trials if each.id == wishes.trial}
         for node in sorted({*NODES} - tried)[:1] if wishes.trial else ():
             names = tuple(each.name for each in self.failover[:1] if node == "ams")
             servers = (("ns1", 1.5),)
-            await self.records.publish(Trial(node, wishes.trial, servers=servers, names=names))
-        await self.entries.refresh()
+            await self.records.write_node_record(DnsProviderTrial(node, wishes.trial, servers=servers, names=names))
+        await self.entries.refresh_from_etcd()
 
 
 @pytest.fixture
-def world(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> World:
+def world(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> World:
     made = World(tmp_path / "flightmode.toml", capsys)
     made.config.write_text(GOOD + ENTRY)
-    monkeypatch.setattr(Cluster, "_ask", staticmethod(made.ask))
-    monkeypatch.setattr(nodes, "POLL_S", 0)
-    monkeypatch.setattr("flightmode.operations.clients.requests.hasty_context", lambda *_: None)
-    monkeypatch.setattr("flightmode.operations.clients.requests.context_of", lambda *_: None)
-    monkeypatch.setattr("flightmode.operations.local.cluster_dir.ClusterDir.here", lambda _: None)
+    monkeypatch.setattr(ClusterClient, "_send_request", staticmethod(made.ask))
+    monkeypatch.setattr(node_requests, "POLL_S", 0)
+    monkeypatch.setattr("flightmode.operations.clients.requests.fast_client_context", lambda *_: None)
+    monkeypatch.setattr("flightmode.operations.clients.requests.operator_tls_context", lambda *_: None)
+    monkeypatch.setattr("flightmode.operations.local.cluster_dir.ClusterDir.find_own_node", lambda _: None)
     return made
 
 
@@ -164,15 +152,13 @@ def test_a_time_out_says_what_is_left_and_that_the_wish_stays(world: World) -> N
 @pytest.mark.parametrize(
     ("words", "wishes"),
     [
-        (("drain", "web1"), Wishes()),
-        (("drain", "web1"), Wishes((Drain("web1", app_only=True),))),
-        (("undrain", "web1"), Wishes((Drain("web1"),))),
-        (("maintenance", "on"), Wishes()),
+        (("drain", "web1"), EntryRequests()),
+        (("drain", "web1"), EntryRequests((MachineDrain("web1", app_only=True),))),
+        (("undrain", "web1"), EntryRequests((MachineDrain("web1"),))),
+        (("maintenance", "on"), EntryRequests()),
     ],
 )
-def test_a_wish_that_somebody_undoes_is_an_error(
-    world: World, words: tuple[str, ...], wishes: Wishes
-) -> None:
+def test_a_wish_that_somebody_undoes_is_an_error(world: World, words: tuple[str, ...], wishes: EntryRequests) -> None:
     world.meddle = lambda _: wishes
     ran = world.types(*words, "--json")
     assert (ran.status, ran.error["code"]) == (1, "FM734")
@@ -182,7 +168,7 @@ def test_maintenance_is_turned_on_and_off(world: World) -> None:
     assert world.types("maintenance", "ON", "--json").json["maintenance"] is True
     assert world.wishes.maintenance is not None
     assert world.types("maintenance", "off").out == "maintenance is off\n"
-    assert world.wishes == Wishes()
+    assert world.wishes == EntryRequests()
 
 
 def test_a_wrong_name_or_a_missing_entry_is_told_with_what_to_type(world: World) -> None:
@@ -197,7 +183,7 @@ def test_a_wrong_name_or_a_missing_entry_is_told_with_what_to_type(world: World)
     assert hint("maintenance", "on") == "flightmode upgrade"
     world.config.write_text(GOOD)
     assert hint("entry") == "flightmode explain FM732"
-    assert world.wishes == Wishes()
+    assert world.wishes == EntryRequests()
 
 
 @pytest.mark.usefixtures("wrapping")
@@ -219,7 +205,7 @@ def test_the_last_probes_of_a_silent_node_show_their_age(
 ) -> None:
     ams, *others = probes()
     looks = (replace(ams, wall_s=WALL_S - 30), *others)
-    out.print(entry_view(EntryOverview(SITE, WALL_S, probes=looks)))
+    out.print(render_entry_status(EntryOverview(SITE, WALL_S, probes=looks)))
     assert "passes from ams (30 s ago), fra, wit" in capsys.readouterr().out
 
 
@@ -245,7 +231,7 @@ def test_a_flight_guards_the_changes_and_its_report_has_those_of_dns(world: Worl
     asyncio.run(world.ask("POST", "ams", "/fly", {"until_wall_s": WALL_S + 3600}))
     for words in (("drain", "web1"), ("undrain", "web1"), ("maintenance", "on")):
         assert "is flying" in world.types(*words).err
-    assert world.wishes == Wishes()
+    assert world.wishes == EntryRequests()
     assert world.types("undrain", "web1", "--during-flight").status == 0
     old, new = (ledger(TWO, removed_ago_s=ago_s).changes[0] for ago_s in (1, 0))
     world.dns = replace(ledger(TWO), changes=(replace(old, why="long ago"), new))

@@ -16,9 +16,9 @@ from structlog.testing import capture_logs
 
 from flightmode.cli.commands import first_aid as command
 from flightmode.errors import FirstAidFailed, FirstAidUnknown, NotConfirmed
-from flightmode.model.activity import Horizon
-from flightmode.model.first_aid import Outcome
-from flightmode.operations.first_aid import seen_by
+from flightmode.model.first_aid import RemedyOutcome
+from flightmode.model.postgres_activity import VacuumHorizon
+from flightmode.operations.first_aid import fetch_overview
 from tests.unit.steward.test_first_aid import OLD, World
 
 
@@ -36,8 +36,8 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     async def connected(*_: object) -> AsyncIterator[object]:
         yield SimpleNamespace(all=made.all, post=post)
 
-    monkeypatch.setattr(command, "by_operator", connected)
-    monkeypatch.setattr(command, "place", lambda _: SimpleNamespace(tls=lambda *_: None))
+    monkeypatch.setattr(command, "operator_client", connected)
+    monkeypatch.setattr(command, "load_cluster_dir", lambda _: SimpleNamespace(tls=lambda *_: None))
     monkeypatch.setattr("typer.confirm", lambda *_, **__: False)
     return made
 
@@ -59,11 +59,11 @@ def test_it_acts_only_with_consent(world: World, capsys: pytest.CaptureFixture[s
 
 
 def test_it_fails_if_the_remedy_did_not_help_or_cannot(world: World) -> None:
-    world.outcome = Outcome.FAILED
+    world.outcome = RemedyOutcome.FAILED
     asyncio.run(world.round())
     with pytest.raises(FirstAidFailed, match="did not react"):
         command.first_aid(yes=True)
-    world.activity = replace(OLD, horizon=Horizon("prepared", "x", "shop", OLD.xid_age))
+    world.activity = replace(OLD, horizon=VacuumHorizon("prepared", "x", "shop", OLD.xid_age))
     asyncio.run(world.round())
     with pytest.raises(FirstAidFailed, match="ROLLBACK PREPARED 'x'"):
         command.first_aid(yes=True)
@@ -74,14 +74,14 @@ def test_a_vacuum_that_still_runs_is_done_in_part(
     has_plan: bool, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asyncio.run(world.round())
-    seen = asyncio.run(seen_by(cast("Any", world)))
+    seen = asyncio.run(fetch_overview(cast("Any", world)))
     command.first_aid(yes=True)
-    (done,) = asyncio.run(seen_by(cast("Any", world))).acts
-    running = (replace(done, outcome=Outcome.RUNNING),)
+    (done,) = asyncio.run(fetch_overview(cast("Any", world))).acts
+    running = (replace(done, outcome=RemedyOutcome.RUNNING),)
     seen = seen if has_plan else replace(seen, plan=(), acts=running)
-    monkeypatch.setattr(command, "seen_by", AsyncMock(return_value=seen))
-    monkeypatch.setattr(command, "ask_for", AsyncMock(return_value=True))
-    monkeypatch.setattr(command, "outcome_of", AsyncMock(return_value=running))
+    monkeypatch.setattr(command, "fetch_overview", AsyncMock(return_value=seen))
+    monkeypatch.setattr(command, "request_remedies", AsyncMock(return_value=True))
+    monkeypatch.setattr(command, "wait_for_remedies", AsyncMock(return_value=running))
     command.first_aid(dry_run=True)
     with pytest.raises(typer.Exit) as ended:
         command.first_aid(yes=True)

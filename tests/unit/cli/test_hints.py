@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config.derive import login_at
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
-from flightmode.operations.local.node_addresses import Glance
+from flightmode.config.derived_values import ssh_login_for_host
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
+from flightmode.operations.local.node_addresses import QuickConfig
 from tests.unit.commands import flightmode
 
 Capsys = pytest.CaptureFixture[str]
@@ -25,15 +25,15 @@ def made(tmp_path: Path, capsys: Capsys) -> Path:
 
 
 def test_a_hint_that_leads_to_a_machine_has_the_login_of_the_file(made: Path) -> None:
-    assert login_at(place(made).config, "10.0.0.1") == "root@10.0.0.1"
-    assert Glance(made).login("10.0.0.1") == "root@10.0.0.1"
+    assert ssh_login_for_host(load_cluster_dir(made).config, "10.0.0.1") == "root@10.0.0.1"
+    assert QuickConfig(made).ssh_arguments("10.0.0.1") == "root@10.0.0.1"
     given = 'ssh_user = "ada"\nssh_port = 2222\nssh_key = "/home/ada/a key"\n'
     made.write_text(made.read_text().replace("[provision]\n", f"[provision]\n{given}"))
-    told = login_at(place(made).config, "10.0.0.1")
+    told = ssh_login_for_host(load_cluster_dir(made).config, "10.0.0.1")
     assert told == "-i '/home/ada/a key' -p 2222 ada@10.0.0.1"
-    assert Glance(made).login("10.0.0.1") == told
+    assert QuickConfig(made).ssh_arguments("10.0.0.1") == told
     made.write_text(made.read_text().replace("/home/ada/a key", "keys/ada"))
-    assert Glance(made).login("10.0.0.1") == place(made).login("10.0.0.1")
+    assert QuickConfig(made).ssh_arguments("10.0.0.1") == load_cluster_dir(made).ssh_arguments("10.0.0.1")
 
 
 @pytest.mark.skipif(DEFAULT_CONFIG.exists(), reason="this machine is a node")
@@ -44,9 +44,7 @@ def test_without_a_file_it_is_said_how_to_name_one(capsys: Capsys) -> None:
     assert "hint: find ~ -name flightmode.toml" in ran.err
 
 
-def test_certificates_that_are_no_good_are_renewed_in_the_cluster_that_was_named(
-    made: Path, capsys: Capsys
-) -> None:
+def test_certificates_that_are_no_good_are_renewed_in_the_cluster_that_was_named(made: Path, capsys: Capsys) -> None:
     (made.parent / "operator" / "client.key").write_text("x")
     ran = flightmode(capsys, "status", "--config", made, "--json")
     assert (ran.status, ran.error["code"]) == (78, "FM412")
@@ -56,9 +54,7 @@ def test_certificates_that_are_no_good_are_renewed_in_the_cluster_that_was_named
     assert ran.error["hint"] == "flightmode init --help", "who can renew them is elsewhere"
 
 
-def test_a_moment_without_from_backup_is_refused_before_any_file_is_read(
-    tmp_path: Path, capsys: Capsys
-) -> None:
+def test_a_moment_without_from_backup_is_refused_before_any_file_is_read(tmp_path: Path, capsys: Capsys) -> None:
     """Otherwise a user who has lost all machines would get an empty database."""
     toml = tmp_path / "flightmode.toml"
     ran = flightmode(capsys, "provision", "--at", "14:03", "--config", toml, "--json")
@@ -84,9 +80,7 @@ def test_an_upgrade_that_has_nobody_to_ask_says_so_before_it_makes_anything(
 # ------------------------------------------------------------------------- init
 
 
-@pytest.mark.parametrize(
-    "words", [("--witness", "wit=h.net"), ("--name", "a b"), ("--witness", "Wit=10.0.0.3")]
-)
+@pytest.mark.parametrize("words", [("--witness", "wit=h.net"), ("--name", "a b"), ("--witness", "Wit=10.0.0.3")])
 def test_what_was_given_wrongly_is_given_anew_and_no_file_is_edited(
     tmp_path: Path, capsys: Capsys, words: tuple[str, ...]
 ) -> None:

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from flightmode.cli.commands import import_export
-from flightmode.parts.imports.postgres.facts import Request
-from flightmode.parts.imports.postgres.source import Source
+from flightmode.parts.imports.postgres.facts import ImportRequest
+from flightmode.parts.imports.postgres.source import ImportSource
 from tests.unit.commands import Ran, flightmode
 
 URL = "postgres://me@db.example.com/old"
@@ -22,10 +22,10 @@ class Operator:
 
     def __init__(self, capsys: pytest.CaptureFixture[str], toml: Path) -> None:
         self.capsys, self.toml = capsys, toml
-        self.asked = list[Request]()
+        self.asked = list[ImportRequest]()
         self.answer: dict[str, Any] = {"state": "none"}
 
-    async def ask_primary(self, _: object, request: Request, __: object) -> dict[str, Any]:
+    async def ask_primary(self, _: object, request: ImportRequest, __: object) -> dict[str, Any]:
         self.asked.append(request)
         return self.answer
 
@@ -34,9 +34,7 @@ class Operator:
 
 
 @pytest.fixture
-def me(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> Operator:
+def me(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Operator:
     made = Operator(capsys, tmp_path / "flightmode.toml")
     made.toml.write_text(
         'cluster = { name = "test", postgres_major = 15 }\n'
@@ -45,7 +43,7 @@ def me(
         'nodes.wit = { kind = "witness", host = "192.0.2.3" }\n'
         'databases.shop = { owner = "seller", extensions = ["vector"] }\n'
     )
-    monkeypatch.setattr(import_export, "ask_primary", made.ask_primary)
+    monkeypatch.setattr(import_export, "run_on_primary", made.ask_primary)
     monkeypatch.setenv("PGPASSWORD", "of the environment")
     return made
 
@@ -57,7 +55,7 @@ def test_the_request_has_the_declared_database_and_the_right_password(me: Operat
     me.types(URL, "--follow", "--exclude-schema", "old", "--accept", "locale")
     me.types(URL.replace("@", ":url@"), "--plan")
     me.types(URL, "--password-file", file)
-    passwords = [Source.parse(each.source).password for each in me.asked]
+    passwords = [ImportSource.parse(each.source).password for each in me.asked]
     assert passwords == ["of the environment", "url", "of the file"]
     first, second, _ = me.asked
     assert (first.database, first.owner, first.extensions) == ("shop", "seller", ("vector",))

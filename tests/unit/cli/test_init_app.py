@@ -7,11 +7,11 @@ import pytest
 import tomlkit
 
 from flightmode.cli.commands import provision
-from flightmode.config import parse
-from flightmode.operations.local.cluster_dir import place
-from flightmode.parts.app.provision.environment import environment_of
+from flightmode.config import parse_config
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.parts.app.provision.environment import build_app_environment
 from flightmode.pki import write_private
-from flightmode.provision.named_files import read_named_files
+from flightmode.provision.referenced_files import read_named_files
 from tests.unit.commands import flightmode
 from tests.unit.operations.app.projects import commit
 from tests.unit.parts.app.project.describe.shapes import DJANGO, FLASK
@@ -35,10 +35,10 @@ def test_the_files_need_no_edit_and_later_commands_find_them(
     ran = flightmode(capsys, "init", "cluster", *NODES, *site)
     assert "This is a Flask project" in ran.out
     assert "flightmode provision\n" in ran.out
-    config = place(TOML).config
+    config = load_cluster_dir(TOML).config
     assert (config.cluster.postgres_major, config.entry.dns.zones) == (18, ("hats.co.uk",))
     assert (config.app.check_path, config.app.run_once) == ("/", ("beat",))
-    variables = environment_of(config, TOML.parent.absolute())
+    variables = build_app_environment(config, TOML.parent.absolute())
     assert variables["CELERY_BROKER_URL"] == variables["QUEUE_URL"]
     assert len(variables["SECRET_KEY"]) == 64
     assert variables["SECRET_KEY"] not in ran.out + TOML.read_text()
@@ -49,9 +49,9 @@ def test_the_files_need_no_edit_and_later_commands_find_them(
     assert {each["level"] for each in ran.json["findings"]} == {"ok"}
 
     without = TOML.read_text().replace("postgres_major = 18", "")
-    assert parse(without).cluster.postgres_major == 15
+    assert parse_config(without).cluster.postgres_major == 15
     assert flightmode(capsys, "init", "second", "--postgres=17").status == 0
-    assert place(Path("second/flightmode.toml")).config.cluster.postgres_major == 17
+    assert load_cluster_dir(Path("second/flightmode.toml")).config.cluster.postgres_major == 17
     for words in (["check"], ["passwords", "change"]):
         assert "several clusters" in flightmode(capsys, *words, "--json").error["message"]
     named = flightmode(capsys, "check", "--json", "--config=/etc/flightmode/flightmode.toml")
@@ -79,7 +79,7 @@ def test_check_finds_what_would_stop_a_deploy_or_make_it_unsafe(
     assert (ran.status, 'python_packages = ["gunicorn", "celery"]' in ran.out) == (78, True)
     commit(Path("hats"), {".python-version": "2.7"})
     assert "FM828" in flightmode(capsys, "check").out
-    monkeypatch.setattr(provision, "plans_of", AsyncMock(return_value=[]))
+    monkeypatch.setattr(provision, "preview_plans", AsyncMock(return_value=[]))
     assert "deploy` will fail with FM828" in flightmode(capsys, "provision", "--plan").err
     monkeypatch.setattr(provision, "check_app", Mock(side_effect=ValueError("odd code")))
     ran = flightmode(capsys, "provision", "--plan")

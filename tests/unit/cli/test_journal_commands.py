@@ -12,17 +12,17 @@ from socket import AF_INET, AF_INET6
 import psutil
 import pytest
 
-from flightmode.agent.journal import Record
-from flightmode.agent.replay import Replayed
+from flightmode.agent.journal import JournalRecord
+from flightmode.agent.journal_replay import ReplayedDecision
 from flightmode.decide import decide
-from flightmode.decide.describe import PUBLISHED
+from flightmode.decide.describe_actions import PUBLISHED
 from flightmode.model.action import Admit, FencePostgres, Publish
 from flightmode.model.lsn import NOWHERE
-from flightmode.model.server import Run
-from flightmode.model.view import Job, JobKind
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.logs.local import log_file
-from flightmode.operations.why import that_matter
+from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.view import JobKind, RunningAgentJob
+from flightmode.operations.decision_history import filter_notable_decisions
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.logs.local import find_log_file
 from flightmode.store import codec
 from tests.unit.commands import flightmode, local
 from tests.unit.views import NOW_S, member, store, view
@@ -39,7 +39,7 @@ def journal(made: Path) -> Path:
     path.parent.mkdir()
     closed = replace(view().server, admits_clients=False, sync_since=NOWHERE)
     seen = [view(), replace(view(), server=closed)]
-    lines = [codec.dump(Record(each, decide(each), ("FM200: no",))) for each in seen]
+    lines = [codec.dump(JournalRecord(each, decide(each), ("FM200: no",))) for each in seen]
     path.write_bytes(b"\n".join(lines) + b'\n{"torn')
     return path
 
@@ -61,7 +61,7 @@ def test_a_replay_shows_what_would_be_different(journal: Path, capsys: Capsys) -
     seen = view()
     then = replace(decide(seen), rule="leading: other", actions=(Admit(4),))
     with journal.open("wb") as file:
-        file.write(codec.dump(Record(seen, then, ())) + b"\n")
+        file.write(codec.dump(JournalRecord(seen, then, ())) + b"\n")
     ran = flightmode(capsys, "replay", journal)
     assert ran.status == 1
     assert f"line 1: leading: other -> {decide(seen).rule}" in ran.out
@@ -71,19 +71,17 @@ def test_a_replay_shows_what_would_be_different(journal: Path, capsys: Capsys) -
 
 @pytest.mark.parametrize(("old", "same"), [("FM601: it is mute", True), ("FM602: gone", False)])
 @pytest.mark.parametrize("published_ago_s", [0.1, 5.0], ids=["just published", "due"])
-def test_a_replay_ignores_the_wording_of_an_older_release(
-    old: str, same: bool, published_ago_s: float
-) -> None:
+def test_a_replay_ignores_the_wording_of_an_older_release(old: str, same: bool, published_ago_s: float) -> None:
     seen = view("fra")
     memory = replace(seen.memory, published_s=seen.now_s - published_ago_s)
-    seen = replace(seen, server=replace(seen.server, run=Run.SILENT), memory=memory)
+    seen = replace(seen, server=replace(seen.server, run=PostgresRunState.SILENT), memory=memory)
     today = decide(seen)
     (said,) = (each.member for each in today.actions if isinstance(each, Publish))
     assert str(said.problem).startswith("FM601")
     before = replace(said, problem=old)
     seen = replace(seen, store=store(seen_in_etcd(member("ams")), seen_in_etcd(before)))
     then = replace(today, problem=old, actions=(Publish(before),) if published_ago_s > 1 else ())
-    assert Replayed(1, Record(seen, then, ()), decide(seen)).same is same
+    assert ReplayedDecision(1, JournalRecord(seen, then, ()), decide(seen)).is_unchanged is same
 
 
 @pytest.mark.parametrize(("old", "same"), [("FM644: old words", True), ("FM645: other", False)])
@@ -92,21 +90,21 @@ def test_a_replay_ignores_a_report_that_only_rewords_a_warning(old: str, same: b
     seen = view(store=store(seen_in_etcd(member("ams", warnings=(old,)))))
     then = replace(decide(seen), actions=())
     now = replace(then, actions=(Publish(member("ams", warnings=("FM644: new words",))),))
-    assert Replayed(1, Record(seen, then, ()), now).same is same
+    assert ReplayedDecision(1, JournalRecord(seen, then, ()), now).is_unchanged is same
 
 
 def test_a_replay_ignores_why_postgres_was_fenced_but_not_in_which_term() -> None:
     then = replace(decide(view()), actions=(FencePostgres(term=4, why="old words"),))
     for term, same in ((4, True), (5, False)):
         now = replace(then, actions=(FencePostgres(term=term, why="new words"),))
-        assert Replayed(1, Record(view(), then, ()), now).same is same
+        assert ReplayedDecision(1, JournalRecord(view(), then, ()), now).is_unchanged is same
 
 
 def test_a_server_that_is_being_stopped_is_not_replayed_as_one_that_starts() -> None:
     """A job's kind from a journal equals the constant, but is another object."""
-    seen = view(job=Job(JobKind.STOP, 4, NOW_S - 1))
-    seen = replace(seen, server=replace(seen.server, run=Run.STARTING))
-    recorded = codec.load(Record, codec.dump(Record(seen, decide(seen), ())))
+    seen = view(job=RunningAgentJob(JobKind.STOP, 4, NOW_S - 1))
+    seen = replace(seen, server=replace(seen.server, run=PostgresRunState.STARTING))
+    recorded = codec.load(JournalRecord, codec.dump(JournalRecord(seen, decide(seen), ())))
     assert recorded.decision.memory.starting_since_s is None
     assert decide(recorded.view) == recorded.decision
 
@@ -138,14 +136,12 @@ def test_why_tells_a_journal_of_this_machine(journal: Path, made: Path, capsys: 
     assert "clients wait until a standby holds" in " ".join(words.split())
 
 
-def test_why_leaves_out_what_a_healthy_node_does_all_the_time(
-    journal: Path, made: Path, capsys: Capsys
-) -> None:
+def test_why_leaves_out_what_a_healthy_node_does_all_the_time(journal: Path, made: Path, capsys: Capsys) -> None:
     seen = view()
     serves = decide(seen)
     admits = replace(serves, rule="leading: admit", why="accepting clients", actions=(Admit(4),))
     story = [serves, serves, admits, serves, serves, serves]
-    lines = [codec.dump(Record(seen, each, ())) + b"\n" for each in story]
+    lines = [codec.dump(JournalRecord(seen, each, ())) + b"\n" for each in story]
     journal.write_bytes(b"".join(lines))
     path = local(made)
     path.write_text(path.read_text().replace('host = "127.0.0.1"', f'host = "{own_address()}"'))
@@ -162,7 +158,7 @@ def test_why_leaves_out_what_a_healthy_node_does_all_the_time(
 
 def test_why_tells_of_writing_the_node_s_state_only_where_that_failed() -> None:
     did = [PUBLISHED, "accept clients", f"{PUBLISHED}: FAILED: FM101"]
-    (shown,) = that_matter([{"node": "ams", "rule": "leading: admit", "did": did}], 1)
+    (shown,) = filter_notable_decisions([{"node": "ams", "rule": "leading: admit", "did": did}], 1)
     assert shown["did"] == did[1:]
 
 
@@ -176,16 +172,16 @@ def test_logs_shows_the_last_lines_of_the_newest_file(made: Path, capsys: Capsys
     assert ran.out == "line 7\nline 8\n"
     ran = flightmode(capsys, "logs", "--config", path, "--node", "ams", "--postgres", "--json")
     assert ran.json["lines"] == ["LOG: � ready"]
-    assert log_file(place(path), "ams", "fence") is None
+    assert find_log_file(load_cluster_dir(path), "ams", "fence") is None
 
 
 def test_postgres_writes_where_logs_looks_also_with_the_paths_of_a_host(
     made: Path,
 ) -> None:
-    here = place(made / "flightmode.toml")
-    assert here.locations("ams").socket_dir.parent == Path("/run/flightmode")
-    assert log_file(here, "ams", "postgres") == Path("/var/lib/flightmode/postgres.log")
-    assert here.locations("ams").postgres_log == Path("/var/lib/flightmode/postgres.log")
+    here = load_cluster_dir(made / "flightmode.toml")
+    assert here.node_locations("ams").socket_dir.parent == Path("/run/flightmode")
+    assert find_log_file(here, "ams", "postgres") == Path("/var/lib/flightmode/postgres.log")
+    assert here.node_locations("ams").postgres_log == Path("/var/lib/flightmode/postgres.log")
 
 
 def test_logs_of_postgres_never_shows_another_program_s(made: Path, capsys: Capsys) -> None:

@@ -11,15 +11,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flightmode.cli.commands.failover import explained
-from flightmode.cli.commands.pause import seconds
-from flightmode.cli.show import size, status_view
-from flightmode.config import parse
-from flightmode.daemon.fence import fence_argv
+from flightmode.cli.commands.failover import build_candidates_table
+from flightmode.cli.commands.pause import parse_duration
+from flightmode.cli.output import format_size, render_status
+from flightmode.config import parse_config
+from flightmode.daemon.fence_launcher import fence_argv
 from flightmode.errors import NodeUnnamed, RequestWrong
-from flightmode.model.duration import duration
-from flightmode.operations.local.cluster_dir import ClusterDir, place
-from flightmode.pki import Authority, check_certificate
+from flightmode.model.duration import humanize_duration
+from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
+from flightmode.pki import CertificateAuthority, check_certificate
 from tests.unit.commands import flightmode, local
 from tests.unit.views import view
 
@@ -31,7 +31,7 @@ Capsys = pytest.CaptureFixture[str]
 
 def test_init_makes_a_file_that_is_right_with_every_setting_in_it(made: Path) -> None:
     text = (made / "flightmode.toml").read_text()
-    config = parse(text)
+    config = parse_config(text)
     assert list(config.nodes) == ["ams", "fra", "wit"]
     live, example = [], False
     for line in text.splitlines():
@@ -39,7 +39,7 @@ def test_init_makes_a_file_that_is_right_with_every_setting_in_it(made: Path) ->
         example = line.startswith("#[") or (example and bool(line))
         setting = re.match(r"#[a-z_]+ = (?!…)", line) and not example
         live.append(line[1:] if setting else line)
-    assert parse("\n".join(live)) == config, "what is called a default is the default"
+    assert parse_config("\n".join(live)) == config, "what is called a default is the default"
     assert len([line for line in live if " = " in line and line[0] != "#"]) > 45
 
 
@@ -81,7 +81,7 @@ def test_init_takes_names_and_hosts(tmp_path: Path, capsys: Capsys) -> None:
     words = ["--name", "shop", "--database", "a=::a", "--database", "b=::b", "--witness", "w=::c"]
     ran = flightmode(capsys, "init", tmp_path / "c", *words, "--json")
     assert ran.json["nodes"] == ["a", "b", "w"]
-    config = place(tmp_path / "c" / "flightmode.toml").config
+    config = load_cluster_dir(tmp_path / "c" / "flightmode.toml").config
     assert (config.cluster.name, config.nodes["w"].host) == ("shop", "::c")
 
 
@@ -91,9 +91,7 @@ def test_init_with_three_databases_makes_no_witness(tmp_path: Path, capsys: Caps
 
 
 @pytest.mark.parametrize("wrong", ["ams", "=10.0.0.1", "ams=", "Ams=10.0.0.1", "a=b c", "a=h.net"])
-def test_init_refuses_wrong_nodes_and_leaves_nothing(
-    tmp_path: Path, capsys: Capsys, wrong: str
-) -> None:
+def test_init_refuses_wrong_nodes_and_leaves_nothing(tmp_path: Path, capsys: Capsys, wrong: str) -> None:
     words = ["--database", wrong, "--database", "fra=10.0.0.2"]
     ran = flightmode(capsys, "init", tmp_path / "c", *words)
     assert ran.status in (64, 78)
@@ -185,14 +183,14 @@ def test_check_finds_a_key_that_others_can_read(made: Path, capsys: Capsys) -> N
 
 
 def test_check_finds_the_certificate_of_another_node(made: Path, capsys: Capsys) -> None:
-    authority = Authority.load(made / "ca")
+    authority = CertificateAuthority.load(made / "ca")
     authority.issue_node("fra", ["10.0.0.2"]).save(made / "nodes/ams/tls", "node")
     (found,) = [e for e in findings(capsys, local(made))["error"] if "certificate" in e]
     assert "belongs to fra, but this node is ams" in found
 
 
 def test_check_warns_of_a_certificate_that_ends_soon(made: Path, capsys: Capsys) -> None:
-    authority = Authority.load(made / "ca")
+    authority = CertificateAuthority.load(made / "ca")
     authority.issue_node("ams", ["127.0.0.1"], days=10).save(made / "nodes/ams/tls", "node")
     assert "the certificate of ams expires in 10 days" in findings(capsys, local(made))["warning"]
 
@@ -249,9 +247,7 @@ def test_what_needs_a_user_of_the_system_says_that_there_is_none(made: Path, ver
 
 
 @pytest.mark.parametrize("option", ["--config {}", "--config={}", "-c {}", "-c{}"])
-def test_a_hint_is_about_the_cluster_that_was_named(
-    made: Path, capsys: Capsys, option: str
-) -> None:
+def test_a_hint_is_about_the_cluster_that_was_named(made: Path, capsys: Capsys, option: str) -> None:
     path = made / "flightmode.toml"
     ran = flightmode(capsys, "logs", "-n", "x", *(word.format(path) for word in option.split()))
     assert "choose from: ams, fra, wit" in ran.err
@@ -263,7 +259,7 @@ def test_on_a_node_the_log_of_another_is_not_its_own(
 ) -> None:
     """All machines use the same log paths, so the local file would be the wrong node's."""
     path = made / "flightmode.toml"
-    mine = {place(path).config.nodes["ams"].host}
+    mine = {load_cluster_dir(path).config.nodes["ams"].host}
     monkeypatch.setattr("flightmode.operations.local.cluster_dir._own_addresses", lambda: mine)
     for option in ([], ["--fence"], ["--postgres"]):
         ran = flightmode(capsys, "logs", "--node", "fra", "--config", path, *option)
@@ -295,27 +291,30 @@ def test_check_finds_an_address_that_is_not_this_machines(made: Path, capsys: Ca
 
 
 def test_a_node_is_named_or_found_and_never_guessed(made: Path) -> None:
-    here = place(made / "flightmode.toml")
-    assert here.node("fra") == "fra"
+    here = load_cluster_dir(made / "flightmode.toml")
+    assert here.resolve_node("fra") == "fra"
     with pytest.raises(NodeUnnamed, match="choose from: ams, fra, wit"):
-        here.node("nobody")
+        here.resolve_node("nobody")
     with pytest.raises(NodeUnnamed, match="which node this machine is"):
-        here.node(None)
+        here.resolve_node(None)
 
 
 def test_a_machine_is_known_by_its_name(made: Path) -> None:
-    here = place(made / "flightmode.toml")
+    here = load_cluster_dir(made / "flightmode.toml")
     host = os.uname().nodename.lower()
     nodes = {**here.config.nodes, "fra": here.config.nodes["fra"].model_copy(update={"host": host})}
     renamed = ClusterDir(here.config.model_copy(update={"nodes": nodes}), here.path)
-    assert renamed.node(None) == "fra"
+    assert renamed.resolve_node(None) == "fra"
 
 
 def test_the_operators_certificate_lies_beside_the_file_else_the_nodes_is_used(made: Path) -> None:
-    here = place(made / "flightmode.toml")
-    assert here.tls(None, None) == (made / "operator", "client")
-    assert here.tls(made / "nodes/fra/tls", None) == (made / "nodes/fra/tls", "node")
-    assert place(local(made)).tls(None, "ams") == (made / "nodes/ams/tls", "node")
+    here = load_cluster_dir(made / "flightmode.toml")
+    assert here.find_operator_cert(None, None) == (made / "operator", "client")
+    assert here.find_operator_cert(made / "nodes/fra/tls", None) == (made / "nodes/fra/tls", "node")
+    assert load_cluster_dir(local(made)).find_operator_cert(None, "ams") == (
+        made / "nodes/ams/tls",
+        "node",
+    )
 
 
 # ------------------------------------------------------------------------- agent and fence
@@ -325,7 +324,7 @@ def test_the_fence_gets_what_the_file_asks_for(made: Path) -> None:
     path = local(made)
     text = path.read_text().replace("#nft = false", "nft = true")
     path.write_text(text.replace("#watchdog = …", 'watchdog = "/dev/watchdog"'))
-    assert fence_argv(place(path), "ams", root=True, postgres_uid=105) == [
+    assert fence_argv(load_cluster_dir(path), "ams", root=True, postgres_uid=105) == [
         "flightmode-fence",
         "--socket",
         str(made / "nodes/ams/run/fence.sock"),
@@ -347,17 +346,17 @@ def test_the_fence_gets_what_the_file_asks_for(made: Path) -> None:
 
 
 def test_without_root_the_fence_is_asked_for_nothing_that_needs_it(made: Path) -> None:
-    argv = fence_argv(place(local(made)), "ams", root=False, postgres_uid=None)
+    argv = fence_argv(load_cluster_dir(local(made)), "ams", root=False, postgres_uid=None)
     key = made / "nodes/ams/secrets/heartbeat"
     assert argv[3:] == ["--node", "ams", "--heartbeat-key", str(key)]
     key.unlink()
-    argv = fence_argv(place(local(made)), "ams", root=False, postgres_uid=None)
+    argv = fence_argv(load_cluster_dir(local(made)), "ams", root=False, postgres_uid=None)
     assert argv[3:] == ["--node", "ams"]
 
 
 def test_a_witness_has_no_fence(made: Path) -> None:
     with pytest.raises(RequestWrong, match="wit is a witness"):
-        fence_argv(place(local(made)), "wit", root=True, postgres_uid=1)
+        fence_argv(load_cluster_dir(local(made)), "wit", root=True, postgres_uid=1)
 
 
 @pytest.mark.parametrize("verb", ["agent", "fence"])
@@ -370,11 +369,9 @@ def test_a_verb_of_a_node_asks_which_one(made: Path, capsys: Capsys, verb: str) 
 # ------------------------------------------------------------------------- words
 
 
-@pytest.mark.parametrize(
-    ("text", "value"), [("90", 90), ("90s", 90), ("15m", 900), ("2h", 7200), (" 1.5 min ", 90)]
-)
+@pytest.mark.parametrize(("text", "value"), [("90", 90), ("90s", 90), ("15m", 900), ("2h", 7200), (" 1.5 min ", 90)])
 def test_durations_are_read_as_people_write_them(text: str, value: float) -> None:
-    assert seconds(text) == value
+    assert parse_duration(text) == value
 
 
 @pytest.mark.parametrize("text", ["", "x", "-5", "0", "25h", "1d", "5 m 3", "nan", "inf"])
@@ -385,13 +382,18 @@ def test_what_is_no_duration_is_a_usage_error(made: Path, capsys: Capsys, text: 
 
 @given(st.floats(0, 1e9))
 def test_any_number_can_be_said(value: float) -> None:
-    assert duration(value)
-    assert size(value)
+    assert humanize_duration(value)
+    assert format_size(value)
 
 
 def test_sizes_and_durations_are_short() -> None:
-    assert [size(n) for n in (0, 512, 3_500_000, 5e13)] == ["0", "512 B", "3.3 MiB", "45.5 TiB"]
-    assert [duration(s) for s in (-3, 0.4, 12, 300, 7300, 400000)] == [
+    assert [format_size(n) for n in (0, 512, 3_500_000, 5e13)] == [
+        "0",
+        "512 B",
+        "3.3 MiB",
+        "45.5 TiB",
+    ]
+    assert [humanize_duration(s) for s in (-3, 0.4, 12, 300, 7300, 400000)] == [
         "0.0 s",
         "0.4 s",
         "12 s",
@@ -414,15 +416,15 @@ def test_an_unknown_verb_is_a_usage_error(capsys: Capsys) -> None:
 def test_pictures_can_be_drawn_of_nothing() -> None:
     from rich.console import Console
 
-    from flightmode.api.routes.status import status_of
+    from flightmode.api.routes.status import build_cluster_status
     from tests.unit.views import NOW_S, member, seen, store
 
     console = Console(width=200, record=True, file=open(os.devnull, "w"))  # noqa: SIM115
     for each in (store(state=None), store(seen(member("ams")), reachable=False)):
-        told = status_of(view(store=each), None, NOW_S).model_dump(mode="json")
-        console.print(status_view(told))
+        told = build_cluster_status(view(store=each), None, NOW_S).model_dump(mode="json")
+        console.print(render_status(told))
         if told["state"]:
-            console.print(explained(told, "fra"))
+            console.print(build_candidates_table(told, "fra"))
     text = console.export_text()
     assert "no cluster yet" in text
     assert "etcd does not answer ams: this may be out of date" in text

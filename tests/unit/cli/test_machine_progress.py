@@ -6,13 +6,13 @@ from dataclasses import replace
 import pytest
 from rich.console import Console
 
-from flightmode.cli.machine_progress import shorten_steps
-from flightmode.model.progress import Progress
+from flightmode.cli.provision_progress import compact_progress
+from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.operations.local.progress import Caution, News
 
 TITLES = ["install postgresql", *(f"write /etc/{n}" for n in range(97)), "start a", "start b"]
 STEPS = [
-    Progress(host, number, 100, title, ended=True, debian=number == 1)
+    ProvisionProgress(host, number, 100, title, ended=True, debian=number == 1)
     for number, title in enumerate(TITLES, start=1)
     for host in ("ams", "fra")
 ]
@@ -21,7 +21,7 @@ SHOWS_CURSOR = "\x1b[?25h"
 
 def test_a_pipe_gets_each_phase_once_and_whatever_a_step_says() -> None:
     text, others = io.StringIO(), list[News]()
-    with shorten_steps(Console(file=text, force_terminal=False), others.append) as report:
+    with compact_progress(Console(file=text, force_terminal=False), others.append) as report:
         waiting = replace(STEPS[-2], ended=False, said="waiting for fra")
         for news in (*STEPS[:-2], Caution("careful"), waiting, waiting, *STEPS[-2:]):
             report(news)
@@ -41,7 +41,7 @@ def test_a_terminal_keeps_one_line_for_each_machine_also_after_an_error() -> Non
     console = Console(file=text, force_terminal=True, force_interactive=True, _environ={})
 
     def fail() -> None:
-        with shorten_steps(console, others.append) as report:
+        with compact_progress(console, others.append) as report:
             for news in (*STEPS[:2], Caution("careful"), STEPS[99], STEPS[-2]):
                 report(news)
             raise LookupError

@@ -24,33 +24,31 @@ from flightmode.errors import (
     RequestWrong,
     WrongAnswer,
 )
-from flightmode.model.major_directory import LEFT
-from flightmode.model.major_upgrade import SWAPPED, Phase, Upgrade
-from flightmode.operations.clients.api import Answer
-from flightmode.operations.clients.requests import Asking
-from flightmode.operations.local.cluster_dir import ClusterDir, place
-from flightmode.operations.major import nodes
-from flightmode.operations.major import upgrade as command
-from flightmode.operations.major.plan import Forecast
-from flightmode.provision.desired import PUBLIC, TOML, File
-from flightmode.provision.forbidden_edits import impossible
-from flightmode.provision.step import Plan, Step
-from flightmode.remote.port import Ran
+from flightmode.model.major_upgrade import SWAPPED, MajorUpgradeRecord, UpgradePhase
+from flightmode.model.upgrade_disk_state import LEFT
+from flightmode.operations.clients.api import NodeResponse
+from flightmode.operations.clients.requests import OperatorRequest
+from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
+from flightmode.operations.major_upgrade import nodes
+from flightmode.operations.major_upgrade import upgrade as command
+from flightmode.operations.major_upgrade.forecast import DowntimeForecast
+from flightmode.provision.desired_state import PUBLIC, TOML, DesiredFile
+from flightmode.provision.forbidden_config_edits import find_forbidden_edits
+from flightmode.provision.step import HostPlan, ProvisionStep
+from flightmode.remote.port import RemoteCommandResult
 from flightmode.store import codec
 from tests.unit.provision.test_plan import BARE, CONFIG, DATA, TEXT, want
 
 BACKUP = '[backup]\nkind = "directory"\npath = "/mnt/backups"\n'
 FILE = TEXT.replace("[nodes.ams]", "postgres_major = 15  # ours\n[nodes.ams]") + BACKUP
-BEGUN = Upgrade("one", "me", Phase.PREPARING, 1, "ams", "fra", 15, 18, "old", 24.0, 100.0)
-DONE = replace(
-    BEGUN, phase=Phase.DONE, held_wall_s=110.0, swapped_wall_s=118.0, released_wall_s=119.5
-)
-FAILED = replace(BEGUN, phase=Phase.FAILED, why="ams is silent")
+BEGUN = MajorUpgradeRecord("one", "me", UpgradePhase.PREPARING, 1, "ams", "fra", 15, 18, "old", 24.0, 100.0)
+DONE = replace(BEGUN, phase=UpgradePhase.DONE, held_wall_s=110.0, swapped_wall_s=118.0, released_wall_s=119.5)
+FAILED = replace(BEGUN, phase=UpgradePhase.FAILED, why="ams is silent")
 AWAY = NodeUnreachable("no node answers")
 OLD_BACKUPS = {"backups": ["full"], "ancestry": [{"stanza": "main", "upgraded_from": None}]}
 LINE = [{"stanza": "main"}, {"stanza": "main--new", "upgraded_from": 15}]
 NEW_BACKUPS = {"backups": ["full"], "ancestry": LINE}
-Shown = Upgrade | FlightmodeError | None
+Shown = MajorUpgradeRecord | FlightmodeError | None
 
 
 @dataclass
@@ -76,16 +74,20 @@ class World:
             raise found
         return found
 
-    async def all(self, path: str) -> tuple[list[Answer], dict[str, FlightmodeError]]:
+    async def all(self, path: str) -> tuple[list[NodeResponse], dict[str, FlightmodeError]]:
         now = self.shown.pop(0) if len(self.shown) > 1 else self.shown[0]
         if isinstance(now, FlightmodeError):
             raise now
         major = now.new_major if now is not None and now.phase in SWAPPED else 15
         body = {"major": major, "upgrade": now and codec.to_data(now), "says": "it goes on"}
         stale = {"major": 15, "upgrade": None, "says": ""}
-        return [Answer("wit", 200, stale), Answer("ams", 200, body), Answer("fra", 200, stale)], {}
+        return [
+            NodeResponse("wit", 200, stale),
+            NodeResponse("ams", 200, body),
+            NodeResponse("fra", 200, stale),
+        ], {}
 
-    async def carry(self, _: object, wish: Asking) -> dict[str, str]:
+    async def carry(self, _: object, wish: OperatorRequest) -> dict[str, str]:
         self.note(f"ask {wish.path} {wish.body['major']} {wish.body['within_s']:g}")
         self.shown = self.after_request
         return {"id": "one"}
@@ -103,7 +105,7 @@ class World:
         async def primary() -> None:
             self.note("health")
 
-        async def plans(_: object) -> list[Plan]:
+        async def plans(_: object) -> list[HostPlan]:
             return list(self.note("plans", []))
 
         async def every(*, primary_last: bool) -> int:
@@ -126,7 +128,7 @@ class Host:
     world: World
     name: str
 
-    async def run(self, command: str, *, stdin: bytes = b"", within_s: float = 0) -> Ran:
+    async def run(self, command: str, *, stdin: bytes = b"", within_s: float = 0) -> RemoteCommandResult:
         rehearsal = {"took_s": self.world.rehearsed_s, "database_bytes": 10**9}
         rehearsal |= self.world.fails.get("warnings", {})
         known: dict[str, tuple[str, object]] = {
@@ -138,7 +140,7 @@ class Host:
         }
         event, said = next(it for text, it in known.items() if text in command + stdin.decode())
         found = self.world.note(f"{event} {self.name}", said)
-        return found if isinstance(found, Ran) else Ran(0, json.dumps(found), "")
+        return found if isinstance(found, RemoteCommandResult) else RemoteCommandResult(0, json.dumps(found), "")
 
 
 @pytest.fixture
@@ -147,9 +149,9 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     made.toml.write_text(FILE)
     for name in ("carry", "back_up", "backups_of", "quiet", "files_only"):
         monkeypatch.setattr(nodes, name, getattr(made, name))
-    monkeypatch.setattr(nodes, "by_operator", made.api)
-    monkeypatch.setattr(nodes, "remotes_of", made.remotes)
-    monkeypatch.setattr(nodes, "host_of", lambda _, name: name)
+    monkeypatch.setattr(nodes, "operator_client", made.api)
+    monkeypatch.setattr(nodes, "connect_to_hosts", made.remotes)
+    monkeypatch.setattr(nodes, "load_desired_host", lambda _, name: name)
     monkeypatch.setattr(command, "_POLL_S", 0.0)
     return made
 
@@ -176,9 +178,7 @@ def test_it_checks_backs_up_rehearses_asks_and_then_edits_the_file(
     assert (said["version"], said["synchronous"], said["pause_s"]) == ("18.6", ["fra"], 9.5)
 
 
-def test_the_plan_rehearses_and_asks_for_nothing(
-    world: World, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_the_plan_rehearses_and_asks_for_nothing(world: World, capsys: pytest.CaptureFixture[str]) -> None:
     types(world, plan=True, json=True)
     said = json.loads(capsys.readouterr().out)
     assert (said["pause_s"], said["needs_consent"], said["give_up_after_s"]) == (10, False, 24)
@@ -189,16 +189,14 @@ def test_the_plan_rehearses_and_asks_for_nothing(
     assert "It loses every write since the upgrade" in shown
 
 
-def test_the_rehearsals_warnings_are_shown_beside_json_too(
-    world: World, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_the_rehearsals_warnings_are_shown_beside_json_too(world: World, capsys: pytest.CaptureFixture[str]) -> None:
     world.fails["warnings"] = {"warnings": ["the upgrade rebuilds shop.public.words"]}
     types(world, plan=True, json=True)
     assert "rebuilds shop.public.words" in capsys.readouterr().err
 
 
 def test_a_pause_of_more_than_two_thirds_of_the_hold_needs_consent(world: World) -> None:
-    assert not Forecast(15, 18, 0, 13.3, 30.0).needs_consent
+    assert not DowntimeForecast(15, 18, 0, 13.3, 30.0).needs_consent
     world.rehearsed_s = 13.4
     with pytest.raises(NotConfirmed, match="about 21 s"):
         types(world)
@@ -215,7 +213,7 @@ def test_a_short_query_wait_shortens_the_hold_and_the_deadline_can_be_chosen(wor
     assert "ask /major-upgrade 18 77" in world.events
 
 
-WRITES_TOML = Plan("fra", (), (Step("write", files=(File(TOML, b"", PUBLIC),)),))
+WRITES_TOML = HostPlan("fra", (), (ProvisionStep("write", files=(DesiredFile(TOML, b"", PUBLIC),)),))
 TABLESPACE = {"name": "tablespace", "problem": "there is one", "remedy": "drop it"}
 
 
@@ -227,7 +225,7 @@ TABLESPACE = {"name": "tablespace", "problem": "there is one", "remedy": "drop i
         ("bin_dir", f'{FILE}[postgres]\nbin_dir = "/opt/bin"\n', {}),
         ("health", FILE, {"health": RequestWrong("fra is silent")}),
         ("settings", FILE, {"plans": [WRITES_TOML]}),
-        ("packages", FILE, {"trial fra": Ran(1, "", "no postgresql-18")}),
+        ("packages", FILE, {"trial fra": RemoteCommandResult(1, "", "no postgresql-18")}),
         ("tablespace", FILE, {"obstacles fra": {"obstacles": [TABLESPACE]}}),
     ],
     ids=lambda each: each if isinstance(each, str) and each.isidentifier() else "",
@@ -251,7 +249,7 @@ def test_it_refuses_what_the_cluster_shows(world: World, name: str, shown: Shown
     assert (world.events, world.toml.read_text()) == ([], FILE)
 
 
-@pytest.mark.parametrize("answer", [{"error": "regproc", "hint": "ls"}, Ran(1, "", "regproc")])
+@pytest.mark.parametrize("answer", [{"error": "regproc", "hint": "ls"}, RemoteCommandResult(1, "", "regproc")])
 def test_a_failed_rehearsal_ends_it(world: World, answer: object) -> None:
     world.fails = {"rehearse fra": answer}
     with pytest.raises(MajorRehearsalFailed, match="regproc"):
@@ -260,7 +258,7 @@ def test_a_failed_rehearsal_ends_it(world: World, answer: object) -> None:
 
 
 def test_an_upgrade_that_was_given_up_leaves_the_file_and_can_be_tried_again(world: World) -> None:
-    world.after_request = [replace(BEGUN, phase=Phase.COPYING), FAILED]
+    world.after_request = [replace(BEGUN, phase=UpgradePhase.COPYING), FAILED]
     with pytest.raises(MajorGivenUp, match="ams is silent"):
         types(world)
     assert world.toml.read_text() == FILE
@@ -270,9 +268,12 @@ def test_an_upgrade_that_was_given_up_leaves_the_file_and_can_be_tried_again(wor
     assert world.events[-4:] == FINISH
 
 
-@pytest.mark.parametrize("phase", [Phase.PREPARING, Phase.COPYING, Phase.STARTING, Phase.DONE])
+@pytest.mark.parametrize(
+    "phase",
+    [UpgradePhase.PREPARING, UpgradePhase.COPYING, UpgradePhase.STARTING, UpgradePhase.DONE],
+)
 def test_a_second_run_continues_and_does_not_ask_again(
-    world: World, phase: Phase, capsys: pytest.CaptureFixture[str]
+    world: World, phase: UpgradePhase, capsys: pytest.CaptureFixture[str]
 ) -> None:
     world.shown = [replace(DONE, phase=phase)] * 2 + [DONE]
     types(world, plan=True)
@@ -289,10 +290,10 @@ def test_a_backup_of_the_new_version_is_not_made_twice(world: World) -> None:
 
 
 def test_silence_after_the_swap_is_no_success_but_the_file_is_current(world: World) -> None:
-    world.after_request = [replace(DONE, phase=Phase.STARTING, within_s=0.0), AWAY]
+    world.after_request = [replace(DONE, phase=UpgradePhase.STARTING, within_s=0.0), AWAY]
     with pytest.raises(MajorUnfinished, match="no node answers"):
         types(world, wait_s=0.05)
-    assert place(world.toml).config.cluster.postgres_major == 18
+    assert load_cluster_dir(world.toml).config.cluster.postgres_major == 18
 
 
 @pytest.mark.parametrize(
@@ -311,16 +312,14 @@ def test_it_succeeds_only_if_the_end_was_seen(world: World, fails: dict[str, Any
         types(world)
 
 
-@pytest.mark.parametrize(
-    "options", [{"postgres": 18, "system": True}, {"yes": True}, {"give_up_after_s": 9.0}]
-)
+@pytest.mark.parametrize("options", [{"postgres": 18, "system": True}, {"yes": True}, {"give_up_after_s": 9.0}])
 def test_options_that_do_not_go_together_are_refused(world: World, options: dict[str, Any]) -> None:
     with pytest.raises(typer.BadParameter):
         upgrade(world.toml, **options)
 
 
 def test_a_host_refuses_a_file_from_before_the_upgrade_and_names_this_command() -> None:
-    (refusal,) = impossible(CONFIG, want("ams"), replace(BARE, serves=("18", DATA)))
+    (refusal,) = find_forbidden_edits(CONFIG, want("ams"), replace(BARE, serves=("18", DATA)))
     assert "run `flightmode upgrade --postgres 18`" in refusal
 
 

@@ -2,15 +2,21 @@
 
 import pytest
 
-from flightmode.cli.restored_tables import show_tables, tables_json
-from flightmode.postgres.restore.outcome import Missing, Outcome, Table, Taken
+from flightmode.cli.restored_tables_report import show_tables, tables_json
+from flightmode.postgres.restore.outcome import RestoredTable, SourceTable, TableRestoreOutcome, UnrestoredObject
 
 SQL = 'CREATE VIEW ":smile:" AS\n SELECT ' + "1, " * 60 + "2;"
-OUTCOME = Outcome(
+OUTCOME = TableRestoreOutcome(
     "shop",
-    (Taken(Table("shop", "old", "t1_notes", "app"), 2, Table("shop", "t1", "notes", "app")),),
+    (
+        RestoredTable(
+            SourceTable("shop", "old", "t1_notes", "app"),
+            2,
+            SourceTable("shop", "t1", "notes", "app"),
+        ),
+    ),
     ("type public.mood",),
-    (Missing("view a\nDROP TABLE b;", "no role", SQL),),
+    (UnrestoredObject("view a\nDROP TABLE b;", "no role", SQL),),
     ("A note.",),
 )
 

@@ -4,30 +4,30 @@ import io
 
 from rich.console import Console
 
-from flightmode.api.routes.status import status_of
-from flightmode.cli.show import backups_view, status_view
-from flightmode.model.survey import Survey, Votes
-from flightmode.operations.checks.not_green import concerns
-from flightmode.operations.local.formatting import cost_of, when
-from tests.unit.preflight.sites import A2, SHOP
+from flightmode.api.routes.status import build_cluster_status
+from flightmode.cli.output import render_backup_status, render_status
+from flightmode.model.readiness_survey import EtcdMemberHealth, ReadinessSurvey
+from flightmode.operations.checks.status_concerns import list_concerns
+from flightmode.operations.local.formatting import describe_backup_cost, format_time
+from tests.unit.health.sites import A2, SHOP
 from tests.unit.views import NOW_S, READY, member, seen, store, view
 
 
 def drawn(told: dict[str, object]) -> str:
     console = Console(width=200, record=True, file=io.StringIO())
-    console.print(status_view(told))
+    console.print(render_status(told))
     return console.export_text()
 
 
 def test_a_healthy_cluster_is_one_line_and_its_machines() -> None:
-    lines = drawn(status_of(view(), None, NOW_S).model_dump(mode="json")).splitlines()
+    lines = drawn(build_cluster_status(view(), None, NOW_S).model_dump(mode="json")).splitlines()
     assert lines[0] == "ams is primary, and the next single failure costs nothing"
     assert [line.partition(" ")[0] for line in lines[1:]] == ["node", "ams", "fra", "wit", "term"]
 
 
 def test_what_is_lacking_comes_with_its_command_and_where_to_type_it() -> None:
-    survey = Survey(READY, NOW_S, Votes(NOW_S, ("ams", "fra")))
-    text = drawn(status_of(view(survey=survey), None, NOW_S).model_dump(mode="json"))
+    survey = ReadinessSurvey(READY, NOW_S, EtcdMemberHealth(NOW_S, ("ams", "fra")))
+    text = drawn(build_cluster_status(view(survey=survey), None, NOW_S).model_dump(mode="json"))
     customers, cause, command, *_ = text.splitlines()
     assert customers.endswith("your customers are served, but the next failure would stop them")
     assert "etcd member on wit is unhealthy" in cause
@@ -37,7 +37,7 @@ def test_what_is_lacking_comes_with_its_command_and_where_to_type_it() -> None:
 def test_a_dead_machine_is_no_second_primary() -> None:
     """fra was the previous leader, and its last report still says `primary`."""
     dead = seen(member("fra", run="primary", streaming=False), 40)
-    told = status_of(view(store=store(seen(member("ams")), dead, seen(member("wit")))), None, NOW_S)
+    told = build_cluster_status(view(store=store(seen(member("ams")), dead, seen(member("wit")))), None, NOW_S)
     assert [each.role for each in told.nodes] == ["leader", "silent", "witness"]
     assert "last seen as primary" in drawn(told.model_dump(mode="json"))
 
@@ -46,13 +46,13 @@ def test_a_node_of_an_older_version_is_shown_too() -> None:
     """Early in an upgrade, the node that answers has no findings in its /status yet."""
     warned = seen(member("fra", warnings=("disk",)))
     about = store(seen(member("ams")), warned, seen(member("wit")))
-    told = status_of(view(store=about), None, NOW_S).model_dump(mode="json")
+    told = build_cluster_status(view(store=about), None, NOW_S).model_dump(mode="json")
     for key in ("findings", "green", "headline"):
         del told[key]
     text = drawn(told)
     assert text.startswith("ams is primary\n- fra: disk\n")
     assert "ams runs an older release, which" in text
-    assert concerns(told) == ["fra: disk"]
+    assert list_concerns(told) == ["fra: disk"]
 
 
 def test_what_span_no_backup_brings_back_is_said() -> None:
@@ -63,14 +63,14 @@ def test_what_span_no_backup_brings_back_is_said() -> None:
     ]
     found = {"wall_s": 9010.0, "newest_wall_s": 9000.0, "running": None, "problem": None}
     found |= {"spans": spans, "rehearsed_wall_s": None}
-    newest, lost = (line.plain for line in backups_view(found))
+    newest, lost = (line.plain for line in render_backup_status(found))
     assert newest == "backups: the latest restorable point is 10 s old"
-    assert lost == f"backups: no moment from {when(3600.0)} to {when(7200.0)} can be restored"
+    assert lost == f"backups: no moment from {format_time(3600.0)} to {format_time(7200.0)} can be restored"
 
 
 def test_backups_cost_what_a_gigabyte_costs() -> None:
-    assert cost_of(250_000_000_000, 0.0225).endswith(" of storage: 5.62 a month")
-    assert cost_of(1 << 30, 0.0) == "backups and WAL use 1.0 GiB of storage"
+    assert describe_backup_cost(250_000_000_000, 0.0225).endswith(" of storage: 5.62 a month")
+    assert describe_backup_cost(1 << 30, 0.0) == "backups and WAL use 1.0 GiB of storage"
 
 
 def test_the_web_entries_have_one_line() -> None:

@@ -7,11 +7,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flightmode.api.routes.status import status_of
+from flightmode.api.routes.status import build_cluster_status
 from flightmode.cli.main import run
-from flightmode.cli.show import as_json, decision_view, out, status_view
-from flightmode.errors import from_answer
-from flightmode.model.printable import all_printable, printable
+from flightmode.cli.output import out, print_json, render_decision, render_status
+from flightmode.errors import error_from_code
+from flightmode.model.printable import escape_json_strings, escape_unprintable
 from tests.unit.cli.test_local_commands import local
 from tests.unit.commands import flightmode
 from tests.unit.views import NOW_S, view
@@ -25,23 +25,23 @@ Capsys = pytest.CaptureFixture[str]
 
 @given(st.text())
 def test_whatever_a_text_holds_it_is_one_line_of_plain_characters(text: str) -> None:
-    assert printable(text).isprintable()
-    assert printable(text) == text or not text.isprintable()
+    assert escape_unprintable(text).isprintable()
+    assert escape_unprintable(text) == text or not text.isprintable()
 
 
 def test_letters_of_all_scripts_stay_as_they_are() -> None:
     for text in ("Größe", "データ", "بيانات", "a b\\c", "🐘"):
-        assert printable(text) == text
+        assert escape_unprintable(text) == text
 
 
 def test_a_name_in_the_status_clears_no_screen_and_begins_no_line(capsys: Capsys) -> None:
-    status = status_of(view(), None, NOW_S).model_dump(mode="json")
+    status = build_cluster_status(view(), None, NOW_S).model_dump(mode="json")
     finding = {"level": "warning", "code": "x", "remedy": "flightmode why", "node": "ams"}
     plain = {**status, "findings": [{**finding, "what": each} for each in "abc"]}
     status["findings"] = [{**finding, "what": each} for each in (CLEARS, FORGES, TURNS)]
-    out.print(status_view(plain))
+    out.print(render_status(plain))
     lines = capsys.readouterr().out.count("\n")
-    out.print(status_view(status), soft_wrap=True)
+    out.print(render_status(status), soft_wrap=True)
     shown = capsys.readouterr().out
     assert shown.count("\n") == lines
     assert all(line.isprintable() for line in shown.splitlines())
@@ -58,7 +58,7 @@ def test_a_decision_is_told_without_obeying_it(capsys: Capsys) -> None:
         "problem": None,
         "did": [FORGES],
     }
-    out.print(decision_view(told), soft_wrap=True)
+    out.print(render_decision(told), soft_wrap=True)
     shown = capsys.readouterr().out
     assert "\x1b" not in shown
     assert "\nams is primary" not in shown
@@ -73,7 +73,7 @@ def test_whatever_is_printed_some_other_way_is_harmless_too(capsys: Capsys) -> N
 
 def test_json_means_the_same_and_holds_nothing_to_obey(capsys: Capsys) -> None:
     value = {"names": [CLEARS, FORGES, TURNS, "\x9b2J", "Größe"]}
-    as_json(value)
+    print_json(value)
     shown = capsys.readouterr().out
     assert json.loads(shown) == value
     assert all(line.isprintable() for line in shown.splitlines())
@@ -94,10 +94,10 @@ def test_an_error_that_quotes_a_name_has_one_hint(
 
 
 def test_all_of_an_answer_is_made_printable() -> None:
-    assert all_printable({CLEARS: [(FORGES,), 3, None]}) == {
+    assert escape_json_strings({CLEARS: [(FORGES,), 3, None]}) == {
         "shop\\x1b[2J\\x1b[H": [("shop\\nams is primary",), 3, None]
     }
-    assert from_answer("FM505", CLEARS, "flightmode why").message == CLEARS, "escaped where shown"
+    assert error_from_code("FM505", CLEARS, "flightmode why").message == CLEARS, "escaped where shown"
 
 
 def test_the_log_of_postgres_is_shown_without_obeying_it(tmp_path: Path, capsys: Capsys) -> None:
@@ -126,7 +126,7 @@ def test_a_command_is_whole_however_narrow_the_terminal_is(
 
 def test_a_phone_shows_who_leads(capsys: Capsys, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "40")
-    out.print(status_view(status_of(view(), None, NOW_S).model_dump(mode="json")))
+    out.print(render_status(build_cluster_status(view(), None, NOW_S).model_dump(mode="json")))
     rows = [line.split()[:2] for line in capsys.readouterr().out.splitlines()]
     assert ["ams", "leader"] in rows
     assert ["fra", "standby"] in rows

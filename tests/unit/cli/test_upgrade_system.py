@@ -11,11 +11,11 @@ from typing import cast
 import pytest
 
 from flightmode.cli.commands.upgrade import upgrade
-from flightmode.cli.show import err, out
+from flightmode.cli.output import err, out
 from flightmode.errors import RequestUnfinished
-from flightmode.operations.rollout.rolling import Rolling
+from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.provision import apt_upgrade
-from flightmode.remote.port import Ran, Remote
+from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from tests.unit.provision.test_plan import TEXT, want
 
 KEPT_BACK = """Calculating upgrade...
@@ -32,20 +32,20 @@ end
 class Host:
     says: str
 
-    async def run(self, command: str, *, within_s: float) -> Ran:
-        return Ran(0, self.says, "")
+    async def run(self, command: str, *, within_s: float) -> RemoteCommandResult:
+        return RemoteCommandResult(0, self.says, "")
 
 
 @pytest.mark.parametrize("of_ams", [KEPT_BACK, "end\n"])
 def test_it_claims_the_newest_packages_only_if_none_is_held_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], of_ams: str
 ) -> None:
-    async def one_step(rolling: Rolling, *, primary_last: bool) -> int:
-        remotes = cast("Mapping[str, Remote]", {"ams": Host(of_ams), "fra": Host("end\n")})
+    async def one_step(rolling: RollingUpdate, *, primary_last: bool) -> int:
+        remotes = cast("Mapping[str, RemoteHost]", {"ams": Host(of_ams), "fra": Host("end\n")})
         await rolling._planner([want("ams"), want("fra")], remotes)
         return 1
 
-    monkeypatch.setattr(Rolling, "all", one_step)
+    monkeypatch.setattr(RollingUpdate, "update_all", one_step)
     toml, is_held = tmp_path / "flightmode.toml", of_ams == KEPT_BACK
     toml.write_text(TEXT)
     with out.capture() as shown:
@@ -58,19 +58,17 @@ def test_it_claims_the_newest_packages_only_if_none_is_held_back(
 
 
 def upgrade_with(says: Mapping[str, str], toml: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def no_step(rolling: Rolling, *, primary_last: bool) -> int:
-        remotes = cast("Mapping[str, Remote]", {name: Host(text) for name, text in says.items()})
+    async def no_step(rolling: RollingUpdate, *, primary_last: bool) -> int:
+        remotes = cast("Mapping[str, RemoteHost]", {name: Host(text) for name, text in says.items()})
         await rolling._planner([*map(want, says)], remotes)
         return 0
 
-    monkeypatch.setattr(Rolling, "all", no_step)
+    monkeypatch.setattr(RollingUpdate, "update_all", no_step)
     toml.write_text(TEXT)
     upgrade(toml, system=True, during_flight=True)
 
 
-def test_a_source_that_apt_could_not_read_is_no_success(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_source_that_apt_could_not_read_is_no_success(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     apt = tmp_path / "apt-get"
     apt.write_text("""#!/bin/sh
 echo "Hit:1 http://debian.example bookworm InRelease"
@@ -80,18 +78,16 @@ echo "Get:3 file:/srv/apt ./ Packages [210 B]"
 echo "W: Failed to fetch https://pgdg.example/apt/dists/bookworm-pgdg/InRelease  No route" >&2
 """)
     apt.chmod(0o755)
-    monkeypatch.setattr(apt_upgrade, "locked_apt", lambda verb: f"{apt} {verb}")
-    monkeypatch.setattr(apt_upgrade, "stale_units", lambda _: "")
-    script = apt_upgrade.script(want("ams")).replace(apt_upgrade.NEWER_KERNEL, "")
+    monkeypatch.setattr(apt_upgrade, "locked_apt_command", lambda verb: f"{apt} {verb}")
+    monkeypatch.setattr(apt_upgrade, "render_stale_units_script", lambda _: "")
+    script = apt_upgrade.render_outdated_script(want("ams")).replace(apt_upgrade.NEWER_KERNEL, "")
     path = {"PATH": f"{tmp_path}:{os.defpath}"}
     said = subprocess.check_output(["sh", "-c", script], env=path, text=True)
     with pytest.raises(RequestUnfinished, match=r"sources:\n  ams: https://pgdg.example/apt$"):
         upgrade_with({"ams": said, "fra": "end\n"}, tmp_path / "flightmode.toml", monkeypatch)
 
 
-def test_it_names_an_application_s_machine_that_needs_a_reboot(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_it_names_an_application_s_machine_that_needs_a_reboot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     says = dict.fromkeys(("ams", "web"), "reboot\nend\n")
     with err.capture() as shown:
         upgrade_with(says, tmp_path / "flightmode.toml", monkeypatch)

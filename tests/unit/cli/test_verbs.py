@@ -16,7 +16,7 @@ from tests.unit.commands import flightmode
 
 @pytest.mark.parametrize("name", VERBS)
 def test_a_verb_is_called_by_the_name_that_it_is_found_by(name: str) -> None:
-    assert VERBS[name].load().name == name
+    assert VERBS[name].load_command().name == name
 
 
 @pytest.mark.parametrize(
@@ -80,11 +80,7 @@ def leaves(name: str, command: Any) -> Iterator[tuple[str, Any]]:
 def test_every_verb_that_answers_answers_programs_too() -> None:
     found = dict(leaves("", typer.main.get_command(app)))
     assert "destroy" in found
-    without = {
-        name
-        for name, command in found.items()
-        if not any("--json" in each.opts for each in command.params)
-    }
+    without = {name for name, command in found.items() if not any("--json" in each.opts for each in command.params)}
     # These print in the format of another program.
     foreign = {"psql", "run", "monitoring grafana", "monitoring rules", "monitoring scrape"}
     assert without - LONG_LIVED == foreign

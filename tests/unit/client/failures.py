@@ -22,9 +22,7 @@ def unknown() -> Exception:
 
 
 def lost() -> Exception:
-    return psycopg.OperationalError(
-        "consuming input failed: server closed the connection unexpectedly"
-    )
+    return psycopg.OperationalError("consuming input failed: server closed the connection unexpectedly")
 
 
 def set_django_up() -> None:

@@ -87,9 +87,7 @@ async def test_a_refused_connection_counts_only_if_a_driver_made_it(tmp_path):
             (asyncpg.connect(host=host, port=port, ssl=False), Trouble.AWAY),
             (asyncpg.connect(host=str(tmp_path)), Trouble.AWAY),
             (
-                asyncpg.connect(
-                    f"postgres://{host}:{port}?sslmode=verify-ca&sslrootcert={tmp_path}/a"
-                ),
+                asyncpg.connect(f"postgres://{host}:{port}?sslmode=verify-ca&sslrootcert={tmp_path}/a"),
                 None,
             ),
             (asyncio.open_connection(host, port), None),

@@ -4,13 +4,13 @@ import re
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.config.app import app_machines
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import ConfigInvalid
 from flightmode.model.member import NodeKind
-from flightmode.operations.nodes.exchanges import text_after
-from flightmode.provision.rollout.move_order import Exchange
+from flightmode.operations.nodes.replacement_plan import config_text_after_exchange
+from flightmode.provision.rollout.node_replacement_order import NodeExchange
 from tests.unit.config.test_entry_edit import TEXT
 
 NODES = TEXT.partition("[entry]")[0]
@@ -57,20 +57,18 @@ BAD_PACKAGES = ["-o", "python3-", "a;reboot", "lib.+", "git=1:2", "./x.deb", "gi
 )
 def test_a_mistake_is_refused_with_its_key_and_what_to_type(text: str, said: str) -> None:
     with pytest.raises(ConfigInvalid) as raised:
-        parse(NODES + text)
+        parse_config(NODES + text)
     assert said in re.sub(r" \(line \d+\)", "", str(raised.value))
 
 
 def test_an_application_needs_no_domains() -> None:
     text = f'{APP}packages = ["g++", "libpython3.11", "postgresql-client"]\nhealth_path = "/up"\n'
-    config = parse(f'{NODES}{text}[entry]\nmachines = ["fra"]\nport = 8001\nhealth_path = "/up"')
+    config = parse_config(f'{NODES}{text}[entry]\nmachines = ["fra"]\nport = 8001\nhealth_path = "/up"')
     assert app_machines(config) == ("fra",)
 
 
-@pytest.mark.parametrize(
-    ("entry", "after"), [("", {"ams", "ber"}), ('[entry]\nmachines = ["fra"]\n', {"ber"})]
-)
+@pytest.mark.parametrize(("entry", "after"), [("", {"ams", "ber"}), ('[entry]\nmachines = ["fra"]\n', {"ber"})])
 def test_the_successor_of_a_node_gets_its_application(entry: str, after: set[str]) -> None:
     text = NODES + APP + entry
-    exchange = Exchange("fra", "ber", NodeSettings(kind=NodeKind.DATABASE, host="10.0.0.4"))
-    assert {*app_machines(parse(text_after(text, parse(text), exchange, None)))} == after
+    exchange = NodeExchange("fra", "ber", NodeSettings(kind=NodeKind.DATABASE, host="10.0.0.4"))
+    assert {*app_machines(parse_config(config_text_after_exchange(text, parse_config(text), exchange, None)))} == after

@@ -7,9 +7,9 @@ import pytest
 
 from flightmode.config import Config
 from flightmode.config.drills import DrillSettings, drill_problems
-from flightmode.daemon.drill_schedule import schedule_of
-from flightmode.model.drill import Kind
-from flightmode.parts.drills.rules.schedule import Schedule
+from flightmode.daemon.drill_schedule import read_drill_schedule
+from flightmode.model.drill import DrillKind
+from flightmode.parts.drills.rules.schedule import DrillSchedule
 
 
 def config(**keys: Any) -> Config:
@@ -35,5 +35,5 @@ def test_a_mistake_is_explained(keys: dict[str, Any], words: str) -> None:
 
 def test_only_a_schedule_runs_drills() -> None:
     daily = config(schedule="@daily", kinds=["host"], time_zone="Asia/Tokyo", quiet_s=600.0)
-    assert (list(drill_problems(daily)), schedule_of(config())) == ([], None)
-    assert schedule_of(daily) == Schedule("@daily", "Asia/Tokyo", (Kind.HOST,), 600)
+    assert (list(drill_problems(daily)), read_drill_schedule(config())) == ([], None)
+    assert read_drill_schedule(daily) == DrillSchedule("@daily", "Asia/Tokyo", (DrillKind.HOST,), 600)

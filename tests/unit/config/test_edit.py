@@ -2,14 +2,14 @@
 
 import pytest
 
-from flightmode.config import parse
-from flightmode.config.edit import with_apps, with_node_exchanged
+from flightmode.config import parse_config
+from flightmode.config.edit import add_app_machines, replace_node
 from flightmode.config.provision import App
-from flightmode.config.reference import sample
+from flightmode.config.reference_docs import render_sample_config
 from flightmode.config.schema import NodeSettings
 from flightmode.model.member import NodeKind
 
-SAMPLE = sample(
+SAMPLE = render_sample_config(
     {
         "cluster": {"name": "main", "bootstrap": "ams"},
         "nodes": {
@@ -43,8 +43,8 @@ ttl_s = 6 # slow network
 @pytest.mark.parametrize("out", ["ams", "fra", "wit"])
 def test_a_node_takes_the_place_of_another(text, out):
     settings = NodeSettings(kind=NodeKind.DATABASE, host="10.9.0.1", api_port=9008)
-    config = parse(with_node_exchanged(text, out, "par", settings), name="it")
-    before = parse(text, name="it")
+    config = parse_config(replace_node(text, out, "par", settings), name="it")
+    before = parse_config(text, name="it")
     assert config.nodes["par"] == settings
     others = {name: each for name, each in before.nodes.items() if name != out}
     assert {**config.nodes} == {**others, "par": settings}
@@ -54,17 +54,17 @@ def test_a_node_takes_the_place_of_another(text, out):
 @pytest.mark.parametrize("out", ["ams", "fra", "wit"])
 def test_comments_stay(out):
     settings = NodeSettings(kind=NodeKind.WITNESS, host="10.9.0.1")
-    text = with_node_exchanged(SAMPLE, out, "par", settings)
+    text = replace_node(SAMPLE, out, "par", settings)
     remarks = [line for line in SAMPLE.splitlines() if line.startswith("# ")]
     assert [line for line in text.splitlines() if line.startswith("# ")] == remarks
-    assert "# slow network" in with_node_exchanged(BARE, out, "par", settings)
+    assert "# slow network" in replace_node(BARE, out, "par", settings)
 
 
 def test_who_made_the_database_may_go():
     settings = NodeSettings(kind=NodeKind.DATABASE, host="10.9.0.1")
-    assert parse(SAMPLE, name="it").cluster.bootstrap == "ams"
-    text = with_node_exchanged(SAMPLE, "ams", "par", settings)
-    assert parse(text, name="it").cluster.bootstrap is None
+    assert parse_config(SAMPLE, name="it").cluster.bootstrap == "ams"
+    text = replace_node(SAMPLE, "ams", "par", settings)
+    assert parse_config(text, name="it").cluster.bootstrap is None
 
 
 @pytest.mark.parametrize(
@@ -73,6 +73,6 @@ def test_who_made_the_database_may_go():
     ids=["sample", "nothing said", "another one", "an empty table"],
 )
 def test_machines_of_applications_are_added(text):
-    before = parse(text, name="it").provision.apps
-    config = parse(with_apps(text, {"web2": App(host="10.9.0.9")}), name="it")
+    before = parse_config(text, name="it").provision.apps
+    config = parse_config(add_app_machines(text, {"web2": App(host="10.9.0.9")}), name="it")
     assert config.provision.apps == {**before, "web2": App(host="10.9.0.9")}

@@ -2,13 +2,13 @@
 
 import pytest
 
-from flightmode.config import Config, parse
+from flightmode.config import Config, parse_config
+from flightmode.config.entry_site import site_of
 from flightmode.config.schema import NodeSettings
-from flightmode.config.site import site_of
 from flightmode.errors import ConfigInvalid, RequestWrong
 from flightmode.model.member import NodeKind
-from flightmode.operations.nodes.exchanges import about_the_entry, text_after
-from flightmode.provision.rollout.move_order import Exchange
+from flightmode.operations.nodes.replacement_plan import config_text_after_exchange, warn_if_entry_is_lost
+from flightmode.provision.rollout.node_replacement_order import NodeExchange
 
 TEXT = """
 [cluster]
@@ -29,14 +29,14 @@ PUBLIC = '[entry.addresses]\nams = ["203.0.113.1"]\nfra = ["203.0.113.2"]\n'
 
 def after(text: str, out: str, target: Config | None = None) -> tuple[dict[str, str], list[str]]:
     """Replace `out` with ber, and return the machine of each public address and the warnings."""
-    before = parse(text, name="it")
-    exchange = Exchange(out, "ber", NodeSettings(kind=NodeKind.DATABASE, host="10.0.0.4"))
-    edited = text_after(text, before, exchange, target)
+    before = parse_config(text, name="it")
+    exchange = NodeExchange(out, "ber", NodeSettings(kind=NodeKind.DATABASE, host="10.0.0.4"))
+    edited = config_text_after_exchange(text, before, exchange, target)
     assert "# the shop" in edited
-    config = parse(edited, name="it")
+    config = parse_config(edited, name="it")
     site = site_of(config)
     assert site is not None
-    return site.addresses, about_the_entry(before, config, exchange)
+    return site.machine_by_address, warn_if_entry_is_lost(before, config, exchange)
 
 
 @pytest.mark.parametrize("listed", ["", 'machines = ["ams", "fra"]\n'])
@@ -58,7 +58,7 @@ def test_a_node_whose_public_address_is_unknown_is_not_published() -> None:
 
 def test_a_move_knows_the_new_public_address() -> None:
     target = (TEXT + PUBLIC).replace("fra", "ber").replace('.2"', '.4"')
-    addresses, _ = after(TEXT + PUBLIC, "fra", parse(target, name="it"))
+    addresses, _ = after(TEXT + PUBLIC, "fra", parse_config(target, name="it"))
     assert addresses == {"203.0.113.1": "ams", "203.0.113.4": "ber"}
 
 
@@ -70,4 +70,4 @@ def test_the_only_entry_is_not_dropped() -> None:
 
 def test_the_witness_is_no_entry_machine() -> None:
     with pytest.raises(ConfigInvalid, match="can't run the proxy"):
-        parse(f'{TEXT}machines = ["ams", "wit"]\n', name="it")
+        parse_config(f'{TEXT}machines = ["ams", "wit"]\n', name="it")

@@ -9,11 +9,11 @@ import tomlkit
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from flightmode.config import parse
-from flightmode.config.reference import reference, sample
-from flightmode.config.site import site_of, zone_of
+from flightmode.config import parse_config
+from flightmode.config.entry_site import find_dns_zone, site_of
+from flightmode.config.reference_docs import render_reference_page, render_sample_config
 from flightmode.errors import ConfigInvalid
-from flightmode.model.entry import Site
+from flightmode.model.entry import EntrySite
 from tests.unit.config.test_parsing import GOOD, changed, problems
 
 ADDRESSES = {"ams": ["203.0.113.1", "2001:DB8:0::1"], "fra": ["203.0.113.2"]}
@@ -39,11 +39,15 @@ def of_fra(*addresses: str) -> dict[str, Any]:
     ],
 )
 def test_a_domain_is_spelled_as_dns_spells_it(typed: str, spelled: str) -> None:
-    config = parse(with_entry(domains=[typed], dns=DNS | {"zones": ["Example.org."]}))
+    config = parse_config(with_entry(domains=[typed], dns=DNS | {"zones": ["Example.org."]}))
     site = site_of(config)
     assert site is not None
-    assert (site.domains, zone_of(config, spelled)) == ((spelled,), "example.org")
-    assert site.addresses == {"203.0.113.1": "ams", "2001:db8::1": "ams", "203.0.113.2": "fra"}
+    assert (site.domains, find_dns_zone(config, spelled)) == ((spelled,), "example.org")
+    assert site.machine_by_address == {
+        "203.0.113.1": "ams",
+        "2001:db8::1": "ams",
+        "203.0.113.2": "fra",
+    }
     assert site.publish_s == 60
 
 
@@ -107,9 +111,7 @@ def test_a_domain_is_spelled_as_dns_spells_it(typed: str, spelled: str) -> None:
     ],
     ids=lambda each: str(each)[:50],
 )
-def test_a_mistake_names_its_key_and_the_way_out(
-    entry: dict[str, Any], key: str, advice: str
-) -> None:
+def test_a_mistake_names_its_key_and_the_way_out(entry: dict[str, Any], key: str, advice: str) -> None:
     (found,) = problems(with_entry(**entry))
     assert found.startswith(f"entry.{key} (line ")
     assert advice in found
@@ -129,18 +131,18 @@ def test_a_mistake_names_its_key_and_the_way_out(
     ids=str,
 )
 def test_settings_that_can_work_are_taken(entry: dict[str, Any]) -> None:
-    assert site_of(parse(with_entry(**entry))) is not None
+    assert site_of(parse_config(with_entry(**entry))) is not None
 
 
 def test_an_application_machine_needs_an_address_and_a_name_that_fits_a_certificate() -> None:
     (found,) = problems(with_entry({"Web 1": {"host": "web.example.org"}}, addresses={}))
     assert '"Web 1" = ["203.0.113.1"] in [entry.addresses]' in found
     web = {"host": "203.0.113.9"}
-    assert parse(with_entry({"web": web}, addresses={}, port=8008))
+    assert parse_config(with_entry({"web": web}, addresses={}, port=8008))
     for name, advice in (("entry.ams", "reserved"), ("w" * 59, "too long")):
         (found,) = problems(with_entry({name: web}, addresses={}))
         assert advice in found
-        assert parse(changed(provision={"apps": {name: web}}))
+        assert parse_config(changed(provision={"apps": {name: web}}))
 
 
 WORDS = st.sampled_from(["ams", "fra", "wit", "web", "a.org", "ß.org", "::1", "1.2.3.4", ""])
@@ -154,18 +156,18 @@ def test_every_file_that_parses_has_a_site(
 ) -> None:
     entry = {"domains": ["b.org", *domains], "machines": machines, "addresses": addresses}
     with contextlib.suppress(ConfigInvalid):
-        assert site_of(parse(changed(entry=entry | {"certificate": "own"}))) is not None
+        assert site_of(parse_config(changed(entry=entry | {"certificate": "own"}))) is not None
 
 
 def test_the_sample_and_the_reference_explain_the_table_of_the_provider() -> None:
     nodes = tomlkit.parse(GOOD).unwrap()
-    empty = sample(nodes)
-    assert site_of(parse(empty)) is None
+    empty = render_sample_config(nodes)
+    assert site_of(parse_config(empty)) is None
     assert "#ttl_s = 60" in empty.partition("\n#[entry.dns]\n")[2]
-    assert site_of(parse(empty + tomlkit.dumps({"entry": ENTRY | {"dns": DNS}}))) is not None
-    assert tomllib.loads(sample(nodes | {"entry": ENTRY | {"dns": DNS}}))["entry"]["dns"] == DNS
-    assert "## `[entry.dns]`" in reference()
-    assert ": None" not in reference()
+    assert site_of(parse_config(empty + tomlkit.dumps({"entry": ENTRY | {"dns": DNS}}))) is not None
+    assert tomllib.loads(render_sample_config(nodes | {"entry": ENTRY | {"dns": DNS}}))["entry"]["dns"] == DNS
+    assert "## `[entry.dns]`" in render_reference_page()
+    assert ": None" not in render_reference_page()
 
 
 @pytest.mark.parametrize(
@@ -175,14 +177,12 @@ def test_the_sample_and_the_reference_explain_the_table_of_the_provider() -> Non
         (["*.straße.de"], "*.xn--strae-oqa.de", "flightmode-probe.xn--strae-oqa.de"),
     ],
 )
-def test_a_wildcard_is_never_the_host_of_a_probe(
-    domains: list[str], spelled: str, host: str
-) -> None:
-    site = site_of(parse(with_entry(domains=domains, certificate="own")))
+def test_a_wildcard_is_never_the_host_of_a_probe(domains: list[str], spelled: str, host: str) -> None:
+    site = site_of(parse_config(with_entry(domains=domains, certificate="own")))
     assert site is not None
     assert (site.domains[0], site.host) == (spelled, host)
 
 
 def test_the_staging_site_is_never_the_host_of_a_probe() -> None:
-    site = Site(("*.a.org", "staging.a.org"), (), staging_domain="staging.a.org")
+    site = EntrySite(("*.a.org", "staging.a.org"), (), staging_domain="staging.a.org")
     assert site.host == "flightmode-probe.a.org"

@@ -2,16 +2,16 @@
 
 import pytest
 
-from flightmode.config import Config, parse
-from flightmode.config.derive import parameters_of
+from flightmode.config import Config, parse_config
+from flightmode.config.derived_values import postgres_parameters
 from flightmode.errors import ConfigInvalid
-from flightmode.model.extensions import in_use, packages_of
+from flightmode.model.extensions import extension_packages, installed_extensions
 from tests.unit.provision.test_plan import TEXT
 
 
 def config(extensions: str, parameters: str = "") -> Config:
     tables = f"[postgres]\nextensions = {extensions}\n[postgres.parameters]\n{parameters}"
-    return parse(TEXT + tables, name="it")
+    return parse_config(TEXT + tables, name="it")
 
 
 @pytest.mark.parametrize(
@@ -34,12 +34,15 @@ def test_an_unknown_name_is_refused(name: str, words: str) -> None:
 
 def test_an_adopted_server_keeps_its_packages_and_gets_no_new_preload() -> None:
     files = {"citext", "postgis_raster", "postgis", "pg_cron", "pgaudit", "unknown"}
-    assert in_use(files, {"shared_preload_libraries": "pgaudit"}) == ["postgis", "pgaudit"]
+    assert installed_extensions(files, {"shared_preload_libraries": "pgaudit"}) == [
+        "postgis",
+        "pgaudit",
+    ]
 
 
 def test_each_package_is_named_once_and_contrib_needs_none() -> None:
     names = '["postgis", "citext", "postgis_raster", "plperl", "postgresql-{major}-semver"]'
-    assert packages_of(config(names).postgres.extensions, 18) == (
+    assert extension_packages(config(names).postgres.extensions, 18) == (
         "postgresql-18-postgis-3",
         "postgresql-plperl-18",
         "postgresql-18-semver",
@@ -57,7 +60,7 @@ def test_each_package_is_named_once_and_contrib_needs_none() -> None:
     ],
 )
 def test_preloads_follow_the_user_s_own(extensions: str, own: str, loaded: str | None) -> None:
-    found = [value for name, value in parameters_of(config(extensions, own)) if "." not in name]
+    found = [value for name, value in postgres_parameters(config(extensions, own)) if "." not in name]
     assert found == ([] if loaded is None else [loaded])
 
 
@@ -71,10 +74,10 @@ def test_preloads_follow_the_user_s_own(extensions: str, own: str, loaded: str |
     ],
 )
 def test_pg_cron_needs_no_login_unless_the_user_has_set_it_up(own: str, workers: str) -> None:
-    found = dict(parameters_of(config('["pg_cron"]', own)))
+    found = dict(postgres_parameters(config('["pg_cron"]', own)))
     assert found.get("cron.use_background_workers") == workers
 
 
 def test_the_rare_extensions_that_come_with_the_server_need_no_package() -> None:
     names = config('["autoinc", "intagg", "pg_surgery", "refint"]').postgres.extensions
-    assert packages_of(names, 18) == ()
+    assert extension_packages(names, 18) == ()

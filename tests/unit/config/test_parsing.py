@@ -9,15 +9,15 @@ import tomlkit
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from flightmode.config import Config, etcd_endpoints, locations_of, parse, policy_of
-from flightmode.config.check import RULES, Rule
-from flightmode.config.derive import api_url, hba_of, record_endpoints
-from flightmode.config.line_numbers import line_numbers
-from flightmode.config.reserved import RESERVED_PARAMETERS
+from flightmode.config import Config, etcd_endpoints, locations_of, parse_config, policy_of
+from flightmode.config.derived_values import api_url, client_hba_lines, primary_lookup_urls
+from flightmode.config.line_numbers import index_toml_lines
+from flightmode.config.reserved_parameters import RESERVED_PARAMETERS
+from flightmode.config.validation_rules import RULES, Rule
 from flightmode.errors import ConfigInvalid
-from flightmode.model.member import Node, NodeKind
+from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.model.policy import Policy
-from flightmode.postgres.settings import Changing, PostgresConfig, conf
+from flightmode.postgres.settings import PostgresConfig, ReplicationSettings, render_conf
 
 GOOD = """\
 [cluster]
@@ -36,7 +36,7 @@ host = "fd00::3"
 
 def problems(text: str) -> tuple[str, ...]:
     with pytest.raises(ConfigInvalid) as caught:
-        parse(text)
+        parse_config(text)
     return caught.value.problems
 
 
@@ -49,7 +49,7 @@ def changed(**tables: dict[str, object]) -> str:
 
 
 def test_a_short_file_is_enough() -> None:
-    config = parse(GOOD)
+    config = parse_config(GOOD)
     assert config.cluster.postgres_major == 15
     assert config.nodes["wit"].kind is NodeKind.WITNESS
     assert config.timing.ttl_s == 5.0
@@ -57,33 +57,33 @@ def test_a_short_file_is_enough() -> None:
 
 def test_the_policy_has_every_node_and_the_default_times() -> None:
     nodes = (
-        Node("ams", NodeKind.DATABASE, "10.0.0.1"),
-        Node("fra", NodeKind.DATABASE, "10.0.0.2", postgres_port=5433),
-        Node("wit", NodeKind.WITNESS, "fd00::3"),
+        ClusterNode("ams", NodeKind.DATABASE, "10.0.0.1"),
+        ClusterNode("fra", NodeKind.DATABASE, "10.0.0.2", postgres_port=5433),
+        ClusterNode("wit", NodeKind.WITNESS, "fd00::3"),
     )
-    assert policy_of(parse(GOOD)) == Policy(nodes, bootstrap="ams", pg_major=15)
+    assert policy_of(parse_config(GOOD)) == Policy(nodes, bootstrap="ams", pg_major=15)
 
 
 def test_the_policy_takes_every_time_and_guard_of_the_file() -> None:
     text = changed(timing={"ttl_s": 9, "stop_patience_s": 3.5}, guards={"crashes_max": 7})
-    policy = policy_of(parse(text))
+    policy = policy_of(parse_config(text))
     assert (policy.ttl_s, policy.stop_patience_s, policy.crashes_max) == (9.0, 3.5, 7)
 
 
 def test_the_bootstrap_node_can_be_named() -> None:
-    assert policy_of(parse(changed(cluster={"bootstrap": "fra"}))).bootstrap == "fra"
+    assert policy_of(parse_config(changed(cluster={"bootstrap": "fra"}))).bootstrap == "fra"
 
 
 def test_addresses_are_urls_also_for_ipv6() -> None:
-    config = parse(GOOD)
+    config = parse_config(GOOD)
     assert etcd_endpoints(config)[2] == "https://[fd00::3]:2379"
     assert api_url(config, "ams") == "https://10.0.0.1:8008"
 
 
 def test_a_proxy_asks_the_witness_first_and_etcd_last() -> None:
     """The witness survives the loss of the primary's machine, and etcd may refuse the proxy."""
-    config = parse(GOOD)
-    first, *others = record_endpoints(config)
+    config = parse_config(GOOD)
+    first, *others = primary_lookup_urls(config)
     assert first == "https://[fd00::3]:8008"
     assert others[:2] == [api_url(config, name) for name in ("ams", "fra")]
     assert tuple(others[2:]) == etcd_endpoints(config)
@@ -91,14 +91,14 @@ def test_a_proxy_asks_the_witness_first_and_etcd_last() -> None:
 
 def test_relative_paths_count_from_the_file_and_name_the_node() -> None:
     text = changed(postgres={"data_dir": "data/{node}"}, tls={"directory": "/etc/x/{node}"})
-    here = locations_of(parse(text, base=Path("/srv/demo")), "fra")
+    here = locations_of(parse_config(text, base=Path("/srv/demo")), "fra")
     assert here.data_dir == Path("/srv/demo/data/fra")
     assert here.tls_dir == Path("/etc/x/fra")
 
 
 def test_a_config_cannot_be_changed() -> None:
     with pytest.raises(ValueError, match="frozen"):
-        parse(GOOD).timing.ttl_s = 3  # type: ignore[misc]
+        parse_config(GOOD).timing.ttl_s = 3  # type: ignore[misc]
 
 
 def test_an_unknown_key_is_named_with_its_place_and_the_nearest_key() -> None:
@@ -132,9 +132,7 @@ def test_an_unknown_key_of_a_node_is_found() -> None:
         ("tls", "directory", ["a"], 'found ["a"], must be a path'),
     ],
 )
-def test_a_wrong_value_is_said_with_what_is_allowed(
-    table: str, key: str, value: object, sentence: str
-) -> None:
+def test_a_wrong_value_is_said_with_what_is_allowed(table: str, key: str, value: object, sentence: str) -> None:
     (found,) = problems(changed(**{table: {key: value}}))
     assert found.startswith(f"{table}.{key} (line ")
     assert sentence in found
@@ -158,15 +156,13 @@ def test_all_mistakes_are_listed_at_once_in_the_order_of_the_file() -> None:
 
 def test_a_parameter_is_a_text_a_number_or_a_switch() -> None:
     given_values = {"shared_buffers": "1GB", "max_connections": 90, "jit": False, "a.b": 1.5}
-    config = parse(changed(postgres={"parameters": given_values}))
+    config = parse_config(changed(postgres={"parameters": given_values}))
     assert config.postgres.parameters == given_values
     (found,) = problems(changed(postgres={"parameters": {"jit": [1]}}))
     assert "found [1], must be a string, a number, true or false" in found
 
 
-@pytest.mark.parametrize(
-    "text", ["x", "= 3", "[a", "a = 1979-01-01", "\0", "a = nan", "[[cluster]]"]
-)
+@pytest.mark.parametrize("text", ["x", "= 3", "[a", "a = 1979-01-01", "\0", "a = nan", "[[cluster]]"])
 def test_what_is_no_configuration_is_the_one_error(text: str) -> None:
     assert problems(text)
 
@@ -175,7 +171,7 @@ def test_what_is_no_configuration_is_the_one_error(text: str) -> None:
 @pytest.mark.parametrize("line", ["deep{dots} = 1", "[deep{dots}]", "[[deep{dots}]]"])
 def test_a_key_with_endless_dots_is_named_with_its_line(line: str, depth: int) -> None:
     with pytest.raises(ConfigInvalid, match=r"deep \(line 2\): nested too deeply"):
-        parse("\n" + line.format(dots=".a" * depth))
+        parse_config("\n" + line.format(dots=".a" * depth))
 
 
 def test_a_file_that_is_not_toml_says_where() -> None:
@@ -188,7 +184,7 @@ def test_a_file_that_is_not_toml_says_where() -> None:
 @given(st.text())
 def test_any_text_is_the_one_error(text: str) -> None:
     with pytest.raises(ConfigInvalid):
-        parse(text)
+        parse_config(text)
 
 
 tables = st.sampled_from(list(Config.model_fields))
@@ -209,7 +205,7 @@ def test_any_table_is_accepted_or_the_one_error(table: str, value: dict[str, obj
     except (ValueError, TypeError):  # TOML can't represent this value
         return
     with contextlib.suppress(ConfigInvalid):
-        assert isinstance(parse(text), Config)
+        assert isinstance(parse_config(text), Config)
 
 
 # ------------------------------------------------------------------------- rules across settings
@@ -220,8 +216,7 @@ RULE_BREAKERS = {
     "names_of_nodes": GOOD.replace("nodes.fra", "nodes.Fra-1"),
     "websites_can_be_asked": GOOD + '\n[websites.shop]\nurl = "https://shop.example:80a/"\n',
     "names_of_people_and_dependencies": GOOD + "\n[people.'../jo']\n",
-    "domains_end_on_a_day": GOOD
-    + '\n[dependencies.shop]\nurl = "https://shop.example"\ndomain_ends = "2027-02-31"\n',
+    "domains_end_on_a_day": GOOD + '\n[dependencies.shop]\nurl = "https://shop.example"\ndomain_ends = "2027-02-31"\n',
     "tokens_end_on_a_day": GOOD + '\n[people.jo]\ntoken_ends = "2027-02-31"\n',
     "nodes_are_at_addresses": GOOD.replace("10.0.0.2", "fra.example.com"),
     "one_address_each": GOOD.replace("10.0.0.2", "10.0.0.1"),
@@ -274,20 +269,16 @@ def test_an_application_s_host_can_not_have_the_operator_s_name() -> None:
     assert "provision.apps.operator" in problem
 
 
-@pytest.mark.parametrize(
-    "host", ["fra.example.com", "localhost", "10.0.0", "10.0.0.256", "10.0.0.02", "::", "0.0.0.0"]
-)
+@pytest.mark.parametrize("host", ["fra.example.com", "localhost", "10.0.0", "10.0.0.256", "10.0.0.02", "::", "0.0.0.0"])
 def test_a_node_s_name_on_the_network_is_refused_for_etcd_could_not_listen_at_it(host: str) -> None:
     (found,) = problems(GOOD.replace("10.0.0.2", host))
     assert found.startswith(f'nodes.fra.host (line 7): found "{host}", must be an IP address')
     assert f"`getent hosts {host}`" in found
-    assert parse(changed(provision={"apps": {"web": {"host": "web.example.com"}}}))
+    assert parse_config(changed(provision={"apps": {"web": {"host": "web.example.com"}}}))
 
 
 def test_ports_that_clash_name_each_other() -> None:
-    clash = GOOD.replace(
-        '"10.0.0.2"', '"10.0.0.1"\napi_port = 9\nheartbeat_port = 11\netcd_client_port = 10'
-    )
+    clash = GOOD.replace('"10.0.0.2"', '"10.0.0.1"\napi_port = 9\nheartbeat_port = 11\netcd_client_port = 10')
     (found,) = problems(clash)
     assert found.startswith("nodes.fra.etcd_peer_port")
     assert "already taken by nodes.ams.etcd_peer_port" in found
@@ -299,21 +290,19 @@ def test_two_nodes_are_not_enough() -> None:
 
 
 def test_three_database_nodes_need_no_witness() -> None:
-    assert parse(GOOD.replace('kind = "witness"', "")).nodes["wit"].kind is NodeKind.DATABASE
+    assert parse_config(GOOD.replace('kind = "witness"', "")).nodes["wit"].kind is NodeKind.DATABASE
 
 
 def test_a_rule_for_tls_never_matches_without_tls() -> None:
     hba = [{"address": "all"}]
-    assert parse(changed(postgres={"hba": hba}))
+    assert parse_config(changed(postgres={"hba": hba}))
     (found,) = problems(changed(postgres={"hba": hba, "tls": False}))
     assert "never matches" in found
 
 
-@pytest.mark.parametrize(
-    "address", ["all", "10.0.0.0/8", "10.1.2.3", "::1", "fd00::/8", "10.1.2.3/8"]
-)
+@pytest.mark.parametrize("address", ["all", "10.0.0.0/8", "10.1.2.3", "::1", "fd00::/8", "10.1.2.3/8"])
 def test_an_address_that_the_proxy_understands_is_taken(address: str) -> None:
-    assert parse(changed(proxy={"hba": [{"address": address, "method": "reject"}]}))
+    assert parse_config(changed(proxy={"hba": [{"address": address, "method": "reject"}]}))
 
 
 @pytest.mark.parametrize(
@@ -326,12 +315,8 @@ def test_a_typo_in_a_rule_that_rejects_is_said_for_the_next_rule_would_admit(add
     assert found.startswith("proxy.hba.0.address")
 
 
-@pytest.mark.parametrize(
-    ("key", "names"), [("user", "ada, +contractors"), ("database", "sameuser"), ("user", "/^c")]
-)
-def test_a_group_in_a_rule_of_the_proxy_is_refused_for_it_would_fit_nobody(
-    key: str, names: str
-) -> None:
+@pytest.mark.parametrize(("key", "names"), [("user", "ada, +contractors"), ("database", "sameuser"), ("user", "/^c")])
+def test_a_group_in_a_rule_of_the_proxy_is_refused_for_it_would_fit_nobody(key: str, names: str) -> None:
     rules = [{key: names, "method": "reject"}, {"address": "all"}]
     (found,) = problems(changed(proxy={"hba": rules}))
     assert found.startswith(f"proxy.hba.0.{key}")
@@ -342,7 +327,7 @@ def test_a_group_in_a_rule_of_the_proxy_is_refused_for_it_would_fit_nobody(
 
 def test_lines_are_found_in_tables_lists_and_dotted_keys() -> None:
     text = "a.b = 1\n[c.d]\n# x = 3\ny = '''\n'''\n[[e.f]]\ng = 1\n[[e.f]]\ng = 2\n"
-    numbers = line_numbers(text)
+    numbers = index_toml_lines(text)
     assert numbers[("a", "b")] == 1
     assert numbers[("c", "d", "y")] == 4
     assert numbers[("e", "f", 1, "g")] == 9
@@ -356,11 +341,11 @@ def test_a_mistake_in_a_rule_is_reported_at_its_own_line() -> None:
 
 @given(st.text())
 def test_lines_of_any_text_can_be_asked_for(text: str) -> None:
-    assert all(number >= 1 for number in line_numbers(text).values())
+    assert all(number >= 1 for number in index_toml_lines(text).values())
 
 
 def test_every_setting_that_flightmode_makes_is_refused_to_users() -> None:
-    text = conf(
+    text = render_conf(
         PostgresConfig(
             name="ams",
             host="10.0.0.1",
@@ -379,7 +364,7 @@ def test_every_setting_that_flightmode_makes_is_refused_to_users() -> None:
             gid=1,
             pg_major=15,
         ),
-        Changing(None, ()),
+        ReplicationSettings(None, ()),
         256,
     )
     ours = {line.partition(" =")[0] for line in text.splitlines() if " = " in line}
@@ -393,7 +378,7 @@ def test_every_setting_that_flightmode_makes_is_refused_to_users() -> None:
 def test_a_standby_can_follow_with_the_wal_level(level: str, right: bool) -> None:
     text = changed(postgres={"parameters": {"wal_level": level}})
     if right:
-        assert parse(text)
+        assert parse_config(text)
     else:
         assert 'must be "replica" or "logical"' in problems(text)[0]
 
@@ -401,7 +386,7 @@ def test_a_standby_can_follow_with_the_wal_level(level: str, right: bool) -> Non
 def test_proxies_may_log_in_from_the_applications_machines_and_from_database_nodes() -> None:
     rule = {"database": "shop", "user": "shop", "address": "10.1.0.0/16"}
     text = changed(provision={"apps": {"web": {"host": "10.0.0.9"}}}, postgres={"hba": [rule]})
-    assert hba_of(parse(text)) == (
+    assert client_hba_lines(parse_config(text)) == (
         "hostssl shop shop 10.1.0.0/16 scram-sha-256",
         "hostssl all all 10.0.0.9/32 scram-sha-256",
         "hostssl all all 10.0.0.1/32 scram-sha-256",

@@ -10,14 +10,14 @@ import tomlkit
 from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 
-from flightmode.config import parse
-from flightmode.config.derive import hba_of
-from flightmode.config.describe import plain_type
+from flightmode.config import parse_config
+from flightmode.config.derived_values import client_hba_lines
+from flightmode.config.describe_fields import unwrap_annotation
 from flightmode.config.schema import Config
 from flightmode.errors import ConfigInvalid, FileUnsafe
-from flightmode.pki import private_text
-from flightmode.provision.logrotate import rotation
-from flightmode.provision.units import proxy_socket, quoted
+from flightmode.pki import read_private_text
+from flightmode.provision.logrotate import render_logrotate_config
+from flightmode.provision.systemd_units import proxy_socket_unit, quote_argument
 from tests.unit.config.test_parsing import GOOD, changed, problems
 
 BY_A_RULE = {
@@ -40,7 +40,7 @@ def _texts(kind: type[BaseModel], path: str = "") -> Iterator[tuple[str, FieldIn
 
 
 def _inside(path: str, field: FieldInfo) -> Iterator[tuple[str, FieldInfo]]:
-    plain = plain_type(field.annotation)
+    plain = unwrap_annotation(field.annotation)
     if isinstance(plain, type) and issubclass(plain, BaseModel):
         yield from _texts(plain, f"{path}.")
     elif get_origin(plain) in (dict, tuple):
@@ -53,9 +53,7 @@ def _inside(path: str, field: FieldInfo) -> Iterator[tuple[str, FieldInfo]]:
 
 def test_every_text_of_flightmode_toml_has_the_pattern_of_what_it_is() -> None:
     free = {
-        path
-        for path, field in _texts(Config)
-        if not any(getattr(each, "pattern", None) for each in field.metadata)
+        path for path, field in _texts(Config) if not any(getattr(each, "pattern", None) for each in field.metadata)
     }
     assert free == set(BY_A_RULE)
 
@@ -101,7 +99,7 @@ def test_a_text_that_would_be_obeyed_elsewhere_is_refused(tables: dict[str, Any]
     ids=str,
 )
 def test_what_pg_hba_conf_can_say_can_still_be_said(rule: dict[str, str]) -> None:
-    line = hba_of(parse(changed(postgres={"hba": [rule]})))[0]
+    line = client_hba_lines(parse_config(changed(postgres={"hba": [rule]})))[0]
     said = [rule.get("database", "all"), rule["user"], rule["address"], "scram-sha-256"]
     assert line == " ".join(["hostssl", *said])
 
@@ -121,7 +119,7 @@ def test_what_pg_hba_conf_can_say_can_still_be_said(rule: dict[str, str]) -> Non
     ids=str,
 )
 def test_names_that_people_have_are_taken(tables: dict[str, Any]) -> None:
-    assert parse(changed(**tables))
+    assert parse_config(changed(**tables))
 
 
 # ------------------------------------------------------------------------- each kind of target
@@ -138,24 +136,24 @@ def test_names_that_people_have_are_taken(tables: dict[str, Any]) -> None:
     ],
 )
 def test_a_word_of_a_unit_stays_one_word_on_one_line(word: str, written: str) -> None:
-    assert quoted(word) == written
+    assert quote_argument(word) == written
 
 
 def test_the_address_of_a_socket_has_no_specifier() -> None:
-    config = parse(changed(proxy={"host": "fe80::1%eth0", "tls_cert": "c", "tls_key": "k"}))
-    assert "ListenStream=[fe80::1%%eth0]:6432\n" in str(proxy_socket(config))
+    config = parse_config(changed(proxy={"host": "fe80::1%eth0", "tls_cert": "c", "tls_key": "k"}))
+    assert "ListenStream=[fe80::1%%eth0]:6432\n" in str(proxy_socket_unit(config))
 
 
 def test_logrotate_is_told_of_one_file_whatever_its_name() -> None:
-    config = parse(changed(paths={"state_dir": "/srv/my {logs}*"}))
-    assert '\n"/srv/my {logs}[*]/postgres.log" {\n' in rotation(config, "ams")
+    config = parse_config(changed(paths={"state_dir": "/srv/my {logs}*"}))
+    assert '\n"/srv/my {logs}[*]/postgres.log" {\n' in render_logrotate_config(config, "ams")
 
 
 def test_a_name_is_shown_as_it_is_written_also_in_an_error(tmp_path: Path) -> None:
     document = tomlkit.parse(GOOD).unwrap()
     document["zap\x1b[2J"] = {}
     with pytest.raises(ConfigInvalid) as caught:
-        parse(tomlkit.dumps(document))
+        parse_config(tomlkit.dumps(document))
     assert all(each.isprintable() for each in caught.value.problems)
     assert shlex.split(caught.value.hint_text)[-1] == "flightmode.toml"
 
@@ -165,5 +163,5 @@ def test_a_path_in_a_hint_is_one_word_of_a_command(tmp_path: Path) -> None:
     key = tmp_path / "my data; reboot"
     key.touch(mode=0o644)
     with pytest.raises(FileUnsafe) as caught:
-        private_text(key)
+        read_private_text(key)
     assert shlex.split(caught.value.hint_text) == ["chmod", "600", str(key)]

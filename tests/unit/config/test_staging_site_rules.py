@@ -4,17 +4,17 @@ import re
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.config.app import app_machines
+from flightmode.config.entry_site import site_of
 from flightmode.config.schema import NodeSettings
-from flightmode.config.site import site_of
 from flightmode.config.staging_config import derive_staging_config
 from flightmode.config.staging_site import find_staging_machine
 from flightmode.errors import ConfigInvalid
-from flightmode.model.app import PRODUCTION, STAGING
+from flightmode.model.app_paths import PRODUCTION, STAGING
 from flightmode.model.member import NodeKind
-from flightmode.operations.nodes.exchanges import text_after
-from flightmode.provision.rollout.move_order import Exchange
+from flightmode.operations.nodes.replacement_plan import config_text_after_exchange
+from flightmode.provision.rollout.node_replacement_order import NodeExchange
 from tests.unit.config.test_entry_edit import TEXT
 
 APP = """[jobs.bills]
@@ -52,35 +52,36 @@ STAGED = TEXT + APP + TABLE
 )
 def test_a_mistake_is_refused(text: str, said: str) -> None:
     with pytest.raises(ConfigInvalid, match=re.escape(said)):
-        parse(text)
+        parse_config(text)
 
 
 def test_the_name_is_in_dns_and_the_certificate_but_probes_use_the_first() -> None:
-    site = site_of(parse(STAGED))
+    site = site_of(parse_config(STAGED))
     assert site is not None
     assert site.domains == ("shop.example.org", "staging.example.org")
 
 
 def test_the_site_gets_no_worker_job_or_secret_unless_asked() -> None:
-    production = parse(STAGED)
+    production = parse_config(STAGED)
     site = derive_staging_config(production)
     assert (production.app.instance, site.app.instance) == (PRODUCTION, STAGING)
     assert (site.app.workers, site.jobs, site.app.secrets_file) == ({}, {}, None)
     assert (app_machines(site), site.entry.port) == (("fra",), 8001)
-    asked = derive_staging_config(parse(f'{STAGED}workers = ["mail"]\njobs = ["bills"]'))
+    asked = derive_staging_config(parse_config(f'{STAGED}workers = ["mail"]\njobs = ["bills"]'))
     assert (asked.app.workers, list(asked.jobs)) == ({"mail": "send"}, ["bills"])
 
 
 def test_the_site_s_front_end_is_built_for_the_site_s_name() -> None:
-    table = (
-        '[app.frontend]\ncommand = "API=https://shop.example.org npm run build"\noutput = "dist"'
-    )
-    frontend = derive_staging_config(parse(STAGED + table)).app.frontend
+    table = '[app.frontend]\ncommand = "API=https://shop.example.org npm run build"\noutput = "dist"'
+    frontend = derive_staging_config(parse_config(STAGED + table)).app.frontend
     assert frontend is not None
     assert frontend.command == "API=https://staging.example.org npm run build"
 
 
 def test_the_file_stays_valid_when_the_site_s_machine_is_replaced() -> None:
     text = f'{STAGED}machine = "ams"\n'
-    exchange = Exchange("ams", "par", NodeSettings(host="10.0.0.4", kind=NodeKind.DATABASE))
-    assert find_staging_machine(parse(text_after(text, parse(text), exchange, None))) == "fra"
+    exchange = NodeExchange("ams", "par", NodeSettings(host="10.0.0.4", kind=NodeKind.DATABASE))
+    assert (
+        find_staging_machine(parse_config(config_text_after_exchange(text, parse_config(text), exchange, None)))
+        == "fra"
+    )

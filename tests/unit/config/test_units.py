@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.config.units import unreadable
+from flightmode.config.parameter_units import unit_value_problem
 
 
 @pytest.mark.parametrize(
@@ -20,7 +20,7 @@ from flightmode.config.units import unreadable
     ],
 )
 def test_what_postgres_reads_is_right(name: str, value: object) -> None:
-    assert unreadable(name, value) is None
+    assert unit_value_problem(name, value) is None
 
 
 @pytest.mark.parametrize(
@@ -34,4 +34,4 @@ def test_what_postgres_reads_is_right(name: str, value: object) -> None:
     ],
 )
 def test_what_it_can_t_read_is_told_with_the_units(name: str, value: str, unit: str) -> None:
-    assert unit in str(unreadable(name, value))
+    assert unit in str(unit_value_problem(name, value))

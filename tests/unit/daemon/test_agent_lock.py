@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.daemon.agent_lock import Turn
+from flightmode.daemon.agent_lock import AgentLock
 from tests.wait import WAIT_S
 
 OTHER = """
@@ -24,7 +24,7 @@ signal.pause()
 
 @contextmanager
 def another(home: Path, *takes: str) -> Iterator[subprocess.Popen[str]]:
-    """Start a process that calls the `Turn` methods in `takes`, and then holds those locks."""
+    """Start a process that calls the `AgentLock` methods in `takes`, and then holds those locks."""
     argv = [sys.executable, "-c", OTHER, str(home), *takes]
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as process:
         try:
@@ -36,15 +36,15 @@ def another(home: Path, *takes: str) -> Iterator[subprocess.Popen[str]]:
 
 
 def test_the_turn_is_one_process_s_and_goes_with_it(tmp_path: Path) -> None:
-    with Turn(tmp_path) as mine:
+    with AgentLock(tmp_path) as mine:
         with another(tmp_path, "take"):
-            assert not mine.take()
-        assert mine.take()
+            assert not mine.try_acquire()
+        assert mine.try_acquire()
 
 
 async def test_who_waits_has_the_turn_when_the_other_one_crashes(tmp_path: Path) -> None:
-    with Turn(tmp_path) as mine, another(tmp_path, "take") as agent:
-        waiting = asyncio.create_task(mine.wait())
+    with AgentLock(tmp_path) as mine, another(tmp_path, "take") as agent:
+        waiting = asyncio.create_task(mine.acquire())
         await asyncio.sleep(0.05)
         assert not waiting.done()
         agent.kill()
@@ -53,22 +53,22 @@ async def test_who_waits_has_the_turn_when_the_other_one_crashes(tmp_path: Path)
 
 
 def test_a_stand_in_is_told_to_end(tmp_path: Path) -> None:
-    with Turn(tmp_path) as mine, another(tmp_path, "stand_in", "take") as stand_in:
+    with AgentLock(tmp_path) as mine, another(tmp_path, "stand_in", "take") as stand_in:
         assert mine.has_stand_in()
-        mine.dismiss()
+        mine.stop_stand_in()
         assert stand_in.wait(timeout=WAIT_S) == -15
         assert not mine.has_stand_in()
-        assert mine.take()
+        assert mine.try_acquire()
 
 
 def test_an_agent_is_never_told_to_end(tmp_path: Path) -> None:
-    with Turn(tmp_path) as mine, another(tmp_path, "take") as agent:
+    with AgentLock(tmp_path) as mine, another(tmp_path, "take") as agent:
         assert not mine.has_stand_in()
-        mine.dismiss()
+        mine.stop_stand_in()
         with pytest.raises(subprocess.TimeoutExpired):
             agent.wait(timeout=0.2)
 
 
 def test_two_do_not_stand_in(tmp_path: Path) -> None:
-    with Turn(tmp_path) as mine, another(tmp_path, "stand_in"):
-        assert not mine.stand_in()
+    with AgentLock(tmp_path) as mine, another(tmp_path, "stand_in"):
+        assert not mine.register_stand_in()

@@ -5,15 +5,15 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.alert.links import PATH, opened
-from flightmode.api.server.auth import Kind
-from flightmode.config import parse
-from flightmode.daemon.alert_duties import links_of
-from flightmode.daemon.api import access_of
-from flightmode.operations.local.cluster_dir import place
-from flightmode.pki import make_secrets
+from flightmode.alert.ack_links import PATH, verify_link
+from flightmode.api.server.auth import CallerKind
+from flightmode.config import parse_config
+from flightmode.daemon.alert_duties import build_ack_link_maker
+from flightmode.daemon.api import build_access_control
+from flightmode.health.api_exposure_advice import advise_on_api_exposure
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.pki import create_missing_secrets
 from flightmode.pki.metrics_token import derive_metrics_token
-from flightmode.preflight.flight_api import advise_on_api
 from tests.unit.commands import flightmode
 from tests.unit.config.test_parsing import GOOD
 
@@ -21,9 +21,12 @@ from tests.unit.config.test_parsing import GOOD
 def test_an_older_file_keeps_the_token_and_the_status_but_the_witness_is_no_owner(
     tmp_path: Path,
 ) -> None:
-    access = access_of(parse(GOOD), "token", tmp_path)
+    access = build_access_control(parse_config(GOOD), "token", tmp_path)
     assert (access.token, access.has_public_status) == ("token", True)
-    assert [access.kind_of(name, "") for name in ("ams", "wit")] == [Kind.NODE, Kind.WITNESS]
+    assert [access.classify_certificate(name, "") for name in ("ams", "wit")] == [
+        CallerKind.NODE,
+        CallerKind.WITNESS,
+    ]
 
 
 def test_a_new_cluster_is_closed_and_prometheus_gets_a_token_of_its_own(
@@ -31,7 +34,7 @@ def test_a_new_cluster_is_closed_and_prometheus_gets_a_token_of_its_own(
 ) -> None:
     toml = tmp_path / "cluster" / "flightmode.toml"
     assert flightmode(capsys, "init", toml.parent).status == 0
-    access = access_of(place(toml).config, "left over", toml.parent / "nodes/wit/secrets")
+    access = build_access_control(load_cluster_dir(toml).config, "left over", toml.parent / "nodes/wit/secrets")
     assert (access.token, access.has_public_status) == (None, False)
     jobs = flightmode(capsys, "monitoring", "scrape", "--config", toml).out
     (path,) = map(Path, re.findall(r'credentials_file: "(.*)"', jobs))
@@ -40,14 +43,14 @@ def test_a_new_cluster_is_closed_and_prometheus_gets_a_token_of_its_own(
 
 
 def test_a_node_without_the_token_makes_links_that_its_api_accepts(tmp_path: Path) -> None:
-    make_secrets(tmp_path / "secrets", ("heartbeat",))
-    config = parse(GOOD + '[people.jo]\nname = "Jo"\n')
-    url = links_of(config, "wit", tmp_path / "secrets")("alarm", "jo", 0.0)
-    (secret,) = access_of(config, None, tmp_path / "secrets").link_secrets
-    assert opened(secret, url.partition(PATH)[2], 1.0) is not None
+    create_missing_secrets(tmp_path / "secrets", ("heartbeat",))
+    config = parse_config(GOOD + '[people.jo]\nname = "Jo"\n')
+    url = build_ack_link_maker(config, "wit", tmp_path / "secrets")("alarm", "jo", 0.0)
+    (secret,) = build_access_control(config, None, tmp_path / "secrets").link_secrets
+    assert verify_link(secret, url.partition(PATH)[2], 1.0) is not None
 
 
 def test_preflight_only_advises_to_close_the_api() -> None:
-    lines = advise_on_api(has_token=True, is_public=True)
+    lines = advise_on_api_exposure(has_token=True, is_public=True)
     assert [(each.go, each.advice) for each in lines] == [(True, True)] * 2
-    assert not list(advise_on_api(has_token=False, is_public=False))
+    assert not list(advise_on_api_exposure(has_token=False, is_public=False))

@@ -5,10 +5,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from flightmode.agent.journal import FileJournal
-from flightmode.api.state.snapshot import Picture
-from flightmode.daemon.api_child import Telling
+from flightmode.api.state.agent_snapshot import AgentSnapshot
+from flightmode.daemon.api_supervisor import ForwardingJournal
 from flightmode.decide import decide
-from flightmode.model.server import Run
+from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import View
 from tests.unit.views import view
 
@@ -16,11 +16,11 @@ from tests.unit.views import view
 async def told(directory: Path, *looks: View) -> list[View]:
     """Record each view as the agent does, and return those that reach the API."""
     journal = FileJournal(directory)
-    telling, found = Telling(journal), list[View]()
+    telling, found = ForwardingJournal(journal), list[View]()
 
     async def take() -> None:
-        async for picture in telling.pictures():
-            assert isinstance(picture, Picture)
+        async for picture in telling.stream_snapshots():
+            assert isinstance(picture, AgentSnapshot)
             found.append(picture.view)
 
     taking = asyncio.create_task(take())
@@ -42,6 +42,6 @@ async def test_looks_at_a_healthy_node_are_told_once_a_second(tmp_path: Path) ->
 async def test_what_has_changed_is_told_at_once(tmp_path: Path) -> None:
     first = view("fra")
     soon = replace(first, now_s=first.now_s + 0.1)
-    stopped = replace(soon, server=replace(first.server, run=Run.SILENT))
+    stopped = replace(soon, server=replace(first.server, run=PostgresRunState.SILENT))
     silent = replace(soon, store=replace(first.store, reachable=False))
     assert await told(tmp_path, first, stopped, silent) == [first, stopped, silent]

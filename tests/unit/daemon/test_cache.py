@@ -10,9 +10,9 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from flightmode.daemon import cache
-from flightmode.model.cache import SERVER, CacheSeen, CacheSettings, ServerSeen
-from flightmode.parts.cache.client import Client
-from flightmode.pki import Authority
+from flightmode.model.cache import SERVER, CacheObservation, CacheServerState, CacheSettings
+from flightmode.parts.cache.client import CacheAdminClient
+from flightmode.pki import CertificateAuthority
 from flightmode.store import codec
 from tests.unit.caches import AMS, CACHE, FRA, PRIMARY, REPLICA, WHOLE, seen
 
@@ -22,34 +22,38 @@ class Node:
     """A node whose looks get the `answers` in turn, and then the last one again."""
 
     home: Path
-    answers: list[CacheSeen] = field(default_factory=list)
+    answers: list[CacheObservation] = field(default_factory=list)
     sent: list[tuple[str, str]] = field(default_factory=list)
     programs: Mock = field(default_factory=Mock)
 
-    def run(self, verb: str, me: str, *answers: CacheSeen) -> cache.Local:
+    def run(self, verb: str, me: str, *answers: CacheObservation) -> cache.LocalCacheNode:
         passwords = tuple((each, "x") for each in ("node", "sentinel", "watcher"))
         settings = CacheSettings(me, "/bin/redis", CACHE, passwords, *[str(self.home / "own")] * 2)
         (self.home / "settings.json").write_bytes(codec.dump(settings))
         self.answers[:] = answers
-        cache.VERBS[verb](local := cache.Local(self.home))
+        cache.VERBS[verb](local := cache.LocalCacheNode(self.home))
         return local
 
-    def next(self) -> CacheSeen:
+    def next(self) -> CacheObservation:
         return self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
 
 
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
-    made, leaf = Node(tmp_path), Authority.create("x").issue_peer("x", ())
+    made, leaf = Node(tmp_path), CertificateAuthority.create("x").issue_peer("x", ())
     leaf.save(tmp_path / "tls", "client")
     (tmp_path / "tls/peer.pem").write_bytes(leaf.certificate + leaf.key)
     (tmp_path / "own/redis/appendonlydir").mkdir(parents=True)
     for name in ("server.conf", "sentinel.conf"):
         (tmp_path / name).write_text("port 0\n")
     ask = AsyncMock(side_effect=lambda host, _, command: made.sent.append((host, command)))
-    monkeypatch.setattr(Client, "ask", ask)
-    monkeypatch.setattr(Client, "look", AsyncMock(side_effect=made.next))
-    monkeypatch.setattr(Client, "server", AsyncMock(side_effect=lambda at: made.next().server(at)))
+    monkeypatch.setattr(CacheAdminClient, "send_commands", ask)
+    monkeypatch.setattr(CacheAdminClient, "observe_all", AsyncMock(side_effect=made.next))
+    monkeypatch.setattr(
+        CacheAdminClient,
+        "observe_server",
+        AsyncMock(side_effect=lambda at: made.next().find_server(at)),
+    )
     monkeypatch.setattr(cache, "_POLL_S", 0)
     monkeypatch.setattr(os, "execv", made.programs.execv)
     monkeypatch.setattr(subprocess, "run", made.programs.run)
@@ -57,18 +61,18 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
 
 
 def test_an_empty_server_waits_and_then_starts_as_a_replica_without_priority(node: Node) -> None:
-    node.run("server", AMS, seen(ServerSeen(FRA, follows=AMS)), seen(names=(FRA,) * 3))
+    node.run("server", AMS, seen(CacheServerState(FRA, follows=AMS)), seen(names=(FRA,) * 3))
     copy = node.home / "own/server.conf"
     assert copy.read_text().endswith(f"replica-priority 0\nreplicaof {FRA} 6380\n")
     node.programs.execv.assert_called_once_with("/bin/redis", ["/bin/redis", str(copy)])
     assert [call.args[0][-2] for call in node.programs.run.call_args_list] == ["evict", "admit"]
-    assert node.programs.run.call_args_list[0].args[0][2:6] == cache.repeat_beside(os.getpid())
+    assert node.programs.run.call_args_list[0].args[0][2:6] == cache.build_respawn_argv(os.getpid())
 
 
 def test_a_killed_evictor_starts_again_and_ends_with_its_server() -> None:
     dies = ["sh", "-c", "echo started; kill -9 $$"]
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as server:
-        loop = subprocess.Popen([*cache.repeat_beside(server.pid), *dies], stdout=subprocess.PIPE)
+        loop = subprocess.Popen([*cache.build_respawn_argv(server.pid), *dies], stdout=subprocess.PIPE)
         assert loop.stdout is not None
         starts = [loop.stdout.readline(), loop.stdout.readline()]
     loop.communicate(timeout=10)
@@ -101,9 +105,7 @@ def test_only_a_primary_with_a_replica_hands_over_and_it_pauses_writes_first(nod
     assert len(node.answers) == 1
 
 
-def test_a_restart_waits_for_what_worked_before(
-    node: Node, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_restart_waits_for_what_worked_before(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     systemctl = AsyncMock(return_value=Mock(wait=AsyncMock(return_value=0)))
     monkeypatch.setattr(asyncio, "create_subprocess_exec", systemctl)
     monkeypatch.setattr(cache, "_BACK_S", -1)

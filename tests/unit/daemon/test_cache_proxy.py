@@ -27,7 +27,7 @@ def test_a_proxy_gets_what_is_new_and_no_certificate_after_new_cas(
         assert (tmp_path / "started").stat().st_mtime > 2
         return [each for each in sent if each.startswith(("commit", "set map"))]
 
-    monkeypatch.setattr(cache_proxy, "_send", send)
+    monkeypatch.setattr(cache_proxy, "_send_admin_command", send)
     (tmp_path / "tls").mkdir()
     for name in ("admin.sock", "proxy.cfg", "proxy.map", "tls/ca.crt", "tls/peer.pem"):
         (tmp_path / name).write_text("watcher word\n")
@@ -44,9 +44,7 @@ def test_a_proxy_gets_what_is_new_and_no_certificate_after_new_cas(
 def test_a_server_needs_a_restart_for_all_but_its_passwords(tmp_path: Path) -> None:
     def digest(password: str, hashes: str, rights: str) -> str:
         users = " ".join(f"#{each * 64}" for each in hashes)
-        (tmp_path / "server.conf").write_text(
-            f"masterauth {password}\nuser a on {users} {rights}\n"
-        )
+        (tmp_path / "server.conf").write_text(f"masterauth {password}\nuser a on {users} {rights}\n")
         return digest_fixed_settings(tmp_path)
 
     assert digest("old", "a", "+info") == digest("new", "ab", "+info") != digest("old", "a", "+get")

@@ -8,25 +8,25 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import Config, parse
+from flightmode.config import Config, parse_config
 from flightmode.daemon import factories
-from flightmode.daemon.current_major import CurrentMajor
-from flightmode.daemon.factories import Rereading, postgres_config
-from flightmode.model.major_upgrade import Phase, Upgrade
-from flightmode.model.server import FenceView
+from flightmode.daemon.factories import ConfigReloader, postgres_config
+from flightmode.daemon.postgres_by_version import CurrentMajor
+from flightmode.model.major_upgrade import MajorUpgradeRecord, UpgradePhase
+from flightmode.model.postgres_state import FenceView
 from flightmode.postgres.datadir import create
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import password_files
 from tests.unit.views import STATE
 
 PROGRAMS = ("postgres", "initdb", "pg_basebackup", "pg_controldata", "pg_receivewal", "pg_rewind")
-DONE = Upgrade("u", "me", Phase.DONE, 4, "ams", "fra", 15, 18, "1", 9.0, 0.0, new_identifier="7001")
+DONE = MajorUpgradeRecord("u", "me", UpgradePhase.DONE, 4, "ams", "fra", 15, 18, "1", 9.0, 0.0, new_identifier="7001")
 
 
 @pytest.fixture
 def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Config:
     """The file says 15, the data is of 15, and programs of 15 and 18 are installed."""
-    monkeypatch.setattr(factories, "system_user", lambda _: pwd.getpwuid(os.getuid()))
+    monkeypatch.setattr(factories, "look_up_system_user", lambda _: pwd.getpwuid(os.getuid()))
     for major in (15, 18):
         home = tmp_path / f"postgresql-{major}" / "bin"
         home.mkdir(parents=True)
@@ -48,27 +48,23 @@ def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Config:
         bin_dir = "postgresql-15/bin"
         user = "nobody"
     """
-    return parse(text, base=tmp_path)
+    return parse_config(text, base=tmp_path)
 
 
 def adapters(config: Config) -> CurrentMajor:
-    current = CurrentMajor(config, "fra", Rereading(lambda: config, config, "fra"))
+    current = CurrentMajor(config, "fra", ConfigReloader(lambda: config, config, "fra"))
     current.state = lambda: replace(STATE, upgrade=DONE)
     return current
 
 
 @pytest.mark.parametrize(("data", "major"), [("18", 18), ("17", 15), ("", 15)])
-def test_the_data_decides_if_its_programs_are_there(
-    config: Config, tmp_path: Path, data: str, major: int
-) -> None:
+def test_the_data_decides_if_its_programs_are_there(config: Config, tmp_path: Path, data: str, major: int) -> None:
     (tmp_path / "data" / "PG_VERSION").write_text(data)
     found = postgres_config(config, "fra")
     assert (found.pg_major, found.bin_dir.parent.name) == (major, f"postgresql-{major}")
 
 
-async def test_a_running_agent_follows_the_exchange_of_its_directory(
-    config: Config, tmp_path: Path
-) -> None:
+async def test_a_running_agent_follows_the_exchange_of_its_directory(config: Config, tmp_path: Path) -> None:
     current = adapters(config)
     await current.observe(FenceView(reachable=True))
     assert current.config.pg_major == 15
@@ -77,11 +73,9 @@ async def test_a_running_agent_follows_the_exchange_of_its_directory(
     assert current.config.pg_major == 18
 
 
-async def test_settings_that_were_reloaded_reach_the_new_major(
-    config: Config, tmp_path: Path
-) -> None:
+async def test_settings_that_were_reloaded_reach_the_new_major(config: Config, tmp_path: Path) -> None:
     edited = config.postgres.model_copy(update={"parameters": {"work_mem": "77MB"}})
-    reread = Rereading(lambda: config.model_copy(update={"postgres": edited}), config, "fra")
+    reread = ConfigReloader(lambda: config.model_copy(update={"postgres": edited}), config, "fra")
     current = CurrentMajor(config, "fra", reread)
     current.state = lambda: replace(STATE, upgrade=DONE)
     reread()
@@ -90,16 +84,14 @@ async def test_settings_that_were_reloaded_reach_the_new_major(
     assert (current.config.pg_major, dict(current.config.parameters)["work_mem"]) == (18, "77MB")
 
 
-async def test_old_data_is_replaced_with_the_new_programs(
-    config: Config, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_old_data_is_replaced_with_the_new_programs(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
     used: list[int] = []
 
     async def clone(with_: PostgresConfig, _: str) -> None:
         used.append(with_.pg_major)
 
     monkeypatch.setattr(create, "clone", clone)
-    monkeypatch.setattr(password_files, "write", lambda _: False)
+    monkeypatch.setattr(password_files, "write_pgpass", lambda _: False)
     await adapters(config).clone("ams")
     assert used == [18]
 
@@ -121,18 +113,14 @@ async def test_leftover_data_of_another_major_does_not_choose_the_programs_for_g
     assert current.config.pg_major == 15
 
 
-async def test_old_data_without_its_programs_does_not_end_the_agent(
-    config: Config, tmp_path: Path
-) -> None:
+async def test_old_data_without_its_programs_does_not_end_the_agent(config: Config, tmp_path: Path) -> None:
     (tmp_path / "data" / "PG_VERSION").write_text("14\n")
     current = adapters(config)
     await current.observe(FenceView(reachable=True))
     assert current.config.pg_major == 15
 
 
-def test_a_bin_dir_without_a_version_is_not_taken_for_another_major(
-    config: Config, tmp_path: Path
-) -> None:
+def test_a_bin_dir_without_a_version_is_not_taken_for_another_major(config: Config, tmp_path: Path) -> None:
     shutil.move(tmp_path / "postgresql-15", tmp_path / "own")
     own = config.postgres.model_copy(update={"bin_dir": tmp_path / "own" / "bin"})
     (tmp_path / "data" / "PG_VERSION").write_text("18\n")

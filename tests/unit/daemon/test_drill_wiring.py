@@ -5,13 +5,13 @@ from unittest.mock import Mock
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.config.databases import APP
-from flightmode.daemon import alert_duties, drill_duty, proxy_drills
-from flightmode.model.drill import DRILL_DUTY, Drills, Kind
-from flightmode.parts.drills.steward.copy import DrillCopy
+from flightmode.daemon import alert_duties, drill_duty, drill_writer
+from flightmode.model.drill import DRILL_DUTY, DrillKind, DrillsRecord
+from flightmode.parts.drills.steward.local_copy import DrillCopy
 from flightmode.pki import write_private
-from flightmode.steward.duty import Where
+from flightmode.steward.duty import DutyPlacement
 from tests.unit.daemon.test_duty_wiring import ENTRY, duties
 from tests.unit.drill_values import NOW, running
 from tests.unit.operations.test_people import TOML
@@ -22,29 +22,29 @@ BACKUP = '[backup]\nkind = "directory"\npath = "/mnt/backups"\n'
 
 @pytest.mark.parametrize("node", ["ams", "wit"])
 def test_every_steward_follows_the_drills(node: str, tmp_path: Path) -> None:
-    assert duties(node, tmp_path)[DRILL_DUTY].where is Where.EVERYWHERE
+    assert duties(node, tmp_path)[DRILL_DUTY].where is DutyPlacement.EVERYWHERE
 
 
 @pytest.mark.parametrize("more", ["", BACKUP + SCHEDULE])
 def test_the_target_saves_its_drill_where_its_alerts_look(
     more: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(drill_duty, "Conductor", conductor := Mock())
-    monkeypatch.setattr(alert_duties, "Alerting", alerting := Mock())
+    monkeypatch.setattr(drill_duty, "DrillDuty", conductor := Mock())
+    monkeypatch.setattr(alert_duties, "AlertsDuty", alerting := Mock())
     duties("wit", tmp_path, more=more)
     conductor.call_args.kwargs["before_fault"](running())
     (book,) = (each for each in alerting.call_args.args if isinstance(each, Path))
-    assert DrillCopy(book.parent).or_newer(Drills()) == running()
+    assert DrillCopy(book.parent).choose_newer(DrillsRecord()) == running()
 
 
 def test_the_steward_gets_the_schedule(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(drill_duty, "Conductor", conductor := Mock())
+    monkeypatch.setattr(drill_duty, "DrillDuty", conductor := Mock())
     duties("wit", tmp_path, more=BACKUP + SCHEDULE)
     assert conductor.call_args.kwargs["is_witness"]
     duties("ams", tmp_path, more=BACKUP + SCHEDULE)
     due, three_s = conductor.call_args.args[-1], NOW // 86400 * 86400 + 3 * 3600
-    assert due(Drills(), three_s - 60) is None
-    assert due(Drills(), three_s + 1).kinds == (Kind.WITNESS,)
+    assert due(DrillsRecord(), three_s - 60) is None
+    assert due(DrillsRecord(), three_s + 1).kinds == (DrillKind.WITNESS,)
 
 
 @pytest.mark.parametrize(("more", "requests"), [("", None), (ENTRY.format(port=443), 0)])
@@ -53,8 +53,8 @@ async def test_the_writer_logs_in_at_its_proxy_and_requests_the_website_if_there
 ) -> None:
     monkeypatch.setattr("flightmode.parts.drills.postgres.rows.DrillRows", rows := Mock())
     write_private(tmp_path / APP, "s3cret\n")
-    config = parse(TOML + more, base=tmp_path)
+    config = parse_config(TOML + more, base=tmp_path)
     listening, places = config.proxy.model_copy(update={"port": 7}), Mock(secrets_dir=tmp_path)
-    writer = await proxy_drills.writer_of(listening, config, places, "d1 p1", lambda: 0.0)
+    writer = await drill_writer.build_drill_writer(listening, config, places, "d1 p1", lambda: 0.0)
     login = {"host": "127.0.0.1", "port": 7, "user": APP, "password": "s3cret"}
-    assert (rows.call_args.args, writer.report().web_requests) == ((login, "d1 p1"), requests)
+    assert (rows.call_args.args, writer.build_report().web_requests) == ((login, "d1 p1"), requests)

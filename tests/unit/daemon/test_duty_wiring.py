@@ -7,19 +7,19 @@ from unittest.mock import Mock
 
 import pytest
 
-from flightmode.alert.requests import FLIGHT, Flight
-from flightmode.config import parse
-from flightmode.config.plain import plain
-from flightmode.config.site import CA_SECRET
-from flightmode.daemon import alert_duties, first_aid
-from flightmode.daemon.api import expected_of
-from flightmode.daemon.proof_duty import list_needs
-from flightmode.daemon.steward import duties_of
-from flightmode.notify.addresses import HEARTBEAT_SECRET
+from flightmode.alert.user_requests import FLIGHT, OwnerFlight
+from flightmode.config import parse_config
+from flightmode.config.entry_site import CA_SECRET
+from flightmode.config.plain_objects import to_plain_config
+from flightmode.daemon import alert_duties, first_aid_duty
+from flightmode.daemon.api import expected_reporters
+from flightmode.daemon.service_proof_duty import list_required_services
+from flightmode.daemon.steward import build_duties
+from flightmode.notify.build_channels import HEARTBEAT_SECRET
 from flightmode.parts.entry.store.records import EntryRecords
-from flightmode.pki import Authority, write_private
-from flightmode.steward.duty import Duty, Where
-from flightmode.steward.web_request import Page
+from flightmode.pki import CertificateAuthority, write_private
+from flightmode.steward.duty import Duty, DutyPlacement
+from flightmode.steward.website_probe import MonitoredPage
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -46,60 +46,53 @@ dns = {{ provider = "rfc2136", zones = ["shop.example"], server = "127.0.0.1" }}
 """
 
 
-def duties(
-    node: str, home: Path, store: MemoryStore | None = None, more: str = ""
-) -> dict[str, Duty]:
-    Authority.create("shop").issue_node(node, ["127.0.0.1"]).save(home / "tls", "node")
+def duties(node: str, home: Path, store: MemoryStore | None = None, more: str = "") -> dict[str, Duty]:
+    CertificateAuthority.create("shop").issue_node(node, ["127.0.0.1"]).save(home / "tls", "node")
     (home / "secrets").mkdir(mode=0o700, exist_ok=True)
     write_private(home / "secrets" / HEARTBEAT_SECRET, "https://beat.example/1\n")
-    config = parse(TOML + PLACES + JO + SETTINGS + more, base=home)
-    found = duties_of(plain(config), node, store or MemoryStore(MemoryCluster()))
+    config = parse_config(TOML + PLACES + JO + SETTINGS + more, base=home)
+    found = build_duties(to_plain_config(config), node, store or MemoryStore(MemoryCluster()))
     return {each.name: each for each in found}
 
 
 @pytest.mark.parametrize("node", ["ams", "wit"])
-def test_each_duty_runs_where_it_is_needed_and_the_urgent_ones_without_etcd(
-    node: str, tmp_path: Path
-) -> None:
-    found = {
-        name: (each.where, each.alone is not None) for name, each in duties(node, tmp_path).items()
-    }
+def test_each_duty_runs_where_it_is_needed_and_the_urgent_ones_without_etcd(node: str, tmp_path: Path) -> None:
+    found = {name: (each.where, each.alone is not None) for name, each in duties(node, tmp_path).items()}
     everywhere = {
-        "alerts": (Where.ANYWHERE, True),
-        "heartbeat": (Where.ANYWHERE, True),
-        "websites": (Where.EVERYWHERE, True),
-        "proofs": (Where.EVERYWHERE, False),
-        "files": (Where.EVERYWHERE, False),
+        "alerts": (DutyPlacement.ANYWHERE, True),
+        "heartbeat": (DutyPlacement.ANYWHERE, True),
+        "websites": (DutyPlacement.EVERYWHERE, True),
+        "proofs": (DutyPlacement.EVERYWHERE, False),
+        "files": (DutyPlacement.EVERYWHERE, False),
     }
-    with_database = {"first-aid": (Where.EVERYWHERE, True), "limits": (Where.LEADER, False)}
-    with_database["origins"] = with_database["reindex"] = (Where.LEADER, False)
+    with_database = {
+        "first-aid": (DutyPlacement.EVERYWHERE, True),
+        "limits": (DutyPlacement.LEADER, False),
+    }
+    with_database["origins"] = with_database["reindex"] = (DutyPlacement.LEADER, False)
     wanted = everywhere | (with_database if node == "ams" else {})
     assert {name: found[name] for name in found.keys() & (everywhere | with_database)} == wanted
 
 
-async def test_first_aid_gets_its_setting_and_reads_the_flight(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(first_aid, "FirstAid", made := Mock())
-    store, flight = MemoryStore(MemoryCluster()), Flight(1.0, 2.0, "operator")
-    await store.commit((), (Put(keys.wish("shop", FLIGHT), codec.dump(flight)),))
+async def test_first_aid_gets_its_setting_and_reads_the_flight(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(first_aid_duty, "FirstAidDuty", made := Mock())
+    store, flight = MemoryStore(MemoryCluster()), OwnerFlight(1.0, 2.0, "operator")
+    await store.commit((), (Put(keys.duty_request("shop", FLIGHT), codec.dump(flight)),))
     duties("ams", tmp_path, store)
     _, setting, _, means = made.call_args.args
     assert (setting, await means.flight()) == ("never", flight)
 
 
-def test_a_website_is_asked_for_as_its_settings_say(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(alert_duties, "Websites", made := Mock())
+def test_a_website_is_asked_for_as_its_settings_say(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(alert_duties, "WebsiteMonitor", made := Mock())
     duties("wit", tmp_path)
-    assert made.call_args.args[0] == {"shop": Page("https://shop.example/", 300, "Basket")}
+    assert made.call_args.args[0] == {"shop": MonitoredPage("https://shop.example/", 300, "Basket")}
 
 
 def test_the_alerts_ignore_a_stranger_and_the_heartbeat_depends_on_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(alert_duties, "Alerting", made := Mock())
+    monkeypatch.setattr(alert_duties, "AlertsDuty", made := Mock())
     found, alerting = duties("wit", tmp_path), made.return_value
     assert (alerting.counts("Jo", 1.0), alerting.counts("deputy.bo", 1.0)) == (True, False)
     alerting.is_sending.return_value = False
@@ -108,21 +101,22 @@ def test_the_alerts_ignore_a_stranger_and_the_heartbeat_depends_on_them(
 
 def test_with_an_entry_every_node_probes_and_a_database_node_writes_dns(tmp_path: Path) -> None:
     found = duties("ams", tmp_path, more=ENTRY.format(port=443))
-    assert (found["entry-probes"].where, found["dns"].where) == (Where.EVERYWHERE, Where.ANYWHERE)
+    assert (found["entry-probes"].where, found["dns"].where) == (
+        DutyPlacement.EVERYWHERE,
+        DutyPlacement.ANYWHERE,
+    )
     of_witness = duties("wit", tmp_path, more=ENTRY.format(port=443)).keys()
     assert of_witness - duties("wit", tmp_path).keys() == {"entry-probes"}
 
 
 @pytest.mark.parametrize("has_roots", [True, False])
-async def test_the_probes_trust_a_private_authority_only_with_its_roots(
-    has_roots: bool, tmp_path: Path
-) -> None:
+async def test_the_probes_trust_a_private_authority_only_with_its_roots(has_roots: bool, tmp_path: Path) -> None:
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
         writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
         writer.close()
 
-    authority, tls = Authority.create("private"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority, tls = CertificateAuthority.create("private"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     authority.issue_peer("site", ("shop.example",)).save(tmp_path / "site", "site")
     tls.load_cert_chain(tmp_path / "site" / "site.crt", tmp_path / "site" / "site.key")
     if has_roots:
@@ -156,10 +150,8 @@ async def test_the_probes_trust_a_private_authority_only_with_its_roots(
         (ENTRY.format(port=443), dict.fromkeys(("ams", "fra"), "provider")),
     ],
 )
-def test_the_api_expects_proofs_of_the_nodes_that_have_needs(
-    more: str, needs: dict[str, str], tmp_path: Path
-) -> None:
-    config = parse(TOML + PLACES + more, base=tmp_path)
-    found = ((node, list_needs(plain(config), node, lambda: 0.0)) for node in config.nodes)
+def test_the_api_expects_proofs_of_the_nodes_that_have_needs(more: str, needs: dict[str, str], tmp_path: Path) -> None:
+    config = parse_config(TOML + PLACES + more, base=tmp_path)
+    found = ((node, list_required_services(to_plain_config(config), node, lambda: 0.0)) for node in config.nodes)
     assert {node: x.words.split()[-1] for node, its in found for x in its} == needs
-    assert expected_of(config).provers == tuple(needs)
+    assert expected_reporters(config).provers == tuple(needs)

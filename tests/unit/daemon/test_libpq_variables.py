@@ -41,7 +41,7 @@ def test_libpq_sees_none_of_its_variables(daemon: str, monkeypatch: pytest.Monke
         monkeypatch.setenv(name, "outside")
     monkeypatch.setattr("sys.argv", ["", "obstacles", "ams", "18"])
     monkeypatch.setattr(asyncio, "run", begin)
-    monkeypatch.setattr(major_trial, "place", begin)
+    monkeypatch.setattr(major_trial, "load_cluster_dir", begin)
     monkeypatch.setattr(import_worker, "signal", SimpleNamespace(signal=begin, SIGHUP=1, SIG_IGN=1))
     assert sorted(from_outside()) == [b"hostaddr", b"password"]
     with pytest.raises(Began):

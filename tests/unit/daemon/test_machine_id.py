@@ -14,9 +14,7 @@ def test_the_machine_s_own_id_is_used_where_it_has_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", [None, "", "uninitialized\n"])
-def test_one_without_is_the_same_machine_after_a_restart_too(
-    tmp_path: Path, text: str | None
-) -> None:
+def test_one_without_is_the_same_machine_after_a_restart_too(tmp_path: Path, text: str | None) -> None:
     known = tmp_path / "known"
     if text is not None:
         known.write_text(text)

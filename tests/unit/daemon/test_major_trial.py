@@ -10,7 +10,7 @@ import pytest
 
 from flightmode.daemon import major_trial
 from flightmode.errors import UpgradeFailed
-from flightmode.model.major_directory import Obstacle
+from flightmode.model.upgrade_disk_state import UpgradeObstacle
 from tests.unit.provision.test_plan import TEXT
 
 
@@ -22,7 +22,7 @@ class Node:
     fails: bool = False
     stored_s: float = 1.0
 
-    def claim(self) -> None:
+    def lock_directory(self) -> None:
         self.events.append("claim")
 
     async def mark(self, _: float) -> None:
@@ -32,7 +32,7 @@ class Node:
         self.events.append(f"restore {wall_s}")
         return SimpleNamespace(backup=SimpleNamespace(database_bytes=7))
 
-    async def with_room(self, work: Any) -> Any:
+    async def run_with_disk_guard(self, work: Any) -> Any:
         return await work
 
     async def upgrade(self, _: object, __: object, major: int, programs: Any, warn: Any) -> float:
@@ -48,8 +48,8 @@ class Node:
     async def is_archiving(self, _: object) -> bool:
         return True
 
-    async def obstacles(self, major: int) -> tuple[Obstacle, ...]:
-        return (Obstacle(f"of_{major}", "", ""),)
+    async def obstacles(self, major: int) -> tuple[UpgradeObstacle, ...]:
+        return (UpgradeObstacle(f"of_{major}", "", ""),)
 
 
 @pytest.fixture
@@ -59,7 +59,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
     monkeypatch.setattr(major_trial, "DEFAULT_CONFIG", toml)
     monkeypatch.setattr(major_trial, "postgres_config", lambda *_: SimpleNamespace(data_dir=data))
     monkeypatch.setattr(major_trial, "upgrade_copy", made.upgrade)
-    monkeypatch.setattr(major_trial, "is_archiving", made.is_archiving)
+    monkeypatch.setattr(major_trial, "has_user_archive", made.is_archiving)
     for name in ("Scratch", "restoring_into", "Directories"):
         monkeypatch.setattr(major_trial, name, lambda *_: made)
     return made

@@ -4,10 +4,10 @@ import json
 from pathlib import Path
 from unittest.mock import Mock
 
-from flightmode.config import parse
-from flightmode.daemon.proxy import Running
-from flightmode.pki import Authority, write_private
-from flightmode.proxy.settings import Places
+from flightmode.config import parse_config
+from flightmode.daemon.proxy import ProxyProcess
+from flightmode.pki import CertificateAuthority, write_private
+from flightmode.proxy.settings import ProxyPaths
 from tests.unit.provision.test_plan import TEXT
 
 
@@ -15,10 +15,10 @@ def test_a_reload_gives_the_data_path_the_passwords_of_that_moment(tmp_path: Pat
     def reload(settings: str) -> None:
         given.append(Path(json.loads(settings)["auth"]["users_file"]).read_text())
 
-    Authority.create("main").issue_node("ams", ["10.0.0.1"]).save(tmp_path, "node")
-    config, given = parse(TEXT), list[str]()
-    places = Places(tmp_path, "node", tmp_path, tmp_path / "run")
-    running = Running(Mock(reload=reload), lambda: config, places, config)
+    CertificateAuthority.create("main").issue_node("ams", ["10.0.0.1"]).save(tmp_path, "node")
+    config, given = parse_config(TEXT), list[str]()
+    places = ProxyPaths(tmp_path, "node", tmp_path, tmp_path / "run")
+    running = ProxyProcess(Mock(reload=reload), lambda: config, places, config)
     for current, both in (("old", ""), ("old", "old\nnew"), ("new", "old\nnew"), ("new", "")):
         write_private(tmp_path / "app", current)
         write_private(tmp_path / "app.both", both)

@@ -7,14 +7,14 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from flightmode.config import parse
-from flightmode.daemon.proxy_workers import LocalWorkers
+from flightmode.config import parse_config
+from flightmode.daemon.app_worker_monitor import LocalWorkers
 from flightmode.errors import ConfigError
-from flightmode.model import app
+from flightmode.model import app_paths
 from flightmode.model.worker_lease import STOP_S, WATCHDOG_S
-from flightmode.parts.app.project.describe.procfile import Description, add_worker
-from flightmode.parts.app.provision.units import app_units
-from flightmode.proxy.reporter import Reporter
+from flightmode.parts.app.project.detect.procfile import ProjectDescription, add_worker
+from flightmode.parts.app.provision.units import render_app_units
+from flightmode.proxy.traffic_reporter import TrafficReporter
 from tests.unit.daemon.test_duty_wiring import duties
 from tests.unit.machine.test_application import APP, FakeRoot
 from tests.unit.provision.test_plan import TEXT
@@ -23,21 +23,21 @@ from tests.unit.provision.test_plan import TEXT
 async def test_only_a_started_unit_with_a_release_competes_for_its_lease(tmp_path: Path) -> None:
     machine = FakeRoot(tmp_path)
     workers = LocalWorkers(Mock(), Mock(), machine.watcher)
-    await workers.look_at_app()
+    await workers.inspect_app()
     assert [workers.can_run(name) for name in ("beat", "mail", "other")] == [True, False, False]
     (tmp_path / "proc/10/cgroup").unlink()
     machine.write("/proc/uptime", f"{machine.watcher.read_uptime_s() + 9} 0")
-    await workers.look_at_app()
+    await workers.inspect_app()
     assert not workers.can_run("beat")
-    (tmp_path / app.CURRENT[1:]).unlink()
-    await workers.look_at_app()
+    (tmp_path / app_paths.CURRENT[1:]).unlink()
+    await workers.inspect_app()
     assert not workers.can_run("beat")
 
 
 async def test_the_proxy_s_report_has_the_workers(tmp_path: Path) -> None:
     workers, nodes = LocalWorkers(Mock(), Mock(), FakeRoot(tmp_path).watcher), AsyncMock()
-    await workers.look_at_app()
-    await Reporter(Mock(), 1, nodes, Mock(), Mock(), workers.get_report).leave()
+    await workers.inspect_app()
+    await TrafficReporter(Mock(), 1, nodes, Mock(), Mock(), workers.get_report).send_final_report()
     assert json.loads(nodes.post.call_args.args[0])["traffic"]["app"]["release"] == "abc-1234"
 
 
@@ -45,7 +45,7 @@ async def test_a_first_look_that_hangs_is_reported_and_holds_nothing_up() -> Non
     ends = threading.Event()
     workers = LocalWorkers(Mock(), Mock(), Mock(read_report=ends.wait))
     try:
-        await workers.take_first_look(within_s=0.01)
+        await workers.inspect_app_at_start(within_s=0.01)
     finally:
         ends.set()
     assert workers.get_report().problem == "the look at the processes hangs"
@@ -57,10 +57,10 @@ def test_beat_keeps_no_schedule_that_outlasts_a_move(option: str) -> None:
     command = f"celery -A shop beat {option} -l INFO"
     text = f"{TEXT}[app]\ncommand = 'serve $PORT'\nrun_once = ['beat']\nworkers.beat = "
     with pytest.raises(ConfigError, match="repeat tasks"):
-        parse(text + json.dumps(command))
-    found = Description()
+        parse_config(text + json.dumps(command))
+    found = ProjectDescription()
     add_worker(found, "beat", command)
-    written = parse(text + json.dumps(found.workers["beat"])).app.workers["beat"]
+    written = parse_config(text + json.dumps(found.workers["beat"])).app.workers["beat"]
     assert written.startswith("celery -A shop beat -l INFO --schedule ${CELERY_BEAT_SCHEDULE")
 
 
@@ -69,7 +69,7 @@ def test_the_steward_creates_the_table_of_leases_without_any_job(tmp_path: Path)
 
 
 def test_systemd_enforces_the_times_that_the_lease_counts_on() -> None:
-    unit = app_units(parse(f"{TEXT}{APP}stop_s = 600"))[app.worker_unit("beat")]
+    unit = render_app_units(parse_config(f"{TEXT}{APP}stop_s = 600"))[app_paths.worker_unit("beat")]
     last = dict(line.split("=", 1) for line in unit.splitlines() if "=" in line)
     assert (last["TimeoutStopSec"], last["WatchdogSec"]) == (str(STOP_S), str(WATCHDOG_S))
     assert (last["WatchdogSignal"], last["NotifyAccess"]) == ("SIGKILL", "all")

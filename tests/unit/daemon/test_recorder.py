@@ -6,15 +6,15 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from flightmode.config import locations_of, parse
-from flightmode.config.plain import plain
-from flightmode.daemon import recorder
+from flightmode.config import locations_of, parse_config
+from flightmode.config.plain_objects import to_plain_config
+from flightmode.daemon import history_recorder
 from flightmode.errors import RecordUnavailable
-from flightmode.model.deeds import Deed, Deeds
-from flightmode.model.record import FILE, Event, Kind
-from flightmode.parts.history.recorder.reader import Reader
-from flightmode.pki import Authority
-from flightmode.steward.loop import Clocks
+from flightmode.model.audit_log import AuditEntry, AuditLogRecord
+from flightmode.model.history_record import FILE, HistoryEvent, HistoryEventKind
+from flightmode.parts.history.recorder.reader import RecordReader
+from flightmode.pki import CertificateAuthority
+from flightmode.steward.loop import StewardClocks
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -29,27 +29,27 @@ async def test_a_node_s_facts_reach_its_record(
     node: str, peers: set[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     nodes = AsyncMock(**{"news.return_value": None, "latest.return_value": None})
-    monkeypatch.setattr(recorder, "HttpsNodes", lambda *_: nodes)
-    Authority.create("shop").issue_node(node, ["127.0.0.1"]).save(tmp_path / "tls", "node")
-    config, store = parse(TOML + PLACES, base=tmp_path), MemoryStore(MemoryCluster())
-    deeds = Deeds((Deed("jo", "pause", WALL_S),))
-    await store.commit((), (Put(keys.deeds("shop"), codec.dump(deeds)),))
-    reader = Reader(locations_of(config, node).state_dir / FILE, node, lambda: WALL_S)
+    monkeypatch.setattr(history_recorder, "HttpsRecordClient", lambda *_: nodes)
+    CertificateAuthority.create("shop").issue_node(node, ["127.0.0.1"]).save(tmp_path / "tls", "node")
+    config, store = parse_config(TOML + PLACES, base=tmp_path), MemoryStore(MemoryCluster())
+    deeds = AuditLogRecord((AuditEntry("jo", "pause", WALL_S),))
+    await store.commit((), (Put(keys.audit_log("shop"), codec.dump(deeds)),))
+    reader = RecordReader(locations_of(config, node).state_dir / FILE, node, lambda: WALL_S)
 
-    def events() -> tuple[Event, ...]:
+    def events() -> tuple[HistoryEvent, ...]:
         try:
-            return reader.record(0, WALL_S).events
+            return reader.read_record_page(0, WALL_S).events
         except RecordUnavailable:
             return ()
 
-    clocks = Clocks(lambda: 100.0, lambda: WALL_S)
-    recording = asyncio.create_task(recorder.record(plain(config), node, store, clocks))
+    clocks = StewardClocks(lambda: 100.0, lambda: WALL_S)
+    recording = asyncio.create_task(history_recorder.run_recorder(to_plain_config(config), node, store, clocks))
     try:
         found = await until(events)
     finally:
         recording.cancel()
         await asyncio.wait({recording})
     assert [each.wall_s for each in found if each.code == "machine"] == [WALL_S - 100]
-    assert Kind.DEED in {each.kind for each in found}
+    assert HistoryEventKind.DEED in {each.kind for each in found}
     assert {each.args[0] for each in nodes.latest.await_args_list} == peers
     nodes.close.assert_awaited_once()

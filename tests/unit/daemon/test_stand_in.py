@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from ports import free_port
 
+from flightmode.agent.adapters import AgentAdapters
 from flightmode.agent.clock import SystemClock
-from flightmode.agent.ports import Hands
 from flightmode.api.server.socket import bind
-from flightmode.daemon.agent_lock import Turn
-from flightmode.daemon.stand_in import agents_turn, stand_ins_turn
+from flightmode.daemon.agent_lock import AgentLock
+from flightmode.daemon.agent_stand_in import take_over_as_agent, take_over_as_stand_in
 from flightmode.errors import PortTaken
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.daemon.test_agent_lock import another
@@ -26,17 +26,17 @@ async def load() -> None:
     """Nothing has to be loaded."""
 
 
-def hands() -> Hands:
+def hands() -> AgentAdapters:
     """Return the adapters of a witness, which has no fence and so no permission to lose."""
-    return Hands(SystemClock(), MemoryStore(MemoryCluster()), "test", None, None)
+    return AgentAdapters(SystemClock(), MemoryStore(MemoryCluster()), "test", None, None)
 
 
 async def test_a_stand_in_waits_for_an_agent_that_knows_no_turn(tmp_path: Path) -> None:
     """An agent of an older release holds its port, but takes no lock."""
     port = free_port()
     old = bind(HOST, port)
-    with Turn(tmp_path) as turn:
-        taking = stand_ins_turn(turn, hands(), POLICY, partial(bind, HOST, port), load)
+    with AgentLock(tmp_path) as turn:
+        taking = take_over_as_stand_in(turn, hands(), POLICY, partial(bind, HOST, port), load)
         waiting = asyncio.create_task(taking)
         await asyncio.sleep(0.1)
         assert not waiting.done()
@@ -48,9 +48,9 @@ async def test_a_stand_in_waits_for_an_agent_that_knows_no_turn(tmp_path: Path) 
 
 
 async def test_a_new_agent_ends_the_stand_in_and_goes_on(tmp_path: Path) -> None:
-    with Turn(tmp_path) as turn, another(tmp_path, "stand_in", "take") as stand_in:
+    with AgentLock(tmp_path) as turn, another(tmp_path, "stand_in", "take") as stand_in:
         port = partial(bind, HOST, free_port())
-        listening = await agents_turn(turn, hands(), POLICY, port, load)
+        listening = await take_over_as_agent(turn, hands(), POLICY, port, load)
         listening.close()
         assert stand_in.wait(timeout=WAIT_S) == -15
 
@@ -59,5 +59,5 @@ async def test_without_anybody_there_an_agent_begins_at_once_or_says_who_has_its
     tmp_path: Path,
 ) -> None:
     port = free_port()
-    with Turn(tmp_path) as turn, bind(HOST, port), pytest.raises(PortTaken):
-        await agents_turn(turn, hands(), POLICY, partial(bind, HOST, port), load)
+    with AgentLock(tmp_path) as turn, bind(HOST, port), pytest.raises(PortTaken):
+        await take_over_as_agent(turn, hands(), POLICY, partial(bind, HOST, port), load)

@@ -6,14 +6,14 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from flightmode.config import parse
-from flightmode.config.derive import api_url
-from flightmode.config.plain import plain
+from flightmode.config import parse_config
+from flightmode.config.derived_values import api_url
+from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon import entry, proxy, status_page_duty, steward
-from flightmode.model.entry import EntryReport, Orders, Wishes
-from flightmode.model.fault import Fault, FaultOrder
-from flightmode.pki import Authority
-from flightmode.proxy.settings import Places
+from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
+from flightmode.model.entry import EntryOrders, EntryReport, EntryRequests
+from flightmode.pki import CertificateAuthority
+from flightmode.proxy.settings import ProxyPaths
 from flightmode.steward.alerts import status_client
 from tests.unit.daemon.test_alert_duties import PLACES
 from tests.unit.operations.test_people import TOML
@@ -39,11 +39,11 @@ async def test_the_steward_records_while_its_duties_run_and_stops_before_its_sto
     store = Mock(close=AsyncMock(side_effect=lambda: happened.append("store closed")))
     monkeypatch.setattr(asyncio.get_running_loop(), "add_signal_handler", Mock())
     monkeypatch.setattr(steward, "open_store", lambda *_: store)
-    monkeypatch.setattr(steward, "duties_of", lambda *_: ())
+    monkeypatch.setattr(steward, "build_duties", lambda *_: ())
     monkeypatch.setattr(steward, "Steward", lambda *_: Mock(run=run))
-    monkeypatch.setattr(steward, "record", recorder := Mock(side_effect=record))
-    config = plain(parse(TOML + PLACES, base=tmp_path))
-    await steward._serve(config, "wit")
+    monkeypatch.setattr(steward, "run_recorder", recorder := Mock(side_effect=record))
+    config = to_plain_config(parse_config(TOML + PLACES, base=tmp_path))
+    await steward._run_until_major_upgrade(config, "wit")
     assert happened == ["records", "duties end", "has stopped", "store closed"]
     assert recorder.call_args.args[:2] == (config, "wit")
     assert recorder.call_args.args[2]._store is store
@@ -54,14 +54,14 @@ async def test_the_entry_makes_and_ends_the_fault_of_its_latest_orders(
 ) -> None:
     controller, faults = Mock(observers=[], run=AsyncMock()), AsyncMock()
     monkeypatch.setattr(asyncio.get_running_loop(), "add_signal_handler", Mock())
-    monkeypatch.setattr(entry, "settings_of", lambda _: Mock(state_dir=tmp_path))
-    monkeypatch.setattr(entry, "anycast_hook", lambda *_: None)
-    monkeypatch.setattr(entry, "Controller", lambda *_: controller)
-    monkeypatch.setattr(entry, "own_faults", lambda: faults)
-    await entry.control(tmp_path)
-    (observe,), order = controller.observers, FaultOrder(Fault.ENTRY, "d1", 20)
-    for controller.orders in (Orders(1, fault=order), Orders(2, fault_ended="d1")):
-        report = observe(EntryReport("web"), Mock(), Wishes())
+    monkeypatch.setattr(entry, "load_entry_settings", lambda _: Mock(state_dir=tmp_path))
+    monkeypatch.setattr(entry, "load_anycast_hook", lambda *_: None)
+    monkeypatch.setattr(entry, "EntryController", lambda *_: controller)
+    monkeypatch.setattr(entry, "local_fault_client", lambda: faults)
+    await entry.run_controller(tmp_path)
+    (observe,), order = controller.observers, FaultOrder(DrillFaultKind.ENTRY, "d1", 20)
+    for controller.orders in (EntryOrders(1, fault=order), EntryOrders(2, fault_ended="d1")):
+        report = observe(EntryReport("web"), Mock(), EntryRequests())
         await asyncio.sleep(0)
     faults.make.assert_awaited_once_with(order)
     faults.end.assert_awaited_once_with("d1")
@@ -79,11 +79,11 @@ async def test_the_proxy_runs_each_part_and_closes_each_connection(
     for name, part in parts.items():
         monkeypatch.setattr(proxy, name, Mock(return_value=part))
     parts["Watcher"].run.side_effect = asyncio.Event().wait
-    monkeypatch.setattr(proxy, "way_to_store", Mock())
-    monkeypatch.setattr(proxy.Running, "_expose", Mock())
-    monkeypatch.setattr(proxy.Running, "_heed", AsyncMock())
-    config, places = parse(TOML), Places(tmp_path, "node", tmp_path, tmp_path / "run")
-    running = proxy.Running(Mock(), lambda: config, places, config)
+    monkeypatch.setattr(proxy, "build_store_factory", Mock())
+    monkeypatch.setattr(proxy.ProxyProcess, "_start_metrics_server", Mock())
+    monkeypatch.setattr(proxy.ProxyProcess, "_consume_events", AsyncMock())
+    config, places = parse_config(TOML), ProxyPaths(tmp_path, "node", tmp_path, tmp_path / "run")
+    running = proxy.ProxyProcess(Mock(), lambda: config, places, config)
     serving = asyncio.create_task(running.serve())
     try:
         await until(lambda: parts["RunningProxy"].offer.await_count)
@@ -92,7 +92,7 @@ async def test_the_proxy_runs_each_part_and_closes_each_connection(
     finally:
         serving.cancel()
         await asyncio.wait({serving})
-        await running.end()
+        await running.shut_down()
     assert [name for name in runs if not parts[name].run.await_count] == []
     assert [name for name in closes if not parts[name].close.await_count] == []
 
@@ -101,11 +101,11 @@ async def test_the_status_page_asks_each_node_at_its_own_address_only(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise a node that is cut off would take its own answer for those of the others."""
-    monkeypatch.setattr(status_page_duty, "PushPage", made := Mock())
-    monkeypatch.setattr(status_client, "_json", fetch := AsyncMock(return_value=None))
-    Authority.create("shop").issue_node("wit", ["127.0.0.1"]).save(tmp_path / "tls", "node")
-    config = parse(TOML + PLACES + SECTION, base=tmp_path)
-    status_page_duty.status_page_duty(plain(config), "wit")
+    monkeypatch.setattr(status_page_duty, "StatusPageDuty", made := Mock())
+    monkeypatch.setattr(status_client, "_fetch_json", fetch := AsyncMock(return_value=None))
+    CertificateAuthority.create("shop").issue_node("wit", ["127.0.0.1"]).save(tmp_path / "tls", "node")
+    config = parse_config(TOML + PLACES + SECTION, base=tmp_path)
+    status_page_duty.build_status_page_duty(to_plain_config(config), "wit")
     me, _, _, _, cluster, nodes, _ = made.call_args.args
     assert (me, list(nodes)) == ("wit", list(config.nodes))
     for client, names in ((cluster, ["wit", "ams", "fra"]), *((nodes[n], [n]) for n in nodes)):

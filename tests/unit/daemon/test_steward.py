@@ -9,18 +9,18 @@ from unittest.mock import Mock
 
 import pytest
 
-from flightmode.config import Config, etcd_endpoints, locations_of, parse
-from flightmode.config.derive import api_url, hba_of, parameters_of
-from flightmode.config.plain import plain
-from flightmode.config.storage import Kind
-from flightmode.daemon.steward import duties_of
-from flightmode.model.protection import PROTECTION_DUTY
-from flightmode.notify.addresses import people_secret
-from flightmode.pki import Authority, write_private
+from flightmode.config import Config, etcd_endpoints, locations_of, parse_config
+from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.derived_values import api_url, client_hba_lines, postgres_parameters
+from flightmode.config.plain_objects import to_plain_config
+from flightmode.daemon.steward import build_duties
+from flightmode.model.backup_protection import PROTECTION_DUTY
+from flightmode.notify.build_channels import addresses_secret_name
+from flightmode.pki import CertificateAuthority, write_private
 from flightmode.repository import settings as of_archive
 from flightmode.repository.settings import ArchiveConfig
 from flightmode.steward.backups import base_backup
-from flightmode.steward.duty import Where
+from flightmode.steward.duty import DutyPlacement
 from simulator.memory.store import MemoryCluster, MemoryStore
 
 MOST_MB = 64
@@ -60,10 +60,10 @@ host = "10.0.0.9"
 """
 BEGINS = """
 import json, os, pickle, sys
-from flightmode.daemon.skip_rich import colourless
+from flightmode.daemon.skip_rich_import import colourless
 config, node = pickle.load(sys.stdin.buffer)
 with colourless():
-    from flightmode.daemon.log import log_as_json
+    from flightmode.daemon.json_logging import log_as_json
     from flightmode.daemon.steward import duties_of
 log_as_json()
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -77,14 +77,14 @@ print(json.dumps({"duties": duties, "mb": mb, "modules": list(sys.modules)}))
 
 @pytest.fixture
 def config(tmp_path: Path) -> Config:
-    Authority.create("shop").issue_node("wit", ["10.0.0.3"]).save(tmp_path / "tls", "node")
+    CertificateAuthority.create("shop").issue_node("wit", ["10.0.0.3"]).save(tmp_path / "tls", "node")
     (tmp_path / "secrets").mkdir(mode=0o700)
-    write_private(tmp_path / "secrets" / people_secret("ada"), "ntfy://shop\n")
-    return parse(TEXT, base=tmp_path)
+    write_private(tmp_path / "secrets" / addresses_secret_name("ada"), "ntfy://shop\n")
+    return parse_config(TEXT, base=tmp_path)
 
 
 def test_it_begins_with_all_duties_and_little_memory(config: Config) -> None:
-    told = pickle.dumps((plain(config), "wit"))
+    told = pickle.dumps((to_plain_config(config), "wit"))
     ran = subprocess.run([sys.executable, "-c", BEGINS], input=told, capture_output=True)
     assert (ran.returncode, ran.stderr) == (0, b"")
     found = json.loads(ran.stdout)
@@ -98,25 +98,25 @@ def test_it_begins_with_all_duties_and_little_memory(config: Config) -> None:
 def test_keep_full_reaches_the_plan_of_the_backups(
     config: Config, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for name in of_archive.needed_secrets(Kind.S3):
+    for name in of_archive.required_secret_names(BackupStorageKind.S3):
         write_private(tmp_path / "secrets" / name, "x\n")
     back_up = Mock()
-    monkeypatch.setattr(base_backup, "BackUp", back_up)
-    duties_of(plain(config), "ams", MemoryStore(MemoryCluster()))
+    monkeypatch.setattr(base_backup, "BaseBackupDuty", back_up)
+    build_duties(to_plain_config(config), "ams", MemoryStore(MemoryCluster()))
     _, _, plan = back_up.call_args.args
     assert plan.keep_full == 9
 
 
 def test_the_leader_tries_the_storage_s_key(config: Config, tmp_path: Path) -> None:
-    for name in of_archive.needed_secrets(Kind.S3):
+    for name in of_archive.required_secret_names(BackupStorageKind.S3):
         write_private(tmp_path / "secrets" / name, "x\n")
-    duties = duties_of(plain(config), "ams", MemoryStore(MemoryCluster()))
-    assert [each.where for each in duties if each.name == PROTECTION_DUTY] == [Where.LEADER]
+    duties = build_duties(to_plain_config(config), "ams", MemoryStore(MemoryCluster()))
+    assert [each.where for each in duties if each.name == PROTECTION_DUTY] == [DutyPlacement.LEADER]
 
 
 def test_what_is_made_of_plain_settings_is_the_same(config: Config) -> None:
-    told: Config = pickle.loads(pickle.dumps(plain(config)))
-    for made_of in (etcd_endpoints, hba_of, parameters_of):
+    told: Config = pickle.loads(pickle.dumps(to_plain_config(config)))
+    for made_of in (etcd_endpoints, client_hba_lines, postgres_parameters):
         assert made_of(told) == made_of(config)
     for node in config.nodes:
         assert locations_of(told, node) == locations_of(config, node)
@@ -128,6 +128,6 @@ def test_what_is_made_of_plain_settings_is_the_same(config: Config) -> None:
 def _conf(config: Config) -> dict[str, str]:
     """Return pgBackRest's variables for these settings."""
     room = Path("/room")
-    secrets = dict.fromkeys(of_archive.needed_secrets(Kind.S3), "x")
+    secrets = dict.fromkeys(of_archive.required_secret_names(BackupStorageKind.S3), "x")
     where = (room, room, room, room, 5432, 1, 1)
-    return of_archive.build_variables(ArchiveConfig("shop", config.backup, secrets, *where))
+    return of_archive.build_environment(ArchiveConfig("shop", config.backup, secrets, *where))

@@ -3,11 +3,11 @@
 from dataclasses import replace
 
 from flightmode.decide import decide
-from flightmode.model.cluster import Mode, Pause
+from flightmode.model.cluster_state import ClusterPause, CommitMode
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import Run
-from flightmode.model.timeline import History, Switch
-from flightmode.operations.backups.restore_in_place import begun_anew
+from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.operations.backups.restore_in_place import build_restored_state
 from tests.unit.decide.views import (
     ALL_WELL,
     DETACHED,
@@ -25,15 +25,15 @@ from tests.unit.decide.views import (
     verbs,
 )
 
-PAUSED = replace(SYNC, pause=Pause(WALL_S + 60, "ada"))
-ANEW = begun_anew(PAUSED, ("ams", "fra"), WALL_S - 3600, WALL_S)
+PAUSED = replace(SYNC, pause=ClusterPause(WALL_S + 60, "ada"))
+ANEW = build_restored_state(PAUSED, ("ams", "fra"), WALL_S - 3600, WALL_S)
 SERVES = replace(ANEW, pause=None)
-EARLIER = History(4, (*ON_3.ancestors, Switch(3, Lsn(0x4800000))))
+EARLIER = TimelineHistory(4, (*ON_3.ancestors, TimelineSwitch(3, Lsn(0x4800000))))
 """The restored history, which forks from the old one at the restore's target."""
 
 
 def test_the_new_term_has_the_same_leader_alone():
-    assert (ANEW.term, ANEW.leader, ANEW.mode) == (SYNC.term + 1, SYNC.leader, Mode.SOLO)
+    assert (ANEW.term, ANEW.leader, ANEW.mode) == (SYNC.term + 1, SYNC.leader, CommitMode.SOLO)
     assert (ANEW.sync, ANEW.passed_over, ANEW.previous) == ((), ("fra",), None)
     assert ANEW.pause == PAUSED.pause, "nothing starts before the data are in their place"
 
@@ -52,5 +52,5 @@ def test_it_is_stopped_and_copied_from_the_leader():
     now = memory(SERVES.term)
     assert verbs(decide(follower(store=serves, memory=now))) == ["StopPostgres"]
     stopped = follower(server=STOPPED_STANDBY, fence=IDLE, store=serves, memory=now)
-    assert stopped.server.run is Run.STOPPED
+    assert stopped.server.run is PostgresRunState.STOPPED
     assert verbs(decide(stopped)) == ["Clone"]

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from flightmode.decide.describe import in_words
+from flightmode.decide.describe_actions import describe_action
 from flightmode.model.action import Action
 from flightmode.model.lsn import Lsn
 
@@ -21,6 +21,6 @@ def test_every_verb_is_a_sentence(verb: type, data: st.DataObject) -> None:
     action: Any = data.draw(st.from_type(verb))
     # Hypothesis also draws the strings of our source code, and some contain a verb's name.
     assume(verb.__name__ not in str(astuple(action)))
-    sentence = in_words(action)
+    sentence = describe_action(action)
     assert len(sentence) > 5
     assert verb.__name__ not in sentence

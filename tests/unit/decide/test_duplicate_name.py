@@ -5,12 +5,12 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.decide.invariants import check
+from flightmode.decide.invariants import check_invariants
 from flightmode.model.action import FencePostgres, FinishRequest, Promote, Publish, StartPostgres
-from flightmode.model.cluster import Handover, RequestKind
+from flightmode.model.cluster_state import Handover, RequestKind
 from flightmode.model.decision import Decision
-from flightmode.model.member import MemberSeen
-from flightmode.model.server import Role
+from flightmode.model.member import ObservedMember
+from flightmode.model.postgres_state import PostgresRole
 from flightmode.model.view import View
 from tests.unit.decide.views import (
     ABSENT,
@@ -45,7 +45,7 @@ OTHER = "machine of somebody else"
 JUST_NOW_S = NOW_S - 0.5
 
 
-def by_another(name: str, *, ago_s: float = 0.3) -> tuple[MemberSeen, ...]:
+def by_another(name: str, *, ago_s: float = 0.3) -> tuple[ObservedMember, ...]:
     """Return the member records, with that node's record written by another machine."""
     return tuple(
         seen(replace(each.member, machine=OTHER), ago_s=ago_s) if each.member.name == name else each
@@ -186,13 +186,13 @@ def test_the_net_catches_a_claim_and_a_promotion_beside_a_namesake() -> None:
     assert verbs(claims) == ["claim"]
     quiet = store(state_changed_s=NOW_S - 5.1, members=by_another("fra"))
     with pytest.raises(AssertionError, match="another machine"):
-        check(follower(store=quiet, server=DETACHED), claims)
+        check_invariants(follower(store=quiet, server=DETACHED), claims)
     there = store(SOLO, members=by_another("ams"), saw_term_begin=True)
     impostor = view(AMS, store=there, server=STANDBY, fence=IDLE, renewed=None)
-    for act in (Promote(3), StartPostgres(Role.PRIMARY, 3, None, None)):
+    for act in (Promote(3), StartPostgres(PostgresRole.PRIMARY, 3, None, None)):
         decision = Decision("it", "why", (act,), memory(), 1.0)
         with pytest.raises(AssertionError, match="another machine"):
-            check(impostor, decision)
+            check_invariants(impostor, decision)
 
 
 def test_in_a_healthy_cluster_nobody_has_a_namesake() -> None:

@@ -6,10 +6,10 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.model.action import SwapState
-from flightmode.model.cluster import Handover, Mode, Pause, RequestKind
-from flightmode.model.member import Node, NodeKind
-from flightmode.model.server import Run
-from flightmode.model.view import Job, JobKind
+from flightmode.model.cluster_state import ClusterPause, CommitMode, Handover, RequestKind
+from flightmode.model.member import ClusterNode, NodeKind
+from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.view import JobKind, RunningAgentJob
 from tests.unit.decide.views import (
     ALL_WELL,
     AMS,
@@ -75,7 +75,7 @@ def test_a_detached_standby_claims_the_next_term_alone():
     assert swap.purpose == "claim"
     assert swap.expected_revision == 90
     assert (swap.state.term, swap.state.leader) == (4, "fra")
-    assert (swap.state.mode, swap.state.sync) == (Mode.SOLO, ())
+    assert (swap.state.mode, swap.state.sync) == (CommitMode.SOLO, ())
     assert swap.state.previous == "ams"
     assert swap.history is not None
     assert swap.history.lsn == DETACHED.position
@@ -94,7 +94,7 @@ def test_a_handover_to_another_node_is_nobody_elses():
 
 @pytest.mark.parametrize(
     "state",
-    [SOLO, replace(SYNC, sync=("ber",)), replace(SYNC, pause=Pause(WALL_S + 30, "ada"))],
+    [SOLO, replace(SYNC, sync=("ber",)), replace(SYNC, pause=ClusterPause(WALL_S + 30, "ada"))],
     ids=["solo", "another is in the sync set", "paused"],
 )
 def test_who_may_not_be_promoted_does_not_even_detach(state):
@@ -104,9 +104,9 @@ def test_who_may_not_be_promoted_does_not_even_detach(state):
 
 
 def test_a_pause_is_honoured_for_its_grace_and_not_for_ever():
-    over = replace(SYNC, pause=Pause(WALL_S - 59, "ada"))
+    over = replace(SYNC, pause=ClusterPause(WALL_S - 59, "ada"))
     assert verbs(decide(silent_leader(store=store(over, state_changed_s=NOW_S - 99)))) == []
-    long_over = replace(SYNC, pause=Pause(WALL_S - 61, "ada"))
+    long_over = replace(SYNC, pause=ClusterPause(WALL_S - 61, "ada"))
     decision = decide(silent_leader(store=store(long_over, state_changed_s=NOW_S - 99)))
     assert verbs(decision) == ["Detach"]
 
@@ -117,7 +117,7 @@ def test_a_node_with_a_full_disk_does_not_claim():
 
 
 def test_a_node_with_a_job_does_not_claim():
-    busy = silent_leader(server=DETACHED, job=Job(JobKind.REWIND, 3, NOW_S - 1))
+    busy = silent_leader(server=DETACHED, job=RunningAgentJob(JobKind.REWIND, 3, NOW_S - 1))
     assert "claim" not in verbs(decide(busy))
 
 
@@ -127,7 +127,7 @@ def test_foreign_data_never_lead():
     assert "claim" not in verbs(decide(silent_leader(server=foreign)))
 
 
-@pytest.mark.parametrize("run", [Run.STARTING, Run.SILENT, Run.DYING])
+@pytest.mark.parametrize("run", [PostgresRunState.STARTING, PostgresRunState.SILENT, PostgresRunState.DYING])
 def test_only_a_running_standby_claims(run):
     assert "claim" not in verbs(decide(silent_leader(server=replace(DETACHED, run=run))))
 
@@ -171,7 +171,7 @@ class TestTheHumanEscapeHatch:
 
     def test_a_third_node_is_passed_over_too(self):
         """It may have more of the acknowledged commits, so it must not be rewound (I10)."""
-        third = replace(POLICY, nodes=(AMS, FRA, Node("ber", NodeKind.DATABASE, "10.0.0.4")))
+        third = replace(POLICY, nodes=(AMS, FRA, ClusterNode("ber", NodeKind.DATABASE, "10.0.0.4")))
         late = store(SOLO, state_changed_s=NOW_S - 5.1, requests=(self.forced,))
         claim = decide(follower(store=late, server=DETACHED, policy=third)).actions[0]
         assert isinstance(claim, SwapState)
@@ -180,8 +180,8 @@ class TestTheHumanEscapeHatch:
     @pytest.mark.parametrize("ago_s", [0.3, 1e9])
     def test_a_node_that_is_not_in_flightmode_toml_is_passed_over_too(self, ago_s):
         """The node is being replaced or has just been added, and it holds data (I10)."""
-        assert "ber" not in POLICY.databases
-        ber = member(Node("ber", NodeKind.DATABASE, "10.0.0.4"), STANDBY)
+        assert "ber" not in POLICY.database_nodes
+        ber = member(ClusterNode("ber", NodeKind.DATABASE, "10.0.0.4"), STANDBY)
         members = (*ALL_WELL, seen(ber, ago_s=ago_s))
         late = store(SOLO, state_changed_s=NOW_S - 5.1, requests=(self.forced,), members=members)
         claim = decide(follower(store=late, server=DETACHED)).actions[0]
@@ -213,6 +213,6 @@ def test_a_claim_needs_a_store_that_answers():
 
 
 def test_a_standby_without_a_leader_stays_what_it_is():
-    assert STANDBY.run is Run.STANDBY
+    assert STANDBY.run is PostgresRunState.STANDBY
     blind = store(reachable=False)
     assert verbs(decide(follower(store=blind))) == []

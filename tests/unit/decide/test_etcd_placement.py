@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide.etcd_placement import better_place
-from flightmode.model.cluster import Handover, Pause, RequestKind
-from flightmode.model.etcd_placement import Placement
-from flightmode.model.heartbeat import Listening, RoundTrip
-from flightmode.model.view import Job, JobKind, View
+from flightmode.decide.etcd_placement import better_etcd_leader
+from flightmode.model.cluster_state import ClusterPause, Handover, RequestKind
+from flightmode.model.etcd_placement import EtcdLeaderLocation
+from flightmode.model.heartbeat import ReceivedHeartbeats, RoundTrip
+from flightmode.model.view import JobKind, RunningAgentJob, View
 from tests.unit.decide.views import (
     ABSENT,
     NOW_S,
@@ -24,28 +24,28 @@ from tests.unit.decide.views import (
     store,
 )
 
-HERE = Placement("ams", ("ams", "fra", "wit"))
+HERE = EtcdLeaderLocation("ams", ("ams", "fra", "wit"))
 
 
 def test_etcd_is_led_by_the_witness_rather_than_by_the_primarys_host() -> None:
-    assert better_place(leader(), HERE) == "wit"
+    assert better_etcd_leader(leader(), HERE) == "wit"
 
 
 def test_without_the_witness_the_standbys_host_is_better() -> None:
-    assert better_place(leader(), replace(HERE, well=("ams", "fra"))) == "fra"
+    assert better_etcd_leader(leader(), replace(HERE, well=("ams", "fra"))) == "fra"
 
 
 def test_without_anybody_it_stays() -> None:
-    assert better_place(leader(), replace(HERE, well=("ams",))) is None
+    assert better_etcd_leader(leader(), replace(HERE, well=("ams",))) is None
 
 
 @pytest.mark.parametrize("elsewhere", ["fra", "wit", None])
 def test_elsewhere_it_stays(elsewhere: str | None) -> None:
-    assert better_place(leader(), replace(HERE, leader=elsewhere)) is None
+    assert better_etcd_leader(leader(), replace(HERE, leader=elsewhere)) is None
 
 
 def test_only_the_leader_asks() -> None:
-    assert better_place(follower(), replace(HERE, leader="fra")) is None
+    assert better_etcd_leader(follower(), replace(HERE, leader="fra")) is None
 
 
 @pytest.mark.parametrize(
@@ -53,27 +53,27 @@ def test_only_the_leader_asks() -> None:
     [
         leader(store=store(members=(seen(member(WIT, ABSENT, suspects=3)),))),
         leader(store=store(replace(SYNC, handover=Handover("fra", "x")))),
-        leader(store=store(replace(SYNC, pause=Pause(WALL_S + 9, "ada")))),
+        leader(store=store(replace(SYNC, pause=ClusterPause(WALL_S + 9, "ada")))),
         leader(store=store(in_doubt=90)),
         leader(store=store(requests=(request(RequestKind.SWITCHOVER),))),
         leader(store=store(reachable=False)),
-        leader(job=Job(JobKind.CHECKPOINT, 3, NOW_S)),
+        leader(job=RunningAgentJob(JobKind.CHECKPOINT, 3, NOW_S)),
         leader(server=STANDBY),
     ],
     ids=["suspect", "handover", "pause", "doubt", "request", "silent", "job", "no primary"],
 )
 def test_while_anything_is_going_on_it_stays(busy: View) -> None:
-    assert better_place(busy, HERE) is None
+    assert better_etcd_leader(busy, HERE) is None
 
 
 def far(view: View, **trips_ms: int) -> View:
     trips = tuple(RoundTrip(*each) for each in trips_ms.items())
-    return replace(view, listening=Listening(round_trips=trips))
+    return replace(view, listening=ReceivedHeartbeats(round_trips=trips))
 
 
 @pytest.mark.parametrize(("leads", "expected"), [("ams", "fra"), ("wit", "fra"), ("fra", None)])
 def test_a_distant_witness_does_not_lead(leads: str, expected: str | None) -> None:
-    assert better_place(far(leader(), fra=10, wit=60), replace(HERE, leader=leads)) == expected
+    assert better_etcd_leader(far(leader(), fra=10, wit=60), replace(HERE, leader=leads)) == expected
 
 
 @pytest.mark.parametrize(
@@ -87,9 +87,9 @@ def test_a_distant_witness_does_not_lead(leads: str, expected: str | None) -> No
     ],
 )
 def test_the_witness_leads_unless_a_sync_standby_is_known_to_be_much_nearer(view: View) -> None:
-    assert better_place(view, HERE) == "wit"
-    assert better_place(view, replace(HERE, leader="wit")) is None
+    assert better_etcd_leader(view, HERE) == "wit"
+    assert better_etcd_leader(view, replace(HERE, leader="wit")) is None
 
 
 def test_a_standby_whose_member_is_unwell_does_not_lead() -> None:
-    assert better_place(far(leader(), fra=1, wit=100), Placement("wit", ("ams", "wit"))) is None
+    assert better_etcd_leader(far(leader(), fra=1, wit=100), EtcdLeaderLocation("wit", ("ams", "wit"))) is None

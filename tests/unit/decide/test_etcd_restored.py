@@ -6,10 +6,10 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.model.action import SwapState
-from flightmode.model.cluster import RequestKind
+from flightmode.model.cluster_state import RequestKind
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import FenceView, Role
-from flightmode.model.timeline import History
+from flightmode.model.postgres_state import FenceView, PostgresRole
+from flightmode.model.timeline import TimelineHistory
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,
@@ -40,8 +40,8 @@ from tests.unit.decide.views import (
     view,
 )
 
-SERVED_5 = FenceView(True, True, False, Role.PRIMARY, 5, None, lifted=True)
-ON_4 = History(4, (*ON_3.ancestors,))
+SERVED_5 = FenceView(True, True, False, PostgresRole.PRIMARY, 5, None, lifted=True)
+ON_4 = TimelineHistory(4, (*ON_3.ancestors,))
 
 
 def beside(**changes: object) -> tuple[object, ...]:

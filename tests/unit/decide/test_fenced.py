@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.agent.replay import _wordless
-from flightmode.api.state.findings import findings_at
+from flightmode.agent.journal_replay import _strip_messages
+from flightmode.api.state.health_findings import findings_at
 from flightmode.decide import decide
 from flightmode.model.action import SwapState
-from flightmode.model.cluster import Handover
-from flightmode.model.server import FenceView
-from flightmode.model.survey import Survey
+from flightmode.model.cluster_state import Handover
+from flightmode.model.postgres_state import FenceView
+from flightmode.model.readiness_survey import ReadinessSurvey
 from tests.unit.decide.views import CRASHED, IDLE, NOW_S, memory, view
 
 EXPIRED = replace(IDLE, expired=True, ended_by="deadline")
@@ -44,11 +44,9 @@ def test_who_died_by_itself_is_not_told_of_as_fenced() -> None:
         (IDLE, "2 times PostgreSQL on ams crashed, or hung and was killed"),
     ],
 )
-def test_status_tells_the_fence_from_a_crash_and_names_the_load(
-    fence: FenceView, cause: str
-) -> None:
+def test_status_tells_the_fence_from_a_crash_and_names_the_load(fence: FenceView, cause: str) -> None:
     seen = view(server=CRASHED, fence=fence, memory=memory(primary_since_s=NOW_S - 60))
-    seen, state = replace(seen, survey=Survey(load="tasks waited")), seen.store.state
+    seen, state = replace(seen, survey=ReadinessSurvey(load="tasks waited")), seen.store.state
     for wall_s in (seen.wall_s - 1, seen.wall_s):
         now = replace(seen, wall_s=wall_s, store=replace(seen.store, state=state))
         (swap,) = (each for each in decide(now).actions if isinstance(each, SwapState))
@@ -62,4 +60,4 @@ def test_a_handover_in_an_older_journal_replays_without_a_difference() -> None:
     seen = view(server=CRASHED, fence=EXPIRED, memory=memory(primary_since_s=NOW_S - 60))
     (swap,) = (each for each in decide(seen).actions if isinstance(each, SwapState))
     older = replace(swap, state=replace(swap.state, stops=()))
-    assert (older != swap, _wordless(older)) == (True, _wordless(swap))
+    assert (older != swap, _strip_messages(older)) == (True, _strip_messages(swap))

@@ -15,11 +15,11 @@ from flightmode.model.action import (
     StartPostgres,
     StopPostgres,
 )
-from flightmode.model.cluster import Pause, RequestKind
+from flightmode.model.cluster_state import ClusterPause, RequestKind
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import FenceView, Role, Run, Slot
-from flightmode.model.timeline import History, Switch
-from flightmode.model.view import Job, JobKind
+from flightmode.model.postgres_state import FenceView, PhysicalSlot, PostgresRole, PostgresRunState
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.view import JobKind, RunningAgentJob
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,
@@ -49,7 +49,7 @@ from tests.unit.decide.views import (
     verbs,
 )
 
-PROMOTED = History(4, (*ON_3.ancestors, Switch(3, Lsn(0x4800000))))
+PROMOTED = TimelineHistory(4, (*ON_3.ancestors, TimelineSwitch(3, Lsn(0x4800000))))
 """The leader's timeline 4 forks from timeline 3 before this node's position."""
 
 
@@ -73,11 +73,11 @@ class TestOnlyTheLeaderRunsAPrimary:
         assert verbs(decide(follower(server=PRIMARY, fence=ARMED))) == ["FencePostgres"]
 
     def test_also_one_that_is_only_starting(self):
-        starting = replace(CRASHED, run=Run.STARTING)
+        starting = replace(CRASHED, run=PostgresRunState.STARTING)
         assert verbs(decide(follower(server=starting, fence=ARMED))) == ["FencePostgres"]
 
     def test_not_while_paused(self):
-        paused = store(replace(SYNC, pause=Pause(WALL_S + 60, "ada")))
+        paused = store(replace(SYNC, pause=ClusterPause(WALL_S + 60, "ada")))
         decision = decide(follower(server=PRIMARY, fence=ARMED, store=paused))
         assert verbs(decision) == []
         assert decision.problem is not None
@@ -85,7 +85,7 @@ class TestOnlyTheLeaderRunsAPrimary:
 
     def test_beside_a_leader_that_was_forced_also_while_paused(self):
         """A primary that was in mode solo has no deadline, so only this stops its commits."""
-        forced = replace(SYNC, pause=Pause(WALL_S + 60, "ada"), passed_over=("fra",))
+        forced = replace(SYNC, pause=ClusterPause(WALL_S + 60, "ada"), passed_over=("fra",))
         decision = decide(follower(server=PRIMARY, fence=ARMED, store=store(forced)))
         assert isinstance(decision.actions[0], FencePostgres)
 
@@ -101,11 +101,11 @@ class TestPassedOver:
         assert verbs(decision) == ["StopPostgres"]
 
     def test_it_waits_for_the_leader_to_compare_with(self):
-        silent = led_by(ON_3, state=self.forced, run=Run.STANDBY)
+        silent = led_by(ON_3, state=self.forced, run=PostgresRunState.STANDBY)
         assert verbs(decide(follower(server=self.elsewhere, store=silent))) == []
 
     def test_on_the_first_timeline_it_follows(self):
-        first = replace(self.elsewhere, history=History(1), position=Lsn(0x900000))
+        first = replace(self.elsewhere, history=TimelineHistory(1), position=Lsn(0x900000))
         decision = decide(follower(server=first, store=led_by(ON_3, state=self.forced)))
         assert Follow(3, "ams") in decision.actions
 
@@ -120,7 +120,7 @@ class TestPassedOver:
         results = (result(JobKind.CLONE),) if copied else ()
         forced = led_by(ON_3, state=self.forced)
         decision = decide(follower(server=STOPPED_STANDBY, store=forced, results=results))
-        start = StartPostgres(Role.STANDBY, 3, None, "ams")
+        start = StartPostgres(PostgresRole.STANDBY, 3, None, "ams")
         assert (start if copied else Clone(3, "ams")) in decision.actions
 
 
@@ -146,7 +146,7 @@ class TestStreaming:
         assert verbs(decide(follower(store=led_by(PROMOTED), server=received))) == ["StopPostgres"]
 
     def test_a_standby_whose_slot_is_lost_is_stopped_to_be_cloned(self):
-        lost = led_by(ON_3, slots=(Slot("fra", False, "lost"),))
+        lost = led_by(ON_3, slots=(PhysicalSlot("fra", False, "lost"),))
         assert verbs(decide(follower(store=lost))) == ["StopPostgres"]
 
     def test_a_standby_whose_wal_is_gone_is_stopped_to_be_cloned(self):
@@ -157,7 +157,7 @@ class TestStreaming:
         assert decision.memory.task_stage == "clone"
         # The standby first replays the WAL that it has, however long a reader delays that.
         assert verbs(decide(follower(store=gone, server=replace(STANDBY, receiver=None)))) == []
-        pause = replace(SOLO, pause=Pause(WALL_S + 60, "ada"))
+        pause = replace(SOLO, pause=ClusterPause(WALL_S + 60, "ada"))
         paused = led_by(ON_3, state=pause, oldest_wal=Lsn(STANDBY.position + 1))
         assert verbs(decide(follower(store=paused, server=starved))) == []
         there = led_by(ON_3, oldest_wal=STANDBY.position)
@@ -182,7 +182,7 @@ class TestStreaming:
         settles = replace(ams.member, job=JobKind.STOP)
         serving = store(members=(seen(settles), *others), requests=(asked,))
         assert decide(follower(store=serving)).wake_s > 0.005, "its clients write on"
-        ends = seen(replace(settles, run=Run.STARTING))
+        ends = seen(replace(settles, run=PostgresRunState.STARTING))
         stopping = store(members=(ends, *others), requests=(asked,))
         assert decide(follower(store=stopping)).wake_s <= 0.005
 
@@ -202,7 +202,7 @@ class TestComingBack:
         assert verbs(decision) == []
 
     def test_a_leader_that_is_not_promoted_yet_is_waited_for(self):
-        early = led_by(ON_3, run=Run.STANDBY)
+        early = led_by(ON_3, run=PostgresRunState.STANDBY)
         assert verbs(decide(self.down(CRASHED, store=early))) == []
 
     def test_a_crashed_primary_is_rewound(self):
@@ -217,7 +217,7 @@ class TestComingBack:
         assert STOPPED.data is not None
         before = replace(STOPPED, data=replace(STOPPED.data, position=Lsn(0x47FFF00)))
         decision = decide(self.down(before, store=led_by(PROMOTED)))
-        assert StartPostgres(Role.STANDBY, 3, None, "ams") in decision.actions
+        assert StartPostgres(PostgresRole.STANDBY, 3, None, "ams") in decision.actions
 
     def test_one_whose_last_record_the_new_leader_did_not_get_is_rewound(self):
         assert STOPPED.data is not None
@@ -231,7 +231,7 @@ class TestComingBack:
     def test_a_namesake_of_the_leader_s_timeline_is_cloned(self):
         """Both nodes were promoted to timeline 4 independently."""
         assert STOPPED_STANDBY.data is not None
-        forked_elsewhere = History(4, (*ON_3.ancestors, Switch(3, Lsn(0x4900000))))
+        forked_elsewhere = TimelineHistory(4, (*ON_3.ancestors, TimelineSwitch(3, Lsn(0x4900000))))
         data = replace(STOPPED_STANDBY.data, timeline=4, position=Lsn(0x4A00000))
         namesake = replace(STOPPED_STANDBY, data=data, history=forked_elsewhere)
         assert Clone(3, "ams") in decide(self.down(namesake, store=led_by(PROMOTED))).actions
@@ -253,7 +253,7 @@ class TestComingBack:
 
     def test_one_that_was_only_stopped_is_started_though_it_is_counted_on(self):
         decision = decide(self.down(STOPPED_STANDBY, store=store(SYNC)))
-        assert StartPostgres(Role.STANDBY, 3, None, "ams") in decision.actions
+        assert StartPostgres(PostgresRole.STANDBY, 3, None, "ams") in decision.actions
 
     def test_what_ended_while_it_started_is_not_started_again_at_once(self):
         started = (result(JobKind.START, ago_s=1),)
@@ -270,11 +270,11 @@ class TestComingBack:
 
     def test_a_stopped_standby_starts_again(self):
         decision = decide(self.down(STOPPED_STANDBY))
-        assert StartPostgres(Role.STANDBY, 3, None, "ams") in decision.actions
+        assert StartPostgres(PostgresRole.STANDBY, 3, None, "ams") in decision.actions
 
     def test_also_while_there_is_no_primary(self):
         decision = decide(self.down(STOPPED_STANDBY, store=led_by(ON_3, fresh=False)))
-        assert StartPostgres(Role.STANDBY, 3, None, "ams") in decision.actions
+        assert StartPostgres(PostgresRole.STANDBY, 3, None, "ams") in decision.actions
 
     def test_a_stopped_standby_that_diverged_is_rewound(self):
         decision = decide(self.down(STOPPED_STANDBY, store=led_by(PROMOTED)))
@@ -315,10 +315,10 @@ class TestComingBack:
         assert decision.problem is not None
 
     def test_remnants_are_ended_before_anything_else(self):
-        assert verbs(decide(self.down(replace(CRASHED, run=Run.DYING)))) == ["KillRemnants"]
+        assert verbs(decide(self.down(replace(CRASHED, run=PostgresRunState.DYING)))) == ["KillRemnants"]
 
     def test_a_job_is_waited_for(self):
-        busy = Job(JobKind.CLONE, 3, NOW_S - 60)
+        busy = RunningAgentJob(JobKind.CLONE, 3, NOW_S - 60)
         assert verbs(decide(self.down(ABSENT, job=busy))) == []
 
 
@@ -345,7 +345,7 @@ class TestRequests:
         then = follower(server=server, store=asked, memory=first.memory)
         assert Clone(3, "ams") in decide(then).actions
 
-    @pytest.mark.parametrize("run", [Run.STARTING, Run.SILENT])
+    @pytest.mark.parametrize("run", [PostgresRunState.STARTING, PostgresRunState.SILENT])
     def test_reinit_stops_a_server_that_does_not_come_up(self, run):
         asked = store(SOLO, requests=(request(RequestKind.REINIT, "fra"),))
         stuck = replace(STANDBY, run=run)
@@ -389,7 +389,7 @@ class TestRequests:
         earlier = (result(JobKind.SETTINGS, error="FM206: of before", ago_s=9),)
         first = decide(follower(store=asked, results=earlier))
         assert verbs(first) == ["ApplySettings"]
-        under_way = Job(JobKind.SETTINGS, 3, NOW_S)
+        under_way = RunningAgentJob(JobKind.SETTINGS, 3, NOW_S)
         meanwhile = follower(store=asked, memory=first.memory, results=earlier, job=under_way)
         assert verbs(decide(meanwhile)) == []
         taken = (result(JobKind.SETTINGS, ago_s=0),)
@@ -415,9 +415,7 @@ class TestRequests:
     def test_settings_that_postgres_refuses_are_a_warning_of_the_node(self):
         server = replace(STANDBY, refused_settings=("work_mems",))
         (told,) = done(decide(follower(server=server)), Publish)
-        assert told.member.warnings == (
-            "FM206: work_mems: PostgreSQL keeps the settings of before",
-        )
+        assert told.member.warnings == ("FM206: work_mems: PostgreSQL keeps the settings of before",)
 
     def test_a_request_for_another_node_is_not_ours(self):
         asked = store(requests=(request(RequestKind.RESTART, "ams"),))
@@ -438,14 +436,14 @@ def test_a_new_agent_does_not_attach_again_before_a_renewal():
 
 def test_what_a_node_says_of_itself_is_true():
     told = member(AMS, PRIMARY)
-    assert (told.run, told.position) == (Run.PRIMARY, HERE)
+    assert (told.run, told.position) == (PostgresRunState.PRIMARY, HERE)
 
 
 class TestForcedToLead:
     """A person accepts a loss of data and names a node whose Postgres is down."""
 
     quiet = replace(
-        led_by(ON_3, fresh=False, run=Run.STOPPED),
+        led_by(ON_3, fresh=False, run=PostgresRunState.STOPPED),
         state_changed_s=NOW_S - 5.1,
         requests=(request(RequestKind.FAILOVER, "fra"),),
     )
@@ -455,7 +453,7 @@ class TestForcedToLead:
         """No primary is left to compare histories with (I9)."""
         decision = decide(follower(server=server, store=self.quiet))
         (start,) = done(decision, StartPostgres)
-        assert start == StartPostgres(Role.STANDBY, 3, None, None)
+        assert start == StartPostgres(PostgresRole.STANDBY, 3, None, None)
 
     def test_not_before_the_old_leader_has_stopped(self):
         early = replace(self.quiet, state_changed_s=NOW_S - 4.9)
@@ -473,7 +471,7 @@ class TestForcedToLead:
 
 def test_a_node_that_boots_ends_no_leftovers_before_its_fence_is_up() -> None:
     """Each attempt would fail, and add a line to the journal, thirty times a second."""
-    dying = replace(STOPPED, run=Run.DYING)
+    dying = replace(STOPPED, run=PostgresRunState.DYING)
     booting = follower(server=dying, fence=FenceView(reachable=False))
     decision = decide(booting)
     assert decision.rule == "following: no fence"

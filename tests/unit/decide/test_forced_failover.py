@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.model.cluster import Pause, RequestKind
-from flightmode.model.server import Run, Server
-from flightmode.model.view import Job, JobKind, Renewed
+from flightmode.model.cluster_state import ClusterPause, RequestKind
+from flightmode.model.postgres_state import PostgresRunState, PostgresView
+from flightmode.model.view import JobKind, LastRenewal, RunningAgentJob
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,
@@ -29,8 +29,8 @@ from tests.unit.decide.views import (
     verbs,
 )
 
-DYING = Server(Run.DYING)
-OVERDUE = Renewed(3, NOW_S - 1.4, solo=True)
+DYING = PostgresView(PostgresRunState.DYING)
+OVERDUE = LastRenewal(3, NOW_S - 1.4, solo=True)
 
 
 def asked_for(node: str = "fra", **changes: object):
@@ -40,7 +40,7 @@ def asked_for(node: str = "fra", **changes: object):
 
 
 def paused_store():
-    paused = replace(SOLO, pause=Pause(WALL_S + 60, "somebody"))
+    paused = replace(SOLO, pause=ClusterPause(WALL_S + 60, "somebody"))
     return store(paused, requests=(request(RequestKind.FAILOVER, "fra"),))
 
 
@@ -73,13 +73,13 @@ def test_in_a_pause_only_what_the_fence_ended_starts_again(fenced, lies_down):
 
 
 def test_not_while_a_start_is_under_way():
-    job = Job(JobKind.START, 3, NOW_S - 1)
+    job = RunningAgentJob(JobKind.START, 3, NOW_S - 1)
     failed = (result(JobKind.START, error="FM201: no"),)
     view = solo_leader(server=CRASHED, job=job, results=failed, **asked_for())
     assert "renew" in verbs(decide(view))
 
 
-@pytest.mark.parametrize("server", [Server(Run.STARTING), Server(Run.SILENT)])
+@pytest.mark.parametrize("server", [PostgresView(PostgresRunState.STARTING), PostgresView(PostgresRunState.SILENT)])
 def test_not_while_postgres_may_still_serve(server):
     assert "renew" in verbs(decide(solo_leader(server=server, **asked_for())))
 
@@ -93,7 +93,7 @@ def test_what_is_left_of_postgres_is_ended_before_and_meanwhile(ago_s, silent):
 
 
 def test_paused_it_would_not_start_either():
-    paused = replace(SOLO, pause=Pause(WALL_S + 99, "ada"))
+    paused = replace(SOLO, pause=ClusterPause(WALL_S + 99, "ada"))
     wish = request(RequestKind.FAILOVER, "fra")
     view = solo_leader(server=CRASHED, store=store(paused, requests=(wish,)), fence=IDLE)
     assert verbs(decide(view)) == []
@@ -107,7 +107,7 @@ def test_not_for_ever():
 
 def test_after_that_nothing_is_started_before_a_renewal_is_confirmed():
     """The target may be about to claim.  Only one swap wins, and PostgreSQL starts after that."""
-    view = solo_leader(server=CRASHED, fence=IDLE, store=store(SOLO), renewed=Renewed(3, 0.0, True))
+    view = solo_leader(server=CRASHED, fence=IDLE, store=store(SOLO), renewed=LastRenewal(3, 0.0, True))
     assert verbs(decide(view))[:1] == ["renew"]
 
 
@@ -124,9 +124,7 @@ def test_only_for_another_database_node(node):
 def test_only_for_who_may_claim(server, ago_s, waits):
     """Otherwise no node would lead until the request expires."""
     there = (seen(member(FRA, server), ago_s=ago_s),)
-    asked = asked_for() | {
-        "store": store(SOLO, requests=(request(RequestKind.FAILOVER, "fra"),), members=there)
-    }
+    asked = asked_for() | {"store": store(SOLO, requests=(request(RequestKind.FAILOVER, "fra"),), members=there)}
     failed = (result(JobKind.START, error="FM201: no", ago_s=99.0),)
     decision = decide(solo_leader(server=CRASHED, results=failed, **asked))
     assert ("StartPostgres" not in verbs(decision)) is waits

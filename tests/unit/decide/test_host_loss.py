@@ -5,12 +5,12 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.decide.host_loss import suspects
+from flightmode.decide.host_loss import term_if_leader_lost
 from flightmode.model.action import Publish, SwapState
-from flightmode.model.cluster import Mode, Pause
+from flightmode.model.cluster_state import ClusterPause, CommitMode
 from flightmode.model.decision import Decision
-from flightmode.model.heartbeat import Heard, Listening
-from flightmode.model.member import Member
+from flightmode.model.heartbeat import HeartbeatTimes, ReceivedHeartbeats
+from flightmode.model.member import MemberRecord
 from flightmode.model.view import View
 from tests.unit.decide.views import (
     ABSENT,
@@ -39,8 +39,8 @@ from tests.unit.decide.views import (
 
 LONG_AGO_S = NOW_S - 60
 GONE_S = NOW_S - 1.6
-SILENT = Heard("ams", GONE_S, GONE_S, GONE_S)
-LISTENING = Listening(LONG_AGO_S, LONG_AGO_S, (SILENT,))
+SILENT = HeartbeatTimes("ams", GONE_S, GONE_S, GONE_S)
+LISTENING = ReceivedHeartbeats(LONG_AGO_S, LONG_AGO_S, (SILENT,))
 WITNESS_SAYS = (*ALL_WELL[:2], seen(member(WIT, ABSENT, suspects=3)))
 QUIET = store(state_changed_s=GONE_S, members=WITNESS_SAYS)
 QUIET_STANDBY = replace(STANDBY, receiver=replace(RECEIVER, heard_ago_s=1.6))
@@ -58,7 +58,7 @@ def lost(**changes: object) -> View:
     return follower(**{**base, **changes})
 
 
-def heard(**changes: float | None) -> Listening:
+def heard(**changes: float | None) -> ReceivedHeartbeats:
     return replace(LISTENING, heard=(replace(SILENT, **changes),))  # type: ignore[arg-type]
 
 
@@ -67,7 +67,7 @@ def test_a_host_that_two_nodes_miss_is_replaced_before_the_ttl() -> None:
     decision = decide(lost(server=DETACHED))
     (claim,) = (each for each in decision.actions if isinstance(each, SwapState))
     assert claim.purpose == "claim"
-    assert (claim.state.term, claim.state.mode) == (4, Mode.SOLO)
+    assert (claim.state.term, claim.state.mode) == (4, CommitMode.SOLO)
     assert "fra and wit have heard nothing of it for 1.6 s" in claim.state.reason
 
 
@@ -124,12 +124,12 @@ def test_an_agent_that_is_new_waits_as_long_as_its_earlier_life_may_have_promise
     ],
     ids=["hears it", "another term", "long ago", "the leader itself", "myself", "a stranger"],
 )
-def test_the_second_observer_is_another_node_that_says_so_now(third: Member) -> None:
+def test_the_second_observer_is_another_node_that_says_so_now(third: MemberRecord) -> None:
     assert verbs(decide(lost(store=replace(QUIET, members=(third,))))) == []
 
 
 def test_nobody_is_replaced_early_in_a_pause_or_in_mode_solo() -> None:
-    paused = replace(SYNC, pause=Pause(WALL_S + 60, "ada"))
+    paused = replace(SYNC, pause=ClusterPause(WALL_S + 60, "ada"))
     assert verbs(decide(lost(store=replace(QUIET, state=paused)))) == []
     assert verbs(decide(lost(store=replace(QUIET, state=SOLO)))) == []
 
@@ -145,7 +145,7 @@ def test_a_claim_that_lost_its_reason_is_taken_back() -> None:
 
 def test_a_silent_store_makes_nobody_suspect() -> None:
     gone = lost(store=replace(QUIET, reachable=False))
-    assert suspects(gone) is None
+    assert term_if_leader_lost(gone) is None
     assert decide(gone).actions == ()
 
 
@@ -163,13 +163,13 @@ def witness(**changes: object) -> View:
     return view(WIT, **{**base, **changes})
 
 
-def published(decision: Decision) -> Member:
+def published(decision: Decision) -> MemberRecord:
     (told,) = (each.member for each in decision.actions if isinstance(each, Publish))
     return told
 
 
 def test_a_witness_says_at_once_whose_host_it_misses_and_in_which_term() -> None:
-    before = published(decide(witness(memory=memory(published_s=-1e9), listening=Listening())))
+    before = published(decide(witness(memory=memory(published_s=-1e9), listening=ReceivedHeartbeats())))
     assert before.suspects is None
     just_said = memory(published=before, published_s=NOW_S - 0.1)
     assert published(decide(witness(memory=just_said))).suspects == 3
@@ -183,8 +183,8 @@ def test_a_witness_takes_back_at_once_what_is_no_longer_so() -> None:
 
 
 def test_a_witness_that_is_new_has_promised_nothing_and_may_speak() -> None:
-    new = Listening(NOW_S - 2.0, NOW_S - 2.0, (SILENT,))
-    assert suspects(witness(listening=new)) == 3
+    new = ReceivedHeartbeats(NOW_S - 2.0, NOW_S - 2.0, (SILENT,))
+    assert term_if_leader_lost(witness(listening=new)) == 3
 
 
 def test_a_witness_looks_again_just_when_the_silence_is_long_enough() -> None:
@@ -193,7 +193,7 @@ def test_a_witness_looks_again_just_when_the_silence_is_long_enough() -> None:
 
 
 def test_who_hears_no_heartbeats_at_all_says_so() -> None:
-    deaf = witness(listening=Listening(deaf="there is no key"), memory=memory(published_s=-1e9))
+    deaf = witness(listening=ReceivedHeartbeats(deaf="there is no key"), memory=memory(published_s=-1e9))
     assert any("there is no key" in each for each in published(decide(deaf)).warnings)
 
 
@@ -204,7 +204,7 @@ def test_who_hears_one_process_only_says_which_it_does_not() -> None:
 
 
 def test_the_leader_itself_warns_of_nothing() -> None:
-    leads = view(AMS, memory=memory(published_s=-1e9), listening=Listening(deaf="no key"))
+    leads = view(AMS, memory=memory(published_s=-1e9), listening=ReceivedHeartbeats(deaf="no key"))
     assert published(decide(leads)).warnings == ()
 
 

@@ -6,9 +6,9 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.model.action import SwapState
-from flightmode.model.cluster import Handover, Pause
-from flightmode.model.server import Probe, Run, Server
-from flightmode.model.view import Job, JobKind, View
+from flightmode.model.cluster_state import ClusterPause, Handover
+from flightmode.model.postgres_state import PostgresRunState, PostgresView, PrimaryProbe
+from flightmode.model.view import JobKind, RunningAgentJob, View
 from tests.unit.decide.views import (
     ABSENT,
     CRASHED,
@@ -30,15 +30,13 @@ from tests.unit.decide.views import (
     verbs,
 )
 
-HUNG = Probe(NOW_S - 4.0, "no new connection", NOW_S - 4.0, NOW_S)
-DYING = Server(Run.DYING, data=PRIMARY.data)
+HUNG = PrimaryProbe(NOW_S - 4.0, "no new connection", NOW_S - 4.0, NOW_S)
+DYING = PostgresView(PostgresRunState.DYING, data=PRIMARY.data)
 
 
 def test_a_primary_that_hangs_is_killed_for_its_successor() -> None:
     assert verbs(decide(leader(probe=HUNG))) == ["KillRemnants"]
-    assert verbs(decide(leader(probe=HUNG, server=replace(PRIMARY, run=Run.SILENT)))) == [
-        "KillRemnants"
-    ]
+    assert verbs(decide(leader(probe=HUNG, server=replace(PRIMARY, run=PostgresRunState.SILENT)))) == ["KillRemnants"]
 
 
 @pytest.mark.parametrize(
@@ -46,11 +44,11 @@ def test_a_primary_that_hangs_is_killed_for_its_successor() -> None:
     [
         leader(probe=replace(HUNG, failing_since_s=NOW_S - 3.9)),
         leader(probe=HUNG, policy=replace(POLICY, hang_after_s=0.0)),
-        leader(probe=HUNG, store=store(replace(SYNC, pause=Pause(WALL_S + 60, "ada")))),
+        leader(probe=HUNG, store=store(replace(SYNC, pause=ClusterPause(WALL_S + 60, "ada")))),
         leader(probe=HUNG, store=store(members=(seen(member(FRA, STANDBY), ago_s=4.0),))),
         leader(probe=HUNG, store=store(members=(seen(member(FRA, STANDBY, disk_free=0.0)),))),
-        leader(probe=HUNG, job=Job(JobKind.START, 3, NOW_S)),
-        leader(probe=HUNG, job=Job(JobKind.STOP, 3, NOW_S)),
+        leader(probe=HUNG, job=RunningAgentJob(JobKind.START, 3, NOW_S)),
+        leader(probe=HUNG, job=RunningAgentJob(JobKind.STOP, 3, NOW_S)),
         solo_leader(probe=HUNG),
     ],
     ids=["short", "off", "pause", "silent", "full", "starts", "stops", "solo"],
@@ -59,12 +57,12 @@ def test_a_primary_that_hangs_is_left_alone_when_that_helps_nobody(view: View) -
     assert "KillRemnants" not in verbs(decide(view))
 
 
-def deaf(since_s: float, failed_s: float = NOW_S) -> Probe:
-    return Probe(since_s, "no new connection", since_s, failed_s)
+def deaf(since_s: float, failed_s: float = NOW_S) -> PrimaryProbe:
+    return PrimaryProbe(since_s, "no new connection", since_s, failed_s)
 
 
-@pytest.mark.parametrize("run", [Run.PRIMARY, Run.SILENT, Run.STARTING])
-def test_who_is_alone_is_killed_once_it_has_long_been_deaf(run: Run) -> None:
+@pytest.mark.parametrize("run", [PostgresRunState.PRIMARY, PostgresRunState.SILENT, PostgresRunState.STARTING])
+def test_who_is_alone_is_killed_once_it_has_long_been_deaf(run: PostgresRunState) -> None:
     """A new agent has no open session, so it sees a hung server as STARTING.
 
     That state has a longer limit: a starting server may have many temporary files to remove before
@@ -73,7 +71,7 @@ def test_who_is_alone_is_killed_once_it_has_long_been_deaf(run: Run) -> None:
     server = replace(PRIMARY, run=run)
     since_s, limit_s = NOW_S - 90.0, 20.0
     up = memory(primary_since_s=since_s)
-    if run is Run.STARTING:
+    if run is PostgresRunState.STARTING:
         up, limit_s = memory(primary_since_s=None, starting_since_s=since_s), 60.0
     for hangs_s, is_killed in ((limit_s, True), (limit_s - 1.0, False)):
         view = solo_leader(probe=deaf(NOW_S - hangs_s), server=server, memory=up)
@@ -89,7 +87,7 @@ def test_who_is_alone_is_killed_only_for_what_a_probe_has_seen() -> None:
 
 def test_who_is_alone_is_not_killed_for_its_disk() -> None:
     """A slow disk still serves, and a stalled disk may respond at any moment."""
-    stalls = Probe(NOW_S - 300.0, "a small write", None, NOW_S)
+    stalls = PrimaryProbe(NOW_S - 300.0, "a small write", None, NOW_S)
     assert "KillRemnants" not in verbs(decide(solo_leader(probe=stalls)))
 
 
@@ -111,7 +109,7 @@ NEEDS_POSTGRES = [JobKind.CHECKPOINT, JobKind.PREPARE, JobKind.SYNC_NAMES]
 
 @pytest.mark.parametrize("kind", NEEDS_POSTGRES)
 def test_a_job_that_hangs_with_its_postgres_does_not_keep_it_alive(kind: str) -> None:
-    job = Job(kind, 3, NOW_S - 9)
+    job = RunningAgentJob(kind, 3, NOW_S - 9)
     assert verbs(decide(leader(probe=HUNG, job=job))) == ["KillRemnants"]
     dead = leader(server=CRASHED, fence=IDLE, job=job, memory=memory(crashed=True))
     assert verbs(decide(dead)) == ["hand over"]
@@ -122,7 +120,7 @@ def test_without_a_successor_it_is_waited_for_before_a_start(kind: str) -> None:
     """Only one job runs at a time, and this job will soon notice that its server is gone."""
     alone = store(members=(seen(member(WIT, ABSENT)),))
     crashed = memory(crashed=True)
-    dead = leader(server=CRASHED, fence=IDLE, job=Job(kind, 3, NOW_S), memory=crashed, store=alone)
+    dead = leader(server=CRASHED, fence=IDLE, job=RunningAgentJob(kind, 3, NOW_S), memory=crashed, store=alone)
     assert decide(dead).rule == "leading: job"
 
 
@@ -153,7 +151,7 @@ def dying(since_s: float, **changes: object) -> View:
 
 
 def test_what_waits_for_a_stalled_disk_does_not_hold_up_the_successor() -> None:
-    stopping = Job(JobKind.STOP, 3, NOW_S - 1.0)
+    stopping = RunningAgentJob(JobKind.STOP, 3, NOW_S - 1.0)
     assert verbs(decide(dying(NOW_S - 0.9, job=stopping))) == ["KillRemnants"]
     decision = decide(dying(NOW_S - 1.0, job=stopping))
     assert verbs(decision) == ["KillRemnants", "hand over"]

@@ -6,10 +6,10 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.model.action import ExtendFence, StartPostgres, StopPostgres, SwapState
-from flightmode.model.cluster import Handover, Mode, Pause, RequestKind
+from flightmode.model.cluster_state import ClusterPause, CommitMode, Handover, RequestKind
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import FenceView, Role, Run
-from flightmode.model.view import Job, JobKind, Renewed
+from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresRunState
+from flightmode.model.view import JobKind, LastRenewal, RunningAgentJob
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,
@@ -40,8 +40,8 @@ from tests.unit.decide.views import (
 DEAD = memory(crashed=True, watched=())
 assert CRASHED.data is not None
 FOREIGN = replace(CRASHED.data, system_identifier="42")
-FRESH = Renewed(3, NOW_S - 0.4, solo=False)
-STALE = Renewed(3, NOW_S - 1.0, solo=False)
+FRESH = LastRenewal(3, NOW_S - 0.4, solo=False)
+STALE = LastRenewal(3, NOW_S - 1.0, solo=False)
 
 
 class TestRenewal:
@@ -55,9 +55,7 @@ class TestRenewal:
     def test_what_is_left_of_a_longer_permission_is_recorded_with_the_first_renewal(self):
         before = leader(renewed=None, fence=replace(ARMED, deadline_s=NOW_S + 8))
         assert [each.state.ttl_s for each in done(decide(before), SwapState)] == [8.0]
-        unknown = leader(
-            renewed=None, fence=FenceView(False), store=store(replace(SYNC, ttl_s=9.0))
-        )
+        unknown = leader(renewed=None, fence=FenceView(False), store=store(replace(SYNC, ttl_s=9.0)))
         assert {each.state.ttl_s for each in done(decide(unknown), SwapState)} <= {9.0}
 
     def test_permission_counts_from_the_sending(self):
@@ -78,7 +76,7 @@ class TestRenewal:
         assert verbs(decide(solo_leader(store=doubt, fence=ARMED))) == ["renew", "LiftFence"]
 
     def test_a_deadline_that_is_over_is_not_handed_out(self):
-        late = Renewed(3, NOW_S - 4.6, solo=False)
+        late = LastRenewal(3, NOW_S - 4.6, solo=False)
         assert "ExtendFence" not in verbs(decide(leader(renewed=late)))
 
     def test_it_looks_again_when_the_next_renewal_is_due(self):
@@ -97,28 +95,26 @@ class TestAfterACrash:
         assert swap.state.crashes_wall_s == (WALL_S,)
 
     def test_the_standby_need_not_wait_until_all_processes_are_gone(self):
-        dying = replace(CRASHED, run=Run.DYING)
+        dying = replace(CRASHED, run=PostgresRunState.DYING)
         decision = decide(leader(server=dying, memory=DEAD))
         assert verbs(decision) == ["KillRemnants", "hand over"]
 
     def test_whoever_may_start_here_again_waits_for_that(self):
-        dying = replace(CRASHED, run=Run.DYING)
+        dying = replace(CRASHED, run=PostgresRunState.DYING)
         looping = store(replace(SYNC, crashes_wall_s=(WALL_S - 500, WALL_S - 60)))
         assert verbs(decide(leader(server=dying, store=looping, memory=DEAD))) == ["KillRemnants"]
-        assert verbs(decide(leader(server=dying, store=store(SOLO), memory=DEAD))) == [
-            "KillRemnants"
-        ]
-        stopping = Job(JobKind.STOP, 3, NOW_S - 0.1)
+        assert verbs(decide(leader(server=dying, store=store(SOLO), memory=DEAD))) == ["KillRemnants"]
+        stopping = RunningAgentJob(JobKind.STOP, 3, NOW_S - 0.1)
         assert verbs(decide(leader(server=dying, job=stopping, memory=DEAD))) == ["KillRemnants"]
 
     def test_without_a_fence_nothing_can_be_ended_or_started_so_it_hands_over(self):
         """Otherwise a leader without a fence would keep renewing a term that has no primary."""
         gone = replace(IDLE, reachable=False)
-        dead = leader(server=replace(CRASHED, run=Run.DYING), fence=gone, memory=DEAD)
+        dead = leader(server=replace(CRASHED, run=PostgresRunState.DYING), fence=gone, memory=DEAD)
         assert "hand over" in verbs(decide(dead))
         alone = replace(dead, store=store(SOLO))
         assert not {"hand over", "KillRemnants"} & set(verbs(decide(alone)))
-        paused = replace(dead, store=store(replace(SYNC, pause=Pause(WALL_S + 30, "ada"))))
+        paused = replace(dead, store=store(replace(SYNC, pause=ClusterPause(WALL_S + 30, "ada"))))
         assert "hand over" not in verbs(decide(paused))
 
     def test_nothing_starts_while_the_offer_stands(self):
@@ -176,10 +172,10 @@ class TestAfterACrash:
     def test_a_cold_start_is_in_place(self):
         decision = decide(leader(server=CRASHED, fence=IDLE, memory=memory(watched=())))
         (start,) = done(decision, StartPostgres)
-        assert start == StartPostgres(Role.PRIMARY, 3, NOW_S - 0.4 + 4.5, None)
+        assert start == StartPostgres(PostgresRole.PRIMARY, 3, NOW_S - 0.4 + 4.5, None)
 
     def test_a_primary_is_not_started_on_a_permission_that_is_nearly_over(self):
-        old = Renewed(3, NOW_S - 3.6, solo=False)
+        old = LastRenewal(3, NOW_S - 3.6, solo=False)
         decision = decide(leader(server=CRASHED, fence=IDLE, memory=memory(), renewed=old))
         assert verbs(decision) == ["renew"]
 
@@ -191,15 +187,15 @@ class TestAfterACrash:
 
     def test_a_server_that_is_being_stopped_is_not_slow_in_starting(self):
         """The time that a hung stop takes must not count against the start that follows it."""
-        refusing = replace(CRASHED, run=Run.STARTING)
-        stopping = leader(server=refusing, job=Job(JobKind.STOP, 3, NOW_S - 8))
+        refusing = replace(CRASHED, run=PostgresRunState.STARTING)
+        stopping = leader(server=refusing, job=RunningAgentJob(JobKind.STOP, 3, NOW_S - 8))
         assert decide(stopping).memory.starting_since_s is None
-        starting = leader(server=refusing, job=Job(JobKind.START, 3, NOW_S - 8))
+        starting = leader(server=refusing, job=RunningAgentJob(JobKind.START, 3, NOW_S - 8))
         assert decide(starting).memory.starting_since_s == NOW_S
 
     def test_recovery_that_takes_long_gives_way_to_a_standby_that_could_serve(self):
         slow = memory(starting_since_s=NOW_S - 11, watched=())
-        decision = decide(leader(server=replace(CRASHED, run=Run.STARTING), memory=slow))
+        decision = decide(leader(server=replace(CRASHED, run=PostgresRunState.STARTING), memory=slow))
         (stop,) = done(decision, StopPostgres)
         assert isinstance(stop, StopPostgres)
         assert not stop.fast
@@ -251,7 +247,7 @@ class TestUnusableData:
         assert "withdraw" in verbs(decide(late))
 
     def test_while_paused_nobody_gets_the_lead(self):
-        paused = store(replace(SYNC, pause=Pause(WALL_S + 600, "ada")))
+        paused = store(replace(SYNC, pause=ClusterPause(WALL_S + 600, "ada")))
         assert "hand over" not in verbs(decide(leader(server=ABSENT, fence=IDLE, store=paused)))
 
 
@@ -261,12 +257,10 @@ class TestCutOffPromotion:
     def test_it_starts_as_a_standby_and_is_promoted_again(self):
         assert CRASHED.data is not None
         data = replace(CRASHED.data, control_state="in archive recovery")
-        decision = decide(
-            solo_leader(server=replace(CRASHED, data=data), fence=IDLE, memory=memory(watched=()))
-        )
+        decision = decide(solo_leader(server=replace(CRASHED, data=data), fence=IDLE, memory=memory(watched=())))
         (start,) = done(decision, StartPostgres)
         assert isinstance(start, StartPostgres)
-        assert start.role is Role.STANDBY
+        assert start.role is PostgresRole.STANDBY
 
     def test_one_that_was_killed_in_crash_recovery_was_a_primary(self):
         assert CRASHED.data is not None
@@ -277,9 +271,7 @@ class TestCutOffPromotion:
 class TestTakingOver:
     def test_a_new_leader_lifts_the_fence_for_its_term_and_promotes(self):
         fresh = store(replace(SOLO, reason="ams died"))
-        decision = decide(
-            solo_leader(server=DETACHED, fence=IDLE, store=fresh, memory=memory(watched=()))
-        )
+        decision = decide(solo_leader(server=DETACHED, fence=IDLE, store=fresh, memory=memory(watched=())))
         assert verbs(decision) == ["LiftFence", "Promote"]
         assert decision.memory.promoting_since_s == NOW_S
 
@@ -295,7 +287,7 @@ class TestTakingOver:
 
     def test_a_promotion_that_hangs_is_given_up_when_the_old_leader_is_well(self):
         ams, fra, wit = ALL_WELL
-        old = seen(replace(fra.member, run=Run.STANDBY))
+        old = seen(replace(fra.member, run=PostgresRunState.STANDBY))
         state = replace(SOLO, leader="ams", previous="fra")
         hung = memory(watched=(), promoting_since_s=NOW_S - 5.1)
         told = store(state, members=(ams, old, wit))
@@ -307,9 +299,7 @@ class TestTakingOver:
         [(0, "leading: promote anew"), (8192, "leading: promote again")],
         ids=["stands still", "replays"],
     )
-    def test_one_that_stands_still_is_begun_anew_when_nobody_else_could_lead(
-        self, replayed_since, rule
-    ):
+    def test_one_that_stands_still_is_begun_anew_when_nobody_else_could_lead(self, replayed_since, rule):
         before = Lsn(DETACHED.replayed - replayed_since)
         hung = memory(
             watched=(),
@@ -325,9 +315,7 @@ class TestTakingOver:
     def test_and_the_term_goes_back(self):
         hung = memory(watched=(), promoting_since_s=NOW_S - 6)
         state = replace(SOLO, previous="fra")
-        decision = decide(
-            solo_leader(server=STOPPED_STANDBY, store=store(state), fence=IDLE, memory=hung)
-        )
+        decision = decide(solo_leader(server=STOPPED_STANDBY, store=store(state), fence=IDLE, memory=hung))
         (swap,) = done(decision, SwapState)
         assert isinstance(swap, SwapState)
         assert swap.purpose == "hand back"
@@ -359,7 +347,7 @@ class TestAdmittingClients:
         """synchronous_standby_names is set at the start, but the checkpointer applies it later."""
         started = leader(server=replace(self.closed, sync_since=None), memory=self.back)
         assert "SetSyncNames" in verbs(decide(started))
-        proving = replace(started, job=Job(JobKind.SYNC_NAMES, 3, NOW_S))
+        proving = replace(started, job=RunningAgentJob(JobKind.SYNC_NAMES, 3, NOW_S))
         assert "Admit" not in verbs(decide(proving))
         served = replace(started, server=replace(PRIMARY, sync_since=None))
         assert "SetSyncNames" not in verbs(decide(served))
@@ -372,7 +360,7 @@ class TestAdmittingClients:
 class TestPause:
     """I7: during a pause, no role changes and nothing is fenced."""
 
-    paused = replace(SYNC, pause=Pause(WALL_S + 600, "ada"))
+    paused = replace(SYNC, pause=ClusterPause(WALL_S + 600, "ada"))
 
     def test_a_pause_is_a_long_permission(self):
         decision = decide(leader(store=store(self.paused)))
@@ -386,7 +374,7 @@ class TestPause:
 
     def test_its_long_permission_ends_before_the_pause_does(self):
         """I8: after the swap a standby may claim, and by then this agent may be dead."""
-        over = store(replace(SYNC, pause=Pause(WALL_S - 1, "ada")))
+        over = store(replace(SYNC, pause=ClusterPause(WALL_S - 1, "ada")))
         long = replace(ARMED, deadline_s=NOW_S + 600)
         decision = decide(leader(store=over, fence=long))
         assert verbs(decision) == ["ExtendFence", "resume"]
@@ -394,8 +382,8 @@ class TestPause:
         assert extend == ExtendFence(3, NOW_S - 0.4 + 4.5)
 
     def test_with_hardly_any_permission_left_it_renews_before_it_ends_the_pause(self):
-        over = store(replace(SYNC, pause=Pause(WALL_S - 1, "ada")))
-        old = Renewed(3, NOW_S - 4.0, solo=False)
+        over = store(replace(SYNC, pause=ClusterPause(WALL_S - 1, "ada")))
+        old = LastRenewal(3, NOW_S - 4.0, solo=False)
         assert "resume" not in verbs(decide(leader(store=over, renewed=old)))
         assert "renew" in verbs(decide(leader(store=over, renewed=old)))
 
@@ -405,13 +393,13 @@ class TestPause:
         mute = FenceView(False)
         asked = leader(store=store(self.paused, requests=resume), fence=mute)
         assert "resume" not in verbs(decide(asked))
-        for down in (CRASHED, replace(CRASHED, run=Run.DYING), ABSENT):
+        for down in (CRASHED, replace(CRASHED, run=PostgresRunState.DYING), ABSENT):
             assert "resume" in verbs(decide(replace(asked, server=down)))
-        over = replace(SYNC, pause=Pause(WALL_S - 1, "ada"))
+        over = replace(SYNC, pause=ClusterPause(WALL_S - 1, "ada"))
         assert "resume" in verbs(decide(leader(store=store(over), fence=mute)))
 
     def test_it_ends_by_itself(self):
-        over = replace(SYNC, pause=Pause(WALL_S - 1, "ada"))
+        over = replace(SYNC, pause=ClusterPause(WALL_S - 1, "ada"))
         for server in (PRIMARY, CRASHED):
             decision = decide(leader(store=store(over), server=server, memory=DEAD))
             (swap,) = done(decision, SwapState)
@@ -426,13 +414,13 @@ def test_a_running_primary_never_lets_an_offer_stand():
 
 
 def test_a_silent_postgres_is_said_loudly():
-    decision = decide(leader(server=replace(PRIMARY, run=Run.SILENT)))
+    decision = decide(leader(server=replace(PRIMARY, run=PostgresRunState.SILENT)))
     assert decision.problem is not None
     assert decision.problem.startswith("FM601")
 
 
 def test_a_job_is_waited_for():
-    busy = leader(server=CRASHED, fence=IDLE, job=Job(JobKind.START, 3, NOW_S), memory=DEAD)
+    busy = leader(server=CRASHED, fence=IDLE, job=RunningAgentJob(JobKind.START, 3, NOW_S), memory=DEAD)
     assert "StartPostgres" not in verbs(decide(busy))
     assert "hand over" not in verbs(decide(busy))
 
@@ -468,5 +456,5 @@ def test_an_old_result_does_not_keep_it_from_starting():
 
 
 def test_mode_sync_is_what_is_recorded():
-    assert SYNC.mode is Mode.SYNC
-    assert STANDBY.run is Run.STANDBY
+    assert SYNC.mode is CommitMode.SYNC
+    assert STANDBY.run is PostgresRunState.STANDBY

@@ -5,11 +5,11 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.decide.lease import leased_until_s, promises, whom_to_ask
+from flightmode.decide.lease import may_give_promise, nodes_to_ask_for_promise, promise_deadline_s
 from flightmode.model.action import ExtendFence
-from flightmode.model.cluster import ClusterState, Handover, Mode, RequestKind
-from flightmode.model.lease import Leased
-from flightmode.model.view import Renewed, StoreView
+from flightmode.model.cluster_state import ClusterState, CommitMode, Handover, RequestKind
+from flightmode.model.lease import PeerLease
+from flightmode.model.view import LastRenewal, StoreView
 from tests.unit.decide.views import (
     DETACHED,
     NOW_S,
@@ -26,11 +26,11 @@ from tests.unit.decide.views import (
 )
 
 SILENT = store(reachable=False, saw_change=True)
-LEASED = Leased("fra", 3, NOW_S - 1.0, 5.0)
+LEASED = PeerLease("fra", 3, NOW_S - 1.0, 5.0)
 
 
 def test_a_promotable_standby_promises_its_leader_while_etcd_is_silent() -> None:
-    assert promises(SILENT, "fra", "ams", 3)
+    assert may_give_promise(SILENT, "fra", "ams", 3)
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_a_promotable_standby_promises_its_leader_while_etcd_is_silent() -> None
     ids=["etcd", "doubt", "new agent", "solo", "not me", "not he", "another term", "nothing"],
 )
 def test_nobody_else_is_promised_anything(known: StoreView) -> None:
-    assert not promises(known, "fra", "ams", 3)
+    assert not may_give_promise(known, "fra", "ams", 3)
 
 
 @pytest.mark.parametrize(
@@ -56,14 +56,12 @@ def test_nobody_else_is_promised_anything(known: StoreView) -> None:
     [(SYNC, ("fra",)), (SOLO, ()), (replace(SYNC, leader="fra"), ()), (None, ())],
     ids=["sync", "solo", "another leads", "nothing"],
 )
-def test_a_leader_asks_all_who_are_promotable(
-    state: ClusterState | None, whom: tuple[str, ...]
-) -> None:
-    assert whom_to_ask(state, "ams") == whom
+def test_a_leader_asks_all_who_are_promotable(state: ClusterState | None, whom: tuple[str, ...]) -> None:
+    assert nodes_to_ask_for_promise(state, "ams") == whom
 
 
 def test_a_promise_counts_from_the_question_less_the_margin() -> None:
-    assert leased_until_s(SYNC, LEASED, POLICY) == NOW_S - 1.0 + 4.5
+    assert promise_deadline_s(SYNC, LEASED, POLICY) == NOW_S - 1.0 + 4.5
 
 
 @pytest.mark.parametrize(
@@ -72,11 +70,11 @@ def test_a_promise_counts_from_the_question_less_the_margin() -> None:
     ids=["solo", "another", "one of two", "another term"],
 )
 def test_a_promise_of_less_than_everybody_is_worth_nothing(state: ClusterState) -> None:
-    assert leased_until_s(state, LEASED, POLICY) is None
+    assert promise_deadline_s(state, LEASED, POLICY) is None
 
 
 def test_the_deadline_is_the_later_of_renewal_and_promise() -> None:
-    renewed = Renewed(3, NOW_S - 0.4, solo=False)
+    renewed = LastRenewal(3, NOW_S - 0.4, solo=False)
     old = replace(LEASED, sent_s=NOW_S - 3.0)
     soon = leader(renewed=renewed, leased=LEASED, fence=replace(leader().fence, deadline_s=NOW_S))
     assert done(decide(soon), ExtendFence) == [ExtendFence(3, NOW_S - 0.4 + 4.5)]
@@ -98,7 +96,7 @@ def test_a_leader_that_hands_over_needs_no_promise_any_more() -> None:
 
 def test_also_a_forced_claim_waits_for_the_end_of_a_promise() -> None:
     forced = store(
-        replace(SYNC, mode=Mode.SOLO, sync=()),
+        replace(SYNC, mode=CommitMode.SOLO, sync=()),
         state_changed_s=NOW_S - 6,
         requests=(request(RequestKind.FAILOVER, "fra"),),
     )
@@ -109,7 +107,7 @@ def test_also_a_forced_claim_waits_for_the_end_of_a_promise() -> None:
 
 def test_a_deadline_counts_from_no_promise_that_is_over() -> None:
     """A promise from before a clock jump would make the fence refuse every later deadline."""
-    renewed = Renewed(3, NOW_S - 0.5, solo=False)
+    renewed = LastRenewal(3, NOW_S - 0.5, solo=False)
     over = replace(LEASED, sent_s=NOW_S - 5.1)
-    assert leader(renewed=renewed, leased=LEASED).counted_s == LEASED.sent_s
-    assert leader(renewed=renewed, leased=over).counted_s == renewed.sent_s
+    assert leader(renewed=renewed, leased=LEASED).deadline_base_s == LEASED.sent_s
+    assert leader(renewed=renewed, leased=over).deadline_base_s == renewed.sent_s

@@ -5,19 +5,12 @@ from dataclasses import replace
 import pytest
 
 from flightmode.decide import decide
-from flightmode.decide.invariants import check
-from flightmode.model.action import (
-    ExtendFence,
-    LiftFence,
-    Promote,
-    Publish,
-    SetSyncNames,
-    SwapState,
-)
-from flightmode.model.cluster import Mode, Pause, RequestKind
+from flightmode.decide.invariants import check_invariants
+from flightmode.model.action import ExtendFence, LiftFence, Promote, Publish, SetSyncNames, SwapState
+from flightmode.model.cluster_state import ClusterPause, CommitMode, RequestKind
 from flightmode.model.decision import Decision
-from flightmode.model.server import Run, Server
-from flightmode.model.survey import Readiness, Survey
+from flightmode.model.postgres_state import PostgresRunState, PostgresView
+from flightmode.model.readiness_survey import NodeReadiness, ReadinessSurvey
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,
@@ -66,7 +59,7 @@ class TestBootstrap:
         assert isinstance(swap, SwapState)
         assert swap.expected_revision == 0
         assert swap.state.leader == "ams"
-        assert swap.state.mode is Mode.SOLO
+        assert swap.state.mode is CommitMode.SOLO
 
     def test_the_first_term_is_newer_than_any_that_somebody_remembers(self):
         old = seen(member(FRA, ABSENT, term=17))
@@ -91,10 +84,18 @@ class TestBootstrap:
         assert decision.problem is not None
         assert decision.problem.startswith("FM611")
 
-    @pytest.mark.parametrize("run", [Run.STARTING, Run.SILENT, Run.DYING, Run.STOPPED])
+    @pytest.mark.parametrize(
+        "run",
+        [
+            PostgresRunState.STARTING,
+            PostgresRunState.SILENT,
+            PostgresRunState.DYING,
+            PostgresRunState.STOPPED,
+        ],
+    )
     def test_who_does_not_know_yet_what_it_has_is_not_taken_for_empty(self, run):
         """The node's first query of PostgreSQL is slow, or its control file can't be read."""
-        slow = store(None, members=(seen(member(FRA, Server(run))), EMPTY_WIT))
+        slow = store(None, members=(seen(member(FRA, PostgresView(run))), EMPTY_WIT))
         decision = decide(view(server=STOPPED, store=slow, **NEW))
         assert verbs(decision) == []
         assert str(decision.problem).startswith("FM611")
@@ -210,14 +211,17 @@ class TestPublishing:
 
     def test_what_others_judge_is_in_the_record(self):
         """The record has the certificate's expiry, the old data directories and the survey."""
-        aside, ready = ("postgres.old-20260102T030405",), Readiness(missing_libraries=("ip4r (a)",))
+        aside, ready = (
+            ("postgres.old-20260102T030405",),
+            NodeReadiness(missing_libraries=("ip4r (a)",)),
+        )
         about = leader(
             server=replace(PRIMARY, replaced=aside),
             certificate_ends_s=WALL_S + 60,
             memory=memory(published=None),
-            survey=Survey(ready, NOW_S - 59),
+            survey=ReadinessSurvey(ready, NOW_S - 59),
         )
-        for survey, expected in ((about.survey, ready), (Survey(ready, NOW_S - 61), None)):
+        for survey, expected in ((about.survey, ready), (ReadinessSurvey(ready, NOW_S - 61), None)):
             (action,) = done(decide(replace(about, survey=survey)), Publish)
             assert isinstance(action, Publish)
             told = action.member
@@ -230,7 +234,7 @@ class TestPausing:
         asked = request(RequestKind.PAUSE, until_wall_s=WALL_S + 600)
         (swap,) = done(decide(leader(store=store(requests=(asked,)))), SwapState)
         assert isinstance(swap, SwapState)
-        assert swap.state.pause == Pause(WALL_S + 600, "ada")
+        assert swap.state.pause == ClusterPause(WALL_S + 600, "ada")
 
     def test_its_fence_hears_of_it_at_once(self):
         asked = request(RequestKind.PAUSE, until_wall_s=WALL_S + 600)
@@ -241,19 +245,19 @@ class TestPausing:
     def test_a_shorter_one_first_ends_the_longer_one_and_its_deadline(self):
         """I8: otherwise a standby could claim after the shorter pause, while this primary runs."""
         asked = request(RequestKind.PAUSE, until_wall_s=WALL_S + 60)
-        recorded = replace(SYNC, pause=Pause(WALL_S + 600, "ada"))
+        recorded = replace(SYNC, pause=ClusterPause(WALL_S + 600, "ada"))
         long = replace(ARMED, deadline_s=NOW_S + 600)
         decision = decide(leader(store=store(recorded, requests=(asked,)), fence=long))
         assert verbs(decision) == ["ExtendFence", "resume"]
 
     def test_and_then_answered(self):
         asked = request(RequestKind.PAUSE, until_wall_s=WALL_S + 600)
-        recorded = replace(SYNC, pause=Pause(WALL_S + 600, "ada"))
+        recorded = replace(SYNC, pause=ClusterPause(WALL_S + 600, "ada"))
         decision = decide(leader(store=store(recorded, requests=(asked,))))
         assert "FinishRequest" in verbs(decision)
 
     def test_a_resume_ends_it(self):
-        recorded = replace(SYNC, pause=Pause(WALL_S + 600, "ada"))
+        recorded = replace(SYNC, pause=ClusterPause(WALL_S + 600, "ada"))
         asked = request(RequestKind.RESUME)
         (swap,) = done(decide(leader(store=store(recorded, requests=(asked,)))), SwapState)
         assert isinstance(swap, SwapState)
@@ -273,11 +277,11 @@ class TestRefusals:
 
 
 class TestTheNet:
-    """`check` states the order of S2 and S3 a second time, to catch wrong decisions."""
+    """`check_invariants` states the order of S2 and S3 a second time, to catch wrong decisions."""
 
     def wrong(self, moment, *actions):
         with pytest.raises(AssertionError):
-            check(moment, Decision("x", "x", actions, moment.memory, 1.0))
+            check_invariants(moment, Decision("x", "x", actions, moment.memory, 1.0))
 
     def test_a_deadline_lifted_in_sync(self):
         self.wrong(leader(), LiftFence(3))
@@ -286,29 +290,29 @@ class TestTheNet:
         self.wrong(leader(), SetSyncNames(3, ()))
 
     def test_names_cleared_ahead_of_the_record(self):
-        alone = SwapState("degrade", 90, replace(SYNC, mode=Mode.SOLO, sync=(), renewal=41))
+        alone = SwapState("degrade", 90, replace(SYNC, mode=CommitMode.SOLO, sync=(), renewal=41))
         self.wrong(leader(), LiftFence(3), alone)
         self.wrong(leader(), SetSyncNames(3, ()), alone)
-        check(leader(), Decision("x", "x", (alone, LiftFence(3)), leader().memory, 1.0))
+        check_invariants(leader(), Decision("x", "x", (alone, LiftFence(3)), leader().memory, 1.0))
 
     def test_names_cleared_in_doubt(self):
         self.wrong(solo_leader(store=store(SOLO, in_doubt=90)), SetSyncNames(3, ()))
 
     def test_a_standby_recorded_before_the_proof(self):
         moment = solo_leader(server=replace(PRIMARY, sync_since=None))
-        added = replace(SOLO, mode=Mode.SYNC, sync=("fra",), renewal=41)
+        added = replace(SOLO, mode=CommitMode.SYNC, sync=("fra",), renewal=41)
         self.wrong(moment, SwapState("add", 90, added))
 
     def test_a_standby_recorded_with_an_unarmed_fence(self):
-        added = replace(SOLO, mode=Mode.SYNC, sync=("fra",), renewal=41)
+        added = replace(SOLO, mode=CommitMode.SYNC, sync=("fra",), renewal=41)
         self.wrong(solo_leader(fence=LIFTED), SwapState("add", 90, added))
 
     def test_a_claim_while_attached(self):
-        claimed = replace(SYNC, term=4, leader="fra", mode=Mode.SOLO, sync=(), renewal=41)
+        claimed = replace(SYNC, term=4, leader="fra", mode=CommitMode.SOLO, sync=(), renewal=41)
         self.wrong(follower(), SwapState("claim", 90, claimed))
 
     def test_a_term_that_skips(self):
-        claimed = replace(SYNC, term=5, leader="fra", mode=Mode.SOLO, sync=(), renewal=41)
+        claimed = replace(SYNC, term=5, leader="fra", mode=CommitMode.SOLO, sync=(), renewal=41)
         moment = follower(server=replace(STANDBY, following=None, receiver=None))
         self.wrong(moment, SwapState("claim", 90, claimed))
 

@@ -5,9 +5,9 @@ from dataclasses import replace
 from flightmode.decide import decide
 from flightmode.model.action import Publish
 from flightmode.model.decision import Decision
-from flightmode.model.server import Run, Server
+from flightmode.model.postgres_state import PostgresRunState, PostgresView
 from flightmode.model.view import JobKind, JobResult
-from flightmode.provision.rollout.postgres_order import not_taken
+from flightmode.provision.rollout.postgres_restart_order import list_setting_errors
 from tests.unit.decide.views import CRASHED, FRA, IDLE, NOW_S, PRIMARY, memory, view
 
 WORDS = 'could not access file "pg_cron": No such file or directory'
@@ -26,7 +26,10 @@ def test_a_start_that_failed_is_told_in_its_words() -> None:
 
 
 def test_a_server_that_lets_nobody_in_is_told_in_its_words() -> None:
-    seen = view(server=Server(Run.STARTING, last_words=WORDS), memory=memory(published_s=0.0))
+    seen = view(
+        server=PostgresView(PostgresRunState.STARTING, last_words=WORDS),
+        memory=memory(published_s=0.0),
+    )
     assert any(WORDS in each for each in published(decide(seen)))
 
 
@@ -34,6 +37,6 @@ def test_a_node_that_keeps_its_old_settings_is_known_by_its_status() -> None:
     refused = replace(PRIMARY, refused_settings=(f"it did not start: {WORDS}",))
     warnings = published(decide(view(server=refused, memory=memory(published_s=0.0))))
     status = {"nodes": [{"name": "ams", "warnings": [*warnings, "its disk is full"]}]}
-    (told,) = not_taken(status, "ams")
+    (told,) = list_setting_errors(status, "ams")
     assert WORDS in told
-    assert not_taken(status, "fra") == ()
+    assert list_setting_errors(status, "fra") == ()

@@ -6,10 +6,10 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.model.action import LiftFence, StartPostgres, SwapState
-from flightmode.model.cluster import ClusterState, Mode, Pause, RequestKind
+from flightmode.model.cluster_state import ClusterPause, ClusterState, CommitMode, RequestKind
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import FenceView, Role
-from flightmode.model.view import Renewed, View
+from flightmode.model.postgres_state import FenceView, PostgresRole
+from flightmode.model.view import LastRenewal, View
 from flightmode.store import codec
 from tests.unit.decide.views import (
     ABSENT,
@@ -94,12 +94,12 @@ def test_who_cannot_use_it_is_silent() -> None:
     for server in (STOPPED_STANDBY, replace(ABSENT), replace(DETACHED)):
         gone = target(server=server, fence=FenceView(False))
         assert "renew" not in verbs(decide(gone))
-    renewed = Renewed(3, NOW_S - 9, solo=True)
+    renewed = LastRenewal(3, NOW_S - 9, solo=True)
     assert "renew" not in verbs(decide(target(server=ABSENT, renewed=renewed)))
 
 
 def test_a_primary_takes_it_up_before_anything_else() -> None:
-    confirmed = {"renewed": Renewed(3, NOW_S - 0.2, solo=True), "fence": IDLE}
+    confirmed = {"renewed": LastRenewal(3, NOW_S - 0.2, solo=True), "fence": IDLE}
     assert verbs(decide(target(server=leader().server, **confirmed))) == ["take up"]
     assert verbs(decide(target(server=CRASHED, **confirmed))) == ["take up"]
 
@@ -108,7 +108,7 @@ def test_who_gave_it_takes_it_back_when_it_is_not_taken_up() -> None:
     swap = swapped(giver())
     assert swap.purpose == "take back"
     assert (swap.state.leader, swap.state.term, swap.state.previous) == ("ams", 4, "fra")
-    assert (swap.state.mode, swap.state.sync, swap.state.given) == (Mode.SOLO, (), False)
+    assert (swap.state.mode, swap.state.sync, swap.state.given) == (CommitMode.SOLO, (), False)
     assert swap.history is not None
     assert swap.history.lsn == HERE
 
@@ -131,8 +131,8 @@ def test_a_swap_that_takes_it_back_and_was_not_answered_is_sent_again() -> None:
         giver(server=ABSENT),
         giver(server=replace(STOPPED, disk_free=0.01)),
         giver(fence=FenceView(False)),
-        giver(replace(GIVEN, pause=Pause(WALL_S + 60, "ada"))),
-        giver(replace(GIVEN, pause=Pause(WALL_S - 5, "ada"))),
+        giver(replace(GIVEN, pause=ClusterPause(WALL_S + 60, "ada"))),
+        giver(replace(GIVEN, pause=ClusterPause(WALL_S - 5, "ada"))),
         giver(replace(GIVEN, system_identifier="other")),
     ],
     ids=[
@@ -167,12 +167,12 @@ def test_it_starts_as_a_primary_then() -> None:
         server=STOPPED,
         fence=IDLE,
         store=state,
-        renewed=Renewed(4, NOW_S - 0.1, solo=True),
+        renewed=LastRenewal(4, NOW_S - 0.1, solo=True),
         memory=memory(4, watched=()),
     )
     (start,) = done(decide(again), StartPostgres)
     assert isinstance(start, StartPostgres)
-    assert (start.role, start.deadline_s) == (Role.PRIMARY, None)
+    assert (start.role, start.deadline_s) == (PostgresRole.PRIMARY, None)
 
 
 def test_an_older_version_clears_it_with_whatever_it_writes() -> None:

@@ -21,10 +21,10 @@ from flightmode.model.action import (
     StartPostgres,
     SwapState,
 )
-from flightmode.model.cluster import Handover, Mode, Pause, RequestKind
+from flightmode.model.cluster_state import ClusterPause, CommitMode, Handover, RequestKind
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import Role, Run, Slot
-from flightmode.model.view import Job, JobKind, Renewed, View
+from flightmode.model.postgres_state import PhysicalSlot, PostgresRole, PostgresRunState
+from flightmode.model.view import JobKind, LastRenewal, RunningAgentJob, View
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,
@@ -69,9 +69,12 @@ SERVERS = [
     replace(PRIMARY, replicas=()),
     replace(PRIMARY, admits_clients=False),
     replace(PRIMARY, prepared=False, slots=()),
-    *(replace(CRASHED, run=run) for run in (Run.DYING, Run.STARTING, Run.SILENT)),
+    *(
+        replace(CRASHED, run=run)
+        for run in (PostgresRunState.DYING, PostgresRunState.STARTING, PostgresRunState.SILENT)
+    ),
 ]
-PAUSE = Pause(WALL_S + 60, "ada")
+PAUSE = ClusterPause(WALL_S + 60, "ada")
 KINDS = [
     JobKind.CLONE,
     JobKind.REFILL,
@@ -81,8 +84,7 @@ KINDS = [
     JobKind.SYNC_NAMES,
 ]
 LOST = tuple(
-    replace(seen, member=replace(seen.member, slots=(Slot("fra", False, "lost"),)))
-    for seen in ALL_WELL
+    replace(seen, member=replace(seen.member, slots=(PhysicalSlot("fra", False, "lost"),))) for seen in ALL_WELL
 )
 
 
@@ -93,12 +95,12 @@ def states(draw):
     return replace(
         base,
         leader=draw(st.sampled_from(["ams", "fra"])),
-        sync=() if base.mode is Mode.SOLO else (draw(st.sampled_from(["ams", "fra"])),),
+        sync=() if base.mode is CommitMode.SOLO else (draw(st.sampled_from(["ams", "fra"])),),
         previous=draw(st.sampled_from([None, "ams", "fra"])),
         handover=draw(st.sampled_from([None, Handover("ams", "x"), Handover("fra", "x")])),
-        pause=draw(st.sampled_from([None, None, PAUSE, Pause(WALL_S - 5, "ada")])),
+        pause=draw(st.sampled_from([None, None, PAUSE, ClusterPause(WALL_S - 5, "ada")])),
         crashes_wall_s=draw(st.sampled_from([(), (WALL_S - 9,), (WALL_S - 99, WALL_S - 9)])),
-        given=base.mode is Mode.SOLO and draw(st.booleans()),
+        given=base.mode is CommitMode.SOLO and draw(st.booleans()),
     )
 
 
@@ -114,10 +116,7 @@ def views(draw) -> View:
         in_doubt=draw(st.sampled_from([None, None, 0 if state is None else 90])),
         saw_term_begin=draw(st.booleans()),
         members=draw(st.sampled_from([ALL_WELL, ALL_WELL[:1], LOST, ()])),
-        requests=tuple(
-            request(kind, draw(st.sampled_from(["ams", "fra"])), until_wall_s=WALL_S + 9)
-            for kind in kinds
-        ),
+        requests=tuple(request(kind, draw(st.sampled_from(["ams", "fra"])), until_wall_s=WALL_S + 9) for kind in kinds),
     )
     kind = draw(st.sampled_from(KINDS))
     remembered = memory(
@@ -135,7 +134,10 @@ def views(draw) -> View:
         task_since_s=NOW_S - 1,
     )
     renewed = st.builds(
-        Renewed, st.sampled_from([2, 3]), st.sampled_from([NOW_S - 0.4, NOW_S - 6]), st.booleans()
+        LastRenewal,
+        st.sampled_from([2, 3]),
+        st.sampled_from([NOW_S - 0.4, NOW_S - 6]),
+        st.booleans(),
     )
     return view(
         draw(st.sampled_from([AMS, FRA])),
@@ -143,7 +145,7 @@ def views(draw) -> View:
         server=draw(st.sampled_from(SERVERS)),
         fence=draw(st.sampled_from([ARMED, LIFTED, IDLE, replace(IDLE, reachable=False)])),
         renewed=draw(st.one_of(st.none(), renewed)),
-        job=draw(st.sampled_from([None, None, Job(kind, 3, NOW_S - 1)])),
+        job=draw(st.sampled_from([None, None, RunningAgentJob(kind, 3, NOW_S - 1)])),
         results=draw(st.sampled_from([(), (result(kind),), (result(kind, error="FM201: x"),)])),
         store=told,
         memory=remembered,
@@ -162,7 +164,7 @@ def check(moment: View) -> None:
         if decision.actions:
             assert state is not None
             assert state.leader == me
-            assert state.mode is Mode.SOLO or state.pause == PAUSE
+            assert state.mode is CommitMode.SOLO or state.pause == PAUSE
         return
     for swap in swaps:
         if state is not None and state.leader != me:
@@ -177,14 +179,14 @@ def check(moment: View) -> None:
             assert forced or me in state.sync
             assert moment.server.receiver is None
             assert moment.server.following is None
-            assert moment.server.run is Run.STANDBY
+            assert moment.server.run is PostgresRunState.STANDBY
     kinds = {type(action) for action in decision.actions} - {Publish}
     if state is not None and moment.store.in_doubt is not None:
         settling = {SwapState} if state.leader == me else kinds
         if LiftFence in kinds:
             # LiftFence runs only after the preceding swap has resolved the doubt.
             order = [type(action) for action in decision.actions]
-            assert state.mode is Mode.SOLO
+            assert state.mode is CommitMode.SOLO
             assert order.index(SwapState) < order.index(LiftFence)
         assert kinds - {LiftFence} <= settling
         assert not kinds & {SetSyncNames, Promote}
@@ -196,7 +198,7 @@ def check(moment: View) -> None:
     if state is None or state.leader != me:
         assert not kinds & {Promote, LiftFence, SetSyncNames}
         starts = [a for a in decision.actions if isinstance(a, StartPostgres)]
-        assert all(start.role is Role.STANDBY for start in starts)
+        assert all(start.role is PostgresRole.STANDBY for start in starts)
     else:
         assert not kinds & {Clone, Refill, Rewind, Initdb}
     if state is not None and me in state.sync:

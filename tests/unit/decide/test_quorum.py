@@ -4,17 +4,17 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.agent.act import Done
-from flightmode.agent.loop import remembered
+from flightmode.agent.action_executor import ActionOutcome
+from flightmode.agent.loop import next_memory
 from flightmode.decide import decide
 from flightmode.model.action import ExtendFence, SetSyncNames, SwapState
-from flightmode.model.cluster import Mode
-from flightmode.model.heartbeat import Heard, Listening
+from flightmode.model.cluster_state import CommitMode
+from flightmode.model.decision_memory import DecisionMemory
+from flightmode.model.heartbeat import HeartbeatTimes, ReceivedHeartbeats
 from flightmode.model.lsn import Lsn
-from flightmode.model.member import Node, NodeKind
-from flightmode.model.memory import Memory
-from flightmode.model.server import FenceView, Replica, Run, Server
-from flightmode.model.view import Job, JobKind, MemberSeen, Renewed, View
+from flightmode.model.member import ClusterNode, NodeKind
+from flightmode.model.postgres_state import FenceView, PostgresRunState, PostgresView, ReplicationRow
+from flightmode.model.view import JobKind, LastRenewal, ObservedMember, RunningAgentJob, View
 from tests.unit.decide.views import (
     ALL_WELL,
     AMS,
@@ -76,11 +76,11 @@ class TestSomebodyElsesNames:
         before = leader(server=self.OVERRULED)
         decision = decide(before)
         swap = next(action for action in decision.actions if isinstance(action, SwapState))
-        kept = remembered(before, decision, (Done(swap, "FM102: no answer"),))
+        kept = next_memory(before, decision, (ActionOutcome(swap, "FM102: no answer"),))
         assert dict(kept.removed) == {"fra": NOW_S}
 
     def test_while_a_job_runs_too(self):
-        job = Job(JobKind.PREPARE, 3, NOW_S - 1)
+        job = RunningAgentJob(JobKind.PREPARE, 3, NOW_S - 1)
         assert "degrade" in verbs(decide(leader(server=self.OVERRULED, job=job)))
 
     def test_before_clients_come_in_it_is_only_set_again(self):
@@ -101,7 +101,7 @@ class TestSomebodyElsesNames:
         assert "FM631" in str(decision.problem)
 
     def test_a_standby_that_streamed_all_the_while_waits_like_one_that_flapped(self):
-        def after(ago_s: float) -> Memory:
+        def after(ago_s: float) -> DecisionMemory:
             return replace(memory(**OLD), removed=(("fra", NOW_S - ago_s),), overruled=True)
 
         assert verbs(decide(solo_leader(server=NO_NAMES, memory=after(9.0)))) == []
@@ -127,7 +127,7 @@ class TestGrowing:
         (extend,) = (a for a in decision.actions if isinstance(a, ExtendFence))
         assert extend.deadline_s == NOW_S - 0.4 + 5 * 0.9
         (swap,) = (a for a in decision.actions if isinstance(a, SwapState))
-        assert (swap.state.mode, swap.state.sync, swap.state.term) == (Mode.SYNC, ("fra",), 3)
+        assert (swap.state.mode, swap.state.sync, swap.state.term) == (CommitMode.SYNC, ("fra",), 3)
 
     def test_not_before_the_setting_is_proven(self):
         unproven = replace(PRIMARY, sync_since=None)
@@ -140,7 +140,7 @@ class TestGrowing:
 
     def test_not_while_the_fence_cannot_be_given_its_deadline(self):
         """The leader keeps renewing and publishing meanwhile."""
-        moment = solo_leader(fence=FenceView(False), renewed=Renewed(3, NOW_S - 1.2, solo=True))
+        moment = solo_leader(fence=FenceView(False), renewed=LastRenewal(3, NOW_S - 1.2, solo=True))
         assert verbs(decide(moment)) == ["renew"]
 
     def test_not_while_the_walsender_calls_it_async(self):
@@ -149,11 +149,11 @@ class TestGrowing:
 
     def test_not_while_the_store_has_confirmed_nothing_lately(self):
         """The fence's new deadline could pass before the swap's outcome is known (I6)."""
-        old = Renewed(3, NOW_S - 1.6, solo=True)
+        old = LastRenewal(3, NOW_S - 1.6, solo=True)
         assert "add" not in verbs(decide(solo_leader(renewed=old)))
 
     def test_not_with_a_permission_that_is_nearly_over(self):
-        old = Renewed(3, NOW_S - 4.2, solo=True)
+        old = LastRenewal(3, NOW_S - 4.2, solo=True)
         assert "add" not in verbs(decide(solo_leader(renewed=old)))
 
     def test_not_a_standby_that_is_far_behind(self):
@@ -202,7 +202,7 @@ class TestShrinking:
 
     @pytest.mark.parametrize("renewed_ago_s", [0.4, 1.2], ids=["renewed", "renewal due"])
     def test_a_moment_without_it_may_be_of_a_postgres_that_dies(self, renewed_ago_s):
-        renewed = Renewed(3, NOW_S - renewed_ago_s, solo=False)
+        renewed = LastRenewal(3, NOW_S - renewed_ago_s, solo=False)
         decision = decide(leader(server=LONELY, renewed=renewed))
         assert "degrade" not in verbs(decision)
         assert decision.memory.watched == (GONE,)
@@ -252,9 +252,9 @@ class TestShrinking:
         assert "degrade" not in verbs(decide(late))
         assert "degrade" in verbs(decide(replace(late, looked_s=NOW_S - 0.3)))
 
-    @pytest.mark.parametrize("run", [Run.SILENT, Run.STARTING])
+    @pytest.mark.parametrize("run", [PostgresRunState.SILENT, PostgresRunState.STARTING])
     def test_a_look_that_shows_nothing_shows_no_standby_go(self, run):
-        blind = decide(leader(server=Server(run)))
+        blind = decide(leader(server=PostgresView(run)))
         assert blind.memory.watched == memory().watched
         after = memory(**OLD, watched=blind.memory.watched)
         assert "degrade" not in verbs(decide(leader(server=LONELY, memory=after)))
@@ -304,7 +304,7 @@ def test_names_that_drifted_are_set_again_before_clients_come_in():
 
 def test_names_that_are_still_being_proven_are_cleared_when_the_candidate_is_gone():
     """Otherwise every write would hang for the length of a CHECKPOINT."""
-    proving = Job(JobKind.SYNC_NAMES, 3, NOW_S - 0.3)
+    proving = RunningAgentJob(JobKind.SYNC_NAMES, 3, NOW_S - 0.3)
     waiting = replace(LONELY, sync_since=None)
     decision = decide(solo_leader(server=waiting, job=proving))
     assert verbs(decision) == ["SetSyncNames"]
@@ -312,12 +312,12 @@ def test_names_that_are_still_being_proven_are_cleared_when_the_candidate_is_gon
 
 
 def test_nobody_is_recorded_while_the_names_are_being_proven():
-    proving = Job(JobKind.SYNC_NAMES, 3, NOW_S - 0.3)
+    proving = RunningAgentJob(JobKind.SYNC_NAMES, 3, NOW_S - 0.3)
     assert "add" not in verbs(decide(solo_leader(job=proving)))
 
 
 def test_nothing_is_set_while_a_job_runs():
-    busy = solo_leader(server=NO_NAMES, job=Job(JobKind.PREPARE, 3, NOW_S))
+    busy = solo_leader(server=NO_NAMES, job=RunningAgentJob(JobKind.PREPARE, 3, NOW_S))
     assert "SetSyncNames" not in verbs(decide(busy))
 
 
@@ -337,13 +337,13 @@ class TestALostHost:
     """A standby counts as lost sooner if both its replies and its heartbeats stop."""
 
     @staticmethod
-    def listening(silent_s: float, **changes: float | None) -> Listening:
+    def listening(silent_s: float, **changes: float | None) -> ReceivedHeartbeats:
         at_s = NOW_S - silent_s
-        heard = replace(Heard("fra", at_s, at_s, at_s), **changes)  # type: ignore[arg-type]
-        return Listening(NOW_S - 60, NOW_S - 60, (heard,))
+        heard = replace(HeartbeatTimes("fra", at_s, at_s, at_s), **changes)  # type: ignore[arg-type]
+        return ReceivedHeartbeats(NOW_S - 60, NOW_S - 60, (heard,))
 
     @staticmethod
-    def quiet(silent_s: float) -> Memory:
+    def quiet(silent_s: float) -> DecisionMemory:
         return memory(watched=(watched(spoke_s=NOW_S - silent_s),), **OLD)
 
     def test_a_standby_whose_host_is_silent_too_is_left_out_sooner(self) -> None:
@@ -378,7 +378,7 @@ class TestALostHost:
 class TestWhoIsToGo:
     """fra is no longer in flightmode.toml, but its machine still runs."""
 
-    BER = Node("ber", NodeKind.DATABASE, "10.0.0.4")
+    BER = ClusterNode("ber", NodeKind.DATABASE, "10.0.0.4")
     without = replace(POLICY, nodes=(AMS, BER, WIT))
     all_watched = (
         watched(since_s=NOW_S - 30),
@@ -386,7 +386,7 @@ class TestWhoIsToGo:
     )
     streaming = replace(STREAMING, name="ber", sync_state="async")
 
-    def leads(self, *members: MemberSeen, replicas: tuple[Replica, ...]) -> View:
+    def leads(self, *members: ObservedMember, replicas: tuple[ReplicationRow, ...]) -> View:
         there = (*store().members, *members)
         return leader(
             policy=self.without,
@@ -399,7 +399,7 @@ class TestWhoIsToGo:
         ber = seen(replace(member(FRA, STANDBY), name="ber"))
         decision = decide(self.leads(ber, replicas=(STREAMING, self.streaming)))
         (swap,) = (a for a in decision.actions if isinstance(a, SwapState))
-        assert (swap.state.mode, swap.state.sync) == (Mode.SOLO, ())
+        assert (swap.state.mode, swap.state.sync) == (CommitMode.SOLO, ())
         assert "fra is being replaced" in decision.why
 
     def test_it_is_held_on_to_while_it_is_the_only_copy(self):

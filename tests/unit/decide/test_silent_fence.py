@@ -4,15 +4,15 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.agent.act import Done
-from flightmode.agent.loop import remembered
+from flightmode.agent.action_executor import ActionOutcome
+from flightmode.agent.loop import next_memory
 from flightmode.decide import decide
-from flightmode.decide.update_memory import refresh
+from flightmode.decide.update_memory import refresh_memory
 from flightmode.model.action import FinishRequest, LiftFence, Promote, SwapState
-from flightmode.model.cluster import Mode, Pause, RequestKind
+from flightmode.model.cluster_state import ClusterPause, CommitMode, RequestKind
 from flightmode.model.member import NO_FENCE
-from flightmode.model.server import FenceView
-from flightmode.model.view import Renewed, View
+from flightmode.model.postgres_state import FenceView
+from flightmode.model.view import LastRenewal, View
 from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,
@@ -91,7 +91,7 @@ def test_who_led_before_gets_the_term_back() -> None:
     (swap,) = done(decision, SwapState)
     assert isinstance(swap, SwapState)
     assert swap.purpose == "hand back"
-    assert (swap.state.leader, swap.state.term, swap.state.mode) == ("ams", 4, Mode.SOLO)
+    assert (swap.state.leader, swap.state.term, swap.state.mode) == ("ams", 4, CommitMode.SOLO)
 
 
 def test_who_gets_the_term_back_is_passed_over_no_longer() -> None:
@@ -109,12 +109,12 @@ def test_who_gets_the_term_back_is_passed_over_no_longer() -> None:
         unguarded(memory=memory(unguarded_since_s=NOW_S - 9, promote_asked=True)),
         replace(
             # This new agent has renewed already.  Otherwise it would renew first.
-            unguarded(renewed=Renewed(3, NOW_S - 0.4, solo=True)),
+            unguarded(renewed=LastRenewal(3, NOW_S - 0.4, solo=True)),
             store=replace(unguarded().store, saw_term_begin=False),
         ),
         replace(
             unguarded(),
-            store=replace(unguarded().store, state=replace(MINE, pause=Pause(WALL_S + 60, "ada"))),
+            store=replace(unguarded().store, state=replace(MINE, pause=ClusterPause(WALL_S + 60, "ada"))),
         ),
         replace(unguarded(), store=replace(unguarded().store, members=())),
     ],
@@ -148,10 +148,10 @@ def test_that_postgres_was_asked_to_promote_is_never_forgotten(failed: str) -> N
     outcomes = []
     for action in decision.actions:
         name = getattr(action, "purpose", type(action).__name__)
-        outcomes.append(Done(action, "FM301: no" if name == failed else None))
+        outcomes.append(ActionOutcome(action, "FM301: no" if name == failed else None))
         if name == failed:
             break
-    kept = remembered(before, decision, tuple(outcomes))
+    kept = next_memory(before, decision, tuple(outcomes))
     assert kept.promote_asked
     assert kept.promoting_since_s == NOW_S
 
@@ -161,8 +161,8 @@ def test_nor_is_it_when_the_first_look_of_a_term_asked() -> None:
     before = unguarded(fence=IDLE, memory=replace(memory(watched=()), term=2))
     decision = decide(before)
     (promote,) = done(decision, Promote)
-    kept = remembered(before, decision, (Done(promote, "FM210: no answer"),))
-    assert refresh(replace(before, memory=kept)).memory.promote_asked
+    kept = next_memory(before, decision, (ActionOutcome(promote, "FM210: no answer"),))
+    assert refresh_memory(replace(before, memory=kept)).memory.promote_asked
     assert decide(replace(before, memory=kept)).rule == "leading: promoting"
 
 
@@ -170,7 +170,7 @@ def test_what_the_fence_did_not_take_up_was_not_asked() -> None:
     before = unguarded(fence=IDLE)
     decision = decide(before)
     (promote,) = done(decision, Promote)
-    kept = remembered(before, decision, (Done(promote, "FM624: no fence", undone=True),))
+    kept = next_memory(before, decision, (ActionOutcome(promote, "FM624: no fence", undone=True),))
     assert not kept.promote_asked
     assert kept.promoting_since_s is None
 
@@ -180,7 +180,7 @@ def test_what_was_not_tried_was_not_asked() -> None:
     decision = decide(before)
     assert isinstance(decision.actions[0], LiftFence)
     assert any(isinstance(action, Promote) for action in decision.actions)
-    kept = remembered(before, decision, (Done(decision.actions[0], "FM301: no"),))
+    kept = next_memory(before, decision, (ActionOutcome(decision.actions[0], "FM301: no"),))
     assert not kept.promote_asked
 
 

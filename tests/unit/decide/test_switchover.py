@@ -6,11 +6,11 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.model.action import FinishRequest, Publish, Sending, StopPostgres, SwapState
-from flightmode.model.cluster import Mode, Pause, RequestKind
+from flightmode.model.cluster_state import ClusterPause, CommitMode, RequestKind
+from flightmode.model.decision_memory import CatchUpSpeed
 from flightmode.model.lsn import Lsn
-from flightmode.model.memory import Pace
-from flightmode.model.server import Run
-from flightmode.model.view import Job, JobKind
+from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.view import JobKind, RunningAgentJob
 from tests.unit.decide.views import (
     ALL_WELL,
     CRASHED,
@@ -57,9 +57,7 @@ def test_a_checkpoint_comes_first():
 
 def test_then_postgres_is_stopped():
     checkpointed = memory(**OLD, task="r1", task_stage="checkpoint", task_since_s=NOW_S - 1)
-    ready = leader(
-        store=store(requests=(ASKED,)), memory=checkpointed, results=(result("checkpoint"),)
-    )
+    ready = leader(store=store(requests=(ASKED,)), memory=checkpointed, results=(result("checkpoint"),))
     decision = decide(ready)
     (stop,) = done(decision, StopPostgres)
     assert isinstance(stop, StopPostgres)
@@ -92,7 +90,7 @@ def test_writes_go_on_while_the_target_lacks_much():
 
 
 def test_at_the_pace_of_a_fast_line_more_is_little():
-    since = Pace(NOW_S - 1, HERE, HERE, flushes=100e6, replays=100e6)
+    since = CatchUpSpeed(NOW_S - 1, HERE, HERE, flushes=100e6, replays=100e6)
     waiting = memory(**OLD, task="r1", task_stage="catch up", task_since_s=NOW_S - 3, pace=since)
     far = replace(PRIMARY, position=Lsn(HERE + (20 << 20)))
     view = leader(store=store(requests=(ASKED,)), server=far, memory=waiting)
@@ -147,14 +145,14 @@ def test_who_did_not_hear_that_its_request_has_ended_is_not_about_to_stop():
 
 def test_the_checkpoint_is_waited_for():
     checkpointed = memory(**OLD, task="r1", task_stage="checkpoint", task_since_s=NOW_S - 1)
-    busy = Job(JobKind.CHECKPOINT, 3, NOW_S - 1)
+    busy = RunningAgentJob(JobKind.CHECKPOINT, 3, NOW_S - 1)
     decision = decide(leader(store=store(requests=(ASKED,)), memory=checkpointed, job=busy))
     assert "StopPostgres" not in verbs(decision)
 
 
 def test_the_checkpoint_is_waited_for_only_as_long_as_was_asked():
     checkpointed = memory(**OLD, task="r1", task_stage="checkpoint", task_since_s=NOW_S - 60)
-    busy = Job(JobKind.CHECKPOINT, 3, NOW_S - 60)
+    busy = RunningAgentJob(JobKind.CHECKPOINT, 3, NOW_S - 60)
     late = store(requests=(replace(ASKED, expires_wall_s=WALL_S - 1),))
     decision = decide(leader(store=late, memory=checkpointed, job=busy))
     (finish,) = done(decision, FinishRequest)
@@ -169,7 +167,7 @@ def test_the_term_goes_to_a_target_that_has_everything():
     assert isinstance(swap, SwapState)
     assert swap.purpose == "switch over"
     assert (swap.state.leader, swap.state.term) == ("fra", 4)
-    assert (swap.state.mode, swap.state.sync) == (Mode.SOLO, ())
+    assert (swap.state.mode, swap.state.sync) == (CommitMode.SOLO, ())
     assert verbs(decision).index("switch over") < verbs(decision).index("FinishRequest")
 
 
@@ -203,7 +201,7 @@ def test_what_goes_wrong_ends_where_it_began(changes):
     [
         (SOLO, "no standby"),
         (replace(SYNC, sync=("ber",)), "does not hold"),
-        (replace(SYNC, pause=Pause(WALL_S + 60, "ada")), "paused"),
+        (replace(SYNC, pause=ClusterPause(WALL_S + 60, "ada")), "paused"),
     ],
 )
 def test_it_is_refused_with_the_reason(state, words):
@@ -217,7 +215,7 @@ def test_it_is_refused_with_the_reason(state, words):
 
 
 def test_a_target_that_is_not_a_running_standby_is_refused():
-    decision = decide(leader(store=told(HERE, run=Run.STARTING)))
+    decision = decide(leader(store=told(HERE, run=PostgresRunState.STARTING)))
     (finish,) = done(decision, FinishRequest)
     assert isinstance(finish, FinishRequest)
     assert "not a running standby" in finish.why
@@ -240,9 +238,7 @@ def test_a_request_that_nobody_carried_out_in_time_ends():
 
 
 def test_a_postgres_that_came_up_again_ends_the_switchover():
-    decision = decide(
-        leader(store=store(requests=(ASKED,)), memory=STOPPING, results=(result("stop"),))
-    )
+    decision = decide(leader(store=store(requests=(ASKED,)), memory=STOPPING, results=(result("stop"),)))
     (finish,) = done(decision, FinishRequest)
     assert isinstance(finish, FinishRequest)
     assert not finish.ok

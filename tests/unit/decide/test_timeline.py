@@ -4,14 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.backup.lineage import keeps_commits
+from flightmode.backup.timeline_lineage import keeps_commits
 from flightmode.decide import decide
-from flightmode.decide.timeline import next_timeline
+from flightmode.decide.next_timeline import next_timeline
 from flightmode.model.action import Promote, SwapState
-from flightmode.model.cluster import ClusterState, RequestKind
-from flightmode.model.server import Run
-from flightmode.model.timeline import History, StoredTimeline, Switch
-from flightmode.model.view import Renewed, View
+from flightmode.model.cluster_state import ClusterState, RequestKind
+from flightmode.model.postgres_state import PostgresRunState
+from flightmode.model.timeline import StoredTimeline, TimelineHistory, TimelineSwitch
+from flightmode.model.view import LastRenewal, View
 from tests.unit.decide.views import (
     AMS,
     DETACHED,
@@ -34,8 +34,8 @@ FORCE = (request(RequestKind.FAILOVER, "fra"),)
 LED = replace(SOLO, leader="fra", previous="ams")
 
 
-def on(timeline: int) -> History:
-    return History(timeline, (*ON_3.ancestors, Switch(3, HERE)))
+def on(timeline: int) -> TimelineHistory:
+    return TimelineHistory(timeline, (*ON_3.ancestors, TimelineSwitch(3, HERE)))
 
 
 def claiming(state: ClusterState, **in_etcd: object) -> View:
@@ -44,7 +44,7 @@ def claiming(state: ClusterState, **in_etcd: object) -> View:
 
 def leading(state: ClusterState, **in_etcd: object) -> View:
     """fra leads, and its agent has just started: it remembers nothing of the claim."""
-    renewed = Renewed(3, NOW_S - 0.1, solo=True)
+    renewed = LastRenewal(3, NOW_S - 0.1, solo=True)
     return follower(server=DETACHED, store=store(state, **in_etcd), renewed=renewed)
 
 
@@ -79,9 +79,7 @@ def test_an_ordinary_failover_needs_no_placeholder_and_no_second_swap() -> None:
 
 
 @pytest.mark.parametrize(("state", "requests", "expected"), [(SYNC, (), 8), (SOLO, FORCE, 9)])
-def test_a_claim_goes_above_every_number_that_is_known(
-    state: ClusterState, requests: object, expected: int
-) -> None:
+def test_a_claim_goes_above_every_number_that_is_known(state: ClusterState, requests: object, expected: int) -> None:
     dead = (seen(member(AMS, PRIMARY, history=on(7)), ago_s=3600),)
     plain = claiming(state, requests=requests)
     views = (
@@ -93,7 +91,7 @@ def test_a_claim_goes_above_every_number_that_is_known(
 
 
 def test_the_numbers_of_another_database_do_not_count() -> None:
-    stranger = (seen(member(AMS, PRIMARY, history=on(7), system_identifier="1", run=Run.STOPPED)),)
+    stranger = (seen(member(AMS, PRIMARY, history=on(7), system_identifier="1", run=PostgresRunState.STOPPED)),)
     view = claiming(SYNC, members=stranger, stored_timeline=StoredTimeline("1", 7))
     assert written(view).timeline == 4
 

@@ -6,12 +6,12 @@ import pytest
 
 from flightmode.decide import decide
 from flightmode.model.action import Clone, Refill
-from flightmode.model.cluster import RequestKind
+from flightmode.model.cluster_state import RequestKind
 from flightmode.model.decision import Decision
 from flightmode.model.lsn import Lsn
-from flightmode.model.member import Member
-from flightmode.model.server import DataDirectory, Slot
-from flightmode.model.timeline import History, Switch
+from flightmode.model.member import MemberRecord
+from flightmode.model.postgres_state import DataDirectory, PhysicalSlot
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.model.view import JobKind, JobResult, View
 from tests.unit.decide.views import (
     ABSENT,
@@ -35,14 +35,14 @@ from tests.unit.decide.views import (
 )
 
 DOWN = replace(STOPPED_STANDBY, history=ON_3)
-LOST = (Slot("fra", False, "lost"),)
-AGAIN = (Slot("fra", False, "reserved"),)
+LOST = (PhysicalSlot("fra", False, "lost"),)
+AGAIN = (PhysicalSlot("fra", False, "reserved"),)
 """The new slot that a refill attempt has created.  It does not show that WAL is missing."""
 FAILED = "FM901: the storage does not answer"
 WITH_BACKUPS = replace(POLICY, backups=True)
 
 
-def leader(**changes: object) -> Member:
+def leader(**changes: object) -> MemberRecord:
     return replace(ALL_WELL[0].member, **{"slots": LOST, **changes})  # type: ignore[arg-type]
 
 
@@ -96,12 +96,12 @@ def test_after_a_forced_failover_it_is_copied(who: str) -> None:
 @pytest.mark.parametrize(
     "theirs",
     [
-        History(4, (*ON_3.ancestors, Switch(3, Lsn(HERE + 1)))),
-        History(3, (ON_3.ancestors[0], Switch(2, Lsn(0x2000001)))),
+        TimelineHistory(4, (*ON_3.ancestors, TimelineSwitch(3, Lsn(HERE + 1)))),
+        TimelineHistory(3, (ON_3.ancestors[0], TimelineSwitch(2, Lsn(0x2000001)))),
     ],
     ids=["a later timeline", "a namesake"],
 )
-def test_one_whose_leader_has_another_history_is_copied(theirs: History) -> None:
+def test_one_whose_leader_has_another_history_is_copied(theirs: TimelineHistory) -> None:
     there = store(SOLO, members=(seen(leader(history=theirs)), *ALL_WELL[1:]))
     assert copies(decide(lacking(store=there)))
 

@@ -2,46 +2,44 @@
 
 from dataclasses import replace
 
-from flightmode.model.cluster import ClusterState, Mode, Request, RequestKind
+from flightmode.model.cluster_state import ClusterRequest, ClusterState, CommitMode, RequestKind
 from flightmode.model.decision import Decision
+from flightmode.model.decision_memory import DecisionMemory, WatchedStandby
 from flightmode.model.lsn import Lsn
-from flightmode.model.member import Member, MemberSeen, Node, NodeKind
-from flightmode.model.memory import Memory, Watched
+from flightmode.model.member import ClusterNode, MemberRecord, NodeKind, ObservedMember
 from flightmode.model.policy import Policy
-from flightmode.model.server import (
+from flightmode.model.postgres_state import (
     DataDirectory,
     FenceView,
-    Receiver,
-    Replica,
-    Role,
-    Run,
-    Server,
-    Slot,
+    PhysicalSlot,
+    PostgresRole,
+    PostgresRunState,
+    PostgresView,
+    ReplicationRow,
+    WalReceiver,
 )
-from flightmode.model.timeline import History, Switch
-from flightmode.model.view import JobResult, Renewed, StoreView, View
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.model.view import JobResult, LastRenewal, StoreView, View
 
 SYSTEM = "7000000000000000001"
 NOW_S = 1000.0
 WALL_S = 1_800_000_000.0
 HERE = Lsn(0x5000000)
 
-AMS = Node("ams", NodeKind.DATABASE, "10.0.0.1")
-FRA = Node("fra", NodeKind.DATABASE, "10.0.0.2")
-WIT = Node("wit", NodeKind.WITNESS, "10.0.0.3")
+AMS = ClusterNode("ams", NodeKind.DATABASE, "10.0.0.1")
+FRA = ClusterNode("fra", NodeKind.DATABASE, "10.0.0.2")
+WIT = ClusterNode("wit", NodeKind.WITNESS, "10.0.0.3")
 POLICY = Policy(nodes=(AMS, FRA, WIT), bootstrap="ams", pg_major=15)
 
-SYNC = ClusterState(
-    SYSTEM, 3, "ams", Mode.SYNC, ("fra",), 40, "test", WALL_S - 100, "fra", ttl_s=5.0
-)
-SOLO = replace(SYNC, mode=Mode.SOLO, sync=())
+SYNC = ClusterState(SYSTEM, 3, "ams", CommitMode.SYNC, ("fra",), 40, "test", WALL_S - 100, "fra", ttl_s=5.0)
+SOLO = replace(SYNC, mode=CommitMode.SOLO, sync=())
 
-ON_3 = History(3, (Switch(1, Lsn(0x1000000)), Switch(2, Lsn(0x2000000))))
-STREAMING = Replica("fra", True, "quorum", HERE, HERE, HERE, "12:00:00", 70)
-SLOT = Slot("fra", True, "reserved")
+ON_3 = TimelineHistory(3, (TimelineSwitch(1, Lsn(0x1000000)), TimelineSwitch(2, Lsn(0x2000000))))
+STREAMING = ReplicationRow("fra", True, "quorum", HERE, HERE, HERE, "12:00:00", 70)
+SLOT = PhysicalSlot("fra", True, "reserved")
 
-PRIMARY = Server(
-    Run.PRIMARY,
+PRIMARY = PostgresView(
+    PostgresRunState.PRIMARY,
     data=DataDirectory(SYSTEM, 15, 3, "in production", HERE, False),
     history=ON_3,
     position=HERE,
@@ -52,9 +50,9 @@ PRIMARY = Server(
     slots=(SLOT,),
     prepared=True,
 )
-RECEIVER = Receiver(True, "10.0.0.1", HERE, 3)
-STANDBY = Server(
-    Run.STANDBY,
+RECEIVER = WalReceiver(True, "10.0.0.1", HERE, 3)
+STANDBY = PostgresView(
+    PostgresRunState.STANDBY,
     data=DataDirectory(SYSTEM, 15, 3, "in archive recovery", HERE, True),
     history=ON_3,
     position=HERE,
@@ -63,22 +61,22 @@ STANDBY = Server(
     receiver=RECEIVER,
 )
 DETACHED = replace(STANDBY, following=None, receiver=None)
-CRASHED = Server(Run.STOPPED, data=DataDirectory(SYSTEM, 15, 3, "in production", HERE, False))
-STOPPED = Server(Run.STOPPED, data=DataDirectory(SYSTEM, 15, 3, "shut down", HERE, False))
-STOPPED_STANDBY = Server(
-    Run.STOPPED, data=DataDirectory(SYSTEM, 15, 3, "shut down in recovery", HERE, True)
+CRASHED = PostgresView(PostgresRunState.STOPPED, data=DataDirectory(SYSTEM, 15, 3, "in production", HERE, False))
+STOPPED = PostgresView(PostgresRunState.STOPPED, data=DataDirectory(SYSTEM, 15, 3, "shut down", HERE, False))
+STOPPED_STANDBY = PostgresView(
+    PostgresRunState.STOPPED, data=DataDirectory(SYSTEM, 15, 3, "shut down in recovery", HERE, True)
 )
-ABSENT = Server(Run.ABSENT)
+ABSENT = PostgresView(PostgresRunState.ABSENT)
 
-ARMED = FenceView(True, True, False, Role.PRIMARY, 3, NOW_S + 4.0)
-LIFTED = FenceView(True, True, False, Role.PRIMARY, 3, None, lifted=True)
+ARMED = FenceView(True, True, False, PostgresRole.PRIMARY, 3, NOW_S + 4.0)
+LIFTED = FenceView(True, True, False, PostgresRole.PRIMARY, 3, None, lifted=True)
 IDLE = FenceView(True, term=3)
 
 
-def member(node: Node, server: Server, **changes: object) -> Member:
+def member(node: ClusterNode, server: PostgresView, **changes: object) -> MemberRecord:
     """Return the member record that a node with this server publishes."""
     data = server.data
-    told = Member(
+    told = MemberRecord(
         name=node.name,
         kind=node.kind,
         version="0.1.0",
@@ -102,9 +100,9 @@ def member(node: Node, server: Server, **changes: object) -> Member:
     return replace(told, **changes)  # type: ignore[arg-type]
 
 
-def seen(told: Member, *, ago_s: float = 0.3) -> MemberSeen:
+def seen(told: MemberRecord, *, ago_s: float = 0.3) -> ObservedMember:
     """Return the record as seen in etcd, last changed `ago_s` ago."""
-    return MemberSeen(told, 7, NOW_S - ago_s)
+    return ObservedMember(told, 7, NOW_S - ago_s)
 
 
 ALL_WELL = (seen(member(AMS, PRIMARY)), seen(member(FRA, STANDBY)), seen(member(WIT, ABSENT)))
@@ -113,25 +111,23 @@ ALL_WELL = (seen(member(AMS, PRIMARY)), seen(member(FRA, STANDBY)), seen(member(
 def store(state: ClusterState | None = SYNC, **changes: object) -> StoreView:
     """The store, read just now; the state last changed 0.4 s ago."""
     revision = 0 if state is None else 90
-    view = StoreView(
-        True, NOW_S - 0.01, state, revision, NOW_S - 0.4, None, ALL_WELL, saw_change=True
-    )
+    view = StoreView(True, NOW_S - 0.01, state, revision, NOW_S - 0.4, None, ALL_WELL, saw_change=True)
     return replace(view, **changes)  # type: ignore[arg-type]
 
 
-def watched(name: str = "fra", **changes: object) -> Watched:
+def watched(name: str = "fra", **changes: object) -> WatchedStandby:
     """Return a standby that has streamed for a minute, and replied a moment ago."""
-    base = Watched(name, NOW_S - 60, NOW_S - 0.2, "12:00:00", HERE, 70)
+    base = WatchedStandby(name, NOW_S - 60, NOW_S - 0.2, "12:00:00", HERE, 70)
     return replace(base, **changes)  # type: ignore[arg-type]
 
 
-def memory(term: int = 3, **changes: object) -> Memory:
+def memory(term: int = 3, **changes: object) -> DecisionMemory:
     """Return the memory of an agent that has seen fra stream for a minute and just published."""
-    base = Memory(term=term, watched=(watched(),), published_s=NOW_S - 0.1)
+    base = DecisionMemory(term=term, watched=(watched(),), published_s=NOW_S - 0.1)
     return replace(base, **changes)  # type: ignore[arg-type]
 
 
-def view(me: Node = AMS, **changes: object) -> View:
+def view(me: ClusterNode = AMS, **changes: object) -> View:
     """Return the view of node `me`.  The defaults describe a healthy leader."""
     base = View(
         now_s=NOW_S,
@@ -144,7 +140,7 @@ def view(me: Node = AMS, **changes: object) -> View:
         store=store(),
         server=PRIMARY,
         fence=ARMED,
-        renewed=Renewed(3, NOW_S - 0.4, solo=False),
+        renewed=LastRenewal(3, NOW_S - 0.4, solo=False),
         job=None,
         results=(),
         memory=memory(),
@@ -163,7 +159,7 @@ def solo_leader(**changes: object) -> View:
     alone = {
         "store": store(SOLO),
         "fence": LIFTED,
-        "renewed": Renewed(3, NOW_S - 0.4, solo=True),
+        "renewed": LastRenewal(3, NOW_S - 0.4, solo=True),
         "memory": memory(primary_since_s=NOW_S - 60, admit_from=Lsn(1)),
     }
     return view(AMS, **{**alone, **changes})
@@ -181,8 +177,8 @@ def silent_leader(**changes: object) -> View:
     return follower(**{"store": quiet, **changes})
 
 
-def request(kind: RequestKind, node: str | None = None, **changes: object) -> Request:
-    base = Request("r1", kind, node, "ada", WALL_S + 60)
+def request(kind: RequestKind, node: str | None = None, **changes: object) -> ClusterRequest:
+    base = ClusterRequest("r1", kind, node, "ada", WALL_S + 60)
     return replace(base, **changes)  # type: ignore[arg-type]
 
 

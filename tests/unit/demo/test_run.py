@@ -6,8 +6,8 @@ from io import StringIO
 import pytest
 from rich.console import Console
 
-from flightmode.demo.live_view import tell
-from flightmode.demo.run import in_time
+from flightmode.demo.live_view import print_unwrapped
+from flightmode.demo.run import await_with_timeout
 from flightmode.errors import RehearsalFailed
 
 
@@ -24,7 +24,7 @@ async def test_whatever_it_ends_with_is_told_as_the_time_that_was_over(
     ends_with: type[BaseException],
 ) -> None:
     with pytest.raises(RehearsalFailed, match=r"did not end within 0\.01 s"):
-        await in_time(0.01, starts_for_ever(ends_with))
+        await await_with_timeout(0.01, starts_for_ever(ends_with))
 
 
 async def test_an_error_before_that_is_its_own() -> None:
@@ -32,11 +32,11 @@ async def test_an_error_before_that_is_its_own() -> None:
         raise ConnectionResetError
 
     with pytest.raises(ConnectionResetError):
-        await in_time(30.0, fails())
+        await await_with_timeout(30.0, fails())
 
 
 def test_a_command_is_told_in_one_piece_on_a_narrow_terminal() -> None:
     command = "kept: ./dev run flightmode status --config /var/tmp/flightmode-fm149-0/operator.toml"
     said = StringIO()
-    tell(Console(file=said, width=40, force_terminal=True), command)
+    print_unwrapped(Console(file=said, width=40, force_terminal=True), command)
     assert said.getvalue() == f"{command}\n"

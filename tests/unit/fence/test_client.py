@@ -74,9 +74,7 @@ async def test_a_fence_that_sends_heartbeats_already_is_not_asked_for_them_again
     }
     for sends_to, asked in ((to, 1), ((), 2), (("10.0.0.3:8009",), 2)):
         odd.asked = 0
-        odd.answer = json.dumps(
-            {"id": 1, "ok": {**status, "heartbeats": {"to": sends_to}}}
-        ).encode()
+        odd.answer = json.dumps({"id": 1, "ok": {**status, "heartbeats": {"to": sends_to}}}).encode()
         await odd.client.status()
         await odd.client.send_heartbeats(to)
         assert odd.asked == asked
@@ -91,20 +89,20 @@ async def test_an_unknown_event_ends_the_listening(odd: Odd) -> None:
 
 async def test_a_closed_connection_is_no_answer(odd: Odd) -> None:
     with pytest.raises(FenceUnreachable, match="has closed the connection"):
-        await odd.client.lift(1)
+        await odd.client.lift_deadline(1)
 
 
 async def test_silence_is_no_answer_and_ends_in_time(odd: Odd) -> None:
     odd.answer = None
     with pytest.raises(FenceUnreachable, match=r"no answer .* in 0\.2 s") as silent:
-        await FenceClient(odd.client.path, timeout_s=0.2).lift(1)
+        await FenceClient(odd.client.path, timeout_s=0.2).lift_deadline(1)
     assert silent.value.retry
 
 
 async def test_a_refusal_says_why(odd: Odd) -> None:
     odd.answer = json.dumps({"id": 1, "error": {"code": "older_term", "message": "no"}}).encode()
     with pytest.raises(FenceRefused, match="FM302: older_term: no") as refused:
-        await odd.client.lift(1)
+        await odd.client.lift_deadline(1)
     assert refused.value.reason == "older_term"
     assert not refused.value.retry
 

@@ -2,23 +2,23 @@
 
 from dataclasses import replace
 
-from flightmode.first_aid.causes import causes
-from flightmode.first_aid.rule import remedies
-from flightmode.model.activity import Activity, Horizon, Session
-from flightmode.model.customers import Cause, Causes
+from flightmode.first_aid.causes import diagnose_causes
+from flightmode.first_aid.remedies import choose_remedies
+from flightmode.model.customer_verdict import HarmCause, HarmCauses
+from flightmode.model.postgres_activity import PostgresActivity, PostgresSession, VacuumHorizon
 from tests.unit.activities import IDLE, JAM, REPORT, activity, alter, crowd
 
 AID, EXPLAIN = "flightmode first-aid", "flightmode explain first-aid"
 
 
-def said(look: Activity) -> Causes:
-    return causes(look, remedies(look))
+def said(look: PostgresActivity) -> HarmCauses:
+    return diagnose_causes(look, choose_remedies(look))
 
 
 def test_an_ordinary_moment_has_nothing_to_say() -> None:
-    assert said(activity(REPORT, *crowd(1, for_s=4.9))) == Causes()
-    assert said(activity(IDLE, *crowd(1, kind="advisory"))) == Causes()
-    assert said(Activity(xid_age=2_000_000_000)) == Causes()
+    assert said(activity(REPORT, *crowd(1, for_s=4.9))) == HarmCauses()
+    assert said(activity(IDLE, *crowd(1, kind="advisory"))) == HarmCauses()
+    assert said(PostgresActivity(xid_age=2_000_000_000)) == HarmCauses()
 
 
 def test_a_queue_names_its_head_and_what_blocks_that() -> None:
@@ -26,14 +26,13 @@ def test_a_queue_names_its_head_and_what_blocks_that() -> None:
         "8 sessions wait behind `ALTER TABLE orders ADD note text DEFAULT ?`, which waits for "
         "session 1 (app in shop), running `SELECT slow(?)` for 5 min"
     )
-    assert said(JAM) == Causes(9, (Cause(what, AID),))
+    assert said(JAM) == HarmCauses(9, (HarmCause(what, AID),))
 
 
 def test_the_command_is_only_offered_where_it_helps() -> None:
     (idle,) = said(activity(IDLE, *crowd(1, kind="tuple"))).found
-    assert idle == Cause(
-        "8 sessions wait for a lock of session 1 (app in shop), idle in a transaction for 5 min "
-        "after `SELECT slow(?)`",
+    assert idle == HarmCause(
+        "8 sessions wait for a lock of session 1 (app in shop), idle in a transaction for 5 min after `SELECT slow(?)`",
         AID,
     )
     assert said(activity(REPORT, alter(for_s=6), *crowd(2))).found[0].remedy == AID
@@ -47,12 +46,12 @@ def test_the_command_is_only_offered_where_it_helps() -> None:
 
 
 def test_the_holder_of_the_connections_is_named() -> None:
-    leak = Session(0, role="app", application="celery", address="10.0.0.9", state="idle")
-    look = Activity((REPORT, *(replace(leak, pid=pid) for pid in range(2, 21))), room=20)
+    leak = PostgresSession(0, role="app", application="celery", address="10.0.0.9", state="idle")
+    look = PostgresActivity((REPORT, *(replace(leak, pid=pid) for pid in range(2, 21))), room=20)
     assert [each.what for each in said(look).found] == [
         "PostgreSQL's 20 connections are used up: app (celery) from 10.0.0.9 holds 19, mostly idle"
     ]
-    assert said(replace(look, room=22)) == Causes()
+    assert said(replace(look, room=22)) == HarmCauses()
 
 
 def test_commits_that_wait_for_a_standby_come_before_their_queue() -> None:
@@ -69,15 +68,15 @@ def test_leaked_transactions_are_named_unless_more_sessions_work() -> None:
     leaked = [replace(REPORT, pid=pid, state="idle in transaction") for pid in (1, 2, 3)]
     (cause,) = said(activity(*leaked)).found
     assert cause.what.startswith("3 sessions have left a transaction open; the oldest is session 1")
-    assert said(activity(*leaked[:2])) == Causes()
+    assert said(activity(*leaked[:2])) == HarmCauses()
     (cause,) = said(activity(*leaked, *(replace(REPORT, pid=pid) for pid in range(4, 8)))).found
     assert cause.what.startswith("4 statements have run")
 
 
 def test_a_wraparound_says_what_holds_it() -> None:
-    look = Activity(xid_age=2_145_000_000)
+    look = PostgresActivity(xid_age=2_145_000_000)
     what = "100 % of the transaction IDs are used up, so PostgreSQL refuses writes"
-    assert said(look).found == (Cause(what, AID, "54000"),)
-    (held,) = said(replace(look, horizon=Horizon("prepared", "x", "shop", look.xid_age))).found
+    assert said(look).found == (HarmCause(what, AID, "54000"),)
+    (held,) = said(replace(look, horizon=VacuumHorizon("prepared", "x", "shop", look.xid_age))).found
     assert held.what.endswith("run: ROLLBACK PREPARED 'x'")
     assert held.remedy == EXPLAIN

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.first_aid.mask import masked
+from flightmode.first_aid.mask_sql import mask_sql_values
 
 
 @pytest.mark.parametrize(
@@ -24,9 +24,9 @@ from flightmode.first_aid.mask import masked
     ],
 )
 def test_values_and_comments_are_removed(statement: str, shown: str) -> None:
-    assert masked(statement) == shown
+    assert mask_sql_values(statement) == shown
 
 
 def test_a_long_statement_keeps_its_table() -> None:
     statement = f"SELECT {', '.join(['orders.total'] * 20)} FROM orders WHERE id = 7 FOR UPDATE"
-    assert masked(statement, 30) == "SELECT … FROM orders WHERE id…"
+    assert mask_sql_values(statement, 30) == "SELECT … FROM orders WHERE id…"

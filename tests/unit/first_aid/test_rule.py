@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.first_aid.rule import is_on, remedies, within_limits
-from flightmode.model.activity import Activity, Horizon, Session
-from flightmode.model.first_aid import AUTOMATIC, Act, Kind, Outcome, Remedy
+from flightmode.first_aid.remedies import choose_remedies, is_first_aid_automatic, is_within_rate_limits
+from flightmode.model.first_aid import AUTOMATIC, AppliedRemedy, Remedy, RemedyKind, RemedyOutcome
+from flightmode.model.postgres_activity import PostgresActivity, PostgresSession, VacuumHorizon
 from tests.unit.activities import IDLE, JAM, REPORT, activity, alter, crowd, waiter
 
 ROW = {"kind": "transactionid", "mode": "ShareLock"}
@@ -14,13 +14,13 @@ TUPLE = {"kind": "tuple", "mode": "AccessExclusiveLock"}
 TOOLS = ["flightmode", "flightmode script", "pg_dump", "pg_restore", "pgBackRest [backup]"]
 
 
-def chosen(*sessions: Session) -> list[tuple[str, int]]:
-    return [(each.kind, each.pid) for each in remedies(activity(*sessions))]
+def chosen(*sessions: PostgresSession) -> list[tuple[str, int]]:
+    return [(each.kind, each.pid) for each in choose_remedies(activity(*sessions))]
 
 
 def test_the_waiting_statement_is_cancelled_and_not_the_report() -> None:
-    (remedy,) = remedies(JAM)
-    assert (remedy.kind, remedy.pid) == (Kind.CANCEL, 2)
+    (remedy,) = choose_remedies(JAM)
+    assert (remedy.kind, remedy.pid) == (RemedyKind.CANCEL, 2)
     assert remedy.why == "waiting for a lock for 20 s, with 8 sessions waiting behind it"
     assert remedy.statement == "ALTER TABLE orders ADD note text DEFAULT ?"
 
@@ -86,46 +86,52 @@ def test_nothing_is_done(case: str) -> None:
 
 
 def test_a_wraparound_is_vacuumed_unless_something_holds_it() -> None:
-    slot = Horizon("slot", "cdc", "", 1_190_000_000)
-    assert remedies(Activity(xid_age=999_999_999, multixact_age=999_999_999)) == ()
+    slot = VacuumHorizon("slot", "cdc", "", 1_190_000_000)
+    assert choose_remedies(PostgresActivity(xid_age=999_999_999, multixact_age=999_999_999)) == ()
     for curable in (
-        Activity(xid_age=1_000_000_000),
-        Activity(multixact_age=1_000_000_000),
-        Activity(xid_age=2_000_000_000, horizon=slot),
-        Activity(xid_age=1_200_000_000, multixact_age=1_000_000_000, horizon=slot),
+        PostgresActivity(xid_age=1_000_000_000),
+        PostgresActivity(multixact_age=1_000_000_000),
+        PostgresActivity(xid_age=2_000_000_000, horizon=slot),
+        PostgresActivity(xid_age=1_200_000_000, multixact_age=1_000_000_000, horizon=slot),
     ):
-        assert [(each.kind, each.obstacle) for each in remedies(curable)] == [(Kind.VACUUM, "")]
-    (held,) = remedies(Activity(xid_age=1_200_000_000, horizon=slot))
+        assert [(each.kind, each.obstacle) for each in choose_remedies(curable)] == [(RemedyKind.VACUUM, "")]
+    (held,) = choose_remedies(PostgresActivity(xid_age=1_200_000_000, horizon=slot))
     assert held.why == "56 % of the transaction IDs are used up"
     assert held.obstacle.endswith("run: SELECT pg_drop_replication_slot('cdc')")
 
 
 def test_the_setting_decides_when_it_is_on() -> None:
     settings = ("always", "in-flight", "never")
-    assert [is_on(each, flying=True) for each in settings] == [True, True, False]
-    assert [is_on(each, flying=False) for each in settings] == [True, False, False]
+    assert [is_first_aid_automatic(each, flying=True) for each in settings] == [True, True, False]
+    assert [is_first_aid_automatic(each, flying=False) for each in settings] == [True, False, False]
 
 
-def tried(remedy: Remedy, *times_s: float, by: str = AUTOMATIC) -> list[Act]:
-    return [Act("a", remedy, "ams", by, wall_s, Outcome.DONE, "") for wall_s in times_s]
+def tried(remedy: Remedy, *times_s: float, by: str = AUTOMATIC) -> list[AppliedRemedy]:
+    return [AppliedRemedy("a", remedy, "ams", by, wall_s, RemedyOutcome.DONE, "") for wall_s in times_s]
 
 
 def test_signals_are_limited_by_the_hour_and_by_the_day() -> None:
-    (remedy,) = remedies(JAM)
+    (remedy,) = choose_remedies(JAM)
     other = replace(remedy, id="other")
-    assert within_limits(remedy, tried(other, *range(9)), 100)
-    assert not within_limits(remedy, tried(other, *range(10)), 100)
-    assert within_limits(remedy, tried(other, *range(10), by="operator"), 100)
-    assert within_limits(remedy, tried(other, *range(29)), 4000)
-    assert not within_limits(remedy, tried(other, *range(30)), 4000)
-    assert within_limits(remedy, tried(other, *range(30)), 87000)
-    assert not within_limits(remedy, tried(remedy, 0), 87000), "one signal for one session"
+    assert is_within_rate_limits(remedy, tried(other, *range(9)), 100)
+    assert not is_within_rate_limits(remedy, tried(other, *range(10)), 100)
+    assert is_within_rate_limits(remedy, tried(other, *range(10), by="operator"), 100)
+    assert is_within_rate_limits(remedy, tried(other, *range(29)), 4000)
+    assert not is_within_rate_limits(remedy, tried(other, *range(30)), 4000)
+    assert is_within_rate_limits(remedy, tried(other, *range(30)), 87000)
+    assert not is_within_rate_limits(remedy, tried(remedy, 0), 87000), "one signal for one session"
 
 
 def test_a_vacuum_that_did_not_help_is_not_repeated_at_once() -> None:
-    (vacuum,) = remedies(Activity(xid_age=2_000_000_000))
-    (held,) = remedies(Activity(xid_age=2 * 10**9, horizon=Horizon("session", "7", "", 2 * 10**9)))
-    assert [within_limits(vacuum, tried(vacuum, 0), at) for at in (599, 600)] == [False, True]
-    assert not within_limits(vacuum, tried(vacuum, *range(6)), 80000)
-    assert [within_limits(held, tried(held, 0), at) for at in (21599, 21600)] == [False, True]
-    assert within_limits(vacuum, tried(held, 0), 1), "the obstacle is gone"
+    (vacuum,) = choose_remedies(PostgresActivity(xid_age=2_000_000_000))
+    (held,) = choose_remedies(PostgresActivity(xid_age=2 * 10**9, horizon=VacuumHorizon("session", "7", "", 2 * 10**9)))
+    assert [is_within_rate_limits(vacuum, tried(vacuum, 0), at) for at in (599, 600)] == [
+        False,
+        True,
+    ]
+    assert not is_within_rate_limits(vacuum, tried(vacuum, *range(6)), 80000)
+    assert [is_within_rate_limits(held, tried(held, 0), at) for at in (21599, 21600)] == [
+        False,
+        True,
+    ]
+    assert is_within_rate_limits(vacuum, tried(held, 0), 1), "the obstacle is gone"

@@ -8,38 +8,38 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flightmode.heartbeat.datagram import Beat, Gate, decode, encode
-from flightmode.heartbeat.last_heard import GAP_S, Channel, Ears
+from flightmode.heartbeat.datagram import HeartbeatMessage, ReplayGuard, decode_heartbeat, encode_heartbeat
+from flightmode.heartbeat.last_heard import GAP_S, HeartbeatChannel, HeartbeatTracker
 
 KEY = b"0123456789abcdef"
-BEAT = Beat("ams", Channel.AGENT_UDP, 17.25, 3)
+BEAT = HeartbeatMessage("ams", HeartbeatChannel.AGENT_UDP, 17.25, 3)
 
 
 def test_a_heartbeat_survives_the_journey() -> None:
-    assert decode(encode(BEAT, KEY), KEY) == BEAT
-    assert decode(encode(BEAT, KEY) + b"\n", KEY) == BEAT
+    assert decode_heartbeat(encode_heartbeat(BEAT, KEY), KEY) == BEAT
+    assert decode_heartbeat(encode_heartbeat(BEAT, KEY) + b"\n", KEY) == BEAT
 
 
 def test_a_heartbeat_of_the_fence_is_one() -> None:
     body = json.dumps({"node": "ams", "term": 3, "started_s": 1.5, "sequence": 9}).encode()
     tag = hmac.new(KEY, body, hashlib.sha256).hexdigest().encode()
-    assert decode(body + b"\n" + tag, KEY) == Beat("ams", Channel.FENCE, 1.5, 9)
+    assert decode_heartbeat(body + b"\n" + tag, KEY) == HeartbeatMessage("ams", HeartbeatChannel.FENCE, 1.5, 9)
 
 
 def test_a_heartbeat_under_another_key_is_none() -> None:
-    assert decode(encode(BEAT, b"another key, as long"), KEY) is None
+    assert decode_heartbeat(encode_heartbeat(BEAT, b"another key, as long"), KEY) is None
 
 
 @given(st.integers(0, 10_000), st.integers(1, 255))
 def test_a_heartbeat_with_one_byte_changed_is_none(place: int, change: int) -> None:
-    datagram = bytearray(encode(BEAT, KEY))
+    datagram = bytearray(encode_heartbeat(BEAT, KEY))
     datagram[place % len(datagram)] ^= change
-    assert decode(bytes(datagram), KEY) is None
+    assert decode_heartbeat(bytes(datagram), KEY) is None
 
 
 @given(st.binary(max_size=2000))
 def test_noise_is_no_heartbeat(noise: bytes) -> None:
-    assert decode(noise, KEY) is None
+    assert decode_heartbeat(noise, KEY) is None
 
 
 @pytest.mark.parametrize(
@@ -59,40 +59,40 @@ def test_noise_is_no_heartbeat(noise: bytes) -> None:
 def test_what_is_signed_and_makes_no_sense_is_none(said: object) -> None:
     body = json.dumps(said).encode()
     tag = hmac.new(KEY, body, hashlib.sha256).hexdigest().encode()
-    assert decode(body + b"\n" + tag, KEY) is None
+    assert decode_heartbeat(body + b"\n" + tag, KEY) is None
 
 
 # ------------------------------------------------------------------ replays
 
 
-def admits(gate: Gate, sequence: int, *, started_s: float = 5.0, kind: str = "fence udp") -> bool:
-    return gate.admits("ams", kind, started_s, sequence)
+def admits(gate: ReplayGuard, sequence: int, *, started_s: float = 5.0, kind: str = "fence udp") -> bool:
+    return gate.accept_if_new("ams", kind, started_s, sequence)
 
 
 def test_what_is_sent_again_says_nothing_new() -> None:
-    gate = Gate({"ams"})
+    gate = ReplayGuard({"ams"})
     assert [admits(gate, n) for n in (1, 3, 3, 2, 4)] == [True, True, False, False, True]
 
 
 def test_a_process_that_begins_again_is_heard_also_after_a_reboot() -> None:
-    gate = Gate({"ams"})
+    gate = ReplayGuard({"ams"})
     assert admits(gate, 9000, started_s=1e6)
     assert admits(gate, 1, started_s=4.0)
     assert not admits(gate, 9000, started_s=1e6)
 
 
 def test_each_process_and_channel_counts_for_itself() -> None:
-    gate = Gate({"ams"})
+    gate = ReplayGuard({"ams"})
     assert admits(gate, 7)
     assert admits(gate, 7, kind="agent udp")
 
 
 def test_a_stranger_is_not_admitted() -> None:
-    assert not Gate({"ams"}).admits("who", "fence udp", 5.0, 1)
+    assert not ReplayGuard({"ams"}).accept_if_new("who", "fence udp", 5.0, 1)
 
 
 def test_the_memory_of_lives_is_bounded() -> None:
-    gate = Gate({"ams"})
+    gate = ReplayGuard({"ams"})
     for life in range(1000):
         assert admits(gate, 1, started_s=float(life))
     assert sum(len(lives) for lives in gate._lives.values()) <= 8
@@ -101,51 +101,51 @@ def test_the_memory_of_lives_is_bounded() -> None:
 # ------------------------------------------------------------------ attention
 
 
-def ticked(ears: Ears, begin_s: float, end_s: float) -> None:
+def ticked(ears: HeartbeatTracker, begin_s: float, end_s: float) -> None:
     at_s = begin_s
     while at_s <= end_s:
-        ears.tick(at_s)
+        ears.mark_loop_alive(at_s)
         at_s += 0.1
 
 
 def test_who_is_served_all_the_time_is_attentive_since_the_beginning() -> None:
-    ears = Ears(("ams",))
+    ears = HeartbeatTracker(("ams",))
     ticked(ears, 10.0, 20.0)
-    listening = ears.listening(20.05)
+    listening = ears.snapshot(20.05)
     assert (listening.since_s, listening.attentive_since_s) == (10.0, 10.0)
 
 
 def test_a_gap_begins_the_attention_anew() -> None:
-    ears = Ears(("ams",))
+    ears = HeartbeatTracker(("ams",))
     ticked(ears, 10.0, 12.0)
     ticked(ears, 13.0, 14.0)
-    assert ears.listening(14.0).attentive_since_s == 13.0
+    assert ears.snapshot(14.0).attentive_since_s == 13.0
 
 
 def test_a_gap_that_has_not_ended_is_one() -> None:
     """The agent may decide before the late tick arrives."""
-    ears = Ears(("ams",))
+    ears = HeartbeatTracker(("ams",))
     ticked(ears, 10.0, 12.0)
     later_s = 12.0 + GAP_S + 0.2
-    assert ears.listening(later_s).attentive_since_s == later_s
+    assert ears.snapshot(later_s).attentive_since_s == later_s
 
 
 def test_who_has_stopped_does_not_listen() -> None:
-    ears = Ears(("ams",))
-    ears.tick(10.0)
-    ears.stopped()
-    assert ears.listening(10.1).since_s is None
+    ears = HeartbeatTracker(("ams",))
+    ears.mark_loop_alive(10.0)
+    ears.mark_stopped()
+    assert ears.snapshot(10.1).since_s is None
 
 
 def test_what_is_heard_is_kept_by_node_and_channel() -> None:
-    ears = Ears(("ams", "fra"))
-    for at_s, channel in enumerate(Channel):
-        ears.hear("ams", channel, float(at_s))
-    ears.hear("who", Channel.FENCE, 9.0)
-    heard = ears.listening(10.0).of("ams")
+    ears = HeartbeatTracker(("ams", "fra"))
+    for at_s, channel in enumerate(HeartbeatChannel):
+        ears.record_heartbeat("ams", channel, float(at_s))
+    ears.record_heartbeat("who", HeartbeatChannel.FENCE, 9.0)
+    heard = ears.snapshot(10.0).times_for_node("ams")
     assert heard is not None
-    assert heard.all_known == (0.0, 1.0, 2.0)
-    assert ears.listening(10.0).of("who") is None
-    fra = ears.listening(10.0).of("fra")
+    assert heard.times_if_all_known == (0.0, 1.0, 2.0)
+    assert ears.snapshot(10.0).times_for_node("who") is None
+    fra = ears.snapshot(10.0).times_for_node("fra")
     assert fra is not None
-    assert fra.all_known is None
+    assert fra.times_if_all_known is None

@@ -7,14 +7,14 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.machine import home_scan
-from flightmode.model import app, workers
+from flightmode.model import app_paths, app_report
 from flightmode.model.worker_lease import LeaseMemory, LeaseRow
-from flightmode.parts.app.provision.units import app_units
+from flightmode.parts.app.provision.units import render_app_units
 from flightmode.parts.app.provision.worker_script import WORKER_SCRIPT
+from flightmode.parts.app.workers.app_watcher import AppWatcher
 from flightmode.parts.app.workers.lease_file import LeaseFile
-from flightmode.parts.app.workers.units import AppWatcher
 from tests.unit.provision.test_plan import TEXT
 from tests.wait import until
 
@@ -26,18 +26,18 @@ class FakeRoot:
 
     def __init__(self, root: Path) -> None:
         self.root, self.watcher = root, AppWatcher(root)
-        for unit, text in app_units(parse(TEXT + APP)).items():
+        for unit, text in render_app_units(parse_config(TEXT + APP)).items():
             self.write(f"/etc/systemd/system/{unit}", text)
         for pid, name in ((1, "init"), (10, "worker-beat"), (11, "worker-mail")):
             self.write(f"/proc/{pid}/cgroup", f"0::/system.slice/flightmode-{name}.service\n")
             self.write(f"/proc/{pid}/stat", f"{pid} (a b) S" + " 0" * 30)
-            self.write(f"/run/{workers.RUNTIME}/flightmode-{name}/other", "")
+            self.write(f"/run/{app_report.RUNTIME}/flightmode-{name}/other", "")
         self.write("/proc/uptime", Path("/proc/uptime").read_text())
-        self.write(app.RUN, '#!/bin/sh\nexec sh -c "$2"').chmod(0o755)
+        self.write(app_paths.RUN, '#!/bin/sh\nexec sh -c "$2"').chmod(0o755)
         self.write("/notify", f'#!/bin/sh\necho "$2" >> {root}/told').chmod(0o755)
-        self.write(app.RECORD, "").with_name("current").symlink_to(f"{app.RELEASES}/abc-1234")
+        self.write(app_paths.RECORD, "").with_name("current").symlink_to(f"{app_paths.RELEASES}/abc-1234")
         script = WORKER_SCRIPT.replace("/usr/bin/systemd-notify", f"{root}/notify")
-        script = script.replace(workers.LEASES, str(root)).replace(app.RUN, f"{root}{app.RUN}")
+        script = script.replace(app_report.LEASES, str(root)).replace(app_paths.RUN, f"{root}{app_paths.RUN}")
         self.write("/worker", script.replace("sleep 2", "sleep 0.02"))
 
     def write(self, path: str, text: str) -> Path:
@@ -47,7 +47,7 @@ class FakeRoot:
         return target
 
     def start(self, name: str, *words: str, **variables: str) -> subprocess.Popen[bytes]:
-        room = f"{self.root}/run/{workers.RUNTIME}/flightmode-worker-{name}"
+        room = f"{self.root}/run/{app_report.RUNTIME}/flightmode-worker-{name}"
         argv, given = ["/bin/sh", f"{self.root}/worker", *words], {"RUNTIME_DIRECTORY": room}
         return subprocess.Popen(argv, env=given | variables, start_new_session=True)
 
@@ -79,7 +79,7 @@ def test_a_worker_that_is_gone_or_suspended_is_stopped(tmp_path: Path) -> None:
 def test_a_look_that_fails_is_a_problem_and_follows_no_link(tmp_path: Path) -> None:
     assert AppWatcher(tmp_path).read_report() is None
     machine = FakeRoot(tmp_path)
-    exits = tmp_path / f"run/{workers.RUNTIME}/flightmode-worker-mail/{workers.EXITS}"
+    exits = tmp_path / f"run/{app_report.RUNTIME}/flightmode-worker-mail/{app_report.EXITS}"
     for make in (os.mkfifo, lambda path: path.symlink_to(tmp_path / "worker")):
         make(exits)
         assert getattr(machine.watcher.read_report(), "problem", "")
@@ -89,10 +89,10 @@ def test_a_look_that_fails_is_a_problem_and_follows_no_link(tmp_path: Path) -> N
 def test_the_scan_s_result_reaches_the_report_while_it_is_recent(tmp_path: Path) -> None:
     machine = FakeRoot(tmp_path)
     home = machine.write("/home/a.jpg", "12345").parent
-    result = machine.write(f"/run/{workers.SCAN_RUNTIME}/{workers.SCAN}", "[")
+    result = machine.write(f"/run/{app_report.SCAN_RUNTIME}/{app_report.SCAN}", "[")
     assert getattr(machine.watcher.read_report(), "files", 0) is None
     subprocess.run([sys.executable, "-I", "-S", home_scan.__file__, home, result], check=True)
-    assert getattr(machine.watcher.read_report(), "files", 0) == workers.LocalFiles(1, 5, str(home))
+    assert getattr(machine.watcher.read_report(), "files", 0) == app_report.LocalFiles(1, 5, str(home))
     machine.write("/proc/uptime", f"{machine.watcher.read_uptime_s() + 4000} 0")
     assert getattr(machine.watcher.read_report(), "files", 0) is None
 
@@ -125,7 +125,7 @@ def test_only_one_process_keeps_a_lease(tmp_path: Path) -> None:
 
 
 def test_a_worker_with_an_underscore_in_its_name_is_seen(tmp_path: Path) -> None:
-    machine, unit = FakeRoot(tmp_path), app.worker_unit("send_mail")
+    machine, unit = FakeRoot(tmp_path), app_paths.worker_unit("send_mail")
     machine.write(f"/etc/systemd/system/{unit}", "")
     machine.write("/proc/12/cgroup", f"0::/system.slice/{unit}\n")
     machine.write("/proc/12/stat", "12 (a) S" + " 0" * 30)

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.agent.clock import SystemClock
-from flightmode.agent.survey import Surveyor
+from flightmode.agent.readiness_survey import ReadinessSurveyor
 from flightmode.machine.pressure import PressureMeter
 from tests.wait import until
 
@@ -38,11 +38,9 @@ def test_this_kernel_s_counters_can_be_read() -> None:
     assert PressureMeter()._read_counters(0).keys() == wanted
 
 
-async def test_the_agent_s_survey_has_the_load(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_the_agent_s_survey_has_the_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(PressureMeter, "measure", lambda *_: "tasks waited")
-    surveyor = Surveyor(SystemClock(), AsyncMock(), None, tmp_path)
+    surveyor = ReadinessSurveyor(SystemClock(), AsyncMock(), None, tmp_path)
     running = asyncio.create_task(surveyor.run(lambda: None))
     await until(lambda: surveyor.seen.load, equals="tasks waited")
     running.cancel()

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.machine.debian import PATH, DebianMachine, _judge_lists
-from flightmode.machine.port import Upkeep
+from flightmode.machine.debian import PATH, DebianMachine, _find_apt_list_problem
+from flightmode.machine.port import PendingUpdates
 from flightmode.machine.updates import NEWER_KERNEL, REFRESHING, UPGRADE
 from flightmode.provision import automatic_updates
 from tests.apt import Apt
@@ -64,9 +64,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_a_reboot_is_needed_for_a_newer_kernel_of_the_running_flavour(
-    tmp_path: Path, case: str
-) -> None:
+def test_a_reboot_is_needed_for_a_newer_kernel_of_the_running_flavour(tmp_path: Path, case: str) -> None:
     running, packages, asks = CASES[case]
     noted = (e if "Status:" in e else f"{e}Status: install ok installed\n" for e in packages)
     (tmp_path / "status").write_text("\n".join(noted))
@@ -82,9 +80,7 @@ def offer_kernel(apt: Apt, kernel: str, version: str) -> None:
     apt.publish(package(name, version), package(META, version, f"{name} (= {version})"))
 
 
-async def test_a_new_kernel_is_seen_installed_and_booted(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_new_kernel_is_seen_installed_and_booted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with Apt(tmp_path) as apt:
         monkeypatch.setenv("APT_CONFIG", str(apt.config))
         monkeypatch.setenv("DPKG_ADMINDIR", str(tmp_path))
@@ -93,14 +89,14 @@ async def test_a_new_kernel_is_seen_installed_and_booted(
         noted = (f"{each}Status: install ok installed\n" for each in before)
         (tmp_path / "status").write_text("\n".join(noted))
         offer_kernel(apt, NEW, "6.1.119-1")
-        assert await machine.upkeep() == Upkeep(updates=2)
+        assert await machine.check_pending_updates() == PendingUpdates(updates=2)
         environment = {**os.environ, "PATH": PATH}
         await asyncio.to_thread(subprocess.run, ["apt-get", *UPGRADE], env=environment, check=True)
-        assert await machine.upkeep() == Upkeep(reboot="a newer kernel is installed")
+        assert await machine.check_pending_updates() == PendingUpdates(reboot="a newer kernel is installed")
         booted(tmp_path, NEW)
         uname = tmp_path / "uname"
         uname.write_text(uname.read_text().replace("6.1.1-1", "6.1.119-1"))
-        assert await machine.upkeep() == Upkeep()
+        assert await machine.check_pending_updates() == PendingUpdates()
 
 
 def test_a_refresh_that_has_failed_is_noticed_until_one_succeeds(tmp_path: Path) -> None:
@@ -108,23 +104,17 @@ def test_a_refresh_that_has_failed_is_noticed_until_one_succeeds(tmp_path: Path)
     with Apt(tmp_path) as apt:
         stamp.parent.mkdir()
         hooks = (each for each in automatic_updates._APT.splitlines() if each.startswith("APT::"))
-        (tmp_path / "etc/apt.conf.d/ours").write_text(
-            "\n".join(hooks).replace(REFRESHING, str(stamp))
-        )
+        (tmp_path / "etc/apt.conf.d/ours").write_text("\n".join(hooks).replace(REFRESHING, str(stamp)))
         sources = tmp_path / "etc/sources.list"
         good = sources.read_text()
         sources.write_text("deb [trusted=yes] http://127.0.0.1:1/ ./\n")
         options = ("-o", "Acquire::Retries=0", "-o", "Acquire::http::Proxy=DIRECT")
-        subprocess.run(
-            ["apt-get", "update", "-q=2", *options], env={"APT_CONFIG": apt.config, "PATH": PATH}
-        )
-        assert _judge_lists(lists) == "", "it may still be running"
+        subprocess.run(["apt-get", "update", "-q=2", *options], env={"APT_CONFIG": apt.config, "PATH": PATH})
+        assert _find_apt_list_problem(lists) == "", "it may still be running"
         os.utime(stamp, (1.0e9, 1.0e9))
-        assert "has failed to refresh" in _judge_lists(lists)
+        assert "has failed to refresh" in _find_apt_list_problem(lists)
         sources.write_text(good)
         apt.offer("1.0")
-        assert _judge_lists(lists) == ""
-    (lists / "x_dists_security_InRelease").write_text(
-        "Valid-Until: Mon, 04 Jan 2021 01:12:59 UTC\n"
-    )
-    assert "its list of security, which expired" in _judge_lists(lists)
+        assert _find_apt_list_problem(lists) == ""
+    (lists / "x_dists_security_InRelease").write_text("Valid-Until: Mon, 04 Jan 2021 01:12:59 UTC\n")
+    assert "its list of security, which expired" in _find_apt_list_problem(lists)

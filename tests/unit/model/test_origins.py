@@ -4,14 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.origins import Room, obstacles
+from flightmode.model.replication_origins import OriginCapacity, origin_creation_obstacles
 
-FIT = Room(places=138, tracks_commits=True, others=0, strangers=())
+FIT = OriginCapacity(places=138, tracks_commits=True, others=0, strangers=())
 
 
 def test_they_are_created_if_every_node_has_room() -> None:
-    assert obstacles({"ams": FIT, "fra": replace(FIT, others=10)}, 15) == ()
-    assert obstacles({}, 15) != ()
+    assert origin_creation_obstacles({"ams": FIT, "fra": replace(FIT, others=10)}, 15) == ()
+    assert origin_creation_obstacles({}, 15) != ()
 
 
 @pytest.mark.parametrize(
@@ -24,6 +24,6 @@ def test_they_are_created_if_every_node_has_room() -> None:
         (replace(FIT, places=200, others=11), "ams runs with"),
     ],
 )
-def test_one_node_is_enough_to_hold_them_back(room: Room | None, words: str) -> None:
-    (told,) = obstacles({"ams": FIT, "fra": room}, 18)
+def test_one_node_is_enough_to_hold_them_back(room: OriginCapacity | None, words: str) -> None:
+    (told,) = origin_creation_obstacles({"ams": FIT, "fra": room}, 18)
     assert words in told

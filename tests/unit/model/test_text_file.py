@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import ConfigMissing, FileMissing
-from flightmode.model.text_file import decoded
-from flightmode.operations.local.cluster_dir import place
-from flightmode.pki import private_text, write_private
+from flightmode.model.text_file import decode_text_file
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.pki import read_private_text, write_private
 from tests.unit.config.test_parsing import GOOD
 
 TEXT = "name = 'Zürich'\nport = 1\n"
@@ -34,7 +34,7 @@ NO_TEXT = {
 
 @pytest.mark.parametrize("data", SAVED.values(), ids=SAVED)
 def test_a_text_is_read_however_it_was_saved(data: bytes) -> None:
-    assert decoded(data) == TEXT
+    assert decode_text_file(data) == TEXT
 
 
 @pytest.mark.parametrize(("cause", "data"), NO_TEXT.items(), ids=NO_TEXT)
@@ -42,15 +42,15 @@ def test_what_is_no_text_is_refused_by_its_cause(cause: str, data: bytes, tmp_pa
     toml = tmp_path / "flightmode.toml"
     toml.write_bytes(data)
     with pytest.raises(ConfigMissing, match=cause):
-        place(toml)
+        load_cluster_dir(toml)
 
 
 def test_flightmode_toml_and_secrets_may_come_from_windows(tmp_path: Path) -> None:
     toml, secret = tmp_path / "flightmode.toml", tmp_path / "app"
     toml.write_bytes(GOOD.replace("\n", "\r\n").encode("utf-16"))
-    assert list(place(toml).config.nodes) == ["ams", "fra", "wit"]
+    assert list(load_cluster_dir(toml).config.nodes) == ["ams", "fra", "wit"]
     write_private(secret, codecs.BOM_UTF8 + b"a word\r\n")
-    assert private_text(secret) == "a word"
+    assert read_private_text(secret) == "a word"
     write_private(secret, b"\xff\x00\xff")
     with pytest.raises(FileMissing, match="can't be read"):
-        private_text(secret)
+        read_private_text(secret)

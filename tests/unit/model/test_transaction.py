@@ -4,13 +4,13 @@ import pytest
 
 from flightmode.errors import RequestWrong
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History, Switch
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.model.transaction import TransactionId
 
 
 def test_an_id_names_the_timeline_on_which_its_record_was_written() -> None:
-    history = History(4, (Switch(1, Lsn(0x100)), Switch(2, Lsn(0x2A0))))
-    ids = [str(TransactionId.on(history, Lsn(each))) for each in (0xF8, 0x100, 0x2A0)]
+    history = TimelineHistory(4, (TimelineSwitch(1, Lsn(0x100)), TimelineSwitch(2, Lsn(0x2A0))))
+    ids = [str(TransactionId.from_lsn(history, Lsn(each))) for each in (0xF8, 0x100, 0x2A0)]
     assert ids == ["1-F8", "2-100", "4-2A0"]
     assert TransactionId.parse(" 4-2a0\n") == TransactionId(4, Lsn(0x2A0))
 

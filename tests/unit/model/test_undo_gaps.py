@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.undo import TableRepair, UserTrigger, find_gaps
+from flightmode.model.undo import TableRepair, UserTrigger, describe_undo_caveats
 
 KEEP = UserTrigger("keep", is_after=True, is_new=False)
 ITEMS = TableRepair("items", ("id",), deleted=2, triggers=(KEEP,))
@@ -24,17 +24,17 @@ TOTALS = TableRepair("totals", ("id",), updated=1)
     ],
 )
 def test_a_table_that_may_stay_wrong_is_named(totals: TableRepair) -> None:
-    (gap,) = find_gaps([ITEMS, totals])
+    (gap,) = describe_undo_caveats([ITEMS, totals])
     assert gap.startswith("totals: ")
 
 
 def test_an_exact_undo_has_no_gap() -> None:
-    assert find_gaps([ITEMS, TOTALS]) == []
-    assert find_gaps([replace(TOTALS, key=(), already_back=1)]) == [], "an earlier undo did it"
+    assert describe_undo_caveats([ITEMS, TOTALS]) == []
+    assert describe_undo_caveats([replace(TOTALS, key=(), already_back=1)]) == [], "an earlier undo did it"
 
 
 def test_later_writes_matter_only_where_a_trigger_may_have_made_them() -> None:
     later = replace(TOTALS, overwritten=1, found_back=1)
-    assert find_gaps([replace(ITEMS, triggers=()), later]) == []
-    assert find_gaps([replace(later, triggers=(replace(KEEP, is_after=False),))]) == []
-    assert find_gaps([replace(later, triggers=(KEEP,))]) != []
+    assert describe_undo_caveats([replace(ITEMS, triggers=()), later]) == []
+    assert describe_undo_caveats([replace(later, triggers=(replace(KEEP, is_after=False),))]) == []
+    assert describe_undo_caveats([replace(later, triggers=(KEEP,))]) != []

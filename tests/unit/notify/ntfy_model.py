@@ -7,8 +7,8 @@ import json
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from flightmode.notify.http_client import ProviderReply
 from flightmode.notify.ntfy import Ntfy
-from flightmode.notify.web import Reply
 
 MIDNIGHT_S: Final = 20_000 * 86400.0
 TOO_MANY, DAILY_LIMIT, FORBIDDEN, TOO_LONG = 42901, 42908, 40301, 40014
@@ -39,7 +39,7 @@ class NtfyModel:
     def channel(self, topic: str, token: str = "") -> Ntfy:
         """Return a real channel whose requests come here."""
         made = Ntfy("http://ntfy.invalid", topic, token)
-        made._web._exchange = self.exchange  # type: ignore[method-assign]
+        made._web._send_request = self.exchange  # type: ignore[method-assign]
         return made
 
     def press(self, message: dict[str, Any]) -> None:
@@ -48,7 +48,7 @@ class NtfyModel:
         topic = button["url"].rpartition("/")[2]
         self._answers.append({"event": "message", "topic": topic, "message": button["body"]})
 
-    async def exchange(self, method: str, path: str, **options: Any) -> Reply:
+    async def exchange(self, method: str, path: str, **options: Any) -> ProviderReply:
         self.requests.append(f"{method} {path}")
         self._used = max(self._used - (self.wall_s - self._used_s) / self.replenish_s, 0.0)
         self._used_s = self.wall_s
@@ -60,13 +60,13 @@ class NtfyModel:
             return self._poll(set(path.split("/")[1].split(",")))
         return self._publish(json.loads(options["data"]) if path == "/" else {"topic": path[1:]})
 
-    def _poll(self, topics: set[str]) -> Reply:
+    def _poll(self, topics: set[str]) -> ProviderReply:
         if topics & self.unreadable:
             return self._refuse(FORBIDDEN)
         lines = (json.dumps(each) for each in self._answers if each["topic"] in topics)
-        return Reply(200, "\n".join(lines).encode())
+        return ProviderReply(200, "\n".join(lines).encode())
 
-    def _publish(self, message: dict[str, Any]) -> Reply:
+    def _publish(self, message: dict[str, Any]) -> ProviderReply:
         if message["topic"] in self.unwritable:
             return self._refuse(FORBIDDEN)
         day = self.wall_s // 86400
@@ -77,8 +77,8 @@ class NtfyModel:
             return self._refuse(TOO_LONG)
         if "message" in message:
             self.messages.append({**message, "time": self.wall_s})
-        return Reply(200, b"{}")
+        return ProviderReply(200, b"{}")
 
-    def _refuse(self, code: int) -> Reply:
+    def _refuse(self, code: int) -> ProviderReply:
         self.refusals.append(code)
-        return Reply(code // 100, json.dumps({"code": code, "http": code // 100}).encode())
+        return ProviderReply(code // 100, json.dumps({"code": code, "http": code // 100}).encode())

@@ -6,53 +6,56 @@ from dataclasses import replace
 import pytest
 
 from flightmode.errors import AddressWrong
-from flightmode.notify import address_parts
-from flightmode.notify.address_parts import Parts, read
-from flightmode.notify.addresses import channel
-from flightmode.notify.apprised import parts_of
+from flightmode.notify import address_parser
+from flightmode.notify.address_parser import NotifyAddressParts, parse_address
+from flightmode.notify.apprised import parse_address_parts
+from flightmode.notify.build_channels import build_channel
 
 OWN = "https://push.example"
 
 
-def by_apprise(address: str) -> Parts | None:
-    found = parts_of(address)
-    return Parts(**found) if found else None
+def by_apprise(address: str) -> NotifyAddressParts | None:
+    found = parse_address_parts(address)
+    return NotifyAddressParts(**found) if found else None
 
 
 @pytest.fixture
 def _in_this_process(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(address_parts, "_by_apprise", by_apprise)
+    monkeypatch.setattr(address_parser, "_parse_with_apprise", by_apprise)
 
 
 @pytest.mark.usefixtures("_in_this_process")
 @pytest.mark.parametrize(
     ("address", "parts"),
     [
-        ("ntfys://jo:p%40ss@push.example/a", Parts(["a"], "", OWN, "jo", "p@ss")),
-        ("ntfys://jo:p%2541@push.example/a", Parts(["a"], "", OWN, "jo", "p%41")),
-        ("ntfys://push.example:8443/a/b", Parts(["a", "b"], "", f"{OWN}:8443")),
-        ("ntfys://:tk_1@push.example/a?auth=token", Parts(["a"], "tk_1", OWN)),
-        ("ntfy://one/two?mode=cloud", Parts(["one", "two"])),
-        ("tgram://123:abc/77/-88", Parts(["-88", "77"], "123:abc")),
-        ("tgram://bot123:abc/77:5", Parts(["77:5"], "123:abc")),
-        ("tgram://123:abc/?to=77", Parts(["77"], "123:abc")),
-        ("tgram://123:abc/@shop", Parts(["@shop"], "123:abc")),
-        ("pover://jo@token/phone/watch", Parts(["jo"], "token", devices="phone,watch")),
-        ("pover://jo@token?priority=high", Parts(["jo"], "token")),
+        ("ntfys://jo:p%40ss@push.example/a", NotifyAddressParts(["a"], "", OWN, "jo", "p@ss")),
+        ("ntfys://jo:p%2541@push.example/a", NotifyAddressParts(["a"], "", OWN, "jo", "p%41")),
+        ("ntfys://push.example:8443/a/b", NotifyAddressParts(["a", "b"], "", f"{OWN}:8443")),
+        ("ntfys://:tk_1@push.example/a?auth=token", NotifyAddressParts(["a"], "tk_1", OWN)),
+        ("ntfy://one/two?mode=cloud", NotifyAddressParts(["one", "two"])),
+        ("tgram://123:abc/77/-88", NotifyAddressParts(["-88", "77"], "123:abc")),
+        ("tgram://bot123:abc/77:5", NotifyAddressParts(["77:5"], "123:abc")),
+        ("tgram://123:abc/?to=77", NotifyAddressParts(["77"], "123:abc")),
+        ("tgram://123:abc/@shop", NotifyAddressParts(["@shop"], "123:abc")),
+        (
+            "pover://jo@token/phone/watch",
+            NotifyAddressParts(["jo"], "token", devices="phone,watch"),
+        ),
+        ("pover://jo@token?priority=high", NotifyAddressParts(["jo"], "token")),
         # Apprise alone would send these elsewhere, or not at all.
-        ("ntfy://tk_1@ntfy.sh/a?priority=max", Parts(["a"], "tk_1")),
-        ("ntfys://oldtoken@push.example/a", Parts(["a"], "oldtoken", OWN)),
-        ("ntfy://-odd-/a?priority=max", Parts(["a"], "", "http://-odd-")),
-        ("ntfy://[::1]:81/a", Parts(["a"], "", "http://[::1]:81")),
-        ("ntfys://jo:p@ss@push.example/a", Parts(["a"], "", OWN, "jo", "p@ss")),
-        ("ntfys://tk_1@push.example/a?mode=cloud", Parts(["a"], "tk_1", OWN)),
-        ("ntfy://ntfy.sh/a/json", Parts(["a"])),
-        ("pover://jo@token#phone", Parts(["jo"], "token")),
-        ("tgram://token/77", Parts(["77"], "token")),
+        ("ntfy://tk_1@ntfy.sh/a?priority=max", NotifyAddressParts(["a"], "tk_1")),
+        ("ntfys://oldtoken@push.example/a", NotifyAddressParts(["a"], "oldtoken", OWN)),
+        ("ntfy://-odd-/a?priority=max", NotifyAddressParts(["a"], "", "http://-odd-")),
+        ("ntfy://[::1]:81/a", NotifyAddressParts(["a"], "", "http://[::1]:81")),
+        ("ntfys://jo:p@ss@push.example/a", NotifyAddressParts(["a"], "", OWN, "jo", "p@ss")),
+        ("ntfys://tk_1@push.example/a?mode=cloud", NotifyAddressParts(["a"], "tk_1", OWN)),
+        ("ntfy://ntfy.sh/a/json", NotifyAddressParts(["a"])),
+        ("pover://jo@token#phone", NotifyAddressParts(["jo"], "token")),
+        ("tgram://token/77", NotifyAddressParts(["77"], "token")),
     ],
 )
-def test_an_address_reaches_all_that_it_names(address: str, parts: Parts) -> None:
-    found = read(address)
+def test_an_address_reaches_all_that_it_names(address: str, parts: NotifyAddressParts) -> None:
+    found = parse_address(address)
     assert replace(found, targets=sorted(found.targets)) == parts
 
 
@@ -68,19 +71,19 @@ def test_an_address_reaches_all_that_it_names(address: str, parts: Parts) -> Non
     ],
 )
 def test_apprise_agrees_on_the_plain_forms(address: str) -> None:
-    assert read(address) == by_apprise(address)
+    assert parse_address(address) == by_apprise(address)
 
 
 def test_apprise_reads_in_a_process_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert read("tgram://123:abc/77/88").targets == ["77", "88"]
+    assert parse_address("tgram://123:abc/77/88").targets == ["77", "88"]
     monkeypatch.setattr(sys, "executable", "/bin/false")
-    assert read("tgram://123:abc/77/99").targets == ["99"], "without it, one chat is still reached"
-    assert read("ntfys://jo:p%2F@push.example/a") == Parts(["a"], "", OWN, "jo", "p/")
+    assert parse_address("tgram://123:abc/77/99").targets == ["99"], "without it, one chat is still reached"
+    assert parse_address("ntfys://jo:p%2F@push.example/a") == NotifyAddressParts(["a"], "", OWN, "jo", "p/")
 
 
 @pytest.mark.usefixtures("_in_this_process")
 @pytest.mark.parametrize("password", ["s3cret/x", "s3cret/x/y", "s3cret#x", "s3cret?x"])
 def test_a_password_is_never_taken_for_a_server_or_a_topic(password: str) -> None:
     with pytest.raises(AddressWrong, match="%2F") as wrong:
-        channel(f"ntfys://jo:{password}@push.example/a")
+        build_channel(f"ntfys://jo:{password}@push.example/a")
     assert "s3cret" not in wrong.value.message

@@ -12,17 +12,17 @@ from flightmode.errors import HostUnreachable, RequestRefused, RequestWrong, Ste
 from flightmode.model.member import NodeKind
 from flightmode.operations.checks.extensions import UNLOADABLE
 from flightmode.operations.checks.locales import MISSING, SUPPORTED, USED
-from flightmode.operations.clients.requests import Asking
+from flightmode.operations.clients.requests import OperatorRequest
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
-from flightmode.operations.nodes.reinstall import host_of
-from flightmode.operations.rollout.rolling import Planner, Rolling
-from flightmode.provision.apply import carry_out
-from flightmode.provision.desired import AUTHORITY, File, Wanted
-from flightmode.provision.postgres_check import DATABASES
+from flightmode.operations.nodes.reinstall import load_desired_host
+from flightmode.operations.rollout.rolling_update import Planner, RollingUpdate
+from flightmode.provision.apply import run_plans
+from flightmode.provision.desired_state import AUTHORITY, DesiredFile, DesiredHost
+from flightmode.provision.postgres_package_check import DATABASES
 from flightmode.provision.release.wheels import NOTHING_NEW
-from flightmode.provision.rollout.etcd_members import HELD, OFFERED, memberless, moved
-from flightmode.remote.port import Ran, Remote
+from flightmode.provision.rollout.etcd_members import HELD, OFFERED, describe_moved_nodes, nodes_without_member
+from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.store.etcd_members import EtcdMembers
 from tests.unit.provision.rollout.test_etcd_members import Members, three
 
@@ -93,7 +93,7 @@ class World:
         databases = [name for name, each in nodes if each.kind is NodeKind.DATABASE]
         return [name for name in databases if name in self.alive and name != self.writes]
 
-    async def status(self, here: ClusterDir) -> dict[str, Any]:
+    async def fetch_status(self, here: ClusterDir) -> dict[str, Any]:
         standbys = self._standbys(here)
         nodes = [
             {
@@ -110,7 +110,7 @@ class World:
         told = {"writes": self.writes, "route": route, "nodes": nodes, "state": state}
         return {**told, "node": self.writes, "store_reachable": self.etcd_decides}
 
-    async def ask(self, here: ClusterDir, wish: Asking) -> None:
+    async def submit_request(self, here: ClusterDir, wish: OperatorRequest) -> None:
         if wish.path == "/switchover":
             standbys = self._standbys(here)
             if not standbys:
@@ -120,14 +120,14 @@ class World:
         elif wish.path == "/reload":
             self.reloaded.append((str(wish.body["node"]), len(self.told)))
 
-    async def nobody_has_moved(self, here: ClusterDir, lost: Collection[str] = ()) -> None:
+    async def check_no_node_moved(self, here: ClusterDir, lost: Collection[str] = ()) -> None:
         known = self.members.known
-        found = moved(known, here.config)
-        if found or memberless(known, here.config) - {*lost}:
+        found = describe_moved_nodes(known, here.config)
+        if found or nodes_without_member(known, here.config) - {*lost}:
             raise RequestWrong("; ".join(found.values()))
 
     @asynccontextmanager
-    async def etcd(self, here: ClusterDir, through: Sequence[str]) -> AsyncIterator[EtcdMembers]:
+    async def connect_to_etcd(self, here: ClusterDir, through: Sequence[str]) -> AsyncIterator[EtcdMembers]:
         self.members.asked = lambda: self.when("etcd is asked")
         before = self.members.known
         yield self.members.calls
@@ -135,9 +135,9 @@ class World:
             self.note("etcd's members change")
 
     @asynccontextmanager
-    async def remotes(
-        self, here: ClusterDir, hosts: Sequence[Wanted]
-    ) -> AsyncIterator[Mapping[str, Remote]]:
+    async def connect_to_hosts(
+        self, here: ClusterDir, hosts: Sequence[DesiredHost]
+    ) -> AsyncIterator[Mapping[str, RemoteHost]]:
         for host in hosts:
             if host.name in self.away:
                 raise HostUnreachable(f"{host.name} ({host.host}) does not answer")
@@ -148,7 +148,7 @@ class World:
         here: ClusterDir,
         names: list[str],
         *,
-        extra: Mapping[str, tuple[File, ...]],
+        extra: Mapping[str, tuple[DesiredFile, ...]],
         wait_s: float,
         report: Report,
     ) -> None:
@@ -164,13 +164,11 @@ class World:
     async def sign_records_again(self, here: ClusterDir) -> None:
         self.note("sign again")
 
-    async def prepare_release(
-        self, here: ClusterDir, hosts: Sequence[Wanted], report: Report
-    ) -> None:
+    async def prepare_release(self, here: ClusterDir, hosts: Sequence[DesiredHost], report: Report) -> None:
         if self.build_fails:
             raise StepFailed("could not compile Flightmode")
 
-    async def roll(
+    async def roll_out(
         self,
         here: ClusterDir,
         planner: Planner,
@@ -182,15 +180,13 @@ class World:
         with_app: bool = False,
         primary_last: bool = False,
     ) -> int:
-        rolling = Rolling(
-            here, planner, NOTHING_NEW, wait_s=wait_s, report=report, goes_on=goes_on, lost=lost
-        )
+        rolling = RollingUpdate(here, planner, NOTHING_NEW, wait_s=wait_s, report=report, goes_on=goes_on, lost=lost)
         steps = 0
-        for name in rolling.order(str(self.writes)):
-            hosts = [host_of(here, name)]
-            async with self.remotes(here, hosts) as remotes:
+        for name in rolling.order_machines(str(self.writes)):
+            hosts = [load_desired_host(here, name)]
+            async with self.connect_to_hosts(here, hosts) as remotes:
                 (plan,) = await planner(hosts, remotes)
-                await carry_out([plan], remotes, NOTHING_NEW, report)
+                await run_plans([plan], remotes, NOTHING_NEW, report)
             steps += len(plan.steps)
         return steps
 
@@ -200,49 +196,47 @@ class Machine:
     """A fake host on which every command succeeds, unless `world` lists the host as broken."""
 
     world: World
-    host: Wanted
+    host: DesiredHost
 
-    async def run(
-        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-    ) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         name = self.host.name
         if command == HELD:
-            return Ran(0, self.world.held.get(name, ""), "")
+            return RemoteCommandResult(0, self.world.held.get(name, ""), "")
         if stdin == DATABASES.encode():
-            return Ran(0, '["shop"]', "")
+            return RemoteCommandResult(0, '["shop"]', "")
         if stdin == UNLOADABLE.encode():
-            return Ran(0, '["no vector.so"]' if name in self.world.lacks_library else "[]", "")
+            return RemoteCommandResult(0, '["no vector.so"]' if name in self.world.lacks_library else "[]", "")
         if stdin == USED.encode():
             used = self.world.locales.get(name, "")
-            return Ran(2, "", "no server") if used is None else Ran(0, used, "")
+            return RemoteCommandResult(2, "", "no server") if used is None else RemoteCommandResult(0, used, "")
         if command == MISSING and name in self.world.short_of_memory:
-            return Ran(137, "", "Killed")
+            return RemoteCommandResult(137, "", "Killed")
         if command == MISSING and stdin:
             out = subprocess.check_output(["sh", "-c", command], input=stdin)  # noqa: ASYNC221
-            return Ran(0, out.decode(), "")
+            return RemoteCommandResult(0, out.decode(), "")
         if command == SUPPORTED:
-            return Ran(0, "fo_FO.UTF-8 UTF-8\n" if name in self.world.locales else "", "")
+            return RemoteCommandResult(0, "fo_FO.UTF-8 UTF-8\n" if name in self.world.locales else "", "")
         if command == OFFERED:
-            return Ran(0, "3.4.23+dfsg-1\n", "")
+            return RemoteCommandResult(0, "3.4.23+dfsg-1\n", "")
         if command.startswith(f"cat {AUTHORITY}"):
-            return Ran(0, self.world.authority.decode(), "")
+            return RemoteCommandResult(0, self.world.authority.decode(), "")
         if "perl -e" in command and "fsync" not in command:
-            return Ran(0, self.world.port_check, "")
+            return RemoteCommandResult(0, self.world.port_check, "")
         if "fsync" in command:
             version = self.world.debian.get(self.host.host, "12")
             looked = f"os debian {version}\nmachine x86_64\nfree 9000 /var/lib\nfsync 1000\n"
             if name in self.world.alive:
                 looked += "release /opt/flightmode/0.1.0\n"
             looked += self.world.facts.get(name, "")
-            return Ran(0, f"{looked}clock {time.time()}\nend\n", "")
+            return RemoteCommandResult(0, f"{looked}clock {time.time()}\nend\n", "")
         if command.startswith("mv ") and "secrets/" in command:
             self.world.note(f"{name} has new passwords")
         if name in self.world.broken and "does not stop" in command:
-            return Ran(1, "", "Read-only file system")
+            return RemoteCommandResult(1, "", "Read-only file system")
         if "does not stop" in command:
             self.world.note(f"{name} is taken off")
             self.world.alive.discard(name)
-        return Ran(0, "", "")
+        return RemoteCommandResult(0, "", "")
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
         files = self.world.written.setdefault(self.host.name, {})

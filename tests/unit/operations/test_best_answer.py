@@ -6,14 +6,14 @@ from typing import Any, cast
 
 import pytest
 
-from flightmode.operations.clients.api import Answer, Cluster
-from flightmode.operations.clients.best_answer import alerts_of, best_status
+from flightmode.operations.clients.api import ClusterClient, NodeResponse
+from flightmode.operations.clients.best_answer import choose_best_status, fetch_alerts
 
 
-def status(node: str, **changes: object) -> Answer:
+def status(node: str, **changes: object) -> NodeResponse:
     state = {"leader": "ams", "term": 4}
     body = {"node": node, "state": state, "store_reachable": True, "age_s": 0.1}
-    return Answer(node, 200, body | changes)
+    return NodeResponse(node, 200, body | changes)
 
 
 @pytest.mark.parametrize(
@@ -30,7 +30,7 @@ def status(node: str, **changes: object) -> Answer:
 def test_a_leader_without_a_verdict_does_not_hide_harm(
     leader: dict[str, Any], standby: dict[str, Any], chosen: str
 ) -> None:
-    assert best_status([status("fra", **standby), status("ams", **leader)])["node"] == chosen
+    assert choose_best_status([status("fra", **standby), status("ams", **leader)])["node"] == chosen
 
 
 def book(looked_wall_s: float, *, has_etcd: bool) -> dict[str, Any]:
@@ -47,7 +47,7 @@ def book(looked_wall_s: float, *, has_etcd: bool) -> dict[str, Any]:
     ids=["cut off", "another node sends without etcd", "an older release"],
 )
 async def test_the_alerts_come_from_the_node_that_knows_most(first: Any, better: Any) -> None:
-    async def best(_: str, rank: Callable[[Answer], float]) -> Answer:
-        return min((Answer("ams", 200, first), Answer("fra", 200, better)), key=rank)
+    async def best(_: str, rank: Callable[[NodeResponse], float]) -> NodeResponse:
+        return min((NodeResponse("ams", 200, first), NodeResponse("fra", 200, better)), key=rank)
 
-    assert await alerts_of(cast("Cluster", SimpleNamespace(best=best))) == better
+    assert await fetch_alerts(cast("ClusterClient", SimpleNamespace(get_best=best))) == better

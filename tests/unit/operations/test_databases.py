@@ -14,22 +14,22 @@ from psycopg.conninfo import conninfo_to_dict
 
 from flightmode.cli.main import run
 from flightmode.config.databases import Database
-from flightmode.daemon.proxy import _users
+from flightmode.daemon.proxy import _render_user_list
 from flightmode.errors import DatabaseNotMade, ExtensionMissing, PasswordNotChanged, RequestWrong
 from flightmode.model.database_url import database_url
-from flightmode.operations import databases as ways_in
+from flightmode.operations import database_access as ways_in
 from flightmode.operations.credentials.app_password import PasswordChange, check_changeable
-from flightmode.operations.local.cluster_dir import ClusterDir, place
-from flightmode.operations.local.progress import Caution, News, ignore
-from flightmode.operations.rollout import databases
+from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
+from flightmode.operations.local.progress import Caution, News, ignore_progress
+from flightmode.operations.rollout import create_databases
 from flightmode.pki import read_secret, write_private
 from flightmode.postgres.sql import scram_verifier
 from flightmode.provision import database_sql
-from flightmode.provision.bundle import bundle_of
-from flightmode.provision.desired import PROXY, Wanted
-from flightmode.provision.parts import wanted
-from flightmode.proxy.settings import Places
-from flightmode.remote.port import Ran
+from flightmode.provision.desired_state import PROXY, DesiredHost
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.host_file_bundle import load_host_bundle
+from flightmode.proxy.settings import ProxyPaths
+from flightmode.remote.port import RemoteCommandResult
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import Cut, World
 
@@ -50,7 +50,7 @@ def template(tmp_path_factory: pytest.TempPathFactory) -> ClusterDir:
         run(["init", str(home), *nodes])
     with (home / "flightmode.toml").open("a") as toml:
         toml.write(TABLES)
-    return place(home / "flightmode.toml")
+    return load_cluster_dir(home / "flightmode.toml")
 
 
 @pytest.fixture
@@ -78,9 +78,9 @@ def secret(here: ClusterDir, name: str = "app") -> str:
 
 @dataclass
 class Host:
-    answer: Callable[[str, str], Ran]
+    answer: Callable[[str, str], RemoteCommandResult]
 
-    async def run(self, command: str, *, stdin: bytes = b"", within_s: float = 0) -> Ran:
+    async def run(self, command: str, *, stdin: bytes = b"", within_s: float = 0) -> RemoteCommandResult:
         return self.answer(command, stdin.decode())
 
 
@@ -96,21 +96,21 @@ class Cluster(World):
     knows_also: bool = True
 
     @asynccontextmanager
-    async def remotes(self, here: ClusterDir, hosts: Sequence[Wanted]) -> AsyncIterator[Any]:
+    async def connect_to_hosts(self, here: ClusterDir, hosts: Sequence[DesiredHost]) -> AsyncIterator[Any]:
         yield {each.name: Host(self._answer_of(each.name)) for each in hosts}
 
-    def _answer_of(self, name: str) -> Callable[[str, str], Ran]:
-        def answer(command: str, given: str) -> Ran:
+    def _answer_of(self, name: str) -> Callable[[str, str], RemoteCommandResult]:
+        def answer(command: str, given: str) -> RemoteCommandResult:
             if "psycopg" in command:
                 line = self.users.splitlines()[0]
                 known = line if self.knows_also else line.partition(" also ")[0]
-                return Ran(0, "accepted" if f'"{given}"' in known else "refused", "")
+                return RemoteCommandResult(0, "accepted" if f'"{given}"' in known else "refused", "")
             if wrapped := re.search(r"ALTER ROLE \S+ PASSWORD '+[^']+", given):
                 given = re.sub("'+", "'", wrapped[0])
             if given.startswith(("CREATE DATABASE", "ALTER ROLE")):
                 self.note(f"{name}: {given.split(' PASSWORD')[0].split(' OWNER')[0]}")
                 if name != self.writes:
-                    return Ran(3, "", "psql:<stdin>:1: ERROR:  read-only transaction")
+                    return RemoteCommandResult(3, "", "psql:<stdin>:1: ERROR:  read-only transaction")
                 if given.startswith("ALTER"):
                     self.verifier = given.split("'")[1]
                 elif self.keeps:
@@ -118,33 +118,33 @@ class Cluster(World):
             app = {"is_ours": True, "logs_in": True, "createdb": False, "verifier": self.verifier}
             said = {"is_primary": name == self.writes, "roles": {"app": app}}
             is_offered = given == database_sql.OFFERED
-            return Ran(0, json.dumps({} if is_offered else {**said, "databases": self.made}), "")
+            return RemoteCommandResult(0, json.dumps({} if is_offered else {**said, "databases": self.made}), "")
 
         return answer
 
-    async def roll(self, here: ClusterDir, *_: Any, with_app: bool = False, **__: Any) -> int:
+    async def roll_out(self, here: ClusterDir, *_: Any, with_app: bool = False, **__: Any) -> int:
         self.note(f"rollout {sum(each.startswith('rollout') for each in self.told) + 1}")
         self.app_has = secret(here) if with_app else self.app_has
         there = here.path.parent.parent / "web"
         there.mkdir(exist_ok=True)
-        for path, content in bundle_of(here.config, here.path, "web").files.items():
+        for path, content in load_host_bundle(here.config, here.path, "web").files.items():
             if path.startswith("secrets/"):
                 write_private(there / Path(path).name, content)
-        self.users = _users(here.config, Places(there, "client", there, there))
+        self.users = _render_user_list(here.config, ProxyPaths(there, "client", there, there))
         return 1
 
 
 @pytest.fixture
 def cluster(here: ClusterDir, monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    made = Cluster(verifier=scram_verifier.of(secret(here)))
+    made = Cluster(verifier=scram_verifier.make_verifier(secret(here)))
 
     async def status(here: ClusterDir, *_: object) -> Mapping[str, Any]:
-        return await made.status(here)
+        return await made.fetch_status(here)
 
-    monkeypatch.setattr(databases, "as_found", status)
-    monkeypatch.setattr(databases, "quiet", status)
-    monkeypatch.setattr(databases, "remotes_of", made.remotes)
-    monkeypatch.setattr(ways_in, "status_of", status)
+    monkeypatch.setattr(create_databases, "poll_for_primary", status)
+    monkeypatch.setattr(create_databases, "wait_until_stable", status)
+    monkeypatch.setattr(create_databases, "connect_to_hosts", made.connect_to_hosts)
+    monkeypatch.setattr(ways_in, "fetch_status", status)
     return made
 
 
@@ -162,7 +162,7 @@ def test_url_prints_the_owner_s_url_and_nothing_else(
     async def nobody_answers(_: ClusterDir) -> bool:
         return False
 
-    monkeypatch.setattr("flightmode.cli.commands.databases.is_known_current", nobody_answers)
+    monkeypatch.setattr("flightmode.cli.commands.url_and_psql.is_directory_current", nobody_answers)
     ran = flightmode(capsys, "url", "web", "--database", "a b", "--config", here.path)
     assert "No database node could confirm" in ran.err
     assert ran.out == f"postgresql://reports:{secret(here, 'owner-reports')}@127.0.0.1:6432/a%20b\n"
@@ -171,11 +171,11 @@ def test_url_prints_the_owner_s_url_and_nothing_else(
     assert ways_in.default_database(edited(here, "databases", one=Database()).config) == "one"
     for machine, name, words in (("ams", "shop", "no proxy"), ("web", "shp", "no database")):
         with pytest.raises(RequestWrong, match=words):
-            ways_in.url_for(here, machine, name, socket=False)
+            ways_in.database_url(here, machine, name, socket=False)
     with pytest.raises(RequestWrong, match="socket_dir"):
-        ways_in.url_for(here, None, "shop", socket=True)
+        ways_in.database_url(here, None, "shop", socket=True)
     with_socket = edited(here, "proxy", socket_dir=Path("/run/p"))
-    assert ways_in.url_for(with_socket, None, "shop", socket=True).endswith("=/run/p&port=6432")
+    assert ways_in.database_url(with_socket, None, "shop", socket=True).endswith("=/run/p&port=6432")
 
 
 def test_psql_runs_on_the_primary_as_the_owner_and_passes_its_status_on(
@@ -190,7 +190,7 @@ def test_psql_runs_on_the_primary_as_the_owner_and_passes_its_status_on(
         opened.append(how)
         return 3
 
-    monkeypatch.setattr(ways_in, "open_shell", open_shell)
+    monkeypatch.setattr(ways_in, "open_psql_shell", open_shell)
     cluster.writes, cluster.alive = "fra", {"fra", "wit"}
     assert flightmode(capsys, "psql", "--config", here.path, "a b", "--", "-c", "x").status == 3
     flightmode(capsys, "psql", "--config", here.path, "--superuser", "--", "-l")
@@ -204,28 +204,28 @@ async def test_a_failover_in_the_middle_moves_the_creation_to_the_new_primary(
     here: ClusterDir, cluster: Cluster
 ) -> None:
     here = edited(here, "databases", a=Database(), b=Database())
-    (plan,) = await databases.plan_databases(here, ignore)
+    (plan,) = await create_databases.plan_databases(here, ignore_progress)
     assert (len(plan.steps), cluster.told) == (2, [])
     cluster.when = lambda event: setattr(cluster, "writes", "fra" if '"b"' in event else "ams")
-    work = databases.Databases(here, 1.0, ignore)
-    await work.before()
+    work = create_databases.DatabaseCreator(here, 1.0, ignore_progress)
+    await work.create_before_rollout()
     assert [each[:3] + each[-2] for each in cluster.told] == ["amsa", "amsb", "frab"]
-    assert await work.after() == 0
-    assert await databases.plan_databases(here, ignore) == []
+    assert await work.create_after_rollout() == 0
+    assert await create_databases.plan_databases(here, ignore_progress) == []
 
 
 async def test_a_sick_cluster_gets_its_databases_afterwards_and_they_are_read_back(
     here: ClusterDir, cluster: Cluster
 ) -> None:
-    work = databases.Databases(edited(here, "databases", a=Database()), 1.0, ignore)
+    work = create_databases.DatabaseCreator(edited(here, "databases", a=Database()), 1.0, ignore_progress)
     cluster.writes, cluster.keeps = None, False
-    await work.before()
+    await work.create_before_rollout()
     assert cluster.told == []
     cluster.writes = "ams"
     with pytest.raises(DatabaseNotMade, match="did not keep"):
-        await work.after()
+        await work.create_after_rollout()
     cluster.keeps = True
-    assert await work.after() == 1
+    assert await work.create_after_rollout() == 1
 
 
 async def test_a_missing_extension_stops_everything_but_a_node_s_replacement(
@@ -233,31 +233,27 @@ async def test_a_missing_extension_stops_everything_but_a_node_s_replacement(
 ) -> None:
     told: list[News] = []
     here = edited(here, "databases", a=Database(extensions=("vector",)))
-    work = databases.Databases(here, 1.0, told.append)
+    work = create_databases.DatabaseCreator(here, 1.0, told.append)
     with pytest.raises(ExtensionMissing, match="missing on ams and fra"):
-        await work.before()
-    assert await work.after(replaces_node=True) == 0
+        await work.create_before_rollout()
+    assert await work.create_after_rollout(replaces_node=True) == 0
     assert ([type(each) for each in told], cluster.told) == ([Caution], [])
 
 
-async def test_an_extension_whose_package_is_about_to_come_waits_for_it(
-    here: ClusterDir, cluster: Cluster
-) -> None:
+async def test_an_extension_whose_package_is_about_to_come_waits_for_it(here: ClusterDir, cluster: Cluster) -> None:
     here = edited(here, "databases", a=Database(extensions=("vector",)))
     here = edited(here, "postgres", extensions=("vector",))
-    (plan,) = await databases.plan_databases(here, ignore)
-    assert plan.titles[-1] == "create the extension vector in a"
-    work = databases.Databases(here, 1.0, ignore)
-    await work.before()
+    (plan,) = await create_databases.plan_databases(here, ignore_progress)
+    assert plan.step_titles[-1] == "create the extension vector in a"
+    work = create_databases.DatabaseCreator(here, 1.0, ignore_progress)
+    await work.create_before_rollout()
     assert cluster.told == []
     with pytest.raises(ExtensionMissing):
-        await work.after()
+        await work.create_after_rollout()
 
 
-async def test_the_role_changes_only_while_the_proxies_know_both_passwords(
-    here: ClusterDir, cluster: Cluster
-) -> None:
-    old, change = secret(here), PasswordChange(here, cluster, "app", 1.0, ignore)
+async def test_the_role_changes_only_while_the_proxies_know_both_passwords(here: ClusterDir, cluster: Cluster) -> None:
+    old, change = secret(here), PasswordChange(here, cluster, "app", 1.0, ignore_progress)
     with pytest.raises(RequestWrong, match="no new password yet"):
         await change.finish()
     cluster.knows_also = False
@@ -274,27 +270,25 @@ async def test_the_role_changes_only_while_the_proxies_know_both_passwords(
     new = secret(here)
     await change.begin()
     assert cluster.told[-2:] == ["rollout 4", 'ams: ALTER ROLE "app"']
-    assert scram_verifier.is_of(cluster.verifier, new)
+    assert scram_verifier.matches_password(cluster.verifier, new)
     assert cluster.app_has == new
     reports = f'"reports" "{secret(here, "owner-reports")}"\n'
     assert cluster.users == f'"app" "{new}" also "{old}"\n{reports}'
-    node = wanted(here.config, "fra", bundle_of(here.config, here.path, "fra"))
+    node = build_desired_host(here.config, "fra", load_host_bundle(here.config, here.path, "fra"))
     files = {Path(each.path).name: each for each in node.files}
     assert files["app"].content == f"{new}\n".encode()
     assert "owner-reports" in files
     assert not {"app.both", "owner-reports"} & {
-        Path(path).name for path in bundle_of(here.config, here.path, "wit").files
+        Path(path).name for path in load_host_bundle(here.config, here.path, "wit").files
     }
 
     await change.finish()
     assert cluster.users == f'"app" "{new}"\n{reports}'
-    web = wanted(here.config, "web", bundle_of(here.config, here.path, "web"))
+    web = build_desired_host(here.config, "web", load_host_bundle(here.config, here.path, "web"))
     assert [each.restarts for each in web.files if each.path.endswith(".both")] == [(PROXY,)]
 
 
-async def test_a_change_that_some_client_would_notice_is_refused(
-    here: ClusterDir, cluster: Cluster
-) -> None:
+async def test_a_change_that_some_client_would_notice_is_refused(here: ClusterDir, cluster: Cluster) -> None:
     for there, role, words in (
         (here, "postgres", "choose from: app, reports"),
         (edited(here, "proxy", users_file=Path("/u")), "app", "users_file"),
@@ -302,7 +296,7 @@ async def test_a_change_that_some_client_would_notice_is_refused(
     ):
         with pytest.raises(RequestWrong, match=words):
             check_changeable(there.config, role, direct_clients_may_fail=False)
-    cluster.verifier = scram_verifier.of("set by hand")
+    cluster.verifier = scram_verifier.make_verifier("set by hand")
     with pytest.raises(PasswordNotChanged, match="Nothing was changed"):
-        await PasswordChange(here, cluster, "app", 1.0, ignore).begin()
+        await PasswordChange(here, cluster, "app", 1.0, ignore_progress).begin()
     assert cluster.told == []

@@ -10,10 +10,10 @@ from typing import Any, cast
 import pytest
 
 from flightmode.errors import ExportFailed, HostUnreachable
-from flightmode.operations.local.progress import ignore
-from flightmode.parts.imports.exports.facts import Facts
-from flightmode.parts.imports.exports.script import ScriptRewriter
-from flightmode.parts.imports.operations.export import receive, whole_file
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.parts.exports.dump_rewriter import ScriptRewriter
+from flightmode.parts.exports.export import receive_dump, write_file_atomically
+from flightmode.parts.exports.facts import ExportFacts
 
 DUMP = gzip.compress(b"SELECT 1;\n")
 
@@ -36,9 +36,13 @@ class PgDump:
 
 
 async def write(path: Path, process: Any, *, overwrite: bool = True) -> None:
-    with whole_file(path, overwrite=overwrite) as file:
-        await receive(
-            process, file, ignore, ScriptRewriter(Facts(), io.BytesIO()), compressed=False
+    with write_file_atomically(path, overwrite=overwrite) as file:
+        await receive_dump(
+            process,
+            file,
+            ignore_progress,
+            ScriptRewriter(ExportFacts(), io.BytesIO()),
+            compressed=False,
         )
 
 
@@ -67,7 +71,7 @@ async def test_a_dump_that_fails_leaves_the_old_file_and_nothing_else(
 
 async def test_a_compressed_file_is_whole() -> None:
     file, process = io.BytesIO(), cast(Any, PgDump(DUMP, 0))
-    await receive(process, file, ignore, ScriptRewriter(Facts(), io.BytesIO()), compressed=True)
+    await receive_dump(process, file, ignore_progress, ScriptRewriter(ExportFacts(), io.BytesIO()), compressed=True)
     assert gzip.decompress(file.getvalue()) == b"SELECT 1;\n"
 
 

@@ -2,12 +2,12 @@
 
 from typing import Any
 
-from flightmode.alert.from_status import STOPPED
-from flightmode.api.routes.alerts import FlyBody, land, take_off
+from flightmode.alert.status_signals import STOPPED
+from flightmode.api.routes.alerts import FlyBody, end_flight, start_flight
 from flightmode.decide import decide
+from flightmode.health.finding_codes import Alone, NobodyServes
 from flightmode.model.action import SwapState
-from flightmode.operations.flight import Landing, silence_s
-from flightmode.preflight.shortfalls import Alone, NobodyServes
+from flightmode.operations.flight import FlightSummary, estimate_failover_outage_s
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.decide.test_host_loss import DETACHED, lost
 
@@ -17,7 +17,7 @@ def alert(code: str, began_s: float, ended_s: float | None) -> dict[str, Any]:
 
 
 def test_the_time_of_outages_and_failovers_is_added_up_once() -> None:
-    landing = Landing(
+    landing = FlightSummary(
         0.0,
         1000.0,
         [
@@ -31,19 +31,19 @@ def test_the_time_of_outages_and_failovers_is_added_up_once() -> None:
         ],
         {},
     )
-    assert round(landing.stopped_s, 1) == 120 + 5.5
+    assert round(landing.write_outage_s, 1) == 120 + 5.5
 
 
 def test_an_outage_is_over_before_its_alert_is() -> None:
     """An alert is cleared only once its reason has stayed away for a minute."""
     told = {**alert(NobodyServes.code, 100.0, 172.0), "seen_wall_s": 110.0}
-    assert Landing(0.0, 1000.0, [], [told], {}).stopped_s == 10
+    assert FlightSummary(0.0, 1000.0, [], [told], {}).write_outage_s == 10
 
 
 def test_what_a_proxy_turned_away_counts_and_what_was_before_the_flight_does_not() -> None:
     told = {**alert("FM975", 50.0, 172.0), "seen_wall_s": 110.0, "customers": STOPPED}
     some = {**told, "customers": "Some of your customers wait."}
-    assert Landing(100.0, 1000.0, [], [told, some], {}).stopped_s == 10
+    assert FlightSummary(100.0, 1000.0, [], [told, some], {}).write_outage_s == 10
 
 
 def got(what: str, began_s: float, ended_s: float) -> dict[str, Any]:
@@ -62,26 +62,31 @@ def test_the_times_come_from_what_the_stewards_saw_and_a_gap_is_unknown() -> Non
         got("served", 400.0, 996.0),
     ]
     told = [alert(NobodyServes.code, 100.0, 260.0)]
-    found = Landing(0.0, 1000.0, [], told, {}, stretches=seen)
-    assert (found.stopped_s, found.hurt_s, found.unmeasured_s, found.unknown_s) == (30, 2, 90, 108)
+    found = FlightSummary(0.0, 1000.0, [], told, {}, stretches=seen)
+    assert (found.write_outage_s, found.degraded_s, found.unmeasured_s, found.unknown_s) == (
+        30,
+        2,
+        90,
+        108,
+    )
 
 
 def test_nothing_happened_and_nothing_was_lost() -> None:
-    assert Landing(0.0, 1.0, [], [], {}).stopped_s == 0
+    assert FlightSummary(0.0, 1.0, [], [], {}).write_outage_s == 0
 
 
 def test_the_reason_of_a_failover_says_how_long_the_primary_was_silent() -> None:
     (claim,) = (each for each in decide(lost(server=DETACHED)).actions if type(each) is SwapState)
-    assert round(silence_s(claim.state.reason), 1) == 1.9
-    assert silence_s("PostgreSQL on ams has died") == 0.3
+    assert round(estimate_failover_outage_s(claim.state.reason), 1) == 1.9
+    assert estimate_failover_outage_s("PostgreSQL on ams has died") == 0.3
 
 
 async def test_a_flight_that_is_extended_began_when_it_began() -> None:
     """Otherwise the report would omit everything before the extension."""
     store = MemoryStore(MemoryCluster())
-    first = await take_off(store, "shop", FlyBody(until_wall_s=900.0), "operator", 100.0)
-    longer = await take_off(store, "shop", FlyBody(until_wall_s=1900.0), "operator", 500.0)
+    first = await start_flight(store, "shop", FlyBody(until_wall_s=900.0), "operator", 100.0)
+    longer = await start_flight(store, "shop", FlyBody(until_wall_s=1900.0), "operator", 500.0)
     assert (first.began_wall_s, longer.began_wall_s, longer.until_wall_s) == (100.0, 100.0, 1900.0)
-    await land(store, "shop", 1000.0)
-    again = await take_off(store, "shop", FlyBody(until_wall_s=2900.0), "operator", 2000.0)
+    await end_flight(store, "shop", 1000.0)
+    again = await start_flight(store, "shop", FlyBody(until_wall_s=2900.0), "operator", 2000.0)
     assert again.began_wall_s == 2000.0

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.people import _file_of
-from flightmode.parts.app.operations.commit import pack
+from flightmode.operations.alert_recipients import _certificate_path
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.parts.app.operations.commit import pack_release
 from flightmode.pki import write_private
-from flightmode.provision.bundle import bundle_of
+from flightmode.provision.host_file_bundle import load_host_bundle
 from tests.unit.commands import flightmode
 from tests.unit.operations.app.projects import commit
 
@@ -44,19 +44,19 @@ def test_a_deploy_sends_the_project_and_of_the_cluster_only_its_settings(
     toml = tmp_path / directory / "flightmode.toml"
     assert flightmode(capsys, "init", toml.parent).status == 0
     toml.write_text(toml.read_text() + PARTS.format(secrets_file=secrets_file))
-    here = place(toml)
+    here = load_cluster_dir(toml)
     for path in (
         toml.parent / secrets_file,
-        _file_of(here, "jo"),
+        _certificate_path(here, "jo"),
         toml.parent / "secrets/app.both",
     ):
         path.parent.mkdir(exist_ok=True)
         write_private(path, "KEY=secret\n")
     for machine in here.machines:
-        bundle_of(here.config, toml, machine)
+        load_host_bundle(here.config, toml, machine)
     assert {"owner-shop", "cache"} <= {each.name for each in toml.parent.glob("secrets/*")}
     commit(tmp_path, {"venv/python": ""})
-    with tarfile.open(fileobj=io.BytesIO(pack(tmp_path, "HEAD", here.config.app).archive)) as tar:
+    with tarfile.open(fileobj=io.BytesIO(pack_release(tmp_path, "HEAD", here.config.app).archive)) as tar:
         sent = {each.name for each in tar if each.isfile()}
     settings = (str(Path(directory, name)) for name in (".gitignore", "flightmode.toml"))
     assert sent == {*PROJECT, *settings, ".flightmode-build.json"}

@@ -7,22 +7,22 @@ import pytest
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization.pkcs12 import load_key_and_certificates
 
-from flightmode.api.server.auth import Access, Kind
+from flightmode.api.server.auth import AccessControl, CallerKind
 from flightmode.config.people import Person
-from flightmode.daemon.api import access_of
+from flightmode.daemon.api import build_access_control
 from flightmode.errors import AddressWrong, FileMissing, RequestWrong
 from flightmode.notify.telegram import Telegram
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.people import (
+from flightmode.operations.alert_recipients import (
     add_person,
     addresses_of,
-    broken_buttons,
-    handed_over,
+    find_broken_bot_buttons,
+    issue_deputy_certificate,
     remove_person,
 )
-from flightmode.pki import Authority, write_private
-from flightmode.pki.deputies import hand_over
-from flightmode.provision.bundle import bundle_of
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.pki import CertificateAuthority, write_private
+from flightmode.pki.deputy_certificates import issue_deputy_certificate as hand_over
+from flightmode.provision.host_file_bundle import load_host_bundle
 from tests.contract.notify_servers import TelegramServer
 from tests.unit.commands import flightmode
 
@@ -47,8 +47,8 @@ def toml(tmp_path: Path) -> Path:
 
 
 def test_a_person_is_in_the_file_and_their_token_is_not(toml: Path) -> None:
-    add_person(place(toml), "anna", Person(name="Anna", deputy=True), ["ntfy://s3cret-word"])
-    here = place(toml)
+    add_person(load_cluster_dir(toml), "anna", Person(name="Anna", deputy=True), ["ntfy://s3cret-word"])
+    here = load_cluster_dir(toml)
     assert here.config.people == {"anna": Person(name="Anna", deputy=True)}
     assert "s3cret" not in toml.read_text()
     assert toml.read_text().startswith(TOML)
@@ -59,8 +59,8 @@ def test_a_person_is_in_the_file_and_their_token_is_not(toml: Path) -> None:
 
 def test_who_is_added_again_is_changed_and_keeps_their_turn(toml: Path) -> None:
     for who in ("jo", "anna", "jo"):
-        add_person(place(toml), who, Person(name=who.title()), ["ntfy://word"])
-    assert list(place(toml).config.people) == ["jo", "anna"]
+        add_person(load_cluster_dir(toml), who, Person(name=who.title()), ["ntfy://word"])
+    assert list(load_cluster_dir(toml).config.people) == ["jo", "anna"]
 
 
 @pytest.mark.parametrize(
@@ -74,46 +74,42 @@ def test_who_is_added_again_is_changed_and_keeps_their_turn(toml: Path) -> None:
         ("../anna", ["ntfy://word"], RequestWrong),
     ],
 )
-def test_with_a_mistake_nothing_is_written(
-    toml: Path, key: str, addresses: list[str], error: type[Exception]
-) -> None:
+def test_with_a_mistake_nothing_is_written(toml: Path, key: str, addresses: list[str], error: type[Exception]) -> None:
     with pytest.raises(error):
-        add_person(place(toml), key, Person(), addresses)
+        add_person(load_cluster_dir(toml), key, Person(), addresses)
     assert toml.read_text() == TOML
     assert [each.name for each in toml.parent.iterdir()] == ["flightmode.toml"]
 
 
 def test_who_is_removed_is_forgotten(toml: Path) -> None:
-    add_person(place(toml), "jo", Person(), ["ntfy://word"])
-    remove_person(place(toml), "jo")
-    assert place(toml).config.people == {}
+    add_person(load_cluster_dir(toml), "jo", Person(), ["ntfy://word"])
+    remove_person(load_cluster_dir(toml), "jo")
+    assert load_cluster_dir(toml).config.people == {}
     assert [each.name for each in (toml.parent / "secrets").iterdir()] == ["admissions"]
     with pytest.raises(RequestWrong, match="it lists nobody"):
-        remove_person(place(toml), "jo")
+        remove_person(load_cluster_dir(toml), "jo")
 
 
 def test_a_deputy_s_certificate_opens_nothing_in_etcd(toml: Path) -> None:
     """It is signed by the authority that only the nodes' API trusts."""
-    Authority.create("shop").save(toml.parent / "ca")
-    path, password = handed_over(place(toml), "anna")
+    CertificateAuthority.create("shop").save(toml.parent / "ca")
+    path, password = issue_deputy_certificate(load_cluster_dir(toml), "anna")
     assert path.stat().st_mode & 0o777 == 0o600
     key, certificate, known = load_key_and_certificates(path.read_bytes(), password.encode())
     assert key is not None
     assert certificate is not None
     assert "deputy.anna" in certificate.subject.rfc4514_string()
     assert certificate.issuer != known[0].subject
-    apps = Authority.load(toml.parent / "ca" / "apps")
+    apps = CertificateAuthority.load(toml.parent / "ca" / "apps")
     certificate.verify_directly_issued_by(apps.certificate)
 
 
-def test_whoever_is_called_deputy_is_one_and_gets_the_half_page(
-    toml: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    Authority.create("shop").save(toml.parent / "ca")
+def test_whoever_is_called_deputy_is_one_and_gets_the_half_page(toml: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    CertificateAuthority.create("shop").save(toml.parent / "ca")
     words = ["people", "add", "deputy", "--name", "Anna", "--address", "ntfys://push.invalid/word"]
     ran = flightmode(capsys, *words, "--no-greeting", "--config", str(toml))
     assert ran.status == 0, ran.err
-    assert place(toml).config.people == {"deputy": Person(name="Anna", deputy=True)}
+    assert load_cluster_dir(toml).config.people == {"deputy": Person(name="Anna", deputy=True)}
     assert "For Anna. Send the file" in ran.out
     assert "https://10.0.0.3:8008/desk (only to look" in ran.out
     assert (toml.parent / "people" / "deputy.p12").exists()
@@ -131,9 +127,7 @@ def test_whoever_is_called_deputy_is_one_and_gets_the_half_page(
     ],
     ids=ascii,
 )
-def test_a_bad_name_is_refused_in_words(
-    toml: Path, capsys: pytest.CaptureFixture[str], name: str, must: str
-) -> None:
+def test_a_bad_name_is_refused_in_words(toml: Path, capsys: pytest.CaptureFixture[str], name: str, must: str) -> None:
     words = ["people", "add", "anna", "--deputy", "--name", name, "--address", "ntfy://word"]
     ran = flightmode(capsys, *words, "--no-greeting", "--config", str(toml))
     assert f"error FM502: --name must be {must}" in ran.err
@@ -146,30 +140,30 @@ class Owner:
 
     def __init__(self, toml: Path) -> None:
         self.toml, self.home = toml, toml.parent
-        authority = Authority.create("shop")
+        authority = CertificateAuthority.create("shop")
         authority.save(self.home / "ca")
         authority.issue_node("wit", ["10.0.0.3"]).save(self.home / "nodes/wit/tls", "node")
 
     def adds_anna(self) -> str:
         """Return the fingerprint of the certificate in her file."""
-        add_person(place(self.toml), "anna", Person(name="Anna", deputy=True), ["ntfy://word"])
-        path, password = handed_over(place(self.toml), "anna")
+        add_person(load_cluster_dir(self.toml), "anna", Person(name="Anna", deputy=True), ["ntfy://word"])
+        path, password = issue_deputy_certificate(load_cluster_dir(self.toml), "anna")
         _, certificate, _ = load_key_and_certificates(path.read_bytes(), password.encode())
         assert certificate is not None
         return certificate.fingerprint(SHA256()).hex()
 
-    def node(self) -> Access:
-        config, secrets = place(self.toml).config, self.home / "on-the-node"
+    def node(self) -> AccessControl:
+        config, secrets = load_cluster_dir(self.toml).config, self.home / "on-the-node"
         secrets.mkdir(exist_ok=True)
-        for path, content in bundle_of(config, self.toml, "wit").files.items():
+        for path, content in load_host_bundle(config, self.toml, "wit").files.items():
             if path.startswith("secrets/"):
                 write_private(secrets / Path(path).name, content)
-        return access_of(config, None, secrets)
+        return build_access_control(config, None, secrets)
 
     def admitted(self, *fingerprints: str) -> list[bool]:
-        kinds = [self.node().kind_of("deputy.anna", each) for each in fingerprints]
-        assert set(kinds) <= {Kind.DEPUTY, Kind.ANYBODY}
-        return [each is Kind.DEPUTY for each in kinds]
+        kinds = [self.node().classify_certificate("deputy.anna", each) for each in fingerprints]
+        assert set(kinds) <= {CallerKind.DEPUTY, CallerKind.ANYBODY}
+        return [each is CallerKind.DEPUTY for each in kinds]
 
 
 def test_a_removed_deputy_s_files_and_links_stay_void_if_she_is_added_again(toml: Path) -> None:
@@ -179,7 +173,7 @@ def test_a_removed_deputy_s_files_and_links_stay_void_if_she_is_added_again(toml
     assert owner.admitted(unlisted, phone, laptop) == [False, True, True]
     assert owner.node().people == {"Anna": 0.0}
     with_anna, removed_s = toml.read_text(), time.time()
-    remove_person(place(toml), "anna")
+    remove_person(load_cluster_dir(toml), "anna")
     assert (owner.admitted(phone, laptop), owner.node().people) == ([False, False], {})
     assert not (toml.parent / "people" / "anna.p12").exists()
     toml.write_text(with_anna)
@@ -203,7 +197,7 @@ def test_a_file_from_the_first_release_works_until_its_deputy_is_removed(toml: P
     assert owner.admitted(old) == [True]
     second = owner.adds_anna()
     assert owner.admitted(old, second) == [True, True]
-    remove_person(place(toml), "anna")
+    remove_person(load_cluster_dir(toml), "anna")
     assert owner.admitted(old, second, owner.adds_anna()) == [False, False, True]
 
 
@@ -211,29 +205,28 @@ def test_a_damaged_list_admits_no_deputy_and_is_not_brought_to_the_nodes(toml: P
     owner = Owner(toml)
     file = owner.adds_anna()
     write_private(toml.parent / "secrets" / "admissions", "{")
-    node = access_of(place(toml).config, None, toml.parent / "secrets")
-    assert (node.knows("deputy.anna", file), node.knows("operator", None)) == (False, True)
+    node = build_access_control(load_cluster_dir(toml).config, None, toml.parent / "secrets")
+    assert (
+        node.is_known_certificate("deputy.anna", file),
+        node.is_known_certificate("operator", None),
+    ) == (False, True)
     with pytest.raises(FileMissing, match="admissions is damaged"):
         owner.node()
 
 
-def test_remove_says_that_the_nodes_do_not_know_yet(
-    toml: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    add_person(place(toml), "anna", Person(deputy=True), ["ntfy://word"])
+def test_remove_says_that_the_nodes_do_not_know_yet(toml: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    add_person(load_cluster_dir(toml), "anna", Person(deputy=True), ["ntfy://word"])
     ran = flightmode(capsys, "people", "remove", "anna", "--config", str(toml))
     assert "is not shut out yet" in ran.out
     assert "flightmode provision" in ran.out
 
 
-async def test_a_bot_with_a_webhook_is_found_among_the_addresses(
-    toml: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    add_person(place(toml), "anna", Person(name="Anna"), ["ntfy://word", "tgram://1:s3cret/77"])
+async def test_a_bot_with_a_webhook_is_found_among_the_addresses(toml: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    add_person(load_cluster_dir(toml), "anna", Person(name="Anna"), ["ntfy://word", "tgram://1:s3cret/77"])
     bot = TelegramServer()
     async with bot.serve() as url:
         monkeypatch.setattr(Telegram.__init__, "__defaults__", (url,))
-        assert await broken_buttons(place(toml), ["anna"]) == {}
+        assert await find_broken_bot_buttons(load_cluster_dir(toml), ["anna"]) == {}
         bot.webhook = "https://shop.example/hook"
-        found = await broken_buttons(place(toml), ["anna"])
+        found = await find_broken_bot_buttons(load_cluster_dir(toml), ["anna"])
     assert "button of Anna may not work: the Telegram bot has a webhook" in found["anna"]

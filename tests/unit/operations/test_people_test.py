@@ -5,13 +5,13 @@ from typing import Any
 
 import pytest
 
-from flightmode.operations.people import reach_all
+from flightmode.operations.alert_recipients import send_test_alert
 
 
 async def test_a_broken_button_is_named_once_while_the_test_waits(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("flightmode.operations.people._POLL_S", 0.0)
+    monkeypatch.setattr("flightmode.operations.alert_recipients._POLL_S", 0.0)
     words = {"customers": "Jo's button.", "cause": "HTTP 403.", "command": "explain"}
     alerts = [
         {"id": "A1", "code": "FM963", "cleared_wall_s": 5.0, **words},
@@ -27,9 +27,7 @@ async def test_a_broken_button_is_named_once_while_the_test_waits(
     async def post(path: str, body: object) -> None:
         assert path == "/alerts/test"
 
-    cluster: Any = SimpleNamespace(best=best, post=post)
+    cluster: Any = SimpleNamespace(get_best=best, post=post)
     said: list[str] = []
-    assert await reach_all(cluster, 60, said.append, said.append) == [
-        {"who": "jo", "answered": True}
-    ]
+    assert await send_test_alert(cluster, 60, said.append, said.append) == [{"who": "jo", "answered": True}]
     assert said == ["Jo's button. HTTP 403. Type: explain", "jo"]

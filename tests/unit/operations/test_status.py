@@ -9,13 +9,13 @@ from typing import Any, cast
 
 import pytest
 
-from flightmode.cli.show import status_view
+from flightmode.cli.output import render_status
 from flightmode.cli.terminal import out
 from flightmode.errors import NodeUnreachable
-from flightmode.operations.checks.not_green import concerns
-from flightmode.operations.clients.api import Answer, Cluster
-from flightmode.operations.local.node_addresses import Glance
-from flightmode.operations.status import status_of
+from flightmode.operations.checks.status_concerns import list_concerns
+from flightmode.operations.clients.api import ClusterClient, NodeResponse
+from flightmode.operations.local.node_addresses import QuickConfig
+from flightmode.operations.status import fetch_full_status
 
 Body = dict[str, Any]
 RECORDED = Path(__file__).parents[2] / "contract" / "status_answers" / "67b7881a.json"
@@ -46,26 +46,26 @@ class Nodes:
     processes: Body | None = None
     readings: Body | None = None
 
-    async def all(self, _: str) -> tuple[list[Answer], Body]:
+    async def get_from_all(self, _: str) -> tuple[list[NodeResponse], Body]:
         healthy = {"green": True, "findings": [], "headline": GREEN, "writes": "ams"}
-        return [Answer("ams", 200, json.loads(RECORDED.read_text()) | healthy)], {}
+        return [NodeResponse("ams", 200, json.loads(RECORDED.read_text()) | healthy)], {}
 
-    async def best(self, _: str, better: Callable[[Answer], float] = lambda _: 0.0) -> Answer:
+    async def best(self, _: str, better: Callable[[NodeResponse], float] = lambda _: 0.0) -> NodeResponse:
         if not self.backups:
             raise NodeUnreachable("no node answers")
-        return min((Answer("ams", 200, each) for each in self.backups), key=better)
+        return min((NodeResponse("ams", 200, each) for each in self.backups), key=better)
 
-    async def get(self, node: str, path: str) -> Answer:
+    async def get(self, node: str, path: str) -> NodeResponse:
         answers = {"/health": {"speaks": self.speaks}, "/processes": self.processes}
         body = self.readings if path == "/readings" else answers.get(path)
-        return Answer(node, 404 if body is None else 200, body)
+        return NodeResponse(node, 404 if body is None else 200, body)
 
 
 async def seen_on(nodes: Nodes) -> tuple[Body, str]:
-    here = cast("Glance", SimpleNamespace(makes_backups=True, calls_people=True, jobs=()))
-    seen = await status_of(here, cast("Cluster", nodes))
+    here = cast("QuickConfig", SimpleNamespace(makes_backups=True, calls_people=True, jobs=()))
+    seen = await fetch_full_status(here, cast("ClusterClient", nodes))
     with out.capture() as shown:
-        out.print(status_view(seen))
+        out.print(render_status(seen))
     return seen, " ".join(shown.get().split())
 
 
@@ -84,7 +84,7 @@ async def test_a_restart_that_is_due_is_shown_with_its_command_and_is_no_concern
 
 async def test_it_stays_green_if_all_is_well() -> None:
     seen, shown = await seen_on(Nodes([BACKUPS]))
-    assert (seen["green"], concerns(seen), shown.startswith(GREEN)) == (True, [], True)
+    assert (seen["green"], list_concerns(seen), shown.startswith(GREEN)) == (True, [], True)
 
 
 @pytest.mark.parametrize(
@@ -100,7 +100,7 @@ async def test_it_stays_green_if_all_is_well() -> None:
 )
 async def test_the_first_line_and_the_json_agree_with_strict(nodes: Nodes, words: str) -> None:
     seen, shown = await seen_on(nodes)
-    assert concerns(seen)
+    assert list_concerns(seen)
     assert seen["green"] is False
     assert GREEN not in shown
     assert words in shown

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from flightmode.postgres.settings import Peer, PostgresConfig
+from flightmode.postgres.settings import PostgresConfig, PostgresPeer
 
 CONFIG = PostgresConfig(
     name="ams",
@@ -14,7 +14,7 @@ CONFIG = PostgresConfig(
     secrets_dir=Path("/secrets"),
     log=Path("/log"),
     tls_dir=Path("/tls"),
-    peers=(Peer("fra", "10.0.0.2", 5433), Peer("lhr", "fd00::3", 5432)),
+    peers=(PostgresPeer("fra", "10.0.0.2", 5433), PostgresPeer("lhr", "fd00::3", 5432)),
     parameters=(("work_mem", "8MB"),),
     hba=("hostssl app app 10.1.0.0/16 scram-sha-256",),
     user="postgres",

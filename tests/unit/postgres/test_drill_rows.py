@@ -6,20 +6,16 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from flightmode.errors import ServerUnwilling
-from flightmode.parts.drills.postgres import rows as drill_rows
+from flightmode.errors import ServerRefusedConnection
+from flightmode.parts.drills.postgres import rows
 
 
-@pytest.mark.parametrize(
-    ("sqlstate", "counts"), [("01000", False), ("57P01", True), ("57P02", True)]
-)
+@pytest.mark.parametrize(("sqlstate", "counts"), [("01000", False), ("57P01", True), ("57P02", True)])
 async def test_a_success_with_a_warning(monkeypatch, sqlstate: str, counts: bool) -> None:
     handlers = []
     link = SimpleNamespace(add_notice_handler=handlers.append)
     said = SimpleNamespace(severity_nonlocalized="WARNING", sqlstate=sqlstate, message_primary="x")
-    monkeypatch.setattr(drill_rows, "connect", AsyncMock(return_value=link))
-    monkeypatch.setattr(
-        drill_rows, "fetch", AsyncMock(side_effect=lambda *_, **__: handlers[0](said))
-    )
-    with nullcontext() if counts else pytest.raises(ServerUnwilling):
-        await drill_rows.DrillRows({}, "web").insert(1)
+    monkeypatch.setattr(rows, "connect", AsyncMock(return_value=link))
+    monkeypatch.setattr(rows, "fetch_rows", AsyncMock(side_effect=lambda *_, **__: handlers[0](said)))
+    with nullcontext() if counts else pytest.raises(ServerRefusedConnection):
+        await rows.DrillRows({}, "web").insert(1)

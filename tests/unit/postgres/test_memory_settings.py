@@ -4,16 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.survey import CHOSEN_PER_MACHINE
-from flightmode.postgres.health.readiness import digests
-from flightmode.postgres.memory_settings import for_memory
-from flightmode.postgres.settings import Changing, PostgresConfig, conf
+from flightmode.model.readiness_survey import CHOSEN_PER_MACHINE
+from flightmode.postgres.health.promotion_readiness import setting_digests
+from flightmode.postgres.memory_settings import settings_for_memory
+from flightmode.postgres.settings import PostgresConfig, ReplicationSettings, render_conf
 from tests.unit.postgres.sample_node import CONFIG
 from tests.unit.postgres.test_settings import values_in
 
 
 def rendered(config: PostgresConfig) -> dict[str, str]:
-    return values_in(conf(config, Changing(None, ()), 512))
+    return values_in(render_conf(config, ReplicationSettings(None, ()), 512))
 
 
 @pytest.mark.parametrize(
@@ -37,6 +37,6 @@ def test_only_behind_nat_it_listens_everywhere() -> None:
 
 def test_nodes_of_different_sizes_and_an_older_release_report_the_same_settings() -> None:
     configs = (replace(CONFIG, memory_mb=each) for each in (3911, 3820, None))
-    assert len({digests(each, rendered(each).items()) for each in configs}) == 1
+    assert len({setting_digests(each, rendered(each).items()) for each in configs}) == 1
     # Memory that is added while the agent runs gives a value that is not its default.
-    assert for_memory(1024).keys() <= CHOSEN_PER_MACHINE
+    assert settings_for_memory(1024).keys() <= CHOSEN_PER_MACHINE

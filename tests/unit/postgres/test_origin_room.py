@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.postgres import origin_room, settings
-from flightmode.postgres.settings import Changing
+from flightmode.postgres import origin_limit, settings
+from flightmode.postgres.settings import ReplicationSettings
 from tests.unit.postgres.sample_node import CONFIG
 
 SLOTS, ACTIVE = "max_replication_slots", "max_active_replication_origins"
@@ -13,7 +13,7 @@ SLOTS, ACTIVE = "max_replication_slots", "max_active_replication_origins"
 
 def rendered(major: int, parameters: tuple[tuple[str, str], ...]) -> str:
     config = replace(CONFIG, pg_major=major, parameters=parameters)
-    return settings.conf(config, Changing(None, ()), 512)
+    return settings.render_conf(config, ReplicationSettings(None, ()), 512)
 
 
 @pytest.mark.parametrize(
@@ -32,22 +32,22 @@ def test_the_room_comes_on_top_of_the_users_value_and_only_once(
     major: int, asked: dict[str, str], wanted: tuple[str, str | None]
 ) -> None:
     text = rendered(major, tuple(asked.items()))
-    found = dict(settings.parameters_of(text))
+    found = dict(settings.parse_conf_settings(text))
     assert (found[SLOTS], found.get(ACTIVE), found["track_commit_timestamp"]) == (*wanted, "on")
-    assert rendered(major, settings.asked_in(text, major)) == text
+    assert rendered(major, settings.parse_user_parameters(text, major)) == text
 
 
 def test_the_file_of_an_older_release_has_the_users_own_value() -> None:
-    assert settings.asked_in(f"{SLOTS} = '200'\n", 15) == ((SLOTS, "200"),)
+    assert settings.parse_user_parameters(f"{SLOTS} = '200'\n", 15) == ((SLOTS, "200"),)
 
 
 def test_alter_system_may_only_raise_the_room() -> None:
-    assert origin_room.too_low_in(f"{SLOTS} = '137'\n", {}, 15) == (SLOTS,)
-    assert origin_room.too_low_in(f"{SLOTS} = '138'\n", {}, 15) == ()
-    assert origin_room.too_low_in(f"{SLOTS} = '5'\n", {}, 18) == ()
+    assert origin_limit.find_too_low_override(f"{SLOTS} = '137'\n", {}, 15) == (SLOTS,)
+    assert origin_limit.find_too_low_override(f"{SLOTS} = '138'\n", {}, 15) == ()
+    assert origin_limit.find_too_low_override(f"{SLOTS} = '5'\n", {}, 18) == ()
 
 
 def test_a_restored_server_has_room_beyond_its_own_and_todays_value() -> None:
-    assert origin_room.for_restored([f"#{SLOTS} = 90\n"], {}, 15) == {SLOTS: "138"}
-    assert origin_room.for_restored([f"{SLOTS} = '50'\n"], {SLOTS: "20"}, 15) == {SLOTS: "178"}
-    assert origin_room.for_restored([f"{SLOTS} = '10'\n"], {SLOTS: "20"}, 15) == {SLOTS: "148"}
+    assert origin_limit.origin_limit_for_restore([f"#{SLOTS} = 90\n"], {}, 15) == {SLOTS: "138"}
+    assert origin_limit.origin_limit_for_restore([f"{SLOTS} = '50'\n"], {SLOTS: "20"}, 15) == {SLOTS: "178"}
+    assert origin_limit.origin_limit_for_restore([f"{SLOTS} = '10'\n"], {SLOTS: "20"}, 15) == {SLOTS: "148"}

@@ -9,17 +9,17 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from flightmode.config import Config, parse
-from flightmode.config.edit import with_node_exchanged
+from flightmode.config import Config, parse_config
+from flightmode.config.edit import replace_node
 from flightmode.config.schema import NodeSettings
 from flightmode.model.member import NodeKind
-from flightmode.provision.desired import ETC, Bundle, File, Wanted
-from flightmode.provision.facts import DebianCluster, Facts, Unit
-from flightmode.provision.parts import wanted
-from flightmode.provision.plan import Plan, Step, plan, summary
-from flightmode.provision.rollout.etcd_members import existing
-from flightmode.provision.rollout.host_order import in_two, order
-from flightmode.provision.uninstall import app_removal, entry_removal, removal
+from flightmode.provision.desired_state import ETC, DesiredFile, DesiredHost, HostBundle
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.host_facts import DebianCluster, HostFacts, UnitState
+from flightmode.provision.plan import HostPlan, ProvisionStep, plan_host_steps, summarize_plans
+from flightmode.provision.rollout.etcd_members import build_join_drop_in
+from flightmode.provision.rollout.host_order import order_nodes, split_off_restarts
+from flightmode.provision.uninstall import plan_app_removal, plan_entry_removal, plan_uninstall
 from flightmode.store.etcd_members import EtcdMember
 from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, TEXT, done
 
@@ -34,7 +34,7 @@ Texts = Mapping[str, str]
 """Path below `golden/CASE/` -> content."""
 
 
-def bundle(text: str, certificate: str = "first") -> Bundle:
+def bundle(text: str, certificate: str = "first") -> HostBundle:
     files = {
         "flightmode.toml": text,
         "tls/ca.crt": "authority",
@@ -44,32 +44,35 @@ def bundle(text: str, certificate: str = "first") -> Bundle:
     }
     names = (f"{stem}.{end}" for stem in ("server", "client") for end in ("crt", "key"))
     parts = {name: f"{name}, {certificate}".encode() for name in names}
-    return Bundle({path: content.encode() for path, content in files.items()}, parts=parts)
+    return HostBundle({path: content.encode() for path, content in files.items()}, parts=parts)
 
 
-def hosts(text: str, certificate: str = "first") -> tuple[Config, dict[str, Wanted]]:
+def hosts(text: str, certificate: str = "first") -> tuple[Config, dict[str, DesiredHost]]:
     """Parse this flightmode.toml, and return it with the desired state of each host."""
-    config = parse(text, name="it")
+    config = parse_config(text, name="it")
     names = [*config.nodes, *config.provision.apps]
-    return config, {name: wanted(config, name, bundle(text, certificate)) for name in names}
+    return config, {name: build_desired_host(config, name, bundle(text, certificate)) for name in names}
 
 
-def planned(config: Config, want: Mapping[str, Wanted], facts: Mapping[str, Facts]) -> list[Plan]:
-    return [plan(config, host, facts[name], RELEASE, NOW_S) for name, host in want.items()]
+def planned(config: Config, want: Mapping[str, DesiredHost], facts: Mapping[str, HostFacts]) -> list[HostPlan]:
+    return [plan_host_steps(config, host, facts[name], RELEASE, NOW_S) for name, host in want.items()]
 
 
 # ------------------------------------------------------------------------------ as texts
 
 
-def told(config: Config, plans: Sequence[Plan], primary: str | None) -> str:
+def told(config: Config, plans: Sequence[HostPlan], primary: str | None) -> str:
     """Render the plans: their summary, the order of the restarts, and every command."""
-    restarts = {each.name for each in plans if in_two(each)[1].steps}
-    turns = [n for n in (*order(config, primary), *config.provision.apps) if n in restarts]
-    head = [*(summary(list(plans)) or ["nothing to do"]), f"in turn: {', '.join(turns) or 'none'}"]
+    restarts = {each.name for each in plans if split_off_restarts(each)[1].steps}
+    turns = [n for n in (*order_nodes(config, primary), *config.provision.apps) if n in restarts]
+    head = [
+        *(summarize_plans(list(plans)) or ["nothing to do"]),
+        f"in turn: {', '.join(turns) or 'none'}",
+    ]
     return "\n".join([*head, "", *(line for each in plans for line in _host(each))])
 
 
-def _host(each: Plan) -> list[str]:
+def _host(each: HostPlan) -> list[str]:
     lines = [f"== {each.name}: {len(each.steps)} steps"]
     for number, step in enumerate(each.steps, start=1):
         marks = [name for name in ("in_turn", "meets", "last", "tells") if getattr(step, name)]
@@ -79,24 +82,24 @@ def _host(each: Plan) -> list[str]:
     return [*lines, ""]
 
 
-def _command(step: Step) -> str:
+def _command(step: ProvisionStep) -> str:
     if step.files:
         return "\n".join(dict.fromkeys(map(_rights, step.files)))
     return "unpack the wheels" if step.release else step.command
 
 
-def _rights(file: File) -> str:
+def _rights(file: DesiredFile) -> str:
     restarts = ", ".join(file.restarts) or "nobody"
     return f"{file.owned.mode:04o} {file.owned.owner}, read again by: {restarts}"
 
 
-def written(want: Wanted) -> Texts:
+def written(want: DesiredHost) -> Texts:
     """Return the host's generated files, without those copied from the operator's directory."""
     made = [file for file in (*want.files, *want.app_files) if not _is_brought(file)]
     return {f"{want.name}{file.path}": file.content.decode() for file in made}
 
 
-def _is_brought(file: File) -> bool:
+def _is_brought(file: DesiredFile) -> bool:
     brought = ("flightmode.toml", "tls/", "etcd-tls/", "secrets/", "entry/")
     return file.path.startswith(tuple(f"{ETC}/{path}" for path in brought))
 
@@ -117,7 +120,7 @@ def adoption() -> Texts:
     config, want = hosts(f'{TEXT}\n[postgres]\ndata_dir = "/var/lib/postgresql/15/main"\n')
     old = DebianCluster("15", "main", "auto", True, "/var/lib/postgresql/15/main")
     facts = {name: done(host) for name, host in want.items()}
-    ams, bare = want["ams"], dict.fromkeys(want["ams"].units, Unit("", "inactive"))
+    ams, bare = want["ams"], dict.fromkeys(want["ams"].units, UnitState("", "inactive"))
     facts["ams"] = replace(facts["ams"], units=bare, clusters=(old,), has_data=True, serves=None)
     plans = planned(config, want, facts)
     (script,) = (step.stdin.decode() for step in plans[0].steps if step.meets and step.stdin)
@@ -157,15 +160,15 @@ def node() -> Texts:
     """`node add ber=10.0.0.4`: the witness leaves, a bare host comes."""
     _, had = hosts(TEXT)
     settings = NodeSettings(kind=NodeKind.DATABASE, host="10.0.0.4")
-    config, want = hosts(with_node_exchanged(TEXT, "wit", "ber", settings))
+    config, want = hosts(replace_node(TEXT, "wit", "ber", settings))
     ber = want["ber"]
     comes = EtcdMember(0x2A, "", ("https://10.0.0.4:2380",), (), learner=True)
-    want["ber"] = replace(ber, files=(existing(comes.id, [comes], config), *ber.files))
+    want["ber"] = replace(ber, files=(build_join_drop_in(comes.id, [comes], config), *ber.files))
     facts = {name: done(had[name]) if name in had else BARE for name in want}
     plans = planned(config, want, facts)
     return {
         "plan.txt": told(config, plans, "ams"),
-        "leaves.txt": "\n".join(_host(removal(had["wit"]))),
+        "leaves.txt": "\n".join(_host(plan_uninstall(had["wit"]))),
     }
 
 
@@ -176,7 +179,7 @@ def entry() -> Texts:
     plans = planned(config, want, {name: done(had[name]) for name in want})
     before = {path for host in had.values() for path in written(host)}
     files = {path: text for host in want.values() for path, text in written(host).items()}
-    leaves = (entry_removal(had["ams"]), removal(want["web"]))
+    leaves = (plan_entry_removal(had["ams"]), plan_uninstall(want["web"]))
     return {
         "plan.txt": told(config, plans, "ams"),
         "leaves.txt": "\n".join(line for each in leaves for line in _host(each)),
@@ -191,7 +194,7 @@ def app() -> Texts:
     plans = planned(config, want, {name: done(had[name]) for name in want})
     before = {path for host in had.values() for path in written(host)}
     files = {path: text for host in want.values() for path, text in written(host).items()}
-    leaves = (app_removal(had["ams"]), removal(want["web"]))
+    leaves = (plan_app_removal(had["ams"]), plan_uninstall(want["web"]))
     return {
         "plan.txt": told(config, plans, "ams"),
         "leaves.txt": "\n".join(line for each in leaves for line in _host(each)),
@@ -200,8 +203,7 @@ def app() -> Texts:
 
 
 CASES: Mapping[str, Callable[[], Texts]] = {
-    case.__name__: case
-    for case in (bare, adoption, nothing, setting, client, certificates, node, entry, app)
+    case.__name__: case for case in (bare, adoption, nothing, setting, client, certificates, node, entry, app)
 }
 
 
@@ -222,9 +224,7 @@ def differences(case: str, made: Texts, home: Path = HOME) -> str:
         before, after = have.get(path, ""), made.get(path, "")
         if path not in have or path not in made:
             lines.append(f"{case}/{path}: {'is not kept' if path not in have else 'is not made'}\n")
-        lines += difflib.unified_diff(
-            before.splitlines(keepends=True), after.splitlines(keepends=True), path, path
-        )
+        lines += difflib.unified_diff(before.splitlines(keepends=True), after.splitlines(keepends=True), path, path)
     return "".join(lines)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.postgres.settings import OPEN
-from flightmode.provision.adopt_cutover import script
+from flightmode.provision.adopt_cutover import render_cutover_script
 from tests.unit.provision.test_plan import ADOPTING, DEBIAN_S, want
 
 OLD = "postgresql@15-main.service"
@@ -32,7 +32,7 @@ Ran = Callable[[str], subprocess.CompletedProcess[str]]
 
 @pytest.fixture
 def runs(tmp_path: Path) -> Ran:
-    text = script(ADOPTING, want("ams", ADOPTING), DEBIAN_S)
+    text = render_cutover_script(ADOPTING, want("ams", ADOPTING), DEBIAN_S)
     for path in ("/run/", "/etc/", "/var/lib/", "/proc/uptime"):
         text = text.replace(path, f"{tmp_path}{path}" if path.endswith("/") else "uptime")
     (tmp_path / "script").write_text(text)
@@ -50,9 +50,7 @@ def runs(tmp_path: Path) -> Ran:
     def run(part: str) -> subprocess.CompletedProcess[str]:
         path = f"{tmp_path}:{os.defpath}"
         argv = ["sh", "script", part]
-        return subprocess.run(
-            argv, cwd=tmp_path, env={"PATH": path}, capture_output=True, text=True, timeout=60
-        )
+        return subprocess.run(argv, cwd=tmp_path, env={"PATH": path}, capture_output=True, text=True, timeout=60)
 
     return run
 
@@ -70,9 +68,7 @@ def serves(room: Path) -> None:
     (room / "var/lib/postgresql/15/main/flightmode_hba.conf").write_text(f"{OPEN}\n")
 
 
-def test_a_server_that_serves_stays_and_the_old_one_starts_no_more(
-    tmp_path: Path, runs: Ran
-) -> None:
+def test_a_server_that_serves_stays_and_the_old_one_starts_no_more(tmp_path: Path, runs: Ran) -> None:
     serves(tmp_path)
     assert runs("forth").returncode == 0
     assert (tmp_path / "etc/postgresql/15/main/start.conf").read_text() == "disabled\n"
@@ -102,9 +98,7 @@ def test_the_old_one_is_back_when_the_new_one_does_not_serve(tmp_path: Path, run
     ]
 
 
-def test_our_settings_without_a_standby_do_not_keep_the_old_one_away(
-    tmp_path: Path, runs: Ran
-) -> None:
+def test_our_settings_without_a_standby_do_not_keep_the_old_one_away(tmp_path: Path, runs: Ran) -> None:
     runs("forth")
     conf = tmp_path / "var/lib/postgresql/15/main/flightmode.conf"
     conf.write_text("synchronous_standby_names = ''\nprimary_conninfo = ''\n")
@@ -119,9 +113,7 @@ def test_one_that_did_not_run_before_is_not_started(tmp_path: Path, runs: Ran) -
     assert f"start {OLD}" not in told(tmp_path)
 
 
-def test_an_old_one_that_does_not_start_is_tried_again_and_then_named(
-    tmp_path: Path, runs: Ran
-) -> None:
+def test_an_old_one_that_does_not_start_is_tried_again_and_then_named(tmp_path: Path, runs: Ran) -> None:
     """Debian's unit reports success even if its server did not start."""
     (tmp_path / "broken").touch()
     runs("forth")

@@ -8,31 +8,22 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import HostUnfit
-from flightmode.provision.adopt_obstacles import obstacles
-from flightmode.provision.apply import plan_all
-from flightmode.provision.facts import Above, DebianCluster, Facts, Unit, script
-from flightmode.provision.plan import Plan
+from flightmode.provision.adopt_obstacles import list_adoption_obstacles
+from flightmode.provision.apply import plan_all_hosts
+from flightmode.provision.host_facts import DebianCluster, HostFacts, ParentDirState, UnitState, render_facts_script
+from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import NOTHING_NEW
-from flightmode.provision.safe_paths import render_probe_functions
-from flightmode.remote.port import Ran
-from tests.unit.provision.test_plan import (
-    ADOPTING,
-    BARE,
-    CONFIG,
-    DEBIAN_S,
-    GIVES_WAY,
-    done,
-    planned,
-    want,
-)
+from flightmode.provision.symlink_safe_commands import render_probe_functions
+from flightmode.remote.port import RemoteCommandResult
+from tests.unit.provision.test_plan import ADOPTING, BARE, CONFIG, DEBIAN_S, GIVES_WAY, done, planned, want
 
 DATA = "/var/lib/postgresql/15/main"
 OLD = replace(BARE, clusters=(DEBIAN_S,), has_data=True, listeners={5432: "postgres"})
 STOPPED = replace(DEBIAN_S, active=False)
 
 
-def found(**facts: Facts) -> list[tuple[str, str]]:
-    return obstacles(ADOPTING, [(want(name, ADOPTING), each) for name, each in facts.items()])
+def found(**facts: HostFacts) -> list[tuple[str, str]]:
+    return list_adoption_obstacles(ADOPTING, [(want(name, ADOPTING), each) for name, each in facts.items()])
 
 
 def test_data_on_the_other_node_forbid_it_whoever_made_them() -> None:
@@ -65,7 +56,7 @@ def test_data_on_another_node_are_its_own_business_where_nothing_is_taken_over()
 
 
 def test_a_standby_of_the_cluster_is_nobody_s_to_move_away() -> None:
-    down = replace(BARE, clusters=(STOPPED,), units={"flightmode-fence.service": Unit("", "")})
+    down = replace(BARE, clusters=(STOPPED,), units={"flightmode-fence.service": UnitState("", "")})
     fra = replace(done(want("fra", ADOPTING)), has_data=True)
     ((name, told),) = found(ams=down, fra=fra)
     assert name == "fra"
@@ -97,12 +88,10 @@ class Answers:
     def __init__(self, facts: str) -> None:
         self.facts = facts
 
-    async def run(
-        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-    ) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         assert "echo end" in command.replace('"', ""), "only looks"
         head = f"os debian 12\nmachine x86_64\nfree 9999\nclock {time.time()}"
-        return Ran(0, f"{head}\n{self.facts}\nend\n", "")
+        return RemoteCommandResult(0, f"{head}\n{self.facts}\nend\n", "")
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
         raise AssertionError("something was written")
@@ -111,13 +100,13 @@ class Answers:
         """There is no connection to close."""
 
 
-async def plans(fra: str) -> list[Plan]:
+async def plans(fra: str) -> list[HostPlan]:
     remotes = {
         "ams": Answers(f"cluster 15 main auto active {DATA}\ndata"),
         "fra": Answers(fra),
     }
     hosts = [want(name, ADOPTING) for name in remotes]
-    return await plan_all(ADOPTING, hosts, remotes, NOTHING_NEW)
+    return await plan_all_hosts(ADOPTING, hosts, remotes, NOTHING_NEW)
 
 
 async def test_it_is_told_before_anything_is_done_anywhere() -> None:
@@ -127,20 +116,18 @@ async def test_it_is_told_before_anything_is_done_anywhere() -> None:
 
 
 @pytest.mark.parametrize(("content", "told"), [(None, False), ("", False), ("PG_VERSION", True)])
-def test_a_look_says_whether_there_are_data(
-    tmp_path: Path, content: str | None, told: bool
-) -> None:
+def test_a_look_says_whether_there_are_data(tmp_path: Path, content: str | None, told: bool) -> None:
     data = tmp_path / "two words"
     if content is not None:
         data.mkdir()
     if content:
         (data / content).touch()
-    text = script(replace(want("fra", ADOPTING), data_dir=str(data)))
+    text = render_facts_script(replace(want("fra", ADOPTING), data_dir=str(data)))
     (asked,) = (line for line in text.splitlines() if line.endswith("|| echo data"))
     asked = f"{render_probe_functions('postgres')}\n{asked}"
     done = subprocess.run(["sh", "-c", asked], capture_output=True, text=True, check=True)
     assert (done.stdout == "data\n") is told
-    assert "echo data\n" not in script(want("wit"))
+    assert "echo data\n" not in render_facts_script(want("wit"))
 
 
 def test_a_cluster_of_another_place_is_not_taken_over() -> None:
@@ -153,7 +140,7 @@ def test_data_in_a_place_of_nobody_s_own_are_adopted_where_they_are() -> None:
     config = CONFIG.model_copy(
         update={"postgres": CONFIG.postgres.model_copy(update={"data_dir": Path("/srv/pgdata")})}
     )
-    facts = replace(BARE, above_data=Above.ROOT_S)
+    facts = replace(BARE, above_data=ParentDirState.ROOT_S)
     assert "has other files in /srv" in planned("ams", facts, config).unfit[0]
     old = DebianCluster("15", "shop", "auto", True, "/srv/pgdata")
     found = planned("ams", replace(facts, clusters=(old,)), config)

@@ -7,26 +7,26 @@ from pathlib import Path
 import pytest
 import tomlkit
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.errors import AppSecretsWrong, FileUnsafe
-from flightmode.model import app
-from flightmode.model.database_url import remove_driver
-from flightmode.operations.local.cluster_dir import place
+from flightmode.model import app_paths
+from flightmode.model.database_url import strip_sqlalchemy_driver
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.app.provision.environment import (
-    environment_file,
-    environment_of,
-    secrets_in,
-    secrets_of,
+    build_app_environment,
+    read_app_secrets,
+    recover_secrets_file,
+    render_environment_file,
 )
 from flightmode.pki import read_secret, write_private
-from flightmode.provision.bundle import bundle_of
-from flightmode.provision.desired import Owned
-from flightmode.provision.parts import wanted
+from flightmode.provision.desired_state import Ownership
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.host_file_bundle import load_host_bundle
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import TEXT
 
 APP = '\n[app]\ncommand = "serve"\nsecrets_file = "app.env"\n'
-CONFIG = parse(TEXT + APP, name="it")
+CONFIG = parse_config(TEXT + APP, name="it")
 TYPED = r"""# A comment.
 export PLAIN = two words  # and a comment
 
@@ -50,7 +50,7 @@ MEANT = {
 
 def read(home: Path, content: bytes) -> dict[str, str]:
     write_private(home / "app.env", content)
-    return secrets_of(CONFIG, home)
+    return read_app_secrets(CONFIG, home)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -61,7 +61,7 @@ def test_a_file_is_read_as_people_save_it(tmp_path: Path, encoding: str, end: st
 
 def test_the_parser_of_systemd_reads_each_value_unchanged(tmp_path: Path) -> None:
     values = {**MEANT, "ALL": "".join(map(chr, range(1, 256))), "CONTINUED": "a\\\n#b\r\n"}
-    (tmp_path / "environment").write_bytes(environment_file(values))
+    (tmp_path / "environment").write_bytes(render_environment_file(values))
     systemd = ctypes.CDLL(str(next(Path("/usr/lib").glob("*/systemd/libsystemd-shared-*.so"))))
     found = ctypes.POINTER(ctypes.c_char_p)()
     assert systemd.load_env_file(None, bytes(tmp_path / "environment"), ctypes.byref(found)) == 0
@@ -74,7 +74,7 @@ def test_a_lost_file_is_rebuilt_from_a_machine_s_environment(tmp_path: Path) -> 
     (tmp_path / "secrets").mkdir(mode=0o700)
     write_private(tmp_path / "secrets" / "app", "password")
     values = {**MEANT, "TRICKY": 'a\r\\$\nB="c"\n'}
-    text = secrets_in(environment_file({**values, "PORT": "1"}), CONFIG, tmp_path)
+    text = recover_secrets_file(render_environment_file({**values, "PORT": "1"}), CONFIG, tmp_path)
     assert read(tmp_path, text.encode()) == values
 
 
@@ -99,11 +99,11 @@ def test_a_wrong_line_is_named_and_never_quoted(tmp_path: Path, line: str, why: 
 
 def test_a_file_that_is_missing_or_open_to_others_is_refused(tmp_path: Path) -> None:
     with pytest.raises(AppSecretsWrong, match="is missing"):
-        secrets_of(CONFIG, tmp_path)
+        read_app_secrets(CONFIG, tmp_path)
     write_private(tmp_path / "app.env", "A=1")
     (tmp_path / "app.env").chmod(0o640)
     with pytest.raises(FileUnsafe, match="can be read by others"):
-        secrets_of(CONFIG, tmp_path)
+        read_app_secrets(CONFIG, tmp_path)
 
 
 def test_only_root_on_the_application_s_machines_gets_the_secrets(
@@ -115,11 +115,15 @@ def test_only_root_on_the_application_s_machines_gets_the_secrets(
     toml.write_text(tomlkit.dumps(document))
     assert "app.env is missing" in flightmode(capsys, "check", "--config", toml, "--json").out
     write_private(toml.parent / "app.env", "KEY=hunter2\n")
-    config = place(toml).config
-    hosts = [wanted(config, name, bundle_of(config, toml, name)) for name in config.nodes]
+    config = load_cluster_dir(toml).config
+    hosts = [build_desired_host(config, name, load_host_bundle(config, toml, name)) for name in config.nodes]
     files = [(host.name, file) for host in hosts for file in (*host.files, *host.app_files)]
     ((name, file),) = (each for each in files if b"hunter2" in each[1].content)
-    assert (name, file.path, file.owned) == ("fra", app.ENVIRONMENT, Owned(0o600, "root:root"))
+    assert (name, file.path, file.owned) == (
+        "fra",
+        app_paths.ENVIRONMENT,
+        Ownership(0o600, "root:root"),
+    )
     url = f"postgresql://app:{read_secret(toml.parent / 'secrets', 'app')}@127.0.0.1:6432/app"
     assert {f'DATABASE_URL="{url}"', 'PORT="8123"'} < {*file.content.decode().splitlines()}
 
@@ -141,17 +145,20 @@ memory_mb = 64
 def test_placeholders_follow_the_password_and_never_become_secrets_of_the_user(
     tmp_path: Path,
 ) -> None:
-    config = parse(TEXT + APP + PARTS, name="it")
+    config = parse_config(TEXT + APP + PARTS, name="it")
     (tmp_path / "secrets").mkdir(mode=0o700)
     write_private(tmp_path / "app.env", "KEY=k\n")
     for password, escaped in (("old", "old"), ("n@w/{a.b}", "n%40w%2F%7Ba.b%7D")):
         write_private(tmp_path / "secrets" / "app", password)
-        found, location = environment_of(config, tmp_path), f"app:{escaped}@127.0.0.1:6432/app"
+        found, location = (
+            build_app_environment(config, tmp_path),
+            f"app:{escaped}@127.0.0.1:6432/app",
+        )
         assert found["DB"] == f"app:{password} at 127.0.0.1:6432/app"
         assert found["DATABASE_URL"] == f"postgresql+asyncpg://{location}"
-        assert remove_driver(found["DATABASE_URL"]) == f"postgresql://{location}"
+        assert strip_sqlalchemy_driver(found["DATABASE_URL"]) == f"postgresql://{location}"
     assert found["REDIS"] == '{"at": "127.0.0.1:6379"}'
-    assert secrets_in(environment_file(found), config, tmp_path) == 'KEY="k"\n'
+    assert recover_secrets_file(render_environment_file(found), config, tmp_path) == 'KEY="k"\n'
     write_private(tmp_path / "app.env", "\nDB=mine\n")
     with pytest.raises(AppSecretsWrong, match=r"line 2 sets DB, and so does \[app.environment\]"):
-        secrets_of(config, tmp_path)
+        read_app_secrets(config, tmp_path)

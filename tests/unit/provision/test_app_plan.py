@@ -7,52 +7,52 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
-from flightmode.model import app
-from flightmode.parts.app.provision import commands as app_commands
+from flightmode.config import parse_config
+from flightmode.model import app_paths
+from flightmode.parts.app.provision import commands
 from flightmode.parts.app.provision import facts as app_facts
 from flightmode.parts.app.provision.facts import AppFacts
-from flightmode.parts.app.provision.plan import units_of
-from flightmode.parts.app.provision.units import RUN_SCRIPT, sandbox
-from flightmode.parts.entry.provision.facts import EntryFacts, Holder
-from flightmode.provision import facts
-from flightmode.provision.desired import PROXY, UNITS, Wanted
-from flightmode.provision.facts import Facts
-from flightmode.provision.parts import wanted
-from flightmode.provision.plan import TAKEOVER, Plan, plan
+from flightmode.parts.app.provision.plan import list_app_units
+from flightmode.parts.app.provision.units import RUN_SCRIPT, render_sandbox
+from flightmode.parts.entry.provision.host_facts import EntryHostFacts, PortHolder
+from flightmode.provision import host_facts
+from flightmode.provision.desired_state import PROXY, UNITS, DesiredHost
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.host_facts import HostFacts
+from flightmode.provision.plan import TAKEOVER, HostPlan, plan_host_steps
 from flightmode.provision.step import AppWork
-from flightmode.provision.uninstall import entry_removal
+from flightmode.provision.uninstall import plan_entry_removal
 from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, TEXT, done
 
 PLAIN = f'{TEXT}[entry]\nmachines = ["ams", "web"]\n[app]\ncommand = "serve"\n'
 WITH_MAIL = f'{PLAIN}workers.mail = "send"\n'
-MAIL = app.worker_unit("mail")
+MAIL = app_paths.worker_unit("mail")
 
 
-def host(text: str, name: str = "web") -> Wanted:
-    return wanted(parse(text), name, BUNDLE)
+def host(text: str, name: str = "web") -> DesiredHost:
+    return build_desired_host(parse_config(text), name, BUNDLE)
 
 
-def has(text: str, name: str = "web", *, released: bool = True, state: str = "active") -> Facts:
+def has(text: str, name: str = "web", *, released: bool = True, state: str = "active") -> HostFacts:
     """The facts of a machine that was provisioned with this flightmode.toml."""
     had = host(text, name)
-    found, units = done(replace(had, files=(*had.files, *had.app_files))), units_of(had)
+    found, units = done(replace(had, files=(*had.files, *had.app_files))), list_app_units(had)
     of_app = AppFacts(True, released, units=dict.fromkeys(units, state), enabled=frozenset(units))
-    return replace(found, users=found.users | {app.USER}, app=of_app)
+    return replace(found, users=found.users | {app_paths.USER}, app=of_app)
 
 
-def planned(text: str, found: Facts, name: str = "web") -> Plan:
-    return plan(parse(text), host(text, name), found, RELEASE, NOW_S)
+def planned(text: str, found: HostFacts, name: str = "web") -> HostPlan:
+    return plan_host_steps(parse_config(text), host(text, name), found, RELEASE, NOW_S)
 
 
 def test_nothing_is_started_before_the_first_release() -> None:
     found = has(WITH_MAIL, released=False, state="inactive")
-    assert (planned(WITH_MAIL, found).titles, planned(WITH_MAIL, found).app) == (
+    assert (planned(WITH_MAIL, found).step_titles, planned(WITH_MAIL, found).app) == (
         [],
         AppWork.RELEASE,
     )
     assert [step.title for step in planned(PLAIN.replace("serve", "other"), found).steps] == [
-        f"write {UNITS}/{app.WEB_UNIT}",
+        f"write {UNITS}/{app_paths.WEB_UNIT}",
         "reload systemd's units",
         f"remove {MAIL}",
     ]
@@ -69,7 +69,7 @@ def test_nothing_is_started_before_the_first_release() -> None:
 )
 def test_a_live_application_changes_only_in_its_own_turn(text: str) -> None:
     made = planned(text, has(WITH_MAIL))
-    assert (made.steps, made.app, made.titles) == ((), AppWork.RESTART, [AppWork.RESTART])
+    assert (made.steps, made.app, made.step_titles) == ((), AppWork.RESTART, [AppWork.RESTART])
 
 
 def test_a_restart_needs_a_reason() -> None:
@@ -79,9 +79,9 @@ def test_a_restart_needs_a_reason() -> None:
     assert planned(PLAIN, has(PLAIN, state="inactive")).app is AppWork.RESTART
     interrupted = replace(found, app=replace(found.app, is_unfinished=True))
     assert planned(PLAIN, interrupted).app is AppWork.RESTART
-    other = wanted(parse(PLAIN), "web", replace(BUNDLE, environment={"KEY": "new"}))
-    assert plan(parse(PLAIN), other, found, RELEASE, NOW_S).app is AppWork.RESTART
-    assert app.ENVIRONMENT in facts.script(other)
+    other = build_desired_host(parse_config(PLAIN), "web", replace(BUNDLE, environment={"KEY": "new"}))
+    assert plan_host_steps(parse_config(PLAIN), other, found, RELEASE, NOW_S).app is AppWork.RESTART
+    assert app_paths.ENVIRONMENT in host_facts.render_facts_script(other)
     assert planned(TEXT, found).app is AppWork.REMOVE
 
 
@@ -90,9 +90,7 @@ def test_an_older_flightmode_gets_no_settings_that_it_can_t_read() -> None:
     assert "knows no [app]" in planned(PLAIN, found).unfit[0]
 
 
-@pytest.mark.parametrize(
-    "line", ["run_once = []", 'check_path = "/"', 'environment.A = "b"', 'project = ".."']
-)
+@pytest.mark.parametrize("line", ["run_once = []", 'check_path = "/"', 'environment.A = "b"', 'project = ".."'])
 def test_an_older_flightmode_gets_no_newer_key_of_the_application(line: str) -> None:
     old, named = replace(has(PLAIN), app=AppFacts(predates_staging_site=True)), f"{PLAIN}{line}\n"
     assert f"knows no app.{line[:6]}" in planned(named, old).unfit[0]
@@ -124,15 +122,15 @@ def test_an_older_flightmode_gets_no_api_table() -> None:
 def test_a_node_s_proxy_belongs_to_the_application_too() -> None:
     ams = host(PLAIN, "ams")
     assert ams.entry_ports == {6432: PROXY}
-    holds = EntryFacts(holders=(Holder(6432, PROXY, "python3"),))
+    holds = EntryHostFacts(holders=(PortHolder(6432, PROXY, "python3"),))
     older = replace(has(PLAIN, "ams"), release="older", entry=holds)
-    assert TAKEOVER in planned(PLAIN, older, "ams").titles
-    assert PROXY not in "".join(step.command for step in entry_removal(ams).steps)
+    assert TAKEOVER in planned(PLAIN, older, "ams").step_titles
+    assert PROXY not in "".join(step.command for step in plan_entry_removal(ams).steps)
 
 
 def test_the_sandbox_hides_no_directory_that_the_application_needs() -> None:
     text = '[postgres]\nsocket_dir = "/tmp"\n[proxy]\nsocket_dir = "/run/postgresql"\n'
-    lines = sandbox(parse(f'{PLAIN}{text}[paths]\nstate_dir = "/srv/a $b%"\n')).splitlines()
+    lines = render_sandbox(parse_config(f'{PLAIN}{text}[paths]\nstate_dir = "/srv/a $b%"\n')).splitlines()
     assert 'InaccessiblePaths="-/srv/a $b%%"' in lines
     assert not {"InaccessiblePaths=-/tmp", "InaccessiblePaths=-/run/postgresql"} & {*lines}
 
@@ -156,43 +154,44 @@ def test_a_change_can_be_taken_back_even_after_an_interruption(tmp_path: Path) -
 
     def run(script: str) -> str:
         moved = script.replace("/etc/", f"{tmp_path}/etc/").replace("/opt/", f"{tmp_path}/opt/")
-        told = (
-            f'systemctl() {{ echo "$*" >> {tmp_path}/calls; [ $1 != is-active ] || echo active; }}'
-        )
+        told = f'systemctl() {{ echo "$*" >> {tmp_path}/calls; [ $1 != is-active ] || echo active; }}'
         argv = ["sh", "-c", f"{told}\nsync() {{ :; }}\n{moved}"]
         return subprocess.run(argv, check=True, capture_output=True, text=True).stdout
 
     def installed() -> dict[str, str]:
-        return {each.name: each.read_text() for each in (*at(UNITS).iterdir(), at(app.ENVIRONMENT))}
+        return {each.name: each.read_text() for each in (*at(UNITS).iterdir(), at(app_paths.ENVIRONMENT))}
 
-    for path in (UNITS, app.DIRECTORY, app.CURRENT):
+    for path in (UNITS, app_paths.DIRECTORY, app_paths.CURRENT):
         at(path).mkdir(parents=True)
-    for path in (app.ENVIRONMENT, *(f"{UNITS}/{name}" for name in (app.WEB_UNIT, MAIL, PROXY))):
+    for path in (
+        app_paths.ENVIRONMENT,
+        *(f"{UNITS}/{name}" for name in (app_paths.WEB_UNIT, MAIL, PROXY)),
+    ):
         at(path).write_text("old")
     old, new = (
         installed(),
-        dict.fromkeys(("environment", app.WEB_UNIT, app.worker_unit("b")), "new"),
+        dict.fromkeys(("environment", app_paths.WEB_UNIT, app_paths.worker_unit("b")), "new"),
     )
     for _ in range(2):
-        run(app_commands.BEGIN)
+        run(commands.BEGIN)
         for name in new:
-            (at(app_commands.NEXT) / name).write_text("new")
-            os.chmod(at(app_commands.NEXT) / name, 0o600)
-        run(app_commands.install_from(app_commands.NEXT))
+            (at(commands.NEXT) / name).write_text("new")
+            os.chmod(at(commands.NEXT) / name, 0o600)
+        run(commands.install_files_command(commands.NEXT))
     assert installed() == {**new, PROXY: "old"}
-    assert at(app.ENVIRONMENT).stat().st_mode & 0o777 == 0o600
+    assert at(app_paths.ENVIRONMENT).stat().st_mode & 0o777 == 0o600
     assert at("calls").read_text().splitlines()[:4] == [
         f"disable --quiet --now {MAIL}",
         f"reset-failed {MAIL}",
         "daemon-reload",
-        f"enable --quiet {app.WEB_UNIT} {app.worker_unit('b')}",
+        f"enable --quiet {app_paths.WEB_UNIT} {app_paths.worker_unit('b')}",
     ]
-    assert app_facts.read(run(app_facts.SCRIPT)).is_unfinished
-    run(app_commands.install_from(app_commands.BEFORE))
-    run(app_commands.END)
+    assert app_facts.parse_app_facts(run(app_facts.SCRIPT)).is_unfinished
+    run(commands.install_files_command(commands.BEFORE))
+    run(commands.END)
     assert installed() == old
-    assert facts.read(f"{run(app_facts.SCRIPT)}end") == replace(
-        facts.read("end") or Facts(), app=has(WITH_MAIL).app
+    assert host_facts.parse_facts(f"{run(app_facts.SCRIPT)}end") == replace(
+        host_facts.parse_facts("end") or HostFacts(), app=has(WITH_MAIL).app
     )
-    run(app_commands.STOP_ALL)
+    run(commands.STOP_ALL)
     assert [each.name for each in at(UNITS).iterdir()] == [PROXY]

@@ -6,18 +6,18 @@ import time
 import pytest
 
 from flightmode.errors import HostUnreachable, StepFailed
-from flightmode.model.progress import Progress
-from flightmode.provision.apply import carry_out, look
-from flightmode.provision.desired import File, Owned
-from flightmode.provision.parts import wanted
-from flightmode.provision.plan import Plan, Step
-from flightmode.provision.release.wheels import Release
+from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.provision.apply import gather_facts, run_plans
+from flightmode.provision.desired_state import DesiredFile, Ownership
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.plan import HostPlan, ProvisionStep
+from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.provision.restart_commands import NOT_YET
-from flightmode.remote.port import Ran
+from flightmode.remote.port import RemoteCommandResult
 from tests.unit.provision.test_plan import BUNDLE, CONFIG
 from tests.wait import NEVER_S, WAIT_S
 
-RELEASE = Release("0.1.0-abc")
+RELEASE = FlightmodeRelease("0.1.0-abc")
 TOLD_AFTER = "flightmode.provision.apply.TOLD_AFTER_S"
 
 
@@ -33,16 +33,14 @@ class Host:
     def __init__(self, shared: dict[str, int], fails: str = "") -> None:
         self.shared, self.fails, self.ran = shared, fails, list[str]()
 
-    async def run(
-        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-    ) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         self.shared["busy"] += 1
         self.shared["most"] = max(self.shared["most"], self.shared["busy"])
         await asyncio.sleep(0)
         await asyncio.sleep(0)
         self.shared["busy"] -= 1
         self.ran.append(command)
-        return Ran(1, "", "no room") if command == self.fails else Ran(0, "", "")
+        return RemoteCommandResult(1, "", "no room") if command == self.fails else RemoteCommandResult(0, "", "")
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
         self.ran.append(path)
@@ -51,25 +49,25 @@ class Host:
         """There is no connection to close."""
 
 
-async def together(step: Step, fails: str = "") -> tuple[dict[str, int], list[Host]]:
+async def together(step: ProvisionStep, fails: str = "") -> tuple[dict[str, int], list[Host]]:
     shared = {"busy": 0, "most": 0}
     hosts = [Host(shared, fails if number == 1 else "") for number in range(3)]
-    plans = [Plan(f"n{number}", (), (step,)) for number in range(3)]
-    said: list[Progress] = []
+    plans = [HostPlan(f"n{number}", (), (step,)) for number in range(3)]
+    said: list[ProvisionProgress] = []
     remotes = {f"n{number}": host for number, host in enumerate(hosts)}
-    await carry_out(plans, remotes, RELEASE, said.append)
+    await run_plans(plans, remotes, RELEASE, said.append)
     assert [(each.ended, each.number, each.of) for each in said] == [(True, 1, 1)] * 3
     return shared, hosts
 
 
 async def test_hosts_are_brought_along_side_by_side() -> None:
-    shared, _ = await together(Step("install", "apt-get install"))
+    shared, _ = await together(ProvisionStep("install", "apt-get install"))
     assert shared["most"] == 3
 
 
 async def test_a_step_that_fails_says_host_step_and_what_was_printed() -> None:
     with pytest.raises(StepFailed, match="n1: install: status 1: no room"):
-        await together(Step("install", "apt-get install"), fails="apt-get install")
+        await together(ProvisionStep("install", "apt-get install"), fails="apt-get install")
 
 
 async def test_a_step_that_takes_long_is_told_of_before_it_has_ended(
@@ -80,20 +78,23 @@ async def test_a_step_that_takes_long_is_told_of_before_it_has_ended(
     class Lasting(Host):
         async def run(
             self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-        ) -> Ran:
+        ) -> RemoteCommandResult:
             await told.wait()
-            return Ran(0, "/srv/data.of-then\n", "")
+            return RemoteCommandResult(0, "/srv/data.of-then\n", "")
 
-    told, said = asyncio.Event(), list[Progress]()
+    told, said = asyncio.Event(), list[ProvisionProgress]()
 
-    def say(step: Progress) -> None:
+    def say(step: ProvisionProgress) -> None:
         said.append(step)
         told.set()
 
     host = Lasting({"busy": 0, "most": 0})
-    steps = (Step("install", "apt-get install"), Step("what is kept", "ls", tells=True))
+    steps = (
+        ProvisionStep("install", "apt-get install"),
+        ProvisionStep("what is kept", "ls", tells=True),
+    )
     async with asyncio.timeout(WAIT_S):
-        await carry_out([Plan("ams", (), steps)], {"ams": host}, RELEASE, say)
+        await run_plans([HostPlan("ams", (), steps)], {"ams": host}, RELEASE, say)
     assert [(each.title, each.ended, each.said) for each in said] == [
         ("install", False, ""),
         ("install", True, ""),
@@ -104,9 +105,7 @@ async def test_a_step_that_takes_long_is_told_of_before_it_has_ended(
 class Waiting(Host):
     """A host whose commands hang until they are cancelled."""
 
-    async def run(
-        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-    ) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         self.ran.append(command)
         await asyncio.Event().wait()
         raise AssertionError("it ended")
@@ -117,12 +116,12 @@ async def test_nobody_waits_for_a_host_that_has_failed() -> None:
     shared = {"busy": 0, "most": 0}
     bad, good = Host(shared, "apt-get install"), Waiting(shared)
     plans = [
-        Plan("ams", (), (Step("install", "apt-get install"), Step("next", "never"))),
-        Plan("wit", (), (Step("start", "systemctl restart agent", meets=True),)),
+        HostPlan("ams", (), (ProvisionStep("install", "apt-get install"), ProvisionStep("next", "never"))),
+        HostPlan("wit", (), (ProvisionStep("start", "systemctl restart agent", meets=True),)),
     ]
     with pytest.raises(StepFailed, match="ams: install: status 1: no room"):
         async with asyncio.timeout(WAIT_S):
-            await carry_out(plans, {"ams": bad, "wit": good}, RELEASE, lambda step: None)
+            await run_plans(plans, {"ams": bad, "wit": good}, RELEASE, lambda step: None)
     assert bad.ran == ["apt-get install"]
     assert good.ran == ["systemctl restart agent"]
 
@@ -134,22 +133,26 @@ async def test_what_comes_last_begins_when_nothing_else_is_left_anywhere() -> No
     class Noting(Host):
         async def run(
             self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-        ) -> Ran:
+        ) -> RemoteCommandResult:
             order.append(command)
             return await super().run(command, stdin=stdin, within_s=within_s)
 
-    slow = tuple(Step("install", f"slow {number}") for number in range(20))
+    slow = tuple(ProvisionStep("install", f"slow {number}") for number in range(20))
     plans = [
-        Plan("ams", (), (Step("install", "quick"), Step("take over", "last", last=True))),
-        Plan("fra", (), slow),
+        HostPlan(
+            "ams",
+            (),
+            (ProvisionStep("install", "quick"), ProvisionStep("take over", "last", last=True)),
+        ),
+        HostPlan("fra", (), slow),
     ]
     hosts = {"ams": Noting(shared), "fra": Noting(shared)}
-    await carry_out(plans, hosts, RELEASE, lambda step: None)
+    await run_plans(plans, hosts, RELEASE, lambda step: None)
     assert order[-1] == "last"
     assert len(order) == 22
     with pytest.raises(StepFailed):
         async with asyncio.timeout(WAIT_S):
-            await carry_out(
+            await run_plans(
                 plans,
                 {"ams": Noting(shared), "fra": Noting(shared, "slow 3")},
                 RELEASE,
@@ -158,17 +161,16 @@ async def test_what_comes_last_begins_when_nothing_else_is_left_anywhere() -> No
     assert order[-1] == "slow 3"
 
 
-KEY = Owned(0o600, "postgres:postgres")
+KEY = Ownership(0o600, "postgres:postgres")
 PAIR = tuple(
-    File(f"/etc/flightmode/tls/node.{end}", end.encode(), KEY, together="tls")
-    for end in ("crt", "key")
+    DesiredFile(f"/etc/flightmode/tls/node.{end}", end.encode(), KEY, together="tls") for end in ("crt", "key")
 )
 
 
 async def test_files_that_belong_together_are_all_there_before_one_is_replaced() -> None:
     host = Host({"busy": 0, "most": 0})
-    plan = Plan("ams", (), (Step("write", files=PAIR),))
-    await carry_out([plan], {"ams": host}, RELEASE, lambda step: None)
+    plan = HostPlan("ams", (), (ProvisionStep("write", files=PAIR),))
+    await run_plans([plan], {"ams": host}, RELEASE, lambda step: None)
     (*drafts, placed) = host.ran
     paths = [file.path for file in PAIR]
     assert drafts == [f"{path}.flightmode-draft" for path in paths]
@@ -183,16 +185,16 @@ async def test_a_link_that_is_lost_between_them_has_replaced_none() -> None:
             await super().put(path, content, mode=mode, owner=owner)
 
     host = Lost({"busy": 0, "most": 0})
-    plan = Plan("ams", (), (Step("write", files=PAIR),))
+    plan = HostPlan("ams", (), (ProvisionStep("write", files=PAIR),))
     with pytest.raises(HostUnreachable):
-        await carry_out([plan], {"ams": host}, RELEASE, lambda step: None)
+        await run_plans([plan], {"ams": host}, RELEASE, lambda step: None)
     assert host.ran == [f"{PAIR[0].path}.flightmode-draft"]
 
 
 async def test_a_file_by_itself_is_written_at_once() -> None:
     host = Host({"busy": 0, "most": 0})
-    plan = Plan("ams", (), (Step("write", files=PAIR[:1]),))
-    await carry_out([plan], {"ams": host}, RELEASE, lambda step: None)
+    plan = HostPlan("ams", (), (ProvisionStep("write", files=PAIR[:1]),))
+    await run_plans([plan], {"ams": host}, RELEASE, lambda step: None)
     assert host.ran == [PAIR[0].path]
 
 
@@ -203,34 +205,36 @@ class Slow(Host):
         super().__init__({"busy": 0, "most": 0})
         self.off_s = off_s
 
-    async def run(
-        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-    ) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         clock_s = time.time() + self.off_s
         await asyncio.sleep(0.3)
-        return Ran(0, f"os debian 12\nclock {clock_s:.6f}\nend\n", "")
+        return RemoteCommandResult(0, f"os debian 12\nclock {clock_s:.6f}\nend\n", "")
 
 
 @pytest.mark.parametrize("off_s", [0.0, -60.0, 60.0])
 async def test_a_slow_answer_is_not_taken_for_a_clock_that_is_off(off_s: float) -> None:
-    host = wanted(CONFIG, "web", BUNDLE)
+    host = build_desired_host(CONFIG, "web", BUNDLE)
     asked_s = time.time()
-    _, clock = await look(Slow(off_s), host)
+    _, clock = await gather_facts(Slow(off_s), host)
     took_s = time.time() - asked_s
-    assert clock.ahead.surely_s == pytest.approx(off_s, abs=took_s if off_s else 1e-5)
+    assert clock.ahead.minimum_offset_s == pytest.approx(off_s, abs=took_s if off_s else 1e-5)
 
 
 async def test_a_host_that_has_no_time_is_asked_again_and_says_why() -> None:
     class Busy(Host):
         async def run(
             self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-        ) -> Ran:
+        ) -> RemoteCommandResult:
             self.ran.append(command)
-            return Ran(NOT_YET, "", "it is busy\n") if len(self.ran) < 3 else Ran(0, "", "")
+            return (
+                RemoteCommandResult(NOT_YET, "", "it is busy\n")
+                if len(self.ran) < 3
+                else RemoteCommandResult(0, "", "")
+            )
 
-    host, said = Busy({}), list[Progress]()
-    plan = Plan("ams", (), (Step("restart", "systemctl", waits=True),))
-    await carry_out([plan], {"ams": host}, RELEASE, said.append)
+    host, said = Busy({}), list[ProvisionProgress]()
+    plan = HostPlan("ams", (), (ProvisionStep("restart", "systemctl", waits=True),))
+    await run_plans([plan], {"ams": host}, RELEASE, said.append)
     assert [(each.ended, each.said) for each in said] == [
         (False, "it is busy"),
         (False, "it is busy"),
@@ -242,10 +246,13 @@ async def test_that_status_of_another_step_is_a_failure() -> None:
     class Full(Host):
         async def run(
             self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-        ) -> Ran:
-            return Ran(NOT_YET, "", "no room")
+        ) -> RemoteCommandResult:
+            return RemoteCommandResult(NOT_YET, "", "no room")
 
     with pytest.raises(StepFailed, match="no room"):
-        await carry_out(
-            [Plan("a", (), (Step("x", "y"),))], {"a": Full({})}, RELEASE, lambda _: None
+        await run_plans(
+            [HostPlan("a", (), (ProvisionStep("x", "y"),))],
+            {"a": Full({})},
+            RELEASE,
+            lambda _: None,
         )

@@ -10,15 +10,8 @@ import pytest
 
 from flightmode.machine.debian import DebianMachine
 from flightmode.machine.updates import STALE
-from flightmode.provision.automatic_updates import (
-    AFTER_APT,
-    APT,
-    MAIN_APT,
-    NEEDRESTART,
-    REBOOT_SCRIPT,
-    REBOOTS,
-)
-from flightmode.provision.uninstall import removal
+from flightmode.provision.automatic_updates import AFTER_APT, APT, MAIN_APT, NEEDRESTART, REBOOT_SCRIPT, REBOOTS
+from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.provision.test_plan import BARE, done, planned, want
 
 FENCE = "flightmode-fence.service"
@@ -43,9 +36,7 @@ def test_needrestart_restarts_none_of_our_units_and_keeps_the_users_list() -> No
 
 
 @pytest.mark.parametrize(("name", "waits"), [("ams", True), ("wit", False), ("web", False)])
-def test_apt_never_reboots_and_holds_back_only_postgresql(
-    tmp_path: Path, name: str, waits: bool
-) -> None:
+def test_apt_never_reboots_and_holds_back_only_postgresql(tmp_path: Path, name: str, waits: bool) -> None:
     own = 'Unattended-Upgrade { Automatic-Reboot "true"; Package-Blacklist { "own"; }; };\n'
     (tmp_path / "conf").write_text(own + content(name, APT))
     said = output("apt-config", "-c", str(tmp_path / "conf"), "dump")
@@ -62,9 +53,7 @@ def test_apt_never_reboots_and_holds_back_only_postgresql(
         ('// Unattended-Upgrade::Automatic-Reboot "true";', False),
     ],
 )
-def test_a_machine_whose_apt_conf_turns_reboots_on_is_refused(
-    tmp_path: Path, line: str, reboots: bool
-) -> None:
+def test_a_machine_whose_apt_conf_turns_reboots_on_is_refused(tmp_path: Path, line: str, reboots: bool) -> None:
     (tmp_path / "conf").write_text(f"{line}\n")
     said = output("sh", "-c", REBOOT_SCRIPT.replace(MAIN_APT, str(tmp_path / "conf")))
     assert (said.split() == [REBOOTS]) is reboots
@@ -75,7 +64,7 @@ def test_a_machine_whose_apt_conf_turns_reboots_on_is_refused(
 def test_a_process_with_a_replaced_library_is_reported_until_it_ends(tmp_path: Path) -> None:
     note = tmp_path / "stale"
     machine = DebianMachine(tmp_path, stale=note)
-    assert machine.stale_units() == ()
+    assert machine.list_stale_units() == ()
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
         maps = {
             process.pid: (f"{FENCE}/postgres", "/usr/lib/libc.so.6 (deleted)"),
@@ -89,11 +78,11 @@ def test_a_process_with_a_replaced_library_is_reported_until_it_ends(tmp_path: P
         script = content("ams", AFTER_APT).replace(STALE, str(note)).replace("/proc/", "././")
         assert "upgrade --system" in output("sh", "-c", f"cd {tmp_path}\n{script}")
         os.utime(note, (time.time() + 1,) * 2)  # The kernel's clock for files is coarse.
-        assert machine.stale_units() == (FENCE,)
+        assert machine.list_stale_units() == (FENCE,)
         os.utime(note, (1, 1))
-        assert machine.stale_units() == (), "a later process has got the pid"
+        assert machine.list_stale_units() == (), "a later process has got the pid"
         os.utime(note, (time.time() + 1,) * 2)
-    assert machine.stale_units() == ()
+    assert machine.list_stale_units() == ()
 
 
 def test_an_older_cluster_gets_the_files_without_a_restart_and_destroy_removes_them() -> None:
@@ -101,7 +90,7 @@ def test_an_older_cluster_gets_the_files_without_a_restart_and_destroy_removes_t
     held = {path: each for path, each in done(host).held.items() if path not in ours}
     steps = planned("ams", replace(done(host), held=held)).steps
     assert [each.title for each in steps] == [f"write {path}" for path in ours]
-    commands = " ".join(each.command for each in removal(host).steps).split()
+    commands = " ".join(each.command for each in plan_uninstall(host).steps).split()
     assert {NEEDRESTART, APT} <= {*commands}
 
 

@@ -5,14 +5,14 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from flightmode.config import Config, parse
+from flightmode.config import Config, parse_config
 from flightmode.errors import BundleMissing, CertificateInvalid
-from flightmode.operations.credentials.certificates import issue
-from flightmode.operations.local.cluster_dir import place
-from flightmode.pki import Authority, applications
-from flightmode.provision.bundle import bundle_of, end_soon, to_keep
-from flightmode.provision.firewall import firewall
-from flightmode.provision.parts import wanted
+from flightmode.operations.credentials.certificates import issue_certificates
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.pki import CertificateAuthority, app_certificates
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle, new_passphrase_warning
+from flightmode.provision.nftables import render_node_firewall
 from tests.unit.commands import flightmode
 
 NAMES = ("ams", "fra", "wit", "web")
@@ -28,11 +28,11 @@ def toml(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Path:
 
 
 def config_of(toml: Path) -> Config:
-    return parse(toml.read_text(), name="it")
+    return parse_config(toml.read_text(), name="it")
 
 
 def test_an_application_s_host_gets_a_certificate_the_first_time_and_no_node_s(toml: Path) -> None:
-    first = bundle_of(config_of(toml), toml, "web").files
+    first = load_host_bundle(config_of(toml), toml, "web").files
     assert set(first) == {
         "flightmode.toml",
         "tls/apps.crt",
@@ -41,12 +41,12 @@ def test_an_application_s_host_gets_a_certificate_the_first_time_and_no_node_s(t
         "tls/client.key",
         "secrets/app",
     }
-    assert bundle_of(config_of(toml), toml, "web").files == first
+    assert load_host_bundle(config_of(toml), toml, "web").files == first
 
 
 def test_clients_of_an_adopted_server_are_vouched_for_on_database_nodes(toml: Path) -> None:
     (toml.parent / "clients.crt").write_text("theirs\n")
-    ams, wit = (wanted(config_of(toml), n, bundle_of(config_of(toml), toml, n)) for n in NAMES[::2])
+    ams, wit = (build_desired_host(config_of(toml), n, load_host_bundle(config_of(toml), toml, n)) for n in NAMES[::2])
     files = {file.path: file.content for file in ams.files}
     ours = files["/etc/flightmode/tls/ca.crt"]
     assert files["/etc/flightmode/tls/clients.crt"] == ours + b"theirs\n"
@@ -57,34 +57,34 @@ def test_clients_of_an_adopted_server_are_vouched_for_on_database_nodes(toml: Pa
 def test_without_the_authority_nobody_gets_a_first_certificate(toml: Path) -> None:
     (toml.parent / "ca" / "ca.key").unlink()
     with pytest.raises(BundleMissing, match="web has no certificate"):
-        bundle_of(config_of(toml), toml, "web")
+        load_host_bundle(config_of(toml), toml, "web")
 
 
 def test_certificates_that_end_soon_are_named_before_anything_is_done(toml: Path) -> None:
     config, home = config_of(toml), toml.parent
     for name in NAMES:
-        bundle_of(config, toml, name)
-    assert end_soon(config, toml, NAMES) == []
-    authority = Authority.load(home / "ca")
+        load_host_bundle(config, toml, name)
+    assert list_expiry_warnings(config, toml, NAMES) == []
+    authority = CertificateAuthority.load(home / "ca")
     authority.issue_node("fra", ["10.0.0.2"], days=10).save(home / "nodes/fra/tls", "node")
     authority.issue_client("web", days=3).save(home / "apps/web/tls", "client")
-    assert end_soon(config, toml, NAMES) == [
+    assert list_expiry_warnings(config, toml, NAMES) == [
         "the certificate of fra expires in 10 days",
         "the certificate of web expires in 3 days",
     ]
-    assert end_soon(config, toml, ["ams"]) == []
+    assert list_expiry_warnings(config, toml, ["ams"]) == []
 
 
 def test_what_the_hint_says_makes_all_of_them_new(toml: Path) -> None:
     config, home = config_of(toml), toml.parent
-    authority = Authority.load(home / "ca")
+    authority = CertificateAuthority.load(home / "ca")
     authority.issue_node("ams", ["10.0.0.1"], days=-1).save(home / "nodes/ams/tls", "node")
     authority.issue_client("web", days=-1).save(home / "apps/web/tls", "client")
     with pytest.raises(CertificateInvalid) as refused:
-        end_soon(config, toml, ["ams"])
+        list_expiry_warnings(config, toml, ["ams"])
     assert refused.value.hint_text == f"flightmode certs renew --config {toml}"
-    issue(place(toml))
-    assert end_soon(config, toml, NAMES) == []
+    issue_certificates(load_cluster_dir(toml))
+    assert list_expiry_warnings(config, toml, NAMES) == []
 
 
 @pytest.mark.parametrize("host", ["10.0.0.5", "fd00:0::5"])
@@ -93,21 +93,19 @@ def test_a_certificate_for_another_address_is_brought_to_nobody_until_what_the_h
 ) -> None:
     """The other nodes would refuse that certificate.  An IPv6 address has several spellings."""
     toml.write_text(toml.read_text().replace('"10.0.0.2"', f'"{host}"'))
-    assert end_soon(config_of(toml), toml, ["ams", "wit"]) == []
-    with pytest.raises(
-        CertificateInvalid, match=f"nodes/fra/tls is not valid for {host}, "
-    ) as refused:
-        end_soon(config_of(toml), toml, ["ams", "fra"])
+    assert list_expiry_warnings(config_of(toml), toml, ["ams", "wit"]) == []
+    with pytest.raises(CertificateInvalid, match=f"nodes/fra/tls is not valid for {host}, ") as refused:
+        list_expiry_warnings(config_of(toml), toml, ["ams", "fra"])
     assert flightmode(capsys, *refused.value.hint_text.split()[1:]).status == 0
-    assert end_soon(config_of(toml), toml, NAMES[:3]) == []
+    assert list_expiry_warnings(config_of(toml), toml, NAMES[:3]) == []
 
 
 def test_a_certificate_that_is_over_is_brought_to_nobody(toml: Path) -> None:
     config, home = config_of(toml), toml.parent
-    authority = Authority.load(home / "ca")
+    authority = CertificateAuthority.load(home / "ca")
     authority.issue_node("ams", ["10.0.0.1"], days=-1).save(home / "nodes/ams/tls", "node")
     with pytest.raises(CertificateInvalid, match=r"node.crt expired on"):
-        end_soon(config, toml, ["ams"])
+        list_expiry_warnings(config, toml, ["ams"])
 
 
 def test_etcd_lets_in_an_application_with_a_certificate_of_before_until_it_gets_another(
@@ -115,22 +113,22 @@ def test_etcd_lets_in_an_application_with_a_certificate_of_before_until_it_gets_
 ) -> None:
     """The application's proxy may run an older release, which asks etcd for the leader."""
     config, home = config_of(toml), toml.parent
-    Authority.load(home / "ca").issue_client("web").save(home / "apps/web/tls", "client")
+    CertificateAuthority.load(home / "ca").issue_client("web").save(home / "apps/web/tls", "client")
     assert flightmode(capsys, "init", home, "--renew").status == 0
-    before = bundle_of(config, toml, "ams")
+    before = load_host_bundle(config, toml, "ams")
     assert (before.let_into_etcd, before.retired) == ({"web"}, None)
     of_before = (home / "apps/web/tls/client.crt").read_bytes()
-    assert "10.0.0.9 } tcp dport { 2379 }" in firewall(config, "ams", before.let_into_etcd)
+    assert "10.0.0.9 } tcp dport { 2379 }" in render_node_firewall(config, "ams", before.let_into_etcd)
 
-    applications.admit_less(home, "web")
+    app_certificates.reissue_without_etcd(home, "web")
     assert flightmode(capsys, "init", home, "--renew").status == 0
-    after = bundle_of(config, toml, "ams")
+    after = load_host_bundle(config, toml, "ams")
     assert after.let_into_etcd == frozenset()
-    assert "10.0.0.9 } tcp dport { 2379 }" not in firewall(config, "ams", after.let_into_etcd)
+    assert "10.0.0.9 } tcp dport { 2379 }" not in render_node_firewall(config, "ams", after.let_into_etcd)
     assert after.retired is not None
     (refused,) = x509.load_der_x509_crl(after.retired)
     assert refused.serial_number == x509.load_pem_x509_certificate(of_before).serial_number
-    files = {file.path: file for file in wanted(config, "ams", after).files}
+    files = {file.path: file for file in build_desired_host(config, "ams", after).files}
     unit = files["/etc/systemd/system/flightmode-etcd.service"].content.decode()
     assert "--client-crl-file=/etc/flightmode/etcd-tls/retired.crl" in unit
     assert files["/etc/flightmode/etcd-tls/retired.crl"].owned.owner == "flightmode:flightmode"
@@ -138,11 +136,11 @@ def test_etcd_lets_in_an_application_with_a_certificate_of_before_until_it_gets_
 
 
 def test_whoever_gets_a_passphrase_is_told_once_to_keep_a_copy(toml: Path) -> None:
-    assert to_keep(config_of(toml), toml) is None, "there are no backups"
+    assert new_passphrase_warning(config_of(toml), toml) is None, "there are no backups"
     section = '\n[backup]\nkind = "directory"\npath = "/srv/backups"\n'
     toml.write_text(toml.read_text().replace("\n[backup]\n", section))
-    told = to_keep(config_of(toml), toml)
+    told = new_passphrase_warning(config_of(toml), toml)
     assert told is not None
     assert str(toml.parent / "secrets" / "backup-passphrase") in told
-    bundle_of(config_of(toml), toml, "ams")
-    assert to_keep(config_of(toml), toml) is None
+    load_host_bundle(config_of(toml), toml, "ams")
+    assert new_passphrase_warning(config_of(toml), toml) is None

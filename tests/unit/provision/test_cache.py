@@ -7,27 +7,31 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.errors import ConfigInvalid
 from flightmode.model.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER, STATE_DIR, USER
-from flightmode.operations.credentials.certificates import issue
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.rollout.trust_new_ca import trusting
-from flightmode.parts.app.provision.environment import environment_file, environment_of, secrets_in
+from flightmode.operations.credentials.certificates import issue_certificates
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
+from flightmode.parts.app.provision.environment import (
+    build_app_environment,
+    recover_secrets_file,
+    render_environment_file,
+)
 from flightmode.parts.cache.provision import facts as cache_facts
 from flightmode.parts.cache.provision import units as cache_units
-from flightmode.parts.cache.provision.bundle import cache_tls, password
+from flightmode.parts.cache.provision.credentials import account_password, cache_tls_dir
 from flightmode.parts.cache.provision.facts import CacheFacts
-from flightmode.parts.entry.provision.facts import Holder
+from flightmode.parts.entry.provision.host_facts import PortHolder
 from flightmode.pki import write_private
-from flightmode.pki.validity import is_the_cluster_s
+from flightmode.pki.certificate_checks import is_signed_by_cluster_ca
 from flightmode.provision import service_check
-from flightmode.provision.bundle import bundle_of
-from flightmode.provision.desired import Wanted
-from flightmode.provision.facts import Facts, read, script
-from flightmode.provision.parts import wanted
-from flightmode.provision.plan import Plan, plan
-from flightmode.provision.uninstall import removal
+from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.host_facts import HostFacts, parse_facts, render_facts_script
+from flightmode.provision.host_file_bundle import load_host_bundle
+from flightmode.provision.plan import HostPlan, plan_host_steps
+from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import BARE, BUNDLE, NOW_S, RELEASE, TEXT, done
 
@@ -36,20 +40,20 @@ ACCOUNTS = ("default", "node", "sentinel", "watcher")
 OWN = replace(BUNDLE, cache={"tls/peer.pem": b"pem", **dict.fromkeys(ACCOUNTS, b"word")})
 
 
-def want(name: str, table: str = TABLE) -> Wanted:
-    return wanted(parse(TEXT + table), name, OWN)
+def want(name: str, table: str = TABLE) -> DesiredHost:
+    return build_desired_host(parse_config(TEXT + table), name, OWN)
 
 
-def running(name: str, **cache: object) -> Facts:
+def running(name: str, **cache: object) -> HostFacts:
     facts = done(want(name))
     return replace(facts, users=facts.users | {USER}, cache=CacheFacts(True, **cache))  # type: ignore[arg-type]
 
 
-def planned(name: str, facts: Facts, table: str = TABLE) -> Plan:
-    return plan(parse(TEXT + table), want(name, table), facts, RELEASE, NOW_S)
+def planned(name: str, facts: HostFacts, table: str = TABLE) -> HostPlan:
+    return plan_host_steps(parse_config(TEXT + table), want(name, table), facts, RELEASE, NOW_S)
 
 
-def text_of(host: Wanted, name: str) -> str:
+def text_of(host: DesiredHost, name: str) -> str:
     return next(each.content.decode() for each in host.files if each.path.endswith(name))
 
 
@@ -65,7 +69,7 @@ def text_of(host: Wanted, name: str) -> str:
 )
 def test_wrong_settings_are_refused(table: str, said: str) -> None:
     with pytest.raises(ConfigInvalid, match=said):
-        parse(TEXT + table)
+        parse_config(TEXT + table)
 
 
 @pytest.mark.parametrize(
@@ -77,12 +81,12 @@ def test_wrong_settings_are_refused(table: str, said: str) -> None:
     ],
 )
 def test_each_machine_gets_its_part_once(name: str, units: list[str], masked: str) -> None:
-    titles = planned(name, BARE).titles
+    titles = planned(name, BARE).step_titles
     assert [t[6:] for t in titles if t.startswith("start flightmode-cache")] == units
     assert masked in titles[0]
     assert f"add the user {USER}" in titles
     assert planned(name, running(name)).steps == ()
-    check = service_check.script(parse(TEXT + TABLE), want(name))
+    check = service_check.render_service_check(parse_config(TEXT + TABLE), want(name))
     assert ("CACHE_URL" if name == "web" else "its cache does not serve") in check
 
 
@@ -122,7 +126,7 @@ def test_a_sentinel_forgets_a_removed_node_and_flushed_rules_come_back() -> None
     assert planned("wit", running("wit", peers=("10.0.0.1",))).steps == ()
     (step,) = planned("wit", running("wit", peers=("10.0.0.1", "10.0.0.7"))).steps
     assert (step.title, step.in_turn) == (f"restart {SENTINEL}", True)
-    titles = planned("wit", running("wit", lacks_rules=True)).titles
+    titles = planned("wit", running("wit", lacks_rules=True)).step_titles
     assert titles == ["load the cache's firewall rules"]
 
 
@@ -132,13 +136,13 @@ def test_a_cache_that_leaves_is_removed_and_its_data_stays() -> None:
     assert STATE_DIR not in step.command
     (step,) = planned("ams", running("ams", units=(SENTINEL, SERVER, PROXY))).steps
     assert (step.title, "rm -rf" in step.command) == (f"remove {PROXY}", False)
-    steps = removal(want("ams")).steps
+    steps = plan_uninstall(want("ams")).steps
     assert "remove the cache's firewall rules" in [each.title for each in steps]
     assert STATE_DIR in steps[-1].command
 
 
 def test_what_a_host_lacks_is_refused_before_any_change() -> None:
-    def refusal(facts: Facts, table: str = TABLE) -> str:
+    def refusal(facts: HostFacts, table: str = TABLE) -> str:
         return "".join(planned("ams", facts, table).unfit)
 
     valkey = f'{TABLE}server = "valkey"'
@@ -147,8 +151,8 @@ def test_what_a_host_lacks_is_refused_before_any_change() -> None:
     assert "with valkey" in refusal(running("ams", program="valkey"))
     assert "at most 255" in refusal(running("ams", memory_mb=1535))
     assert "knows no [cache]" in refusal(running("ams", release_predates=True))
-    assert "cache.server_port" in refusal(running("ams", holders=(Holder(6380, "", "nc"),)))
-    assert not refusal(running("ams", memory_mb=1536, holders=(Holder(6380, SERVER, "redis"),)))
+    assert "cache.server_port" in refusal(running("ams", holders=(PortHolder(6380, "", "nc"),)))
+    assert not refusal(running("ams", memory_mb=1536, holders=(PortHolder(6380, SERVER, "redis"),)))
 
 
 def test_the_facts_are_read_from_the_host_s_files(tmp_path: Path) -> None:
@@ -156,13 +160,13 @@ def test_the_facts_are_read_from_the_host_s_files(tmp_path: Path) -> None:
     (tmp_path / "settings.json").write_text(text_of(host, "settings.json"))
     (tmp_path / "sentinel.conf").write_text("sentinel known-sentinel cache 10.0.0.7 26379 x\n")
     (tmp_path / SENTINEL).touch()
-    text = cache_facts.script(host)
-    assert text in script(host)
+    text = cache_facts.render_facts_script(host)
+    assert text in render_facts_script(host)
     for path in (DIRECTORY, STATE_DIR, "/etc/systemd/system"):
         text = text.replace(path, str(tmp_path))
     tools = "ss() { :; }; nft() { false; }\n"
     said = subprocess.run(["sh", "-c", tools + text], capture_output=True, text=True, check=True)
-    found = (read(f"{said.stdout}end") or BARE).cache
+    found = (parse_facts(f"{said.stdout}end") or BARE).cache
     assert (found.program, found.peers, found.units) == ("redis", ("10.0.0.7",), (SENTINEL,))
     assert all((found.is_installed, found.lacks_rules, found.memory_mb))
 
@@ -172,24 +176,24 @@ def test_the_witness_gets_no_key_to_the_data_and_certificates_are_renewed(
 ) -> None:
     assert "there is no cache" in flightmode(capsys, "url", "--cache", "--config", toml).err
     toml.write_text(toml.read_text() + TABLE)
-    here, home = place(toml), toml.parent
+    here, home = load_cluster_dir(toml), toml.parent
     url = flightmode(capsys, "url", "--cache", "--config", toml).out.strip()
-    assert url == f"redis://:{password(home, 'default')}@127.0.0.1:6379/0"
-    assert environment_of(here.config, home)["CACHE_URL"] == url
+    assert url == f"redis://:{account_password(home, 'default')}@127.0.0.1:6379/0"
+    assert build_app_environment(here.config, home)["CACHE_URL"] == url
 
-    def host(name: str) -> Wanted:
-        return wanted(here.config, name, bundle_of(here.config, toml, name))
+    def host(name: str) -> DesiredHost:
+        return build_desired_host(here.config, name, load_host_bundle(here.config, toml, name))
 
     secret = (home / "secrets/cache").read_text().strip()
-    words = {"secret": secret, **{name: password(home, name) for name in ACCOUNTS}}
+    words = {"secret": secret, **{name: account_password(home, name) for name in ACCOUNTS}}
     held = b"".join(each.content for each in host("wit").files).decode()
     assert [name for name, word in words.items() if word in held] == ["sentinel", "watcher"]
     assert text_of(host("wit"), "secrets/cache-watcher").strip() == words["watcher"]
     before = host("ams")
     assert text_of(before, "secrets/cache").strip() == secret
-    assert not is_the_cluster_s(cache_tls(home, "ams"), "client")
-    assert not any(each.path.endswith("peer.pem") for each in trusting(before).files)
-    issue(here)
+    assert not is_signed_by_cluster_ca(cache_tls_dir(home, "ams"), "client")
+    assert not any(each.path.endswith("peer.pem") for each in with_ca_files_only(before).files)
+    issue_certificates(here)
     (renewed,) = (each for each in host("ams").files if each.path.endswith("peer.pem"))
     assert renewed.content.decode() != text_of(before, "peer.pem")
     assert (renewed.restarts, renewed.owned.mode) == ((SENTINEL, SERVER, PROXY), 0o640)
@@ -200,32 +204,32 @@ def test_queues_get_a_database_of_their_own_unless_the_secrets_name_another_serv
 ) -> None:
     app = '\n[app]\ncommand = "serve"\nsecrets_file = "secrets/app.env"\n'
     toml.write_text(toml.read_text() + TABLE + app)
-    config, home = place(toml).config, toml.parent
+    config, home = load_cluster_dir(toml).config, toml.parent
     url = flightmode(capsys, "url", "--queue", "--config", toml).out.strip()
-    assert url == f"redis://queue:{password(home, 'default')}@127.0.0.1:6379/15"
+    assert url == f"redis://queue:{account_password(home, 'default')}@127.0.0.1:6379/15"
     for secrets, expected in (("", url), ('QUEUE_URL="sqs://mine"\n', "sqs://mine")):
         write_private(home / "secrets/app.env", secrets)
-        variables = environment_of(config, home)
+        variables = build_app_environment(config, home)
         assert variables["QUEUE_URL"] == expected
-        assert secrets_in(environment_file(variables), config, home) == secrets
+        assert recover_secrets_file(render_environment_file(variables), config, home) == secrets
 
 
 def test_a_missing_locale_of_the_host_stops_no_server_and_no_sentinel() -> None:
-    for unit in (cache_units.server_unit(64), cache_units.sentinel_unit()):
+    for unit in (cache_units.render_server_unit(64), cache_units.render_sentinel_unit()):
         assert "\nEnvironment=LC_ALL=C.UTF-8\n" in unit
 
 
 def test_a_host_that_keeps_an_older_release_keeps_the_server_s_own_eviction() -> None:
-    old = replace(running("ams"), held={}, cache=cache_facts.read("cache unevicted"))
+    old = replace(running("ams"), held={}, cache=cache_facts.parse_cache_facts("cache unevicted"))
     for release, policy in ((RELEASE, b"allkeys-lru"), ("newer", b"noeviction")):
-        steps = plan(parse(TEXT + TABLE), want("ams"), old, release, NOW_S).steps
+        steps = plan_host_steps(parse_config(TEXT + TABLE), want("ams"), old, release, NOW_S).steps
         written = b"".join(file.content for step in steps for file in step.files)
         assert b"\nmaxmemory-policy %b\n" % policy in written
 
 
 def test_an_older_release_never_starts_with_the_settings_of_a_newer_one() -> None:
     old = replace(running("ams"), held={})
-    steps = plan(parse(TEXT + TABLE), want("ams"), old, "newer", NOW_S).steps
+    steps = plan_host_steps(parse_config(TEXT + TABLE), want("ams"), old, "newer", NOW_S).steps
     at = next(number for number, step in enumerate(steps) if step.release)
     later = {file.path for step in steps[at:] for file in step.files}
     assert {"/etc/flightmode/flightmode.toml", "/etc/flightmode/cache/server.conf"} <= later

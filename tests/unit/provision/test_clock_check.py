@@ -6,10 +6,10 @@ from dataclasses import dataclass
 import pytest
 
 from flightmode.errors import HostUnfit
-from flightmode.provision.apply import plan_all
-from flightmode.provision.clock_check import SYNCHRONISED, Ahead, Clock, right_ones
+from flightmode.provision.apply import plan_all_hosts
+from flightmode.provision.clock_check import SYNCHRONISED, ClockOffset, HostClock, clocks_disproving_ours
 from flightmode.provision.release.wheels import NOTHING_NEW
-from flightmode.remote.port import Ran
+from flightmode.remote.port import RemoteCommandResult
 from tests.unit.provision.test_plan import CONFIG, want
 
 OURS = "the clock of this machine"
@@ -22,13 +22,11 @@ class Host:
     ahead_s: float
     synchronised: bool = False
 
-    async def run(
-        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-    ) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         if command == SYNCHRONISED:
-            return Ran(0, "yes\n" if self.synchronised else "no\n", "")
+            return RemoteCommandResult(0, "yes\n" if self.synchronised else "no\n", "")
         clock_s = time.time() + self.ahead_s
-        return Ran(0, f"os debian 12\nmachine x86_64\nfree 9000\nclock {clock_s}\nend\n", "")
+        return RemoteCommandResult(0, f"os debian 12\nmachine x86_64\nfree 9000\nclock {clock_s}\nend\n", "")
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
         raise AssertionError("nothing is changed")
@@ -39,7 +37,7 @@ class Host:
 
 async def problems(**hosts: Host) -> list[str]:
     with pytest.raises(HostUnfit) as caught:
-        await plan_all(CONFIG, [want(name) for name in hosts], hosts, NOTHING_NEW)
+        await plan_all_hosts(CONFIG, [want(name) for name in hosts], hosts, NOTHING_NEW)
     return caught.value.message.split("\n  ")[1:]
 
 
@@ -48,9 +46,7 @@ def blamed(told: list[str]) -> list[str]:
 
 
 @pytest.mark.parametrize(("ahead_s", "how"), [(90.0, "behind"), (-90.0, "ahead of")])
-async def test_hosts_that_agree_with_each_other_show_that_our_clock_is_wrong(
-    ahead_s: float, how: str
-) -> None:
+async def test_hosts_that_agree_with_each_other_show_that_our_clock_is_wrong(ahead_s: float, how: str) -> None:
     (told,) = await problems(ams=Host(ahead_s), fra=Host(ahead_s + 0.5), wit=Host(ahead_s))
     assert told.startswith(OURS)
     assert f" s {how} the time on ams, fra, wit" in told
@@ -80,5 +76,5 @@ async def test_hosts_that_differ_from_each_other_show_nothing(synchronised: bool
 
 
 def test_a_host_that_answers_slowly_still_agrees_with_the_others() -> None:
-    clocks = [Clock("ams", Ahead(89.9, 90.1)), Clock("fra", Ahead(70.0, 90.1))]
-    assert right_ones(clocks) == clocks
+    clocks = [HostClock("ams", ClockOffset(89.9, 90.1)), HostClock("fra", ClockOffset(70.0, 90.1))]
+    assert clocks_disproving_ours(clocks) == clocks

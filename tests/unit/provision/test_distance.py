@@ -5,30 +5,29 @@ from dataclasses import replace
 import pytest
 
 from flightmode.errors import HostUnfit
-from flightmode.operations.checks.distance import check_distance
+from flightmode.operations.checks.network_latency import check_round_trips
 from flightmode.operations.local.progress import Caution
-from flightmode.provision.port_check import RoundTrip
+from flightmode.provision.port_check import PortRoundTrip
 from tests.unit.provision.test_plan import CONFIG
 from tests.unit.provision.test_port_check import Answers, checked
 
-BETWEEN = RoundTrip("fra", "ams", (400.0, 25.0))
+BETWEEN = PortRoundTrip("fra", "ams", (400.0, 25.0))
 
 
 def test_each_distance_is_shown_with_its_cost() -> None:
     said: list[object] = []
     trips = (
         BETWEEN,
-        RoundTrip("ams", "fra", (31.0,)),
-        RoundTrip("web", "ams", (0.3,)),
-        RoundTrip("web", "fra", (200.0,)),
-        RoundTrip("ams", "wit", (12.0,)),
+        PortRoundTrip("ams", "fra", (31.0,)),
+        PortRoundTrip("web", "ams", (0.3,)),
+        PortRoundTrip("web", "fra", (200.0,)),
+        PortRoundTrip("ams", "wit", (12.0,)),
     )
-    check_distance(CONFIG, trips, {"ams", "fra", "web", "wit"}, said.append)
+    check_round_trips(CONFIG, trips, {"ams", "fra", "web", "wit"}, said.append)
     assert said == [
         "the round trip between ams and fra is 25 ms: each commit takes that much longer, so one "
         "connection makes at most 40 commits a second",
-        "the round trip between web and fra is 200 ms: each statement takes that much longer "
-        "while fra is the primary",
+        "the round trip between web and fra is 200 ms: each statement takes that much longer while fra is the primary",
         "the round trip between wit and ams is 12 ms: a failover takes longer",
     ]
 
@@ -37,7 +36,7 @@ def test_a_timing_that_does_not_fit_a_new_machine_is_refused() -> None:
     timing = CONFIG.timing.model_copy(update={"ttl_s": 2.0})
     hasty = CONFIG.model_copy(update={"timing": timing})
     with pytest.raises(HostUnfit, match=r"needs at least timing\.ttl_s = 2\.5"):
-        check_distance(hasty, [replace(BETWEEN, samples_ms=(100.0,))], {"fra"}, lambda _: None)
+        check_round_trips(hasty, [replace(BETWEEN, samples_ms=(100.0,))], {"fra"}, lambda _: None)
 
 
 async def test_a_new_node_that_is_too_far_is_refused() -> None:

@@ -7,17 +7,17 @@ import tomlkit
 
 from flightmode.errors import FlightmodeError
 from flightmode.model.entry_settings import PAGE_BYTES
-from flightmode.operations.credentials.certificates import issue
-from flightmode.operations.credentials.regain import regain
-from flightmode.operations.init import renew_cluster
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.rollout.trust_new_ca import trusting
-from flightmode.parts.entry.provision.bundle import problems_of_files, tls_of
-from flightmode.pki import Authority, check_certificate, write_private
-from flightmode.pki.validity import certificates_in, is_the_cluster_s
-from flightmode.provision.bundle import bundle_of, end_soon
-from flightmode.provision.desired import Bundle
-from flightmode.provision.parts import wanted
+from flightmode.operations.credentials.certificates import issue_certificates
+from flightmode.operations.credentials.regain_directory import rebuild_cluster_dir
+from flightmode.operations.init import reissue_certificates
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
+from flightmode.parts.entry.provision.operator_files import entry_tls_dir, find_file_problems
+from flightmode.pki import CertificateAuthority, check_certificate, write_private
+from flightmode.pki.certificate_checks import extract_certificates, is_signed_by_cluster_ca
+from flightmode.provision.desired_state import HostBundle
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle
 from tests.unit.commands import flightmode
 
 DOMAIN = "shop.example.org"
@@ -25,7 +25,7 @@ KEY = "hmac-sha256:flightmode:c2VjcmV0c2VjcmV0c2VjcmV0"
 
 
 def certificate_for(domain: str) -> bytes:
-    leaf = Authority.create("site").issue_peer(domain, [domain])
+    leaf = CertificateAuthority.create("site").issue_peer(domain, [domain])
     return leaf.key + leaf.certificate
 
 
@@ -42,17 +42,17 @@ def site(toml: Path) -> Path:
     toml.write_text(tomlkit.dumps(document))
     (home / "down.html").write_bytes("\ufeff<p>Gleich zurück</p>\r\n".encode())
     write_private(home / "secrets/dns", KEY)
-    write_private(home / "secrets/entry-ca", b"roots\r\n" + Authority.create("root").pem)
+    write_private(home / "secrets/entry-ca", b"roots\r\n" + CertificateAuthority.create("root").pem)
     write_private(home / "secrets/entry-certificate", certificate_for(DOMAIN))
     return toml
 
 
-def bundle(toml: Path, name: str) -> Bundle:
-    return bundle_of(place(toml).config, toml, name)
+def bundle(toml: Path, name: str) -> HostBundle:
+    return load_host_bundle(load_cluster_dir(toml).config, toml, name)
 
 
 def test_nodes_get_the_newest_secrets_and_only_entries_get_the_site_s_key(site: Path) -> None:
-    renew_cluster(site.parent)
+    reissue_certificates(site.parent)
     assert not [*site.parent.glob("nodes/*/secrets/entry-certificate")]
     write_private(site.parent / "secrets/dns", f"{KEY}AAAA")
     ams, wit = bundle(site, "ams"), bundle(site, "wit")
@@ -70,18 +70,18 @@ def test_an_entry_keeps_its_certificate_until_it_is_renewed(site: Path) -> None:
     def certificate() -> bytes:
         return bundle(site, "ams").entry["tls/client.crt"]
 
-    first, tls = certificate(), tls_of(site.parent, "ams")
+    first, tls = certificate(), entry_tls_dir(site.parent, "ams")
     assert check_certificate(tls, "client").name == "entry.ams"
-    assert not is_the_cluster_s(tls, "client")
+    assert not is_signed_by_cluster_ca(tls, "client")
     assert certificate() == first
-    Authority.load(site.parent / "ca/apps").issue_client("entry.ams", days=3).save(tls, "client")
-    assert "of the entry on ams expires" in end_soon(place(site).config, site, ["ams"])[0]
-    issue(place(site))
-    assert end_soon(place(site).config, site, ["ams"]) == []
+    CertificateAuthority.load(site.parent / "ca/apps").issue_client("entry.ams", days=3).save(tls, "client")
+    assert "of the entry on ams expires" in list_expiry_warnings(load_cluster_dir(site).config, site, ["ams"])[0]
+    issue_certificates(load_cluster_dir(site))
+    assert list_expiry_warnings(load_cluster_dir(site).config, site, ["ams"]) == []
     second = certificate()
-    renew_cluster(site.parent)
+    reissue_certificates(site.parent)
     assert certificate() != second
-    host = trusting(wanted(place(site).config, "ams", bundle(site, "ams")))
+    host = with_ca_files_only(build_desired_host(load_cluster_dir(site).config, "ams", bundle(site, "ams")))
     kept = {Path(each.path).name for each in host.files if "/entry/tls/" in each.path}
     assert kept == {"ca.crt", "apps.crt"}
 
@@ -99,21 +99,19 @@ WRONG = (
 )
 
 
-def test_check_and_provision_refuse_a_wrong_file_alike(
-    site: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    config, home = place(site).config, site.parent
+def test_check_and_provision_refuse_a_wrong_file_alike(site: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    config, home = load_cluster_dir(site).config, site.parent
     for path, content, words in WRONG:
         right = (home / path).read_bytes()
         (home / path).unlink()
         if content is not None:
             write_private(home / path, content)
         with pytest.raises(FlightmodeError, match=words) as refused:
-            bundle_of(config, site, "ams")
+            load_host_bundle(config, site, "ams")
         told = f"{refused.value.message} {refused.value.hint_text}"
         assert path in told
         assert "hunter2" not in told
-        assert [e.message for e in problems_of_files(config, home)] == [refused.value.message]
+        assert [e.message for e in find_file_problems(config, home)] == [refused.value.message]
         write_private(home / path, right)
     (home / "down.html").unlink()
     ran = flightmode(capsys, "check", "--config", site)
@@ -136,7 +134,7 @@ def test_a_lost_directory_is_regained_with_the_entry_s_files(site: Path, tmp_pat
     for path, content in {**files, "flightmode.toml": tomlkit.dumps(document).encode()}.items():
         (tmp_path / "etc" / path).parent.mkdir(parents=True, exist_ok=True)
         write_private(tmp_path / "etc" / path, content)
-    made = regain(place(tmp_path / "etc/flightmode.toml"), "ams", tmp_path / "regained")
+    made = rebuild_cluster_dir(load_cluster_dir(tmp_path / "etc/flightmode.toml"), "ams", tmp_path / "regained")
     after = bundle(made.path, "fra")
     assert after.files["secrets/dns"] == before.files["secrets/dns"]
     for name in ("maintenance.html", "certificate.pem"):
@@ -152,9 +150,7 @@ def test_logs_says_where_an_entry_s_log_is(site: Path, capsys: pytest.CaptureFix
 def test_check_warns_of_a_private_authority_and_accepts_an_untested_provider(
     site: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    site.write_text(
-        site.read_text().replace('"rfc2136"', '"namecom"').replace('server = "127.0.0.1"', "")
-    )
+    site.write_text(site.read_text().replace('"rfc2136"', '"namecom"').replace('server = "127.0.0.1"', ""))
     write_private(site.parent / "secrets/dns", "token")
     ran = flightmode(capsys, "check", "--config", site)
     assert (ran.status, '"namecom" is not tested' in ran.out) == (0, True)
@@ -165,6 +161,6 @@ def test_nodes_trust_the_old_and_the_new_private_certificate_and_get_no_key(site
     path = site.parent / "secrets/entry-certificate"
     (site.parent / "secrets/entry-ca").unlink()
     old, new = path.read_bytes(), certificate_for(DOMAIN)
-    assert bundle(site, "wit").files["secrets/entry-ca"] == certificates_in(old.decode())
+    assert bundle(site, "wit").files["secrets/entry-ca"] == extract_certificates(old.decode())
     write_private(path, new)
-    assert bundle(site, "wit").files["secrets/entry-ca"] == certificates_in((old + new).decode())
+    assert bundle(site, "wit").files["secrets/entry-ca"] == extract_certificates((old + new).decode())

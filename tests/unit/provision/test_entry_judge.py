@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from flightmode.model.entry import Site
+from flightmode.model.entry import EntrySite
 from flightmode.model.entry_settings import SETTINGS, EntrySettings
-from flightmode.parts.entry.provision.validation import judge
+from flightmode.parts.entry.provision.validation import build_validation_command
 from flightmode.store import codec
 from tests.unit.provision.test_entry_facts import want
 
@@ -27,10 +27,10 @@ class Application(BaseHTTPRequestHandler):
 
 
 @pytest.fixture(scope="module")
-def site() -> Iterator[Site]:
+def site() -> Iterator[EntrySite]:
     with HTTPServer(("127.0.0.1", 0), Application) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        yield Site(("shop.example",), (), port=server.server_port)
+        yield EntrySite(("shop.example",), (), port=server.server_port)
         server.shutdown()
 
 
@@ -47,14 +47,14 @@ def site() -> Iterator[Site]:
     ],
 )
 def test_only_a_change_that_breaks_the_health_check_is_refused(
-    tmp_path: Path, site: Site, old: dict[str, Any] | None, new: dict[str, Any], why: str
+    tmp_path: Path, site: EntrySite, old: dict[str, Any] | None, new: dict[str, Any], why: str
 ) -> None:
     def settings(changes: dict[str, Any]) -> bytes:
         return codec.dump(EntrySettings("ams", replace(site, **changes), ()))
 
     if old is not None:
         (tmp_path / SETTINGS).write_bytes(settings(old))
-    command = ["sh", "-c", judge(str(tmp_path / SETTINGS))]
+    command = ["sh", "-c", build_validation_command(str(tmp_path / SETTINGS))]
     ran = subprocess.run(command, input=settings(new), capture_output=True, check=False)
     assert ran.returncode == bool(why), ran.stderr
     assert why in ran.stderr.decode()
@@ -62,4 +62,4 @@ def test_only_a_change_that_breaks_the_health_check_is_refused(
 
 def test_the_settings_are_judged_before_they_are_written() -> None:
     (file,) = (each for each in want("web").files if each.path.endswith(SETTINGS))
-    assert file.judge == judge(file.path)
+    assert file.judge == build_validation_command(file.path)

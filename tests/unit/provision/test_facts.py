@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.provision.facts import Facts, read, script
+from flightmode.provision.host_facts import HostFacts, parse_facts, render_facts_script
 from tests.unit.provision.test_plan import want
 
 SYSTEMCTL = """#!/bin/sh
@@ -27,12 +27,11 @@ esac
 
 
 @pytest.fixture
-def looked(tmp_path: Path) -> Facts:
+def looked(tmp_path: Path) -> HostFacts:
     (tmp_path / "systemctl").write_text(SYSTEMCTL)
     (tmp_path / "systemctl").chmod(0o755)
     (tmp_path / "flightmode.toml").write_text(
-        f'[cluster]\nname = "main"\n[postgres]\ndata_dir = "{tmp_path}/{{node}}"\n'
-        "[nodes.ams]\npostgres_port = 5433\n"
+        f'[cluster]\nname = "main"\n[postgres]\ndata_dir = "{tmp_path}/{{node}}"\n[nodes.ams]\npostgres_port = 5433\n'
     )
     (tmp_path / "ams").mkdir()
     (tmp_path / "ams/PG_VERSION").write_text("15\n")
@@ -40,7 +39,7 @@ def looked(tmp_path: Path) -> Facts:
     (tmp_path / "0.1.0-abc").mkdir()
     (tmp_path / "0.1.0-abc" / ".complete").touch()
     (tmp_path / "current").symlink_to(tmp_path / "0.1.0-abc")
-    text = script(want("ams"))
+    text = render_facts_script(want("ams"))
     for ours, here in (
         ("set -- /var/lib", f"set -- {tmp_path}"),
         ("/etc/flightmode/flightmode.toml", f"{tmp_path}/flightmode.toml"),
@@ -58,14 +57,12 @@ def looked(tmp_path: Path) -> Facts:
         agent.kill()
         agent.wait()
     assert [path.name for path in tmp_path.glob(".flightmode*")] == [], "it leaves nothing behind"
-    facts = read(done.stdout)
+    facts = parse_facts(done.stdout)
     assert facts is not None, done.stderr
     return facts
 
 
-def test_a_look_says_since_when_everything_runs_and_when_it_was_written(
-    looked: Facts, tmp_path: Path
-) -> None:
+def test_a_look_says_since_when_everything_runs_and_when_it_was_written(looked: HostFacts, tmp_path: Path) -> None:
     began_s = dict(looked.began_s)
     assert began_s.pop("flightmode-agent.service") == pytest.approx(time.time(), abs=30)
     assert began_s.pop("flightmode-firewall.service") == 1_767_607_872.25

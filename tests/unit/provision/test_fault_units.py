@@ -1,7 +1,7 @@
 """The runners of drills' faults come and go with their callers."""
 
 from flightmode.model.node_users import NODE_GROUP
-from flightmode.provision.uninstall import removal
+from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.provision.test_plan import want
 
 
@@ -19,7 +19,5 @@ def test_only_the_stewards_group_reaches_the_socket_that_its_unit_names() -> Non
 
 
 def test_uninstall_removes_the_runner_and_its_ledger() -> None:
-    words = " ".join(step.command for step in removal(want("wit")).steps).split()
-    assert {"/etc/systemd/system/flightmode-fault@.service", "/var/lib/flightmode-fault"} <= {
-        *words
-    }
+    words = " ".join(step.command for step in plan_uninstall(want("wit")).steps).split()
+    assert {"/etc/systemd/system/flightmode-fault@.service", "/var/lib/flightmode-fault"} <= {*words}

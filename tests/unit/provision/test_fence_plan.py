@@ -2,24 +2,15 @@
 
 from dataclasses import replace
 
-from flightmode.provision.plan import plan
-from tests.unit.provision.test_plan import (
-    AGENT,
-    CONFIG,
-    NOW_S,
-    RELEASE,
-    STEWARD,
-    done,
-    planned,
-    want,
-)
+from flightmode.provision.plan import plan_host_steps
+from tests.unit.provision.test_plan import AGENT, CONFIG, NOW_S, RELEASE, STEWARD, done, planned, want
 
 
 def test_a_fence_is_replaced_only_when_that_is_asked_for_and_after_everything_else() -> None:
     host = want("ams")
     old = replace(done(host), fence="0.0.9-old", release="0.0.9-old")
     assert not any("fence" in step.title for step in planned("ams", old).steps)
-    steps = plan(CONFIG, host, old, RELEASE, NOW_S, fence_too=True).steps
+    steps = plan_host_steps(CONFIG, host, old, RELEASE, NOW_S, fence_too=True).steps
     assert [step.title for step in steps] == [
         f"install {RELEASE}",
         AGENT,
@@ -27,7 +18,7 @@ def test_a_fence_is_replaced_only_when_that_is_asked_for_and_after_everything_el
         "restart PostgreSQL under a new fence",
     ]
     new = replace(done(host), fence=RELEASE)
-    assert plan(CONFIG, host, new, RELEASE, NOW_S, fence_too=True).steps == ()
+    assert plan_host_steps(CONFIG, host, new, RELEASE, NOW_S, fence_too=True).steps == ()
 
 
 def test_a_fence_is_replaced_if_it_is_older_than_the_heartbeat_key() -> None:
@@ -35,4 +26,4 @@ def test_a_fence_is_replaced_if_it_is_older_than_the_heartbeat_key() -> None:
     facts = replace(done(host), fence=RELEASE, written_s={"/etc/flightmode/secrets/heartbeat": 9.0})
     for began_s, count in ((8.0, 1), (10.0, 0)):
         facts = replace(facts, began_s={"flightmode-fence.service": began_s})
-        assert len(plan(CONFIG, host, facts, RELEASE, NOW_S, fence_too=True).steps) == count
+        assert len(plan_host_steps(CONFIG, host, facts, RELEASE, NOW_S, fence_too=True).steps) == count

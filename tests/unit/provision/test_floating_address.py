@@ -4,14 +4,14 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.errors import ConfigInvalid, EntryFileWrong
-from flightmode.model.floating import Floating
-from flightmode.parts.entry.provision.units import controller_unit, haproxy_unit
+from flightmode.model.floating_address import FloatingSettings
+from flightmode.parts.entry.provision.units import render_controller_unit, render_haproxy_unit
 from flightmode.pki import write_private
-from flightmode.provision.bundle import bundle_of
-from flightmode.provision.desired import File, Owned
-from flightmode.provision.parts import wanted
+from flightmode.provision.desired_state import DesiredFile, Ownership
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.host_file_bundle import load_host_bundle
 from tests.unit.commands import flightmode
 from tests.unit.config.test_parsing import GOOD
 
@@ -19,16 +19,14 @@ ENTRY = '\n[entry]\ndomains = ["shop.example"]\n[entry.floating]\n'
 ADDRESS = 'address = "203.0.113.9"\n'
 
 
-def test_only_the_hosts_that_call_the_hook_get_it(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_only_the_hosts_that_call_the_hook_get_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     home = tmp_path / "cluster"
     assert flightmode(capsys, "init", home).status == 0
     toml = home / "flightmode.toml"
 
-    def shipped(name: str, lines: str) -> dict[str, File]:
-        config = parse(GOOD + ENTRY + ADDRESS + lines)
-        files = wanted(config, name, bundle_of(config, toml, name)).files
+    def shipped(name: str, lines: str) -> dict[str, DesiredFile]:
+        config = parse_config(GOOD + ENTRY + ADDRESS + lines)
+        files = build_desired_host(config, name, load_host_bundle(config, toml, name)).files
         return {f.path.removeprefix("/etc/flightmode/"): f for f in files if "floating" in f.path}
 
     with pytest.raises(EntryFileWrong, match="needs the API token for hetzner"):
@@ -40,10 +38,8 @@ def test_only_the_hosts_that_call_the_hook_get_it(
         shipped("ams", 'hook = "own"')
     (home / "floating-hook").write_bytes(b"\xef\xbb\xbf#!/bin/sh\r\ntrue\r\n")
     write_private(home / "secrets" / "floating", "token\n")
-    hook, secret = (
-        shipped("ams", 'hook = "own"')[p] for p in ("floating-hook", "secrets/floating")
-    )
-    assert (hook.content, hook.owned) == (b"#!/bin/sh\ntrue\n", Owned(0o750, "root:postgres"))
+    hook, secret = (shipped("ams", 'hook = "own"')[p] for p in ("floating-hook", "secrets/floating"))
+    assert (hook.content, hook.owned) == (b"#!/bin/sh\ntrue\n", Ownership(0o750, "root:postgres"))
     assert (secret.content, secret.owned.mode) == (b"token\n", 0o600)
     anycast = 'hook = "own"\nanycast = true'
     assert shipped("wit", anycast) == shipped("wit", 'hook = "own"') == {}
@@ -52,15 +48,15 @@ def test_only_the_hosts_that_call_the_hook_get_it(
 
 
 def test_haproxy_s_unit_withdraws_the_route_and_only_the_controller_may_use_bird() -> None:
-    bird = Floating("2001:db8::9", "bird", is_anycast=True)
-    assert "ip address replace 2001:db8::9/128 dev lo\n" in controller_unit(bird)
-    assert "SupplementaryGroups=bird\n" in controller_unit(bird)
-    assert "SupplementaryGroups" not in haproxy_unit(bird)
-    (line,) = (each for each in haproxy_unit(bird).splitlines() if "ExecStopPost" in each)
+    bird = FloatingSettings("2001:db8::9", "bird", is_anycast=True)
+    assert "ip address replace 2001:db8::9/128 dev lo\n" in render_controller_unit(bird)
+    assert "SupplementaryGroups=bird\n" in render_controller_unit(bird)
+    assert "SupplementaryGroups" not in render_haproxy_unit(bird)
+    (line,) = (each for each in render_haproxy_unit(bird).splitlines() if "ExecStopPost" in each)
     assert "--reuid=flightmode-entry" in line
     assert "flightmode.daemon.withdraw" in line
-    assert haproxy_unit(Floating("203.0.113.9", "hetzner")) == haproxy_unit()
-    assert controller_unit(Floating("203.0.113.9", "digitalocean")) == controller_unit()
+    assert render_haproxy_unit(FloatingSettings("203.0.113.9", "hetzner")) == render_haproxy_unit()
+    assert render_controller_unit(FloatingSettings("203.0.113.9", "digitalocean")) == render_controller_unit()
 
 
 @pytest.mark.parametrize(
@@ -79,5 +75,5 @@ def test_haproxy_s_unit_withdraws_the_route_and_only_the_controller_may_use_bird
 )
 def test_a_wrong_table_is_refused_with_its_key(lines: str, key: str) -> None:
     with pytest.raises(ConfigInvalid) as caught:
-        parse(GOOD + ENTRY + lines)
+        parse_config(GOOD + ENTRY + lines)
     assert any(each.startswith(f"entry.{key}") for each in caught.value.problems)

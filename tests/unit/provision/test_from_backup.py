@@ -6,21 +6,26 @@ from pathlib import Path
 import pytest
 
 from flightmode.cli.commands import provision as command
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.errors import RequestWrong
-from flightmode.model.progress import Progress
-from flightmode.provision.from_backup import FromBackup, from_backup, outcome_in, restore_step
-from flightmode.provision.units import PROGRAM
+from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.provision.from_backup import (
+    BackupStartPoint,
+    add_restore_to_plans,
+    extract_restore_output,
+    restore_step,
+)
+from flightmode.provision.systemd_units import PROGRAM
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import BARE, CONFIG, TEXT, done, planned, want
 
-NEWEST = FromBackup(None)
+NEWEST = BackupStartPoint(None)
 
 
 def test_the_backup_is_restored_on_the_first_node_before_its_postgres_can_start() -> None:
-    plans = from_backup(CONFIG, [planned(name, BARE) for name in ("ams", "fra", "wit")], NEWEST)
+    plans = add_restore_to_plans(CONFIG, [planned(name, BARE) for name in ("ams", "fra", "wit")], NEWEST)
     titles = {each.name: [step.title for step in each.steps] for each in plans}
     place = titles["ams"].index("restore the database from the backup")
     assert titles["ams"][place + 1] == "start flightmode-fence.service"
@@ -30,14 +35,14 @@ def test_the_backup_is_restored_on_the_first_node_before_its_postgres_can_start(
 
 def test_a_cluster_that_runs_is_not_begun_again() -> None:
     with pytest.raises(RequestWrong, match="is already running"):
-        from_backup(CONFIG, [planned("ams", done(want("ams")))], NEWEST)
+        add_restore_to_plans(CONFIG, [planned("ams", done(want("ams")))], NEWEST)
 
 
 def test_data_that_are_there_stay(tmp_path: Path) -> None:
     """A run that was interrupted after the restore continues with the restored data."""
     text = TEXT + f'\n[postgres]\ndata_dir = "{tmp_path}"\n' if "[postgres]" not in TEXT else TEXT
-    config = parse(text, name="it")
-    plans = from_backup(config, [planned("ams", BARE)], FromBackup("2026-12-21T13:03:00+00:00"))
+    config = parse_config(text, name="it")
+    plans = add_restore_to_plans(config, [planned("ams", BARE)], BackupStartPoint("2026-12-21T13:03:00+00:00"))
     (step,) = (step for step in plans[0].steps if "restore" in step.title)
     assert "--at 2026-12-21T13:03:00+00:00" in step.command
     (tmp_path / "PG_VERSION").write_text("15")
@@ -57,12 +62,12 @@ def test_data_that_are_there_stay(tmp_path: Path) -> None:
 def test_the_restore_gets_the_options_and_the_zone_and_its_status_counts(
     tmp_path: Path, files: tuple[str, ...], restores: bool
 ) -> None:
-    config = parse(f'{TEXT}\n[postgres]\ndata_dir = "{tmp_path}"\n', name="it")
+    config = parse_config(f'{TEXT}\n[postgres]\ndata_dir = "{tmp_path}"\n', name="it")
     program = tmp_path / "program"
     program.write_text('echo "$TZ"; printf "%s\\n" "$@"; exit 66')
     for name in files:
         (tmp_path / name).touch()
-    step = restore_step(config, "ams", FromBackup(None, "it's; odd", "Asia/Tokyo"))
+    step = restore_step(config, "ams", BackupStartPoint(None, "it's; odd", "Asia/Tokyo"))
     command = step.command.replace(PROGRAM, f"sh {program}")
     ran = subprocess.run(["sh", "-c", command], capture_output=True, text=True)
     if restores:
@@ -74,12 +79,12 @@ def test_the_restore_gets_the_options_and_the_zone_and_its_status_counts(
 
 def test_what_the_restore_said_is_repeated_at_the_end() -> None:
     title = restore_step(CONFIG, "ams", NEWEST).title
-    heard = [Progress("ams", 1, 2, each, ended=True, said=f"{each}\nmore") for each in ("x", title)]
-    assert outcome_in(heard) == [title, "more"]
+    heard = [ProvisionProgress("ams", 1, 2, each, ended=True, said=f"{each}\nmore") for each in ("x", title)]
+    assert extract_restore_output(heard) == [title, "more"]
 
 
 def test_debian_12_is_told_that_it_has_no_sftp() -> None:
-    backup = Backup(kind=Kind.SFTP, host="h", user="u", host_fingerprint="0" * 64)
+    backup = Backup(kind=BackupStorageKind.SFTP, host="h", user="u", host_fingerprint="0" * 64)
     config = CONFIG.model_copy(update={"backup": backup})
     (problem,) = planned("ams", BARE, config).unfit
     assert "lacks SFTP" in problem
@@ -101,7 +106,7 @@ def test_a_copy_of_production_takes_its_customers_only_on_request(
         return False
 
     monkeypatch.setattr(command, "bring", bring)
-    monkeypatch.setattr(command, "check_configured", lambda _: None)
+    monkeypatch.setattr(command, "require_backups_configured", lambda _: None)
     toml = tmp_path / "flightmode.toml"
     toml.write_text(f'{TEXT}[entry]\ndomains = ["example.org"]\ncertificate = "own"\n{steers}')
     words = ("provision", "--from-backup", "--config", toml)

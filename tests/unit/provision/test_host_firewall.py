@@ -7,18 +7,25 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.errors import RequestUnfinished
-from flightmode.operations.checks.firewalls import firewalls_named
-from flightmode.provision import facts
-from flightmode.provision.desired import Wanted
-from flightmode.provision.host_firewall import OF_ENTRY, OURS, Front, read, script, steps
-from flightmode.provision.uninstall import entry_removal, removal
+from flightmode.operations.checks.firewall_hints import add_firewall_hints
+from flightmode.provision import host_facts
+from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.ufw_and_firewalld import (
+    OF_ENTRY,
+    OURS,
+    HostFirewalls,
+    parse_firewall_probe,
+    plan_ufw_rules,
+    render_firewall_probe,
+)
+from flightmode.provision.uninstall import plan_entry_removal, plan_uninstall
 from tests.unit.provision.golden import ENTRY
 from tests.unit.provision.test_plan import BARE, TEXT, done, planned, want
 
-EMPTY = Front(("ufw",), {})
-WITH_ENTRY = parse(f"{TEXT}\n[entry]\n{ENTRY}", name="it")
+EMPTY = HostFirewalls(("ufw",), {})
+WITH_ENTRY = parse_config(f"{TEXT}\n[entry]\n{ENTRY}", name="it")
 ADDED = """Added user rules (see 'ufw status' for running firewall):
 ufw limit 22/tcp
 ufw deny log 8008/tcp comment 'not flightmode'
@@ -27,8 +34,8 @@ ufw allow 443/tcp comment 'flightmode entry'
 """
 
 
-def commands(host: Wanted, front: Front) -> list[str]:
-    return [line for step in steps(host, front) for line in step.command.splitlines()[1:]]
+def commands(host: DesiredHost, front: HostFirewalls) -> list[str]:
+    return [line for step in plan_ufw_rules(host, front) for line in step.command.splitlines()[1:]]
 
 
 def with_ufw(room: Path, command: str) -> tuple[str, list[str]]:
@@ -66,7 +73,7 @@ def test_each_port_opens_only_to_those_whom_our_own_table_admits() -> None:
 
 
 def test_with_api_clients_no_port_is_open_to_everybody() -> None:
-    config = parse(f'{TEXT}api_clients = ["192.0.2.7/32"]\n', name="it")
+    config = parse_config(f'{TEXT}api_clients = ["192.0.2.7/32"]\n', name="it")
     added = commands(want("wit", config), EMPTY)
     assert all(each.startswith("ufw prepend allow from ") for each in added)
     assert any("from 192.0.2.7 to any port 8008 " in each for each in added)
@@ -74,30 +81,30 @@ def test_with_api_clients_no_port_is_open_to_everybody() -> None:
 
 def test_a_ufw_that_is_off_gets_the_rules_too_and_a_host_without_one_nothing() -> None:
     host = want("wit")
-    (step,) = planned("wit", replace(done(host), front=Front((), {}))).steps
+    (step,) = planned("wit", replace(done(host), front=HostFirewalls((), {}))).steps
     assert "ufw" in step.title
     assert planned("wit", done(host)).steps == ()
 
 
 def test_a_second_run_has_nothing_to_do() -> None:
     shown = [each.replace("prepend ", "") for each in commands(want("ams"), EMPTY)]
-    front = read("\n".join(["front installed", *(f"front rule {each}" for each in shown)]))
-    assert steps(want("ams"), front) == []
+    front = parse_firewall_probe("\n".join(["front installed", *(f"front rule {each}" for each in shown)]))
+    assert plan_ufw_rules(want("ams"), front) == []
 
 
 def test_the_users_rule_is_not_replaced_and_ours_for_a_former_node_goes_last(
     tmp_path: Path,
 ) -> None:
-    host = want("ams", parse(TEXT.replace('"10.0.0.9"', '"web.example.org"'), name="it"))
-    said, changes = with_ufw(tmp_path, script(host))
-    found = facts.read(f"{said}\nend\n")
+    host = want("ams", parse_config(TEXT.replace('"10.0.0.9"', '"web.example.org"'), name="it"))
+    said, changes = with_ufw(tmp_path, render_firewall_probe(host))
+    found = host_facts.parse_facts(f"{said}\nend\n")
     assert found is not None
     assert (found.front.names, changes) == (("ufw", "firewalld"), [])
     *added, deleted = commands(host, found.front)
     assert deleted == "ufw delete allow from 10.0.0.7 to any port 2379,2380 proto tcp"
     assert not any("8008" in each or "delete" in each or "example" in each for each in added)
     assert sum("from 10.0.0.8 " in each for each in added) == 1
-    assert script(host) in facts.script(host)
+    assert render_firewall_probe(host) in host_facts.render_facts_script(host)
 
 
 def test_an_entrys_ports_open_and_stay_open_until_it_is_removed(tmp_path: Path) -> None:
@@ -105,15 +112,15 @@ def test_an_entrys_ports_open_and_stay_open_until_it_is_removed(tmp_path: Path) 
     added = commands(host, EMPTY)
     assert {shlex.split(each)[-1] for each in added} == {OF_ENTRY}
     assert [each.split()[2] for each in added if "from" not in each] == ["80/tcp", "443/tcp"]
-    assert commands(want("web"), Front((), {"443/tcp": OF_ENTRY, "80/tcp": OURS})) == [
+    assert commands(want("web"), HostFirewalls((), {"443/tcp": OF_ENTRY, "80/tcp": OURS})) == [
         "ufw delete allow 80/tcp"
     ]
-    gone = entry_removal(host).steps[-1].command
+    gone = plan_entry_removal(host).steps[-1].command
     assert with_ufw(tmp_path, gone)[1] == ["delete allow 443/tcp"]
 
 
 def test_destroy_deletes_only_our_rules(tmp_path: Path) -> None:
-    (step,) = (each for each in removal(want("ams")).steps if "firewall" in each.title)
+    (step,) = (each for each in plan_uninstall(want("ams")).steps if "firewall" in each.title)
     _, changes = with_ufw(tmp_path, step.command)
     assert changes == ["delete allow from 10.0.0.7 to any port 2379,2380 proto tcp"]
 
@@ -121,15 +128,15 @@ def test_destroy_deletes_only_our_rules(tmp_path: Path) -> None:
 def test_a_ufw_without_ipv6_gets_no_such_rule_and_can_not_guard_such_a_node() -> None:
     front = replace(EMPTY, ipv6=False)
     assert not any("fd00" in each for each in commands(want("ams"), front))
-    config = parse(TEXT.replace("10.0.0.", "fd00::"), name="it")
+    config = parse_config(TEXT.replace("10.0.0.", "fd00::"), name="it")
     (problem,) = planned("ams", replace(BARE, front=front), config).unfit
     assert "IPV6=yes" in problem
 
 
 def test_a_cluster_that_does_not_become_healthy_names_the_firewalls() -> None:
-    fronts = {"ams": EMPTY, "fra": Front(("firewalld",)), "wit": Front((), {})}
+    fronts = {"ams": EMPTY, "fra": HostFirewalls(("firewalld",)), "wit": HostFirewalls((), {})}
     plans = [planned(name, replace(BARE, front=front)) for name, front in fronts.items()]
-    with pytest.raises(RequestUnfinished) as caught, firewalls_named(plans):
+    with pytest.raises(RequestUnfinished) as caught, add_firewall_hints(plans):
         raise RequestUnfinished("not healthy", hint="flightmode status")
     _, ams, fra = (each.strip() for each in caught.value.message.splitlines())
     assert ams.startswith("ams has the firewall ufw")

@@ -6,28 +6,28 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import HostUnfit, NotAdoptable
-from flightmode.operations.checks.node_identity import nobody_has_forgotten
+from flightmode.operations.checks.node_identity import check_etcd_data_present
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.pki import Authority
-from flightmode.provision.adopt_inspect import is_nobody_s
-from flightmode.provision.desired import Bundle, Wanted
-from flightmode.provision.facts import Facts, Unit, read
-from flightmode.provision.forbidden_edits import ANOTHER_S, WHOSE
-from flightmode.provision.parts import wanted
-from flightmode.provision.plan import plan
-from flightmode.remote.port import Ran
+from flightmode.pki import CertificateAuthority
+from flightmode.provision.adopt_inspect import refuse_existing_node
+from flightmode.provision.desired_state import DesiredHost, HostBundle
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.forbidden_config_edits import ANOTHER_S, WHOSE
+from flightmode.provision.host_facts import HostFacts, UnitState, parse_facts
+from flightmode.provision.plan import plan_host_steps
+from flightmode.remote.port import RemoteCommandResult
 from flightmode.store.etcd_members import EtcdMember
 from tests.unit.provision.test_plan import BUNDLE, CONFIG, NOW_S, RELEASE, done
 
-OURS, THEIRS = Authority.create("main"), Authority.create("main")
+OURS, THEIRS = CertificateAuthority.create("main"), CertificateAuthority.create("main")
 
 
-def want(name: str, authority: bytes = OURS.pem) -> Wanted:
-    return wanted(CONFIG, name, Bundle({**BUNDLE.files, "tls/ca.crt": authority}))
+def want(name: str, authority: bytes = OURS.pem) -> DesiredHost:
+    return build_desired_host(CONFIG, name, HostBundle({**BUNDLE.files, "tls/ca.crt": authority}))
 
 
-def unfit(host: Wanted, facts: Facts) -> tuple[str, ...]:
-    return plan(CONFIG, host, facts, RELEASE, NOW_S).unfit
+def unfit(host: DesiredHost, facts: HostFacts) -> tuple[str, ...]:
+    return plan_host_steps(CONFIG, host, facts, RELEASE, NOW_S).unfit
 
 
 @pytest.mark.parametrize("name", ["ams", "wit", "web"])
@@ -58,10 +58,10 @@ def test_a_certificate_that_is_damaged_is_nobody_s_and_is_written_anew() -> None
 
 
 def test_a_look_brings_the_authority_of_the_host() -> None:
-    facts = read("authority YWJj\nend\n")
+    facts = parse_facts("authority YWJj\nend\n")
     assert facts is not None
     assert facts.authority == b"abc"
-    assert facts.units == dict[str, Unit]()
+    assert facts.units == dict[str, UnitState]()
 
 
 class Disk:
@@ -70,11 +70,9 @@ class Disk:
     def __init__(self, said: str) -> None:
         self._said = said
 
-    async def run(
-        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-    ) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         assert "/var/lib/flightmode" in command or "/etc/flightmode" in command
-        return Ran(0, self._said, "")
+        return RemoteCommandResult(0, self._said, "")
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
         raise AssertionError("nothing is changed")
@@ -83,9 +81,7 @@ class Disk:
         """There is no connection to close."""
 
 
-@pytest.mark.parametrize(
-    ("client_urls", "refused"), [(("https://10.0.0.2:2379",), True), ((), False)]
-)
+@pytest.mark.parametrize(("client_urls", "refused"), [(("https://10.0.0.2:2379",), True), ((), False)])
 async def test_an_emptied_machine_is_not_brought_back_as_the_member_that_it_was(
     client_urls: tuple[str, ...], refused: bool
 ) -> None:
@@ -95,17 +91,17 @@ async def test_an_emptied_machine_is_not_brought_back_as_the_member_that_it_was(
     """
     here = ClusterDir(CONFIG, Path("/x/flightmode.toml"))
     known = [EtcdMember(2, "fra", ("https://10.0.0.2:2380",), client_urls, learner=False)]
-    await nobody_has_forgotten(here, known, {"fra": Disk(""), "ams": Disk("empty\n")})
+    await check_etcd_data_present(here, known, {"fra": Disk(""), "ams": Disk("empty\n")})
     if not refused:
-        await nobody_has_forgotten(here, known, {"fra": Disk("empty\n")})
+        await check_etcd_data_present(here, known, {"fra": Disk("empty\n")})
         return
     with pytest.raises(HostUnfit, match="fra was a member of etcd, but has no etcd data") as caught:
-        await nobody_has_forgotten(here, known, {"fra": Disk("empty\n")})
+        await check_etcd_data_present(here, known, {"fra": Disk("empty\n")})
     assert caught.value.hint_text == "flightmode node replace fra --config /x/flightmode.toml"
 
 
 async def test_a_node_is_not_adopted_by_another_init() -> None:
     """The inspection would install another release of Flightmode on that node."""
-    await is_nobody_s("db1", Disk(""))
+    await refuse_existing_node("db1", Disk(""))
     with pytest.raises(NotAdoptable, match="db1 already belongs to a Flightmode cluster"):
-        await is_nobody_s("db1", Disk("node\n"))
+        await refuse_existing_node("db1", Disk("node\n"))

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.provision.desired import CONGESTION, MEMORY_FITS
-from flightmode.provision.facts import script
+from flightmode.provision.desired_state import CONGESTION, MEMORY_FITS
+from flightmode.provision.host_facts import render_facts_script
 from tests.unit.provision.test_plan import want
 
 
@@ -27,15 +27,13 @@ def test_memory_of_huge_pages_is_none_that_could_be_promised(tmp_path: Path) -> 
     ("allowed", "module", "told"),
     [("reno bbr", "false", True), ("reno cubic", "true", True), ("reno cubic", "false", False)],
 )
-def test_bbr_is_set_only_where_the_kernel_has_it(
-    tmp_path: Path, allowed: str, module: str, told: bool
-) -> None:
+def test_bbr_is_set_only_where_the_kernel_has_it(tmp_path: Path, allowed: str, module: str, told: bool) -> None:
     """A setting that the facts don't show is not applied."""
     assert want("ams").kernel[CONGESTION] == "bbr"
     (ipv4 := tmp_path / "net/ipv4").mkdir(parents=True)
     (ipv4 / "tcp_congestion_control").touch()
     (ipv4 / "tcp_allowed_congestion_control").write_text(allowed)
-    whole = script(want("ams"))
+    whole = render_facts_script(want("ams"))
     begin = whole.rindex("for name in", 0, whole.index(CONGESTION))
     loop = whole[begin : whole.index("done", begin) + 4].replace("/proc/sys", str(tmp_path))
     programs = f"modprobe() {{ {module}; }}; sysctl() {{ echo cubic; }}; "

@@ -7,44 +7,44 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
-from flightmode.pki import Authority, write_private
-from flightmode.provision.desired import ETC, PROXY, STEWARD, TOML, File, Owned
-from flightmode.provision.facts import Facts, Held, script
-from flightmode.provision.named_files import read_named_files
-from flightmode.provision.parts import wanted
-from flightmode.provision.plan import Plan, plan
+from flightmode.config import parse_config
+from flightmode.pki import CertificateAuthority, write_private
+from flightmode.provision.desired_state import ETC, PROXY, STEWARD, TOML, DesiredFile, Ownership
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.host_facts import FileState, HostFacts, render_facts_script
+from flightmode.provision.plan import HostPlan, plan_host_steps
+from flightmode.provision.referenced_files import read_named_files
 from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, TEXT, done
 
-PEM = Authority.create("storage").pem
+PEM = CertificateAuthority.create("storage").pem
 BACKUP = '\n[backup]\nkind = "s3"\nbucket = "old"\nendpoint = "s3.test"\nca_file = "{}" # ours\n'
 PAGE = '\n[status_page]\nbucket = "page"\nendpoint = "s3.test"\nca_file = "page.pem"\n'
 USERS = '\n[proxy]\nusers_file = "{}"\n'
 POOL = '[proxy.databases."a.b"]\nuser = "shop"\nsecret_file = "pool"\n'
-BY_HAND = Held(0o644, "root:root", "digest")
+BY_HAND = FileState(0o644, "root:root", "digest")
 
-Planner = Callable[..., Plan]
+Planner = Callable[..., HostPlan]
 
 
 @pytest.fixture
 def plan_host(tmp_path: Path) -> Planner:
     """Return a planner for a host that has everything else, and also the files in `held`."""
 
-    def plan_one(name: str, table: str, held: dict[str, Held] | None = None) -> Plan:
+    def plan_one(name: str, table: str, held: dict[str, FileState] | None = None) -> HostPlan:
         text = TEXT + table
         (tmp_path / "flightmode.toml").write_text(text)
-        config = parse(text, base=tmp_path)
+        config = parse_config(text, base=tmp_path)
         named = read_named_files(config, tmp_path / "flightmode.toml", name)
         files = {**BUNDLE.files, "flightmode.toml": text.encode()}
-        host = wanted(config, name, replace(BUNDLE, files=files, named=named))
-        assert all(path in script(host) for path in held or ())
-        facts: Facts = replace(done(host), held={**done(host).held, **(held or {})})
-        return plan(config, host, facts, RELEASE, NOW_S)
+        host = build_desired_host(config, name, replace(BUNDLE, files=files, named=named))
+        assert all(path in render_facts_script(host) for path in held or ())
+        facts: HostFacts = replace(done(host), held={**done(host).held, **(held or {})})
+        return plan_host_steps(config, host, facts, RELEASE, NOW_S)
 
     return plan_one
 
 
-def list_written(planned: Plan) -> dict[str, File]:
+def list_written(planned: HostPlan) -> dict[str, DesiredFile]:
     assert planned.unfit == ()
     return {file.path: file for step in planned.steps for file in step.files}
 
@@ -55,28 +55,24 @@ def test_only_the_hosts_that_read_a_file_get_it(plan_host: Planner, tmp_path: Pa
         write_private(tmp_path / name, PEM)
     table = BACKUP.format("certs/ca.pem") + PAGE + USERS.format("secrets/users") + POOL
 
-    def list_owners(name: str) -> dict[str, Owned]:
+    def list_owners(name: str) -> dict[str, Ownership]:
         files = list_written(plan_host(name, table)).values()
         return {each.path.removeprefix(f"{ETC}/"): each.owned for each in files}
 
-    postgres, own = Owned(0o600, "postgres:postgres"), Owned(0o600, "flightmode:flightmode")
+    postgres, own = Ownership(0o600, "postgres:postgres"), Ownership(0o600, "flightmode:flightmode")
     assert list_owners("ams") == {"certs/ca.pem": postgres, "page.pem": postgres}
     assert list_owners("wit") == {"page.pem": own}
     assert list_owners("web") == {"secrets/users": own, "pool": own}
     assert "-m 0750 -o root -g postgres" in plan_host("ams", table).steps[0].command
-    assert PROXY in plan_host("web", table).titles[-1]
+    assert PROXY in plan_host("web", table).step_titles[-1]
 
 
-def test_a_changed_file_replaces_the_old_one_and_restarts_its_reader(
-    plan_host: Planner, tmp_path: Path
-) -> None:
+def test_a_changed_file_replaces_the_old_one_and_restarts_its_reader(plan_host: Planner, tmp_path: Path) -> None:
     (tmp_path / "ca.pem").write_text(PEM.decode(), encoding="utf-16", newline="\r\n")
-    same = Held(0o600, "postgres:postgres", hashlib.sha256(PEM).hexdigest())
+    same = FileState(0o600, "postgres:postgres", hashlib.sha256(PEM).hexdigest())
     assert plan_host("ams", BACKUP.format("ca.pem"), {f"{ETC}/ca.pem": same}).steps == ()
-    changed = plan_host(
-        "ams", BACKUP.format("ca.pem"), {f"{ETC}/ca.pem": replace(same, digest="x")}
-    )
-    assert changed.titles == [f"write {ETC}/ca.pem", f"restart {STEWARD}"]
+    changed = plan_host("ams", BACKUP.format("ca.pem"), {f"{ETC}/ca.pem": replace(same, digest="x")})
+    assert changed.step_titles == [f"write {ETC}/ca.pem", f"restart {STEWARD}"]
 
 
 @pytest.mark.parametrize("written", ["{home}/ams.pem", "tls/../ams.pem", "{node}.pem"])
@@ -87,7 +83,7 @@ def test_a_file_from_elsewhere_is_a_copy_that_the_host_s_toml_names(
     table = BACKUP.format(written.replace("{home}", str(tmp_path)))
     (path, copy), (_, toml) = list_written(plan_host("ams", table)).items()
     assert (path.startswith(f"{ETC}/files/"), copy.content, toml.path) == (True, PEM, TOML)
-    assert parse(toml.content.decode(), base=Path(ETC)).backup.ca_file == Path(path)
+    assert parse_config(toml.content.decode(), base=Path(ETC)).backup.ca_file == Path(path)
     # Another operator's computer lacks the file.
     (tmp_path / "ams.pem").unlink()
     assert list_written(plan_host("ams", table, {path: BY_HAND})) == {TOML: toml}
@@ -101,9 +97,7 @@ def test_a_file_that_was_put_on_the_host_by_hand_stays(plan_host: Planner, tmp_p
         assert list_written(plan_host("ams", BACKUP.format(path), {path: BY_HAND})) == {}
 
 
-def test_a_missing_or_bad_file_stops_the_hosts_that_need_it(
-    plan_host: Planner, tmp_path: Path
-) -> None:
+def test_a_missing_or_bad_file_stops_the_hosts_that_need_it(plan_host: Planner, tmp_path: Path) -> None:
     missing = plan_host("ams", BACKUP.format("ca.pem"))
     assert missing.steps == ()
     assert f"{tmp_path}/ca.pem is not on this computer, and {ETC}/ca.pem is not" in missing.unfit[0]

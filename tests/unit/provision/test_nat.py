@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.machine.nat import MARK, listen_address
 from flightmode.model.cache import SENTINEL_CONF, SERVER_CONF
 from flightmode.provision import nat
-from flightmode.provision.desired import ETCD, PROXY
-from flightmode.provision.facts import read, script
-from flightmode.provision.plan import plan
+from flightmode.provision.desired_state import ETCD, PROXY
+from flightmode.provision.host_facts import parse_facts, render_facts_script
+from flightmode.provision.plan import plan_host_steps
 from tests.unit.provision import test_cache
 from tests.unit.provision.test_plan import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, want
 
@@ -21,11 +21,9 @@ from tests.unit.provision.test_plan import BARE, CONFIG, NOW_S, RELEASE, TEXT, d
     ("host", "in_url", "wildcard"),
     [("10.0.0.1", "10.0.0.1", "0.0.0.0"), ("2001:db8::1", "[2001:db8::1]", "[::]")],
 )
-def test_etcd_listens_everywhere_and_advertises_the_public_address(
-    host: str, in_url: str, wildcard: str
-) -> None:
-    config = parse(TEXT.replace("10.0.0.1", host), name="it")
-    (unit,) = [e for e in nat.behind_nat(want("ams", config)).files if e.path.endswith(ETCD)]
+def test_etcd_listens_everywhere_and_advertises_the_public_address(host: str, in_url: str, wildcard: str) -> None:
+    config = parse_config(TEXT.replace("10.0.0.1", host), name="it")
+    (unit,) = [e for e in nat.adapt_to_nat(want("ams", config)).files if e.path.endswith(ETCD)]
     for kind, port in (("client", 2379), ("peer", 2380)):
         assert f"--listen-{kind}-urls=https://{wildcard}:{port}" in unit.content.decode()
         assert f"advertise-{kind}-urls=https://{in_url}:{port}" in unit.content.decode()
@@ -33,20 +31,20 @@ def test_etcd_listens_everywhere_and_advertises_the_public_address(
 
 @pytest.mark.parametrize("name", [SERVER_CONF, SENTINEL_CONF])
 def test_the_cache_listens_everywhere_and_announces_the_public_address(name: str) -> None:
-    text = test_cache.text_of(nat.behind_nat(test_cache.want("ams")), name)
+    text = test_cache.text_of(nat.adapt_to_nat(test_cache.want("ams")), name)
     assert "\nbind 0.0.0.0\n" in text
     assert "announce-ip 10.0.0.1\n" in text
 
 
 def test_the_address_is_added_before_any_service_starts_and_only_once() -> None:
     host = want("ams")
-    titles = plan(CONFIG, host, replace(BARE, behind_nat=True), RELEASE, NOW_S).titles
+    titles = plan_host_steps(CONFIG, host, replace(BARE, behind_nat=True), RELEASE, NOW_S).step_titles
     assert next(each for each in titles if each.startswith("start ")) == f"start {nat.UNIT}"
     assert f"write {MARK}" in titles
-    finished = replace(done(nat.behind_nat(host)), behind_nat=True)
-    assert plan(CONFIG, host, finished, RELEASE, NOW_S).steps == ()
-    assert all(each in script(host) for each in nat.PATHS)
-    assert f"start {nat.UNIT}" not in plan(CONFIG, host, BARE, RELEASE, NOW_S).titles
+    finished = replace(done(nat.adapt_to_nat(host)), behind_nat=True)
+    assert plan_host_steps(CONFIG, host, finished, RELEASE, NOW_S).steps == ()
+    assert all(each in render_facts_script(host) for each in nat.PATHS)
+    assert f"start {nat.UNIT}" not in plan_host_steps(CONFIG, host, BARE, RELEASE, NOW_S).step_titles
 
 
 @pytest.mark.parametrize(
@@ -58,9 +56,9 @@ def test_the_address_is_added_before_any_service_starts_and_only_once() -> None:
     ],
 )
 def test_only_a_route_that_leaves_the_machine_shows_nat(ip: str, expected: bool) -> None:
-    assert nat.script(want("ams")) in script(want("ams"))
-    line = f"ip() {{ {ip}; }}\n{nat.script(want('ams'))}\necho end"
-    facts = read(subprocess.check_output(["sh", "-c", line], text=True))
+    assert nat.render_nat_probe(want("ams")) in render_facts_script(want("ams"))
+    line = f"ip() {{ {ip}; }}\n{nat.render_nat_probe(want('ams'))}\necho end"
+    facts = parse_facts(subprocess.check_output(["sh", "-c", line], text=True))
     assert facts is not None
     assert facts.behind_nat is expected
 
@@ -68,16 +66,16 @@ def test_only_a_route_that_leaves_the_machine_shows_nat(ip: str, expected: bool)
 def test_services_listen_everywhere_only_if_the_mark_names_their_address(tmp_path: Path) -> None:
     mark = tmp_path / "mark"
     assert listen_address("10.0.0.1", mark) == "10.0.0.1"
-    mark.write_bytes(nat.behind_nat(want("ams")).files[0].content)
+    mark.write_bytes(nat.adapt_to_nat(want("ams")).files[0].content)
     assert listen_address("10.0.0.1", mark) == "0.0.0.0"
     assert listen_address("10.0.0.2", mark) == "10.0.0.2"
 
 
 def test_a_proxy_on_the_node_cannot_share_the_port_of_postgres() -> None:
-    config = parse(f"{TEXT}[proxy]\nport = 5432\n", name="it")
+    config = parse_config(f"{TEXT}[proxy]\nport = 5432\n", name="it")
     host, facts = want("ams", config), replace(BARE, behind_nat=True)
     with_proxy = replace(host, units=(*host.units, PROXY))
-    (why,) = plan(config, with_proxy, facts, RELEASE, NOW_S).unfit
+    (why,) = plan_host_steps(config, with_proxy, facts, RELEASE, NOW_S).unfit
     assert why.endswith("choose another proxy.port")
-    assert not plan(config, host, facts, RELEASE, NOW_S).unfit
-    assert not nat.reasons_against(with_proxy, 6432)
+    assert not plan_host_steps(config, host, facts, RELEASE, NOW_S).unfit
+    assert not nat.list_nat_port_conflicts(with_proxy, 6432)

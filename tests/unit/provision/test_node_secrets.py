@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.daemon.check import passwords
-from flightmode.operations.local.cluster_dir import place
+from flightmode.daemon.node_checks import check_secrets
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import SECRETS, write_private
-from flightmode.provision.bundle import bundle_of
-from flightmode.provision.desired import AGENT, ETC
-from flightmode.provision.facts import Held, script
-from flightmode.provision.parts import wanted
-from flightmode.provision.removed_files import list_former_readers, list_removed_files
+from flightmode.provision.desired_state import AGENT, ETC
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.host_facts import FileState, render_facts_script
+from flightmode.provision.host_file_bundle import load_host_bundle
+from flightmode.provision.removed_files import list_removed_files, list_units_using_removed
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import RELEASE, done, planned, titles, want
 
@@ -26,8 +26,8 @@ def in_directory(toml: Path, name: str) -> set[str]:
 
 
 def on_host(toml: Path, name: str) -> set[str]:
-    config = place(toml).config
-    paths = (Path(file.path) for file in wanted(config, name, bundle_of(config, toml, name)).files)
+    config = load_cluster_dir(toml).config
+    paths = (Path(file.path) for file in build_desired_host(config, name, load_host_bundle(config, toml, name)).files)
     return {path.name for path in paths if path.parent.name == "secrets"}
 
 
@@ -41,18 +41,14 @@ def test_a_new_witness_gets_no_password(toml: Path) -> None:
     assert in_directory(toml, "ams") == on_host(toml, "ams") == {*SECRETS, "order-key"}
 
 
-def test_an_older_directory_sends_none_either(
-    toml: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_an_older_directory_sends_none_either(toml: Path, capsys: pytest.CaptureFixture[str]) -> None:
     as_an_older_init(toml)
     assert on_host(toml, "wit") == OF_A_WITNESS
     assert flightmode(capsys, "init", toml.parent, "--renew").status == 0
     assert in_directory(toml, "wit") == OF_A_WITNESS
 
 
-def test_an_editor_s_copy_of_a_secret_does_not_reach_a_witness(
-    toml: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_an_editor_s_copy_of_a_secret_does_not_reach_a_witness(toml: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for name in ("backup-key~", "app.old", "people-jo"):
         write_private(toml.parent / "secrets" / name, "secret\n")
     assert flightmode(capsys, "init", toml.parent, "--renew").status == 0
@@ -69,8 +65,8 @@ def test_a_database_node_that_init_made_as_the_witness_gets_the_passwords(toml: 
 
 def test_an_older_witness_loses_them_after_it_has_the_new_release() -> None:
     paths = [f"{ETC}/secrets/{name}" for name in ("replication", "rewind")]
-    assert all(path in script(want("wit")) for path in paths)
-    held = {**done(want("wit")).held, **dict.fromkeys(paths, Held(0o600, "x:x", "1"))}
+    assert all(path in render_facts_script(want("wit")) for path in paths)
+    held = {**done(want("wit")).held, **dict.fromkeys(paths, FileState(0o600, "x:x", "1"))}
     facts = replace(done(want("wit")), held=held, release="older")
     steps = planned("wit", facts).steps
     (removal,) = (step for step in steps if step.title.startswith("remove "))
@@ -108,8 +104,8 @@ def test_only_database_nodes_get_a_token_and_only_on_request(toml: Path) -> None
 )
 def test_a_host_loses_what_an_older_release_gave_it(node: str, name: str) -> None:
     host, path = want(node), f"{ETC}/{name}"
-    assert path in script(host)
-    facts = replace(done(host), held={**done(host).held, path: Held(0o600, "x:x", "1")})
+    assert path in render_facts_script(host)
+    facts = replace(done(host), held={**done(host).held, path: FileState(0o600, "x:x", "1")})
     assert planned(node, facts).steps[0].command == f"rm -f {path}"
 
 
@@ -117,23 +113,23 @@ def test_a_witness_that_keeps_an_older_release_keeps_what_its_duties_need() -> N
     """`certs renew` installs no release.  The witness would hold the duty `dns` in vain."""
     host = replace(want("wit"), unwanted=())
     names = ("secrets/api-token", "secrets/dns", "secrets/floating", "floating-hook")
-    held = {f"{ETC}/{name}": Held(0o600, "x:x", "1") for name in names}
+    held = {f"{ETC}/{name}": FileState(0o600, "x:x", "1") for name in names}
     old = replace(done(host), held={**done(host).held, **held}, predates_access=True)
     assert list_removed_files(host, old, old.release) == []
-    assert list_former_readers(host, old, old.release) == set()
+    assert list_units_using_removed(host, old, old.release) == set()
     assert set(list_removed_files(host, old, "newer")) == set(held)
 
 
 def test_the_api_forgets_a_token_that_was_removed() -> None:
     host, path = want("ams"), f"{ETC}/secrets/api-token"
-    facts = replace(done(host), held={**done(host).held, path: Held(0o600, "x:x", "1")})
+    facts = replace(done(host), held={**done(host).held, path: FileState(0o600, "x:x", "1")})
     assert f"restart {AGENT}" in titles("ams", facts)
 
 
 def test_check_asks_a_witness_only_for_its_own_and_warns_of_others(toml: Path) -> None:
     own = toml.parent / "nodes" / "{node}" / "secrets"
     toml.write_text(toml.read_text().replace("[secrets]\n", f'[secrets]\ndirectory = "{own}"\n'))
-    assert [each.level for each in passwords(place(toml), "wit")] == ["ok"]
+    assert [each.level for each in check_secrets(load_cluster_dir(toml), "wit")] == ["ok"]
     as_an_older_init(toml)
-    _, warning = passwords(place(toml), "wit")
+    _, warning = check_secrets(load_cluster_dir(toml), "wit")
     assert warning.what.endswith("app, replication, rewind, monitor, order-key, backup-key")

@@ -12,29 +12,29 @@ import pytest
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from flightmode.api.server.auth import Access, Kind
+from flightmode.api.server.auth import AccessControl, CallerKind
 from flightmode.api.server.https import common_name
-from flightmode.daemon.proxy import check_here
+from flightmode.daemon.proxy import check_proxy_can_start
 from flightmode.errors import BundleMissing
 from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.rollout.trust_new_ca import trusting
-from flightmode.parts.app.provision.firewall import render_guard
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
+from flightmode.parts.app.provision.firewall import render_guard_script
 from flightmode.parts.app.provision.units import SLICE
-from flightmode.pki import Authority, write_private
-from flightmode.provision.bundle import bundle_of
-from flightmode.provision.desired import AGENT, PROXY, STAND_IN, STEWARD, UNITS, Wanted
-from flightmode.provision.facts import Facts, Held
+from flightmode.pki import CertificateAuthority, write_private
+from flightmode.provision.desired_state import AGENT, PROXY, STAND_IN, STEWARD, UNITS, DesiredHost
+from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_checks import refuse_shared_proxy
-from flightmode.provision.node_users import CLOSING, OF_POSTGRES
-from flightmode.provision.older_release import postpone_separation
-from flightmode.provision.parts import wanted
-from flightmode.provision.plan import TAKEOVER, Plan, plan
+from flightmode.provision.host_facts import FileState, HostFacts
+from flightmode.provision.host_file_bundle import load_host_bundle
+from flightmode.provision.plan import TAKEOVER, HostPlan, plan_host_steps
+from flightmode.provision.postpone_user_separation import postpone_separation
 from flightmode.provision.proxy_files_units import FILES_SERVICE, SOCKET_UNIT
-from flightmode.provision.rollout.host_order import in_two, proxy_apart
-from flightmode.provision.takeover_relay import relay_takeover
-from flightmode.provision.units import PROXY_HOME
-from flightmode.proxy.settings import Places
+from flightmode.provision.proxy_takeover_relay import relay_takeover
+from flightmode.provision.rollout.host_order import split_off_proxy_takeover, split_off_restarts
+from flightmode.provision.systemd_units import PROXY_HOME
+from flightmode.provision.user_separation import CLOSING, OF_POSTGRES
+from flightmode.proxy.settings import ProxyPaths
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, done, planned, want
 from tests.wait import until_blocking
@@ -52,37 +52,33 @@ def edit_proxy(toml: Path, lines: str) -> None:
     toml.write_text(toml.read_text().replace("\n[proxy]\n", f"\n[proxy]\n{lines}\n"))
 
 
-def describe_node(toml: Path) -> Wanted:
-    config = place(toml).config
-    return wanted(config, "ams", bundle_of(config, toml, "ams"))
+def describe_node(toml: Path) -> DesiredHost:
+    config = load_cluster_dir(toml).config
+    return build_desired_host(config, "ams", load_host_bundle(config, toml, "ams"))
 
 
-def list_contents(host: Wanted, directory: str) -> dict[str, bytes]:
+def list_contents(host: DesiredHost, directory: str) -> dict[str, bytes]:
     ours = (each for each in host.files if each.path.startswith(f"{directory}/"))
     return {each.path.removeprefix(f"{directory}/"): each.content for each in ours}
 
 
-def describe_shared_user(host: Wanted) -> Facts:
+def describe_shared_user(host: DesiredHost) -> HostFacts:
     """The node as an older release has left it."""
     facts = done(host)
     held = {p: h for p, h in facts.held.items() if not p.startswith((PROXY_HOME, OF_POSTGRES))}
-    held |= dict.fromkeys(CLOSED, Held(0o700, "postgres:postgres", ""))
-    held[f"{UNITS}/{PROXY}"] = Held(0o644, "root:root", "old")
+    held |= dict.fromkeys(CLOSED, FileState(0o700, "postgres:postgres", ""))
+    held[f"{UNITS}/{PROXY}"] = FileState(0o644, "root:root", "old")
     listeners = {**facts.listeners, 6432: "systemd"}
-    return replace(
-        facts, held=held, listeners=listeners, proxy_user="postgres", predates_node_group=True
-    )
+    return replace(facts, held=held, listeners=listeners, proxy_user="postgres", predates_node_group=True)
 
 
-def plan_node(toml: Path, facts: Facts, release: str) -> Plan:
-    return plan(place(toml).config, describe_node(toml), facts, release, NOW_S)
+def plan_node(toml: Path, facts: HostFacts, release: str) -> HostPlan:
+    return plan_host_steps(load_cluster_dir(toml).config, describe_node(toml), facts, release, NOW_S)
 
 
 def test_only_the_agent_and_the_steward_can_open_the_secrets(toml: Path) -> None:
     host = describe_node(toml)
-    assert {(host.directories[e].mode, host.directories[e].owner) for e in CLOSED} == {
-        (0o750, f"root:{NODE_GROUP}")
-    }
+    assert {(host.directories[e].mode, host.directories[e].owner) for e in CLOSED} == {(0o750, f"root:{NODE_GROUP}")}
     units = list_contents(host, UNITS)
     for line in (f"SupplementaryGroups={NODE_GROUP}", f"AmbientCapabilities={SHIELD}"):
         have_it = {name for name, text in units.items() if line.encode() in text}
@@ -101,26 +97,24 @@ def test_neither_postgres_nor_the_proxy_has_a_key_for_etcd(toml: Path) -> None:
     )
     uses = shown.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     assert list(uses) == [ExtendedKeyUsageOID.SERVER_AUTH]
-    names = (
-        e.extensions.get_extension_for_class(x509.SubjectAlternativeName) for e in (node, shown)
-    )
+    names = (e.extensions.get_extension_for_class(x509.SubjectAlternativeName) for e in (node, shown))
     assert len(set(names)) == 1
     assert shown.issuer == node.issuer != client.issuer
     subject = [((each.oid._name, each.value),) for each in client.subject]
-    access = Access(None, frozenset({"ams"}))
-    assert access.kind_of(common_name({"subject": subject}), None) is Kind.PROXY
+    access = AccessControl(None, frozenset({"ams"}))
+    assert access.classify_certificate(common_name({"subject": subject}), None) is CallerKind.PROXY
 
 
 def test_their_certificates_follow_the_node_s(toml: Path) -> None:
     home, first = toml.parent, list_contents(describe_node(toml), OF_POSTGRES)
     assert list_contents(describe_node(toml), OF_POSTGRES) == first
-    Authority.load(home / "ca").issue_node("ams", ["10.0.0.7"]).save(home / "nodes/ams/tls", "node")
+    CertificateAuthority.load(home / "ca").issue_node("ams", ["10.0.0.7"]).save(home / "nodes/ams/tls", "node")
     (home / "ca/ca.key").rename(home / "away")
     with pytest.raises(BundleMissing, match="put that file back"):
         describe_node(toml)
     (home / "away").rename(home / "ca/ca.key")
     assert list_contents(describe_node(toml), OF_POSTGRES)["node.crt"] != first["node.crt"]
-    host = trusting(describe_node(toml))
+    host = with_ca_files_only(describe_node(toml))
     assert set(list_contents(host, OF_POSTGRES)) == {"ca.crt"}
     assert set(list_contents(host, f"{PROXY_HOME}/tls")) == {"ca.crt", "apps.crt"}
 
@@ -129,16 +123,16 @@ def test_the_proxy_can_start_with_its_own_files(toml: Path, tmp_path: Path) -> N
     for name, content in list_contents(describe_node(toml), PROXY_HOME).items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         write_private(tmp_path / name, content)
-    here = place(toml)
-    tls, stem = here.tls(tmp_path / "tls", "ams")
+    here = load_cluster_dir(toml)
+    tls, stem = here.find_operator_cert(tmp_path / "tls", "ams")
     assert stem == "client"
-    assert check_here(here.config, Places(tls, stem, tmp_path / "secrets", tmp_path / "run"))
+    assert check_proxy_can_start(here.config, ProxyPaths(tls, stem, tmp_path / "secrets", tmp_path / "run"))
 
 
 def test_an_upgrade_closes_the_secrets_after_everything_else(toml: Path) -> None:
     steps = plan_node(toml, describe_shared_user(describe_node(toml)), "newer")
     assert not [each for each in steps.steps[:-1] if each.title.endswith(CLOSED)]
-    takeover, closing = proxy_apart(in_two(steps)[1])[1].steps
+    takeover, closing = split_off_proxy_takeover(split_off_restarts(steps)[1])[1].steps
     assert (takeover.title, closing.title) == (TAKEOVER, CLOSING)
     assert closing.command.index("flightmode reload ams") < closing.command.index("install -d")
     assert takeover.command.index("proxy-socket-dir.sh") < takeover.command.index("relay_takeover")
@@ -196,10 +190,10 @@ def test_the_proxy_is_sent_the_host_s_files_and_never_the_node_s_key(toml: Path)
 
 
 def test_only_a_new_cluster_is_refused_a_proxy_with_the_agent_s_rights(toml: Path) -> None:
-    new = dict.fromkeys(place(toml).config.nodes, BARE)
-    assert not refuse_shared_proxy(place(toml).config, new)
+    new = dict.fromkeys(load_cluster_dir(toml).config.nodes, BARE)
+    assert not refuse_shared_proxy(load_cluster_dir(toml).config, new)
     edit_proxy(toml, 'socket_dir = "/run/flightmode/postgres"')
-    config = place(toml).config
+    config = load_cluster_dir(toml).config
     (problem,) = refuse_shared_proxy(config, new)
     assert "set it to /run/flightmode-proxy" in problem
     assert not refuse_shared_proxy(config, {"ams": BARE})
@@ -219,7 +213,7 @@ def test_the_guard_fails_with_each_of_its_programs(failing: str) -> None:
     stand_ins = f"""sleep() {{ exit 0; }}; id() {{ echo 990; }}; ss() {{ echo "uid:990 ino:7"; }}
 nft() {{ :; }}; systemctl() {{ :; }}; {failing}() {{ return 3; }}
 """
-    loop = render_guard([5432]).replace("/usr/sbin/nft", "nft")
+    loop = render_guard_script([5432]).replace("/usr/sbin/nft", "nft")
     ran = subprocess.run(["sh", "-c", stand_ins + loop], capture_output=True, check=False)
     assert ran.returncode == (failing != "nothing")
 

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
-from flightmode.provision.desired import TOML
-from flightmode.provision.parameter_check import judged, judging, refusals
-from flightmode.provision.plan import plan
-from flightmode.remote.port import Ran
+from flightmode.config import parse_config
+from flightmode.provision.desired_state import TOML
+from flightmode.provision.plan import plan_host_steps
+from flightmode.provision.postgres_settings_check import dry_run_command, encode_dry_run_input, find_rejected_settings
+from flightmode.remote.port import RemoteCommandResult
 from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, TEXT, done, titles, want
 
 BIN = Path("/usr/lib/postgresql/15/bin/postgres")
@@ -23,28 +23,24 @@ def with_parameters(lines: str) -> str:
     return f"{TEXT}\n[postgres.parameters]\n{lines}\n"
 
 
-def test_a_first_flightmode_toml_is_judged_once_postgres_is_there_and_before_it_is_written() -> (
-    None
-):
-    config = parse(with_parameters('work_mem = "7MB"'), name="it")
-    told = [step.title for step in plan(config, want("ams", config), BARE, RELEASE, NOW_S).steps]
-    (installed,) = [
-        n for n, title in enumerate(told) if "postgresql-15" in title and "inst" in title
-    ]
+def test_a_first_flightmode_toml_is_judged_once_postgres_is_there_and_before_it_is_written() -> None:
+    config = parse_config(with_parameters('work_mem = "7MB"'), name="it")
+    told = [step.title for step in plan_host_steps(config, want("ams", config), BARE, RELEASE, NOW_S).steps]
+    (installed,) = [n for n, title in enumerate(told) if "postgresql-15" in title and "inst" in title]
     assert installed < told.index(STEP) < told.index(f"write {TOML}")
     for name in ("wit", "web"):
-        steps = plan(config, want(name, config), BARE, RELEASE, NOW_S).steps
+        steps = plan_host_steps(config, want(name, config), BARE, RELEASE, NOW_S).steps
         assert STEP not in [step.title for step in steps]
 
 
 def test_without_settings_or_a_change_there_is_nothing_to_judge() -> None:
     assert STEP not in titles("ams", BARE)
-    config = parse(with_parameters('work_mem = "7MB"'), name="it")
+    config = parse_config(with_parameters('work_mem = "7MB"'), name="it")
     host = want("ams", config)
     facts = done(host)
-    assert plan(config, host, facts, RELEASE, NOW_S).steps == ()
+    assert plan_host_steps(config, host, facts, RELEASE, NOW_S).steps == ()
     edited = replace(facts, held={p: h for p, h in facts.held.items() if p != TOML})
-    first, *_ = plan(config, host, edited, RELEASE, NOW_S).steps
+    first, *_ = plan_host_steps(config, host, edited, RELEASE, NOW_S).steps
     assert first.title == STEP
 
 
@@ -59,14 +55,14 @@ def test_without_settings_or_a_change_there_is_nothing_to_judge() -> None:
     ],
 )
 def test_postgres_itself_says_which_setting_is_wrong(lines: str, word: str, tmp_path: Path) -> None:
-    config = parse(with_parameters(lines), name="it")
+    config = parse_config(with_parameters(lines), name="it")
     assert shutil.which("runuser")
     tmp_path.chmod(0o777)
     for parent in (tmp_path.parent, tmp_path.parent.parent):
         parent.chmod(parent.stat().st_mode | 0o011)
     ran = subprocess.run(
-        ["sh", "-c", judging(config)],
-        input=judged(config, "/nowhere").decode(),
+        ["sh", "-c", dry_run_command(config)],
+        input=encode_dry_run_input(config, "/nowhere").decode(),
         capture_output=True,
         text=True,
         env={**os.environ, "TMPDIR": str(tmp_path)},
@@ -83,11 +79,9 @@ class Host:
     def __init__(self) -> None:
         self.asked: list[str] = []
 
-    async def run(
-        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-    ) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         self.asked.append(command)
-        return Ran(1, "", "[postgres.parameters]: huge_pages: none are there\n")
+        return RemoteCommandResult(1, "", "[postgres.parameters]: huge_pages: none are there\n")
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
         raise AssertionError("nothing is changed")
@@ -97,13 +91,13 @@ class Host:
 
 
 async def test_a_host_with_postgres_is_asked_before_anything_is_planned() -> None:
-    config = parse(with_parameters('huge_pages = "on"'), name="it")
+    config = parse_config(with_parameters('huge_pages = "on"'), name="it")
     host, wanted = Host(), want("ams", config)
     facts = done(wanted)
-    assert await refusals(config, wanted, facts, host) == [], "it has this file already"
+    assert await find_rejected_settings(config, wanted, facts, host) == [], "it has this file already"
     edited = replace(facts, held={p: h for p, h in facts.held.items() if p != TOML})
-    told = await refusals(config, wanted, edited, host)
+    told = await find_rejected_settings(config, wanted, edited, host)
     assert told == ["[postgres.parameters]: huge_pages: none are there"]
     bare = replace(edited, packages=frozenset())
-    assert await refusals(config, wanted, bare, host) == []
-    assert host.asked == [judging(config)]
+    assert await find_rejected_settings(config, wanted, bare, host) == []
+    assert host.asked == [dry_run_command(config)]

@@ -8,14 +8,22 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import Config, locations_of, parse
-from flightmode.provision.desired import Bundle, Owned, Wanted
-from flightmode.provision.facts import Above, DebianCluster, Facts, Held, Unit, read, script
-from flightmode.provision.firewall import firewall
-from flightmode.provision.node_users import list_users
-from flightmode.provision.parts import wanted
-from flightmode.provision.plan import Plan, fence_restart, plan, summary
-from flightmode.provision.safe_paths import render_give_directory
+from flightmode.config import Config, locations_of, parse_config
+from flightmode.provision.desired_state import DesiredHost, HostBundle, Ownership
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.host_facts import (
+    DebianCluster,
+    FileState,
+    HostFacts,
+    ParentDirState,
+    UnitState,
+    parse_facts,
+    render_facts_script,
+)
+from flightmode.provision.nftables import render_node_firewall
+from flightmode.provision.plan import HostPlan, fence_restart_step, plan_host_steps, summarize_plans
+from flightmode.provision.symlink_safe_commands import render_safe_chown_dir
+from flightmode.provision.user_separation import list_users_to_add
 
 TEXT = """
 [cluster]
@@ -32,8 +40,8 @@ host = "10.0.0.9"
 [provision]
 clients = ["192.168.7.0/24", "fd00::/8"]
 """
-CONFIG = parse(TEXT, name="it")
-BUNDLE = Bundle(
+CONFIG = parse_config(TEXT, name="it")
+BUNDLE = HostBundle(
     {
         "flightmode.toml": b"x",
         "tls/ca.crt": b"ca",
@@ -45,7 +53,7 @@ BUNDLE = Bundle(
 NOW_S = 1_000_000.0
 RELEASE = "0.1.0-abc"
 DATA = "/var/lib/flightmode/postgres"
-BARE = Facts(
+BARE = HostFacts(
     distribution="debian",
     version="12",
     machine="x86_64",
@@ -55,27 +63,25 @@ BARE = Facts(
 )
 
 
-def want(name: str, config: Config = CONFIG) -> Wanted:
-    return wanted(config, name, BUNDLE)
+def want(name: str, config: Config = CONFIG) -> DesiredHost:
+    return build_desired_host(config, name, BUNDLE)
 
 
-def done(host: Wanted) -> Facts:
+def done(host: DesiredHost) -> HostFacts:
     """A host that has everything."""
-    held = {path: Held(o.mode, o.owner, "") for path, o in host.directories.items()}
+    held = {path: FileState(o.mode, o.owner, "") for path, o in host.directories.items()}
     for file in host.files:
         digest = hashlib.sha256(file.content).hexdigest()
-        held[file.path] = Held(file.owned.mode, file.owned.owner, digest)
-    units = {name: Unit("enabled", "active") for name in host.units}
-    units |= {name: Unit("masked", "inactive") for name in host.masked}
+        held[file.path] = FileState(file.owned.mode, file.owned.owner, digest)
+    units = {name: UnitState("enabled", "active") for name in host.units}
+    units |= {name: UnitState("masked", "inactive") for name in host.masked}
     return replace(
         BARE,
         python="3.11",
         release=RELEASE,
         packages=frozenset({*host.packages, "chrony"}),
         kernel=host.kernel,
-        users=frozenset(
-            {"root", "flightmode", "flightmode-staging", "postgres", *list_users(host)}
-        ),
+        users=frozenset({"root", "flightmode", "flightmode-staging", "postgres", *list_users_to_add(host)}),
         held=held,
         units=units,
         listeners=dict.fromkeys(host.ports, "postgres"),
@@ -84,17 +90,17 @@ def done(host: Wanted) -> Facts:
     )
 
 
-def planned(name: str, facts: Facts, config: Config = CONFIG) -> Plan:
-    return plan(config, want(name, config), facts, RELEASE, NOW_S)
+def planned(name: str, facts: HostFacts, config: Config = CONFIG) -> HostPlan:
+    return plan_host_steps(config, want(name, config), facts, RELEASE, NOW_S)
 
 
-def titles(name: str, facts: Facts) -> list[str]:
+def titles(name: str, facts: HostFacts) -> list[str]:
     return [step.title for step in planned(name, facts).steps]
 
 
 @pytest.mark.parametrize("name", ["ams", "wit", "web"])
 def test_a_host_that_has_everything_needs_nothing(name: str) -> None:
-    assert planned(name, done(want(name))) == Plan(name, (), (), has_database=name == "ams")
+    assert planned(name, done(want(name))) == HostPlan(name, (), (), has_database=name == "ams")
     assert planned(name, done(want(name))).role is want(name).role
 
 
@@ -111,8 +117,7 @@ def test_a_bare_database_host_gets_everything_and_debian_s_services_never_start(
     masked = told.index("mask etcd.service postgresql.service")
     aside = told.index("skip Debian's default cluster")
     installed = told.index(
-        "install etcd-server nftables python3 python3-venv postgresql-15 logrotate "
-        "systemd-timesyncd"
+        "install etcd-server nftables python3 python3-venv postgresql-15 logrotate systemd-timesyncd"
     )
     assert masked < installed
     assert aside < installed
@@ -140,7 +145,7 @@ def test_an_edited_file_is_written_and_the_agent_begins_anew_but_never_the_fence
         facts,
         held={
             **facts.held,
-            "/etc/flightmode/flightmode.toml": Held(0o600, "postgres:postgres", "0"),
+            "/etc/flightmode/flightmode.toml": FileState(0o600, "postgres:postgres", "0"),
         },
     )
     assert titles("ams", edited) == [
@@ -149,7 +154,7 @@ def test_an_edited_file_is_written_and_the_agent_begins_anew_but_never_the_fence
         STEWARD,
     ]
     unit = "/etc/systemd/system/flightmode-fence.service"
-    other = replace(facts, held={**facts.held, unit: Held(0o644, "root:root", "0")})
+    other = replace(facts, held={**facts.held, unit: FileState(0o644, "root:root", "0")})
     assert titles("ams", other) == [f"write {unit}", "reload systemd's units"]
 
 
@@ -219,10 +224,7 @@ def test_a_key_and_its_certificate_are_put_in_place_in_one_step(name: str) -> No
     """After an interruption between the two, the host would refuse all new connections."""
     facts = done(want(name))
     new = ("node.crt", "node.key")
-    old = {
-        path: replace(each, digest="0") if path.endswith(new) else each
-        for path, each in facts.held.items()
-    }
+    old = {path: replace(each, digest="0") if path.endswith(new) else each for path, each in facts.held.items()}
     steps = [step for step in planned(name, replace(facts, held=old)).steps if step.files]
     assert [step.title for step in steps] == [
         f"write /etc/flightmode/{room}/node.crt, node.key"
@@ -238,7 +240,7 @@ def test_another_release_restarts_what_can_be_restarted() -> None:
 
 def test_a_service_that_has_stopped_is_started() -> None:
     facts = done(want("ams"))
-    units = {**facts.units, "flightmode-etcd.service": Unit("enabled", "failed")}
+    units = {**facts.units, "flightmode-etcd.service": UnitState("enabled", "failed")}
     assert titles("ams", replace(facts, units=units)) == ["start flightmode-etcd.service"]
 
 
@@ -258,7 +260,7 @@ def test_a_service_that_has_stopped_is_started() -> None:
         (replace(BARE, forwards=False), "AllowTcpForwarding"),
     ],
 )
-def test_a_host_that_does_not_fit_is_left_alone(facts: Facts, words: str) -> None:
+def test_a_host_that_does_not_fit_is_left_alone(facts: HostFacts, words: str) -> None:
     made = planned("ams", facts)
     assert made.steps == ()
     (problem,) = made.unfit
@@ -273,28 +275,29 @@ def test_a_host_that_does_not_fit_is_left_alone(facts: Facts, words: str) -> Non
         ("ams", "pg", "put back postgres.user"),
     ],
 )
-def test_an_agent_does_not_become_another_user_s_by_an_edit(
-    name: str, before: str, told: str
-) -> None:
+def test_an_agent_does_not_become_another_user_s_by_an_edit(name: str, before: str, told: str) -> None:
     host = done(want(name))
-    held = {**host.held, "/var/lib/flightmode/agent.lock": Held(0o600, f"{before}:{before}", "")}
+    held = {
+        **host.held,
+        "/var/lib/flightmode/agent.lock": FileState(0o600, f"{before}:{before}", ""),
+    }
     (problem,) = planned(name, replace(host, held=held)).unfit
     assert told in problem
     assert planned(name, replace(BARE, held=held)).unfit == (), "where none is to start"
 
 
 def test_a_new_volume_becomes_postgresql_s_and_one_with_other_things_does_not() -> None:
-    volume = parse(f'{TEXT}[postgres]\ndata_dir = "/data/postgres"\n', name="it")
-    bare = planned("ams", replace(BARE, above_data=Above.BARE), volume)
+    volume = parse_config(f'{TEXT}[postgres]\ndata_dir = "/data/postgres"\n', name="it")
+    bare = planned("ams", replace(BARE, above_data=ParentDirState.BARE), volume)
     (made,) = (step for step in bare.steps if step.title == "set up the directory /data")
-    assert made.command == render_give_directory("/data", Owned(0o755, "postgres:postgres"))
+    assert made.command == render_safe_chown_dir("/data", Ownership(0o755, "postgres:postgres"))
     assert bare.steps.index(made) > next(n for n, each in enumerate(bare.steps) if each.debian)
-    (problem,) = planned("ams", replace(BARE, above_data=Above.CLOSED), volume).unfit
+    (problem,) = planned("ams", replace(BARE, above_data=ParentDirState.CLOSED), volume).unfit
     assert "has other files in /data, and postgres can't write there" in problem
-    theirs = planned("ams", replace(BARE, above_data=Above.THEIRS), volume)
+    theirs = planned("ams", replace(BARE, above_data=ParentDirState.THEIRS), volume)
     assert "set up the directory /data" not in [step.title for step in theirs.steps]
     # Flightmode's own directory is always set up, even if it has other files.
-    assert planned("ams", replace(BARE, above_data=Above.CLOSED)).unfit == ()
+    assert planned("ams", replace(BARE, above_data=ParentDirState.CLOSED)).unfit == ()
 
 
 def test_an_application_s_machine_may_serve_another_cluster() -> None:
@@ -309,7 +312,7 @@ def test_who_serves_already_is_not_in_the_way_of_an_exchange_of_another() -> Non
 
 
 def test_settings_of_the_kernel_that_are_not_wanted_any_more_are_taken_back() -> None:
-    plain = parse(TEXT.replace("[provision]", "[provision]\ntune_kernel = false"), name="it")
+    plain = parse_config(TEXT.replace("[provision]", "[provision]\ntune_kernel = false"), name="it")
     *_, step = planned("ams", done(want("ams")), plain).steps
     assert step.title == "reset the kernel settings"
 
@@ -319,7 +322,7 @@ def test_a_slow_disk_does_not_matter_to_an_application_s_host() -> None:
 
 
 def test_the_firewall_admits_who_needs_a_port_and_nobody_else() -> None:
-    rules = firewall(CONFIG, "ams")
+    rules = render_node_firewall(CONFIG, "ams")
     assert "ip saddr { 10.0.0.1, 10.0.0.2, 10.0.0.3 } tcp dport { 2380, 8009 } accept" in rules
     assert "ip saddr { 10.0.0.1, 10.0.0.2, 10.0.0.3 } udp dport { 8009 } accept" in rules
     assert "udp dport 8009 drop" in rules
@@ -327,13 +330,13 @@ def test_the_firewall_admits_who_needs_a_port_and_nobody_else() -> None:
     assert f"ip saddr {{ {everybody} }} tcp dport {{ 5432 }} accept" in rules
     assert "ip6 saddr { fd00::/8 } tcp dport { 5432 } accept" in rules
     assert "tcp dport { 2379, 2380, 8009, 5432 } drop" in rules
-    assert "5432" not in firewall(CONFIG, "wit")
+    assert "5432" not in render_node_firewall(CONFIG, "wit")
 
 
 def test_the_api_is_open_to_everybody_or_to_who_is_named() -> None:
-    assert "8008" not in firewall(CONFIG, "ams")
+    assert "8008" not in render_node_firewall(CONFIG, "ams")
     text = TEXT.replace("[provision]", '[provision]\napi_clients = ["198.51.100.0/24"]')
-    rules = firewall(parse(text, name="it"), "wit")
+    rules = render_node_firewall(parse_config(text, name="it"), "wit")
     named = "10.0.0.1, 10.0.0.2, 10.0.0.3, 10.0.0.9, 198.51.100.0/24"
     assert f"ip saddr {{ {named} }} tcp dport {{ 8008 }} accept" in rules
     assert "tcp dport { 2379, 2380, 8009, 8008 } drop" in rules
@@ -349,11 +352,11 @@ def test_the_log_of_postgres_is_rotated_where_it_is_written_and_by_who_owns_it()
 
 
 def test_what_is_to_be_done_is_told_once_for_all_hosts() -> None:
-    lines = summary([planned("ams", BARE), planned("wit", BARE)])
+    lines = summarize_plans([planned("ams", BARE), planned("wit", BARE)])
     assert "start flightmode-etcd.service: ams, wit" in lines
     assert "start flightmode-fence.service: ams" in lines
     older = replace(done(want("ams")), release="0.0.9-old")
-    told = summary([planned("ams", older)])
+    told = summarize_plans([planned("ams", older)])
     assert told[-2:] == [f"{STEWARD}: ams", f"{AGENT}, one host after the other: ams"]
 
 
@@ -393,16 +396,16 @@ end
 
 
 def test_the_answer_of_a_host_is_read() -> None:
-    facts = read(ANSWER)
+    facts = parse_facts(ANSWER)
     assert facts is not None
     assert (facts.distribution, facts.version, facts.python) == ("debian", "12", "3.11")
     assert facts.fsync_ms == 1.25
     assert facts.release == RELEASE
     assert facts.packages == {"etcd-server"}
-    assert facts.held["/etc/flightmode"] == Held(0o755, "root:root", "")
+    assert facts.held["/etc/flightmode"] == FileState(0o755, "root:root", "")
     assert facts.held["/etc/flightmode/flightmode.toml"].digest == "abcdef"
-    assert facts.units["flightmode-fence.service"] == Unit("", "inactive")
-    assert facts.held["/srv/two words"] == Held(0o700, "postgres:postgres", "")
+    assert facts.units["flightmode-fence.service"] == UnitState("", "inactive")
+    assert facts.held["/srv/two words"] == FileState(0o700, "postgres:postgres", "")
     assert facts.listeners == {5432: "postgres", 6432: "tmux: server"}
     assert facts.clusters == (
         DEBIAN_S,
@@ -420,23 +423,19 @@ def test_the_answer_of_a_host_is_read() -> None:
 
 
 def test_an_answer_that_was_cut_off_is_none() -> None:
-    assert read(ANSWER.removesuffix("end\n")) is None
-    assert read("") is None
+    assert parse_facts(ANSWER.removesuffix("end\n")) is None
+    assert parse_facts("") is None
 
 
 def test_the_script_asks_for_every_file_and_unit_and_quotes_each_name() -> None:
     host = replace(want("ams"), unwanted=("/srv/it's two words",))
-    lists = re.findall(r"^for (?:path|name) in (.*); do$", script(host), re.MULTILINE)
+    lists = re.findall(r"^for (?:path|name) in (.*); do$", render_facts_script(host), re.MULTILINE)
     asked = set(shlex.split(" ".join(lists)))
     assert {*(file.path for file in host.files), *host.unwanted, *host.units} <= asked
 
 
 ADOPTING = CONFIG.model_copy(
-    update={
-        "postgres": CONFIG.postgres.model_copy(
-            update={"data_dir": Path("/var/lib/postgresql/15/main")}
-        )
-    }
+    update={"postgres": CONFIG.postgres.model_copy(update={"data_dir": Path("/var/lib/postgresql/15/main")})}
 )
 DEBIAN_S = DebianCluster("15", "main", "auto", True, "/var/lib/postgresql/15/main")
 GIVES_WAY = "take over from postgresql@15-main.service, and restart it if Flightmode does not serve"
@@ -502,7 +501,7 @@ def test_a_path_with_a_space_is_one_word_of_every_command() -> None:
     steps = {step.title: step.command for step in planned("ams", BARE, spaced).steps}
     made = shlex.split(steps["set up the directory /var/lib/postgresql/two words"])
     assert made[0] == "(path=/var/lib/postgresql/two words"
-    (fence,) = (word for word in shlex.split(fence_restart(spaced, host).command) if "psql" in word)
+    (fence,) = (word for word in shlex.split(fence_restart_step(spaced, host).command) if "psql" in word)
     assert "/run/two words" in shlex.split(fence)
 
 
@@ -521,7 +520,7 @@ def test_a_proxy_s_clients_go_over_to_the_new_one_unless_it_listens_elsewhere() 
     assert last.title == "restart flightmode-proxy.service on its new port"
     begun = [words for words in last.command.split(" && ") if "start" in words]
     assert begun[-1] == "systemctl start flightmode-proxy.service", "after its socket"
-    named = parse(f"{TEXT}[proxy]\nhost = 'localhost'\n", name="it")
+    named = parse_config(f"{TEXT}[proxy]\nhost = 'localhost'\n", name="it")
     facts = replace(done(want("web", named)), release="0.0.9-old", listeners={})
     (*_, last) = planned("web", facts, named).steps
     assert last.command == "systemctl restart flightmode-proxy.service"
@@ -531,12 +530,10 @@ def test_a_proxy_of_before_sockets_keeps_its_port_until_it_ends() -> None:
     """systemd can't bind the port while the proxy has it.  It does at the proxy's next start."""
     host = want("web")
     facts = done(host)
-    socket, unit = (
-        f"/etc/systemd/system/flightmode-proxy.{kind}" for kind in ("socket", "service")
-    )
+    socket, unit = (f"/etc/systemd/system/flightmode-proxy.{kind}" for kind in ("socket", "service"))
     held = {path: each for path, each in facts.held.items() if path != socket}
     held[unit] = replace(held[unit], digest="0")
-    units = {**facts.units, "flightmode-proxy.socket": Unit("", "inactive")}
+    units = {**facts.units, "flightmode-proxy.socket": UnitState("", "inactive")}
     told = titles("web", replace(facts, held=held, units=units))
     assert told == [
         f"write {socket}",
@@ -545,9 +542,9 @@ def test_a_proxy_of_before_sockets_keeps_its_port_until_it_ends() -> None:
         "enable at boot",
         "flightmode-proxy.service: hand the clients over to a new process",
     ]
-    units["flightmode-proxy.socket"] = Unit("enabled", "inactive")
+    units["flightmode-proxy.socket"] = UnitState("enabled", "inactive")
     assert titles("web", replace(facts, units=units)) == []
-    units["flightmode-proxy.service"] = Unit("enabled", "failed")
+    units["flightmode-proxy.service"] = UnitState("enabled", "failed")
     assert titles("web", replace(facts, units=units)) == [
         "start flightmode-proxy.socket",
         "start flightmode-proxy.service",
@@ -557,7 +554,7 @@ def test_a_proxy_of_before_sockets_keeps_its_port_until_it_ends() -> None:
 def test_systemd_may_listen_for_the_proxy_and_for_nobody_else_there() -> None:
     host = want("web")
     ours = replace(done(host), listeners={6432: "systemd"})
-    assert planned("web", ours) == Plan("web", (), ())
+    assert planned("web", ours) == HostPlan("web", (), ())
     theirs = replace(BARE, listeners={6432: "systemd"})
     (told,) = planned("web", theirs).unfit
     assert told.startswith("has another program, systemd, listening on port 6432: stop it")
@@ -577,7 +574,7 @@ def test_the_kernel_is_told_where_it_may_be_told() -> None:
     assert "apply the kernel settings" in titles("ams", replace(whole, kernel=as_it_comes))
     assert titles("ams", replace(whole, kernel={})) == [], "a container may not"
     assert "vm.overcommit_memory" not in want("wit").kernel, "only PostgreSQL needs that"
-    left = parse(f"{TEXT}tune_kernel = false\nwatchdog = false\n", name="it")
+    left = parse_config(f"{TEXT}tune_kernel = false\nwatchdog = false\n", name="it")
     assert want("ams", left).kernel == {}
 
 
@@ -587,4 +584,4 @@ def test_a_watchdog_is_used_where_there_is_one() -> None:
         return files["/etc/systemd/system/flightmode-fence.service"]
 
     assert "--watchdog /dev/watchdog" in fence(CONFIG)
-    assert "watchdog" not in fence(parse(f"{TEXT}watchdog = false\n", name="it"))
+    assert "watchdog" not in fence(parse_config(f"{TEXT}watchdog = false\n", name="it"))

@@ -5,9 +5,9 @@ import pytest
 from flightmode.errors import HostUnfit
 from flightmode.operations.checks.ports import check_ports
 from flightmode.operations.local.progress import Caution
-from flightmode.provision.port_check import Need, Outcome, RoundTrip, needs_of, outcome_of
-from flightmode.provision.port_probe import Port, read
-from flightmode.remote.port import Ran
+from flightmode.provision.port_check import PortRoundTrip, ProbeOutcome, RequiredPort, judge_probe, list_required_ports
+from flightmode.provision.port_probe import ProbedPort, parse_probe_output
+from flightmode.remote.port import RemoteCommandResult
 from tests.unit.provision.test_plan import CONFIG, want
 
 WATCHED = "sees\nready\nend\n"
@@ -16,7 +16,7 @@ TCP, UDP = "tcp/2380", "udp/8009"
 
 def test_each_machine_needs_only_the_ports_that_it_uses() -> None:
     found: dict[str, list[str]] = {}
-    for each in needs_of(CONFIG, [want(name) for name in ("ams", "fra", "wit", "web")]):
+    for each in list_required_ports(CONFIG, [want(name) for name in ("ams", "fra", "wit", "web")]):
         found.setdefault(f"{each.source.name} {each.target.name}", []).append(str(each.port))
     of_nodes = ["8009/tcp", "8009/udp", "2379/tcp", "2380/tcp", "8008/tcp"]
     assert found["ams fra"] == found["fra ams"] == [*of_nodes, "5432/tcp"]
@@ -28,36 +28,34 @@ def test_each_machine_needs_only_the_ports_that_it_uses() -> None:
 @pytest.mark.parametrize(
     ("port", "tried", "target", "expected"),
     [
-        (TCP, "connected", "", Outcome.OPEN),
-        (TCP, "unsent", WATCHED, Outcome.UNTRIED),
-        (TCP, "ENETUNREACH", "", Outcome.NO_ROUTE),
-        (TCP, "silent", WATCHED, Outcome.PROVIDER),
-        (TCP, "silent", f"{WATCHED}ufw", Outcome.PROVIDER),
-        (TCP, "silent", f"{WATCHED}arrived {TCP} 1 10.0.0.3", Outcome.PROVIDER),
-        (TCP, "silent", f"{WATCHED}ARRIVED", Outcome.HOST),
-        (TCP, "silent", f"{WATCHED}ARRIVED\nufw", Outcome.NOT_ADMITTED),
-        (TCP, "EHOSTUNREACH", f"{WATCHED}ARRIVED\nfirewalld", Outcome.FIREWALLD),
-        (TCP, "silent", "sees\nready\nLISTENS", Outcome.UNTRIED),
-        (TCP, "silent", "ready\nend\nLISTENS", Outcome.EITHER),
-        (TCP, "ECONNREFUSED", f"{WATCHED}ARRIVED", Outcome.UNUSED),
-        (TCP, "ECONNREFUSED", f"{WATCHED}ARRIVED\nLISTENS", Outcome.HOST),
-        (UDP, "sent", f"{WATCHED}LISTENS\nreceived {UDP} 0", Outcome.OPEN),
-        (UDP, "sent", f"{WATCHED}LISTENS\nARRIVED", Outcome.HOST),
-        (UDP, "sent", f"{WATCHED}LISTENS", Outcome.PROVIDER),
-        (UDP, "sent", f"{WATCHED}ARRIVED", Outcome.OPEN),
-        (UDP, "sent", WATCHED, Outcome.UNTRIED),
-        (UDP, "sent", f"{WATCHED}arrived {TCP} 0 10.0.0.1", Outcome.PROVIDER),
-        (UDP, "EPERM", WATCHED, Outcome.SOURCE),
+        (TCP, "connected", "", ProbeOutcome.OPEN),
+        (TCP, "unsent", WATCHED, ProbeOutcome.UNTRIED),
+        (TCP, "ENETUNREACH", "", ProbeOutcome.NO_ROUTE),
+        (TCP, "silent", WATCHED, ProbeOutcome.PROVIDER),
+        (TCP, "silent", f"{WATCHED}ufw", ProbeOutcome.PROVIDER),
+        (TCP, "silent", f"{WATCHED}arrived {TCP} 1 10.0.0.3", ProbeOutcome.PROVIDER),
+        (TCP, "silent", f"{WATCHED}ARRIVED", ProbeOutcome.HOST),
+        (TCP, "silent", f"{WATCHED}ARRIVED\nufw", ProbeOutcome.NOT_ADMITTED),
+        (TCP, "EHOSTUNREACH", f"{WATCHED}ARRIVED\nfirewalld", ProbeOutcome.FIREWALLD),
+        (TCP, "silent", "sees\nready\nLISTENS", ProbeOutcome.UNTRIED),
+        (TCP, "silent", "ready\nend\nLISTENS", ProbeOutcome.EITHER),
+        (TCP, "ECONNREFUSED", f"{WATCHED}ARRIVED", ProbeOutcome.UNUSED),
+        (TCP, "ECONNREFUSED", f"{WATCHED}ARRIVED\nLISTENS", ProbeOutcome.HOST),
+        (UDP, "sent", f"{WATCHED}LISTENS\nreceived {UDP} 0", ProbeOutcome.OPEN),
+        (UDP, "sent", f"{WATCHED}LISTENS\nARRIVED", ProbeOutcome.HOST),
+        (UDP, "sent", f"{WATCHED}LISTENS", ProbeOutcome.PROVIDER),
+        (UDP, "sent", f"{WATCHED}ARRIVED", ProbeOutcome.OPEN),
+        (UDP, "sent", WATCHED, ProbeOutcome.UNTRIED),
+        (UDP, "sent", f"{WATCHED}arrived {TCP} 0 10.0.0.1", ProbeOutcome.PROVIDER),
+        (UDP, "EPERM", WATCHED, ProbeOutcome.SOURCE),
     ],
 )
-def test_a_probe_is_judged_by_both_ends(
-    port: str, tried: str, target: str, expected: Outcome
-) -> None:
+def test_a_probe_is_judged_by_both_ends(port: str, tried: str, target: str, expected: ProbeOutcome) -> None:
     over, number = port.split("/")
-    need = Need(want("ams"), want("fra"), Port(int(number), over), "")
+    need = RequiredPort(want("ams"), want("fra"), ProbedPort(int(number), over), "")
     target = target.replace("ARRIVED", f"arrived {port} 0 10.0.0.1")
-    there = read(target.replace("LISTENS", f"listens {port}"))
-    assert outcome_of(need, 0, read(f"tried 10.0.0.2/{port} {tried}"), there) is expected
+    there = parse_probe_output(target.replace("LISTENS", f"listens {port}"))
+    assert judge_probe(need, 0, parse_probe_output(f"tried 10.0.0.2/{port} {tried}"), there) is expected
 
 
 class Answers:
@@ -66,12 +64,12 @@ class Answers:
     def __init__(self, *texts: str) -> None:
         self.texts, self.commands = list(texts), list[str]()
 
-    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
         self.commands.append(command)
-        return Ran(0, self.texts.pop(0), "")
+        return RemoteCommandResult(0, self.texts.pop(0), "")
 
 
-async def checked(ams: Answers, fra: Answers) -> tuple[tuple[RoundTrip, ...], list[object]]:
+async def checked(ams: Answers, fra: Answers) -> tuple[tuple[PortRoundTrip, ...], list[object]]:
     said: list[object] = []
     hosts = [want("ams"), want("fra")]
     return await check_ports(CONFIG, hosts, {"ams": ams, "fra": fra}, said.append), said
@@ -93,7 +91,7 @@ async def test_a_closed_port_of_a_running_cluster_is_only_a_caution() -> None:
     trips, (caution, *_) = await checked(Answers("sees\nready", "", "end"), fra)
     assert isinstance(caution, Caution)
     assert CLOSED in caution.text
-    assert trips == (RoundTrip("fra", "ams", (1.5, 2.0)),)
+    assert trips == (PortRoundTrip("fra", "ams", (1.5, 2.0)),)
     assert " 1 4 10 10.0.0.1/tcp/8009 10.0.0.1/udp/8009 " in fra.commands[1]
 
 

@@ -5,25 +5,25 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from flightmode.config import Config, parse
-from flightmode.config.storage import Kind
+from flightmode.config import Config, parse_config
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.errors import HostUnfit
-from flightmode.machine.updates import security_updates
-from flightmode.model.stanza import Birth
+from flightmode.machine.updates import count_security_updates
+from flightmode.model.stanza import ClusterOrigin
 from flightmode.provision import apply
-from flightmode.provision.clock_check import Ahead, Clock
+from flightmode.provision.clock_check import ClockOffset, HostClock
 from flightmode.provision.database_sql import INSTALLED
-from flightmode.provision.desired import TOML, Bundle, Wanted
-from flightmode.provision.facts import Facts, read
-from flightmode.provision.forbidden_edits import impossible
-from flightmode.provision.parts import wanted
-from flightmode.provision.postgres_check import given_up, uncertain_needs
-from flightmode.provision.postgres_packages import Needs, needs_of, trial_command
-from flightmode.provision.release.wheels import Release
-from flightmode.provision.step import Plan
-from flightmode.remote.port import Ran
+from flightmode.provision.desired_state import TOML, DesiredHost, HostBundle
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.forbidden_config_edits import find_forbidden_edits
+from flightmode.provision.host_facts import HostFacts, parse_facts
+from flightmode.provision.postgres_package_check import find_uncertain_packages, list_dropped_extensions
+from flightmode.provision.postgres_packages import RequiredPackages, required_packages, simulate_install_command
+from flightmode.provision.release.wheels import FlightmodeRelease
+from flightmode.provision.step import HostPlan
+from flightmode.remote.port import RemoteCommandResult
 from flightmode.repository import ancestry_file
-from flightmode.repository.passphrases import seal_passphrase
+from flightmode.repository.passphrases import encrypt_old_passphrase
 from tests.unit.provision.test_plan import BARE, BUNDLE, RELEASE, TEXT, done, planned, want
 
 BACKUP = '[backup]\nkind = "s3"\nbucket = "backups"\nendpoint = "s3.example"\n'
@@ -31,10 +31,10 @@ BACKUP = '[backup]\nkind = "s3"\nbucket = "backups"\nendpoint = "s3.example"\n'
 
 def config(extensions: str = "[]", major: int = 15, more: str = "") -> Config:
     text = TEXT.replace("[cluster]", f"[cluster]\npostgres_major = {major}")
-    return parse(f"{text}[postgres]\nextensions = {extensions}\n{more}", name="it")
+    return parse_config(f"{text}[postgres]\nextensions = {extensions}\n{more}", name="it")
 
 
-def edited(before: Config) -> Facts:
+def edited(before: Config) -> HostFacts:
     """A serving node whose flightmode.toml is about to change."""
     facts = done(want("ams", before))
     held = {path: each for path, each in facts.held.items() if path != TOML}
@@ -45,48 +45,48 @@ def edited(before: Config) -> Facts:
 class Node:
     """Answers the trial of apt, the dry run of the settings, and SQL."""
 
-    apt: Ran = field(default_factory=lambda: Ran(0, "", ""))
+    apt: RemoteCommandResult = field(default_factory=lambda: RemoteCommandResult(0, "", ""))
     installed: dict[str, list[str]] | None = None
     """The extensions of each database.  None: PostgreSQL is down."""
     confs: list[str] = field(default_factory=list)
     altered: str | None = ""
     """What ALTER SYSTEM has written.  None: the file can't be read."""
 
-    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
         if "--simulate" in command:
             return self.apt
         if "postgresql.auto.conf" in command and "grep " in command:
             if self.altered is None:
-                return Ran(2, "", "Input/output error")
-            return Ran(0 if self.altered else 1, self.altered, "")
+                return RemoteCommandResult(2, "", "Input/output error")
+            return RemoteCommandResult(0 if self.altered else 1, self.altered, "")
         if command.startswith("dpkg-query -L"):
             is_perl = "postgresql-plperl-15" in command
-            return Ran(0, "/usr/share/postgresql/15/extension/plperlu.control\n" * is_perl, "")
+            return RemoteCommandResult(0, "/usr/share/postgresql/15/extension/plperlu.control\n" * is_perl, "")
         if "psql" not in command:
             self.confs.append(json.loads(stdin)["conf"])
-            return Ran(0, "", "")
+            return RemoteCommandResult(0, "", "")
         if self.installed is None:
-            return Ran(2, "", "no server")
+            return RemoteCommandResult(2, "", "no server")
         database = command.partition("PGDATABASE=")[2].split()[0]
         found = self.installed[database] if stdin == INSTALLED.encode() else [*self.installed]
-        return Ran(0, json.dumps(found), "")
+        return RemoteCommandResult(0, json.dumps(found), "")
 
 
-async def plan_of(new: Config, facts: Facts, node: Node) -> Plan:
-    async def look(*_: object) -> tuple[Facts, Clock]:
-        return facts, Clock("ams", Ahead(0.0, 0.0), synchronised=False)
+async def plan_of(new: Config, facts: HostFacts, node: Node) -> HostPlan:
+    async def look(*_: object) -> tuple[HostFacts, HostClock]:
+        return facts, HostClock("ams", ClockOffset(0.0, 0.0), synchronised=False)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(apply, "look", look)
-        (plan,) = await apply.plan_all(new, [want("ams", new)], {"ams": node}, Release(RELEASE))
+        patch.setattr(apply, "gather_facts", look)
+        (plan,) = await apply.plan_all_hosts(new, [want("ams", new)], {"ams": node}, FlightmodeRelease(RELEASE))
     return plan
 
 
 def test_both_majors_get_their_extensions_and_the_newer_one_s_pgbackrest() -> None:
-    needs = needs_of(config('["vector"]', more=BACKUP), (15, 18))
+    needs = required_packages(config('["vector"]', more=BACKUP), (15, 18))
     servers = ("postgresql-15", "postgresql-15-pgvector", "postgresql-18", "postgresql-18-pgvector")
-    assert needs == Needs((*servers, "pgbackrest"), "2.55.1")
-    assert "least=2.55.1" in trial_command(needs)
+    assert needs == RequiredPackages((*servers, "pgbackrest"), "2.55.1")
+    assert "least=2.55.1" in simulate_install_command(needs)
 
 
 @pytest.mark.parametrize(
@@ -103,20 +103,20 @@ def test_only_what_the_distribution_may_lack_is_tried(
     version: str, major: int, extensions: str, is_uncertain: bool
 ) -> None:
     new, facts = config(extensions, major, BACKUP), replace(BARE, version=version)
-    assert (uncertain_needs(new, want("ams", new), facts) is not None) is is_uncertain
-    assert uncertain_needs(new, want("wit", new), facts) is None
+    assert (find_uncertain_packages(new, want("ams", new), facts) is not None) is is_uncertain
+    assert find_uncertain_packages(new, want("wit", new), facts) is None
     assert not any(name.startswith("postgresql") for name in want("wit", new).packages)
 
 
 @pytest.mark.parametrize(("has", "will_do"), [("2.45-1", False), ("2.55.1-1.pgdg12+1", True)])
 def test_an_installed_pgbackrest_must_accept_the_major(has: str, will_do: bool) -> None:
     new = config(major=18, more=BACKUP)
-    facts = replace(done(want("ams", new)), backrest=read(f"backrest {has}\nend").backrest)
-    assert (uncertain_needs(new, want("ams", new), facts) is None) is will_do
+    facts = replace(done(want("ams", new)), backrest=parse_facts(f"backrest {has}\nend").backrest)
+    assert (find_uncertain_packages(new, want("ams", new), facts) is None) is will_do
 
 
 async def test_the_plan_names_the_repository_and_leaves_its_packages_to_that_step() -> None:
-    plan = await plan_of(config('["vector"]', 18), BARE, Node(Ran(0, "PGDG is added\n", "")))
+    plan = await plan_of(config('["vector"]', 18), BARE, Node(RemoteCommandResult(0, "PGDG is added\n", "")))
     usual, postgres = (step for step in plan.steps if step.debian)
     assert "postgresql" not in usual.command
     assert postgres.standbys_first
@@ -126,7 +126,7 @@ async def test_the_plan_names_the_repository_and_leaves_its_packages_to_that_ste
 
 
 async def test_a_missing_package_stops_the_run() -> None:
-    node = Node(Ran(1, "", "apt finds no suitable\npostgresql-18"))
+    node = Node(RemoteCommandResult(1, "", "apt finds no suitable\npostgresql-18"))
     with pytest.raises(HostUnfit, match="ams can't get its packages: apt finds no suitable postg"):
         await plan_of(config(major=18), BARE, node)
 
@@ -141,16 +141,17 @@ async def test_a_library_is_only_tried_once_its_package_is_there() -> None:
 
 def test_an_extension_is_given_up_with_its_package_or_its_preload() -> None:
     before = ("vector", "postgis", "citext", "pg_stat_statements")
-    assert given_up(config('["postgis_raster"]'), before) == {"vector", "pg_stat_statements"}
+    assert list_dropped_extensions(config('["postgis_raster"]'), before) == {
+        "vector",
+        "pg_stat_statements",
+    }
     own = '[postgres.parameters]\nshared_preload_libraries = "pg_stat_statements"'
-    assert given_up(config('["vector", "postgis"]', more=own), before) == set()
-    assert "postgis_topology" in given_up(config(), before)
+    assert list_dropped_extensions(config('["vector", "postgis"]', more=own), before) == set()
+    assert "postgis_topology" in list_dropped_extensions(config(), before)
 
 
 async def test_an_extension_in_use_can_not_be_removed() -> None:
-    facts = replace(
-        edited(config('["vector"]')), extensions=read("extensions vector\nend").extensions
-    )
+    facts = replace(edited(config('["vector"]')), extensions=parse_facts("extensions vector\nend").extensions)
     with pytest.raises(HostUnfit, match="has the extension vector in the database shop"):
         await plan_of(config(), facts, Node(installed={"postgres": [], "shop": ["vector"]}))
     with pytest.raises(HostUnfit, match="can't tell whether a database still uses vector"):
@@ -165,46 +166,44 @@ async def test_a_package_stays_while_any_of_its_extensions_is_in_use() -> None:
 
 
 def test_the_passphrase_of_the_backups_is_never_replaced() -> None:
-    def want_passphrase(words: bytes) -> Wanted:
+    def want_passphrase(words: bytes) -> DesiredHost:
         files = {**BUNDLE.files, "secrets/backup-passphrase": words}
-        return wanted(config(more=BACKUP), "ams", Bundle(files))
+        return build_desired_host(config(more=BACKUP), "ams", HostBundle(files))
 
     new, facts = config(more=BACKUP), done(want_passphrase(b"old\n"))
-    (problem,) = impossible(new, want_passphrase(b"new\n"), facts)
+    (problem,) = find_forbidden_edits(new, want_passphrase(b"new\n"), facts)
     assert "has another passphrase for the backups" in problem
-    assert not list(impossible(new, want_passphrase(b"old\n"), facts))
-    assert not list(impossible(new, want_passphrase(b"new\n"), done(want("ams"))))
+    assert not list(find_forbidden_edits(new, want_passphrase(b"old\n"), facts))
+    assert not list(find_forbidden_edits(new, want_passphrase(b"new\n"), done(want("ams"))))
 
 
 def test_a_renewed_passphrase_replaces_only_the_one_that_it_leads_to() -> None:
-    birth = Birth("main--2", 1.0, sealed_passphrase=seal_passphrase("old", "new"))
-    ancestry = {"secrets/backup-ancestry": ancestry_file.dump((Birth("main"), birth)).encode()}
+    birth = ClusterOrigin("main--2", 1.0, sealed_passphrase=encrypt_old_passphrase("old", "new"))
+    ancestry = {"secrets/backup-ancestry": ancestry_file.dump((ClusterOrigin("main"), birth)).encode()}
     backed_up, path = config(more=BACKUP), "secrets/backup-passphrase"
     old, new, other = (
-        wanted(backed_up, "ams", Bundle({**BUNDLE.files, **ancestry, path: words}))
+        build_desired_host(backed_up, "ams", HostBundle({**BUNDLE.files, **ancestry, path: words}))
         for words in (b"old\n", b"new\n", b"other\n")
     )
-    assert not list(impossible(backed_up, new, done(old)))
-    assert list(impossible(backed_up, new, done(other)))
-    assert list(impossible(backed_up, old, done(new)))
+    assert not list(find_forbidden_edits(backed_up, new, done(old)))
+    assert list(find_forbidden_edits(backed_up, new, done(other)))
+    assert list(find_forbidden_edits(backed_up, old, done(new)))
 
 
 def test_only_a_newer_major_version_brings_sftp_to_debian_12() -> None:
     for major, is_refused in ((15, True), (16, False)):
         new = config(major=major, more=BACKUP)
-        new = new.model_copy(update={"backup": new.backup.model_copy(update={"kind": Kind.SFTP})})
-        assert any(impossible(new, want("ams", new), BARE)) is is_refused
+        new = new.model_copy(update={"backup": new.backup.model_copy(update={"kind": BackupStorageKind.SFTP})})
+        assert any(find_forbidden_edits(new, want("ams", new), BARE)) is is_refused
 
 
 def test_a_minor_release_from_pgdg_counts_as_a_security_update() -> None:
-    line = (
-        "Inst {} [18.0-1.pgdg12+1] (18.1-1.pgdg12+1 PostgreSQL repository:bookworm-pgdg [amd64])\n"
-    )
-    assert security_updates(line.format("postgresql-18") + line.format("postgresql-18-cron")) == 1
+    line = "Inst {} [18.0-1.pgdg12+1] (18.1-1.pgdg12+1 PostgreSQL repository:bookworm-pgdg [amd64])\n"
+    assert count_security_updates(line.format("postgresql-18") + line.format("postgresql-18-cron")) == 1
 
 
 def test_a_release_that_would_refuse_the_key_does_not_get_it() -> None:
-    old = replace(edited(config()), predates_extensions=read("unextended\nend").predates_extensions)
+    old = replace(edited(config()), predates_extensions=parse_facts("unextended\nend").predates_extensions)
     assert "knows no postgres.extensions" in planned("ams", old, config()).unfit[0]
     assert planned("ams", replace(old, release="older"), config()).unfit == ()
     assert planned("ams", old).unfit == ()

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.provision.postgres_packages import ADDRESS, Needs, _script
+from flightmode.provision.postgres_packages import ADDRESS, RequiredPackages, _render_shared_apt_script
 
 APT = """set -e
 mkdir sources.list.d preferences.d keys bin
@@ -17,14 +17,14 @@ update() { echo "$OWN" > "$listed"; [ -z "$(ls sources.list.d)" ] || echo "$PGDG
 policy() { sed -n "s/.*$1=\\([^ ]*\\).*/$1:\\n  Installed: (none)\\n  Candidate: \\1/p" "$listed"; }
 get() { if [ "$1" = install ]; then echo "$*"; else echo "${THEIRS:+Release: $suite}"; fi; }
 """
-NEEDS = Needs(("postgresql-15", "postgresql-18", "pgbackrest"), "2.55.1")
+NEEDS = RequiredPackages(("postgresql-15", "postgresql-18", "pgbackrest"), "2.55.1")
 ALL = "postgresql-18=18.1 pgbackrest=2.55.1-1"
 
 
 def run(home: Path, own: str, pgdg: str = ALL, theirs: str = "") -> tuple[str, list[str]]:
     """Return the last words of the script, and the files that it wrote."""
     variables = {"PATH": "/usr/bin:/bin", "OWN": own, "PGDG": pgdg, "THEIRS": theirs}
-    argv = ["sh", "-c", APT + _script(NEEDS)]
+    argv = ["sh", "-c", APT + _render_shared_apt_script(NEEDS)]
     done = subprocess.run(argv, cwd=home, env=variables, capture_output=True, text=True)
     said = done.stdout.splitlines()[-1] if done.returncode == 0 else done.stderr
     return said, [path.read_text() for path in sorted(home.glob("*.d/*"))]

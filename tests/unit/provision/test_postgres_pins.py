@@ -4,7 +4,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from flightmode.provision.postgres_packages import Needs, _script
+from flightmode.provision.postgres_packages import RequiredPackages, _render_shared_apt_script
 
 DEBIAN = """postgresql 15
 postgresql-15-postgis-3 3.3; Depends: libgeos-c1v5 (>= 3.11), libproj25
@@ -60,7 +60,7 @@ def install(home: Path, *packages: str) -> subprocess.CompletedProcess[str]:
     (home / "status").write_text(stanzas(DEBIAN, "Status: install ok installed\n"))
     for name, listed in (("debian", DEBIAN), ("pgdg", PGDG)):
         (home / name).write_text(stanzas(listed, "Filename: x.deb\nSize: 1\n"))
-    script = f"{APT}{_script(Needs(packages))}policy postgresql"
+    script = f"{APT}{_render_shared_apt_script(RequiredPackages(packages))}policy postgresql"
     return subprocess.run(["sh", "-c", script], cwd=home, capture_output=True, text=True)
 
 

@@ -9,13 +9,18 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.machine.processes import installation
-from flightmode.model.processes import Process
-from flightmode.provision import facts
-from flightmode.provision.apt_upgrade import stale_units
-from flightmode.provision.desired import AGENT, FENCE, PROXY
-from flightmode.provision.processes import Running, problems, read, script
-from flightmode.provision.restart_commands import reexec_in
+from flightmode.machine.processes import inspect_installation
+from flightmode.model.processes import HostProcess
+from flightmode.provision import host_facts
+from flightmode.provision.apt_upgrade import render_stale_units_script
+from flightmode.provision.desired_state import AGENT, FENCE, PROXY
+from flightmode.provision.process_releases import (
+    HostProcesses,
+    describe_outdated,
+    parse_process_probe,
+    render_process_probe,
+)
+from flightmode.provision.restart_commands import render_python_reexec
 from tests.unit.provision.test_plan import RELEASE, done, titles, want
 
 OLD = "0.1.0-old"
@@ -64,9 +69,7 @@ SCRIPT = "/opt/flightmode/current/bin/flightmode"
 
 
 @pytest.mark.parametrize("layout", CGROUPS)
-def test_ssh_and_the_api_see_the_same_processes_with_any_cgroups(
-    tmp_path: Path, layout: str
-) -> None:
+def test_ssh_and_the_api_see_the_same_processes_with_any_cgroups(tmp_path: Path, layout: str) -> None:
     host = Host(tmp_path, CGROUPS[layout])
     host.starts(10, AGENT, *python(RELEASE, SCRIPT, "agent"))
     host.starts(11, AGENT, *python(f"{RELEASE}.again", "-m", "flightmode.daemon.api"), main=False)
@@ -74,20 +77,20 @@ def test_ssh_and_the_api_see_the_same_processes_with_any_cgroups(
     host.starts(21, FENCE, "postgres: checkpointer", main=False)
     host.starts(30, "session-1.scope", *python(OLD, SCRIPT, "status"))
     expected = {
-        Process(AGENT, "agent", RELEASE),
-        Process(AGENT, "API", RELEASE),
-        Process(FENCE, "fence", OLD),
+        HostProcess(AGENT, "agent", RELEASE),
+        HostProcess(AGENT, "API", RELEASE),
+        HostProcess(FENCE, "fence", OLD),
     }
-    running = read(host.runs(script(want("ams"))).stdout)
+    running = parse_process_probe(host.runs(render_process_probe(want("ams"))).stdout)
     assert (set(running.processes), running.unknown) == (expected, set())
-    assert problems(want("ams"), running, RELEASE) == [
+    assert describe_outdated(want("ams"), running, RELEASE) == [
         f"its fence runs {OLD}, not {RELEASE}",
         "the release of its steward is unknown: no such process was found",
     ]
-    assert problems(want("ams"), running, RELEASE, spared=["fence", "steward"]) == []
-    assert installation(tmp_path / "current", tmp_path / "proc") is None
+    assert describe_outdated(want("ams"), running, RELEASE, spared=["fence", "steward"]) == []
+    assert inspect_installation(tmp_path / "current", tmp_path / "proc") is None
     (tmp_path / "current").symlink_to(f"/opt/flightmode/{RELEASE}")
-    here = installation(tmp_path / "current", tmp_path / "proc")
+    here = inspect_installation(tmp_path / "current", tmp_path / "proc")
     assert here is not None
     assert (here.release, set(here.processes)) == (RELEASE, expected)
 
@@ -97,14 +100,14 @@ def test_a_proxy_is_of_its_interpreter_s_release_and_a_replaced_one_is_not_behin
 ) -> None:
     host = Host(tmp_path)
     host.starts(10, PROXY, *python(OLD, SCRIPT, "proxy"))
-    running = read(host.runs(script(want("web"))).stdout)
-    assert problems(want("web"), running, RELEASE) == [f"its proxy runs {OLD}, not {RELEASE}"]
+    running = parse_process_probe(host.runs(render_process_probe(want("web"))).stdout)
+    assert describe_outdated(want("web"), running, RELEASE) == [f"its proxy runs {OLD}, not {RELEASE}"]
     takeover = f"{PROXY}: hand the clients over to a new process"
     assert titles("web", replace(done(want("web")), running=running)) == [takeover]
     host.starts(11, PROXY, *python(RELEASE, SCRIPT, "proxy"))
-    running = read(host.runs(script(want("web"))).stdout)
-    assert problems(want("web"), running, RELEASE) == []
-    assert [each.release for each in running.replaced] == [OLD]
+    running = parse_process_probe(host.runs(render_process_probe(want("web"))).stdout)
+    assert describe_outdated(want("web"), running, RELEASE) == []
+    assert [each.release for each in running.draining_proxies] == [OLD]
     assert titles("web", replace(done(want("web")), running=running)) == []
 
 
@@ -112,33 +115,31 @@ def test_processes_that_cannot_be_listed_are_unknown(tmp_path: Path) -> None:
     host = Host(tmp_path)
     host.starts(10, PROXY, *python(RELEASE, SCRIPT, "proxy"))
     (tmp_path / "proc" / "10" / "cgroup").unlink()
-    running = read(host.runs(script(want("web"))).stdout)
-    assert replace(running, installed="") == Running(unknown=frozenset({PROXY}))
-    assert problems(want("web"), running, RELEASE) == [
+    running = parse_process_probe(host.runs(render_process_probe(want("web"))).stdout)
+    assert replace(running, installed="") == HostProcesses(unknown=frozenset({PROXY}))
+    assert describe_outdated(want("web"), running, RELEASE) == [
         f"the release of its proxy is unknown: the processes of {PROXY} could not be listed"
     ]
-    failed = host.runs(stale_units([PROXY]))
+    failed = host.runs(render_stale_units_script([PROXY]))
     assert (failed.returncode, failed.stdout) == (1, "")
     assert f"it is unknown whether {PROXY} runs replaced files" in failed.stderr
 
 
 @pytest.mark.parametrize("layout", CGROUPS)
-def test_a_unit_that_runs_replaced_files_is_found_with_any_cgroups(
-    tmp_path: Path, layout: str
-) -> None:
+def test_a_unit_that_runs_replaced_files_is_found_with_any_cgroups(tmp_path: Path, layout: str) -> None:
     host = Host(tmp_path, CGROUPS[layout])
     host.starts(10, AGENT, "python3", maps="7f r-xp /usr/lib/libc.so.6\n")
     host.starts(20, FENCE, "fence")
     host.starts(21, FENCE, "postgres", main=False, maps="7f r-xp /usr/lib/libssl.so (deleted)\n")
-    assert host.runs(stale_units([AGENT, FENCE, PROXY])).stdout == f"stale {FENCE}\n"
+    assert host.runs(render_stale_units_script([AGENT, FENCE, PROXY])).stdout == f"stale {FENCE}\n"
     (tmp_path / "proc" / "10" / "maps").unlink()
-    assert "maps can't be read" in host.runs(stale_units([AGENT])).stderr
+    assert "maps can't be read" in host.runs(render_stale_units_script([AGENT])).stderr
 
 
 def test_the_release_of_the_fence_is_known_where_opt_is_a_link(tmp_path: Path) -> None:
     """The kernel resolves all links in /proc/PID/exe."""
     host = Host(tmp_path)
-    lines = facts.script(want("ams")).splitlines()
+    lines = host_facts.render_facts_script(want("ams")).splitlines()
     look = "\n".join(line for line in lines if line.startswith(("pid=", 'echo "fence ')))
     assert host.runs(look).stdout == "fence \n"
     program = f"/opt/flightmode/{OLD}/bin/flightmode-fence"
@@ -165,7 +166,7 @@ def test_the_script_of_a_release_leaves_an_old_interpreter(tmp_path: Path) -> No
 
     assert says(old / "bin" / "python3", program) == f"{old} proxy\n", "the fault"
     for _ in range(2):
-        subprocess.run(["sh", "-c", reexec_in(str(program))], check=True)
+        subprocess.run(["sh", "-c", render_python_reexec(str(program))], check=True)
     assert program.read_text().count("execv") == 1
     for way in ((old / "bin" / "python3", program), (program,), (sys.executable, program)):
         assert says(*way) == f"{new} proxy\n"

@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
-from flightmode.provision.desired import PROXY, PROXY_SOCKET, UNITS, Wanted
-from flightmode.provision.parts import wanted
-from flightmode.provision.plan import TAKEOVER, Step, plan
-from flightmode.provision.proxy_socket_dir import AT_BOOT, SCRIPT, at_boot, script
-from flightmode.provision.restart_commands import take_over_or_restart_proxy
-from flightmode.provision.uninstall import removal
+from flightmode.config import parse_config
+from flightmode.provision.desired_state import PROXY, PROXY_SOCKET, UNITS, DesiredHost
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.plan import TAKEOVER, ProvisionStep, plan_host_steps
+from flightmode.provision.proxy_socket_dir import AT_BOOT, SCRIPT, render_socket_dir_script, render_tmpfiles_config
+from flightmode.provision.restart_commands import takeover_or_restart_command
+from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.provision.golden import ENTRY, bundle, hosts
 from tests.unit.provision.test_plan import NOW_S, RELEASE, TEXT, done
 
@@ -30,13 +30,13 @@ def toml(directory: str = "/run/flightmode-proxy") -> str:
     return f'{WITHOUT}[proxy]\nsocket_dir = "{directory}"\n'
 
 
-def text(host: Wanted, path: str) -> str:
+def text(host: DesiredHost, path: str) -> str:
     return "".join(file.content.decode() for file in host.files if file.path == path)
 
 
-def steps(before: str, after: str) -> tuple[Step, ...]:
+def steps(before: str, after: str) -> tuple[ProvisionStep, ...]:
     config, want = hosts(after)
-    return plan(config, want["web"], done(hosts(before)[1]["web"]), RELEASE, NOW_S).steps
+    return plan_host_steps(config, want["web"], done(hosts(before)[1]["web"]), RELEASE, NOW_S).steps
 
 
 @pytest.mark.parametrize(("name", "user"), [("web", "flightmode"), ("ams", "flightmode-pooler")])
@@ -49,7 +49,7 @@ def test_a_host_with_a_proxy_gets_the_directory_at_boot_and_keeps_it(name: str, 
     )
     listens = "ListenStream=/run/flightmode-proxy/.s.PGSQL.6432\nSocketMode=0666\n"
     assert listens in text(host, f"{UNITS}/{PROXY_SOCKET}")
-    commands = "".join(step.command for step in removal(host).steps)
+    commands = "".join(step.command for step in plan_uninstall(host).steps)
     assert AT_BOOT in commands
     assert "/run/flightmode-proxy" not in commands
 
@@ -81,8 +81,8 @@ def test_systemd_does_not_hold_a_socket_whose_path_it_would_rewrite() -> None:
 
 
 def test_a_relative_path_starts_at_the_toml_of_the_host(tmp_path: Path) -> None:
-    config = parse(toml("sockets"), name="it", base=tmp_path)
-    assert wanted(config, "web", bundle(toml("sockets"))).proxy_writes == "/etc/flightmode/sockets"
+    config = parse_config(toml("sockets"), name="it", base=tmp_path)
+    assert build_desired_host(config, "web", bundle(toml("sockets"))).proxy_writes == "/etc/flightmode/sockets"
 
 
 @pytest.mark.parametrize(
@@ -96,18 +96,16 @@ def test_a_relative_path_starts_at_the_toml_of_the_host(tmp_path: Path) -> None:
 def test_the_sandbox_opens_for_the_directory(directory: str, line: str) -> None:
     assert text(hosts(toml(directory))[1]["web"], f"{UNITS}/{PROXY}").endswith(f"{line}\n")
     commands = [step.command for step in steps(WITHOUT, toml(directory))]
-    assert take_over_or_restart_proxy(directory) in commands
+    assert takeover_or_restart_command(directory) in commands
 
 
 @pytest.mark.parametrize(("name", "does"), [(".", "grep"), ("hidden", "systemctl restart")])
-def test_only_a_proxy_that_lacks_the_directory_is_restarted(
-    tmp_path: Path, name: str, does: str
-) -> None:
+def test_only_a_proxy_that_lacks_the_directory_is_restarted(tmp_path: Path, name: str, does: str) -> None:
     # `grep` is the first command of a takeover.
     fakes = """systemctl() { if [ "$1" = show ]; then echo $$; else echo "systemctl $1"; fi; }
 grep() { echo grep; exit; }
 """
-    argv = ["sh", "-c", fakes + take_over_or_restart_proxy(str(tmp_path / name))]
+    argv = ["sh", "-c", fakes + takeover_or_restart_command(str(tmp_path / name))]
     assert subprocess.run(argv, capture_output=True, text=True, check=True).stdout == f"{does}\n"
 
 
@@ -122,7 +120,7 @@ def room() -> Iterator[Path]:
 def run(directory: Path, *private: Path, former: str = "", loaded: str = USER) -> str:
     """Run the script as `provision` does, and return its complaint."""
     given = f"PATH=$PATH:/usr/sbin; umask 077; systemctl() {{ echo {loaded}; }}\n"
-    given += script(directory / ".s.PGSQL.1", USER, private, former)
+    given += render_socket_dir_script(directory / ".s.PGSQL.1", USER, private, former)
     ran = subprocess.run(["sh"], input=given, capture_output=True, text=True, check=False)
     assert (ran.returncode == 0) == (not ran.stderr)
     return ran.stderr
@@ -211,7 +209,7 @@ def test_the_proxy_gets_through_private_directories_and_the_clients_keep_their_g
 @pytest.mark.skipif(shutil.which("systemd-tmpfiles") is None, reason="needs systemd-tmpfiles")
 def test_a_boot_creates_the_directory_and_changes_no_existing_one(room: Path) -> None:
     new = room / 'run/100% "new"'
-    given = at_boot(new, USER, [room / "run"]) + at_boot(room, USER)
+    given = render_tmpfiles_config(new, USER, [room / "run"]) + render_tmpfiles_config(room, USER)
     subprocess.run(["systemd-tmpfiles", "--create", "-"], input=given, text=True, check=True)
     assert (rights(room / "run"), rights(new)) == ((USER, 0o700), (USER, 0o755))
     assert rights(room) == ("root", 0o755)

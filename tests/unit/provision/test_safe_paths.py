@@ -7,8 +7,8 @@ import subprocess
 from dataclasses import replace
 from pathlib import Path
 
-from flightmode.provision.facts import read, script
-from flightmode.provision.outdated_copy import LAST_CHANGE, PATH
+from flightmode.provision.host_facts import parse_facts, render_facts_script
+from flightmode.provision.outdated_directory import LAST_CHANGE, PATH
 from tests.unit.provision.test_plan import want
 from tests.unit.provision.test_proxy_socket_dir import USER, as_root
 from tests.unit.provision.test_proxy_socket_dir import room as room
@@ -33,12 +33,12 @@ def test_a_look_reads_and_writes_nothing_of_root_behind_a_link(room: Path) -> No
     os.utime(closed, (1, 1))
     names = ("of-root", "allowed", "file", "data/marker")
     paths = tuple(str(home / name) for name in names)
-    text = script(replace(want("ams"), postgres_user=USER, unwanted=paths))
+    text = render_facts_script(replace(want("ams"), postgres_user=USER, unwanted=paths))
     text = text.replace("set -- /var/lib", f"set -- {home}/data")
     text = text.replace("/etc/postgresql/", f"{home}/")
     environment = {"PATH": f"{room}:{os.environ['PATH']}"}
     done = subprocess.run(["sh", "-c", text], capture_output=True, text=True, env=environment)
-    facts = read(done.stdout)
+    facts = parse_facts(done.stdout)
     assert facts is not None, done.stderr
     digest = hashlib.sha256(b"disabled\n").hexdigest()
     assert [facts.held[each].digest == digest for each in paths] == [True, True, False, False]

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from flightmode.config import parse
-from flightmode.operations.checks.health import lacks
-from flightmode.provision.service_check import PYTHON, probe, read, script
+from flightmode.config import parse_config
+from flightmode.operations.checks.health import list_health_problems
+from flightmode.provision.service_check import PYTHON, parse_service_problems, render_proxy_probe, render_service_check
 from tests.unit.provision.test_plan import CONFIG, TEXT, want
 from tests.wait import WAIT_S
 
@@ -35,7 +35,7 @@ def with_node(name: str, **more: object) -> dict[str, Any]:
 
 
 def test_a_cluster_with_everything_is_healthy() -> None:
-    assert lacks(status()) == ()
+    assert list_health_problems(status()) == ()
 
 
 @pytest.mark.parametrize(
@@ -50,15 +50,15 @@ def test_a_cluster_with_everything_is_healthy() -> None:
     ],
 )
 def test_a_cluster_that_lacks_something_is_not_whole(found: dict[str, Any], words: str) -> None:
-    assert lacks(found) == (words,)
+    assert list_health_problems(found) == (words,)
 
 
 def test_of_two_standbys_one_holds_every_commit_and_both_follow() -> None:
     found = status()
     found["nodes"][2] = node("ber", streaming=True)
-    assert lacks(found) == ()
+    assert list_health_problems(found) == ()
     found["nodes"][2] = node("ber")
-    assert lacks(found) == ("ber is not streaming",)
+    assert list_health_problems(found) == ("ber is not streaming",)
 
 
 # ----------------------------------------------------------------------------- on the hosts
@@ -72,10 +72,10 @@ case "$unit" in flightmode-etcd.service) echo "$ETCD" ;; *) echo active ;; esac
 def asked(tmp_path: Path, name: str, etcd: str = "active", python: str = "true") -> tuple[str, ...]:
     (tmp_path / "systemctl").write_text(SYSTEMCTL)
     (tmp_path / "systemctl").chmod(0o755)
-    text = script(CONFIG, want(name)).replace(PYTHON, python)
+    text = render_service_check(CONFIG, want(name)).replace(PYTHON, python)
     environment = {"PATH": f"{tmp_path}:/usr/bin:/bin", "ETCD": etcd}
     done = subprocess.run(["sh", "-c", text], capture_output=True, text=True, env=environment)
-    return read(done.stdout)
+    return parse_service_problems(done.stdout)
 
 
 def test_a_host_on_which_all_runs_lacks_nothing(tmp_path: Path) -> None:
@@ -95,19 +95,22 @@ def test_a_proxy_that_answers_nobody_is_named(tmp_path: Path) -> None:
 
 
 def test_an_answer_that_was_cut_off_is_no_good_news() -> None:
-    assert read("") == ("the check of its services did not finish",)
-    assert read("a is b\nc is") == ("a is b", "the check of its services did not finish")
-    assert read("end\n") == ()
+    assert parse_service_problems("") == ("the check of its services did not finish",)
+    assert parse_service_problems("a is b\nc is") == (
+        "a is b",
+        "the check of its services did not finish",
+    )
+    assert parse_service_problems("end\n") == ()
 
 
 def test_the_probe_asks_through_the_proxy_and_knocks_where_it_has_no_name() -> None:
-    text = probe(CONFIG)
+    text = render_proxy_probe(CONFIG)
     compile(text, "probe", "exec")
     assert "SELECT 1" in text
     assert "/etc/flightmode/secrets/app" in text
     with socket.create_server(("127.0.0.1", 0)) as door:
         own = f"[proxy]\nusers_file = '/etc/users'\nport = {door.getsockname()[1]}\n"
-        knock = [sys.executable, "-c", probe(parse(f"{TEXT}{own}", name="it"))]
+        knock = [sys.executable, "-c", render_proxy_probe(parse_config(f"{TEXT}{own}", name="it"))]
         for answer, is_well in ((b"N", True), (b"", False)):
             with subprocess.Popen(knock, stderr=subprocess.PIPE) as knocks:
                 there, _ = door.accept()

@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.errors import AppSecretsWrong
 from flightmode.parts.app.provision.staging_environment import build_staging_environment
-from flightmode.pki.files import write_private
+from flightmode.pki.private_files import write_private
 from tests.unit.config.test_staging_site_rules import STAGED
 
 URL = "postgresql://app:copy@10.0.0.2:6433/app"
@@ -20,7 +20,7 @@ def test_every_address_leads_to_the_copy_or_the_site_s_own_cache(tmp_path: Path)
     write_private(tmp_path / "staging.env", "BUCKET=trials\n")
     more = """[cache]\nmemory_mb = 64\n[app.environment]\nBUCKET = "uploads"
 DB = "{database.host} {database.port} {database.password}"\nBROKER = "{cache.url}"\n"""
-    assert build_staging_environment(parse(OWN + more), tmp_path, URL) == {
+    assert build_staging_environment(parse_config(OWN + more), tmp_path, URL) == {
         "PORT": "8001",
         "DATABASE_URL": URL,
         "PGSSLMODE": "require",
@@ -42,7 +42,7 @@ DB = "{database.host} {database.port} {database.password}"\nBROKER = "{cache.url
     ],
 )
 def test_the_site_s_name_replaces_production_s(written: str, expected: str | None) -> None:
-    config = parse(f'{STAGED}[app.environment]\nSITE = "{written}"')
+    config = parse_config(f'{STAGED}[app.environment]\nSITE = "{written}"')
     assert build_staging_environment(config, Path(), URL)["SITE"] == (expected or written)
 
 
@@ -51,7 +51,7 @@ def test_the_secrets_can_t_be_production_s_file_or_name_another_database(tmp_pat
     write_private(tmp_path / "secrets" / "app.env", "PAYMENTS=live\n")
     (tmp_path / "staging.env").hardlink_to(tmp_path / "secrets" / "app.env")
     with pytest.raises(AppSecretsWrong, match="is production's file"):
-        build_staging_environment(parse(OWN), tmp_path, URL)
+        build_staging_environment(parse_config(OWN), tmp_path, URL)
     write_private(tmp_path / "staging.env", "DATABASE_URL=postgresql://elsewhere\n")
     with pytest.raises(AppSecretsWrong, match=r"app\.staging\.secrets_file: .* sets DATABASE_URL"):
-        build_staging_environment(parse(OWN), tmp_path, URL)
+        build_staging_environment(parse_config(OWN), tmp_path, URL)

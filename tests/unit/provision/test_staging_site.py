@@ -4,20 +4,20 @@ import subprocess
 from dataclasses import replace
 from pathlib import Path
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.config.staging_config import derive_staging_config
-from flightmode.model.app import STAGING
+from flightmode.model.app_paths import STAGING
 from flightmode.model.staging_site import SECRET, digest_password
 from flightmode.parts.app.operations.staging_install import render_cache_command
 from flightmode.parts.app.provision import facts as app_facts
-from flightmode.parts.app.provision import staging_site_units as site
+from flightmode.parts.app.provision import staging_site_units
 from flightmode.parts.app.provision.staging_site_plan import REMOVE_SITE
-from flightmode.parts.app.provision.units import app_units
-from flightmode.parts.staging.provision.password import describe_staging_site
-from flightmode.provision.desired import UNITS
-from flightmode.provision.parts import wanted
-from flightmode.provision.plan import plan
-from flightmode.provision.uninstall import removal
+from flightmode.parts.app.provision.units import render_app_units
+from flightmode.parts.staging.provision.site_password import describe_staging_site
+from flightmode.provision.desired_state import UNITS
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.plan import plan_host_steps
+from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.config.test_staging_site_rules import STAGED, TABLE
 from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, done
 
@@ -26,30 +26,39 @@ WITH_CACHE = f"{STAGED}[cache]\nmemory_mb = 64\n"
 
 def list_titles(text: str, name: str, said: str = "") -> list[str]:
     """Plan a machine that has everything but the site, and whose facts say this."""
-    before = done(wanted(parse(STAGED.replace(TABLE, "")), name, BUNDLE))
-    facts = replace(before, app=app_facts.read(said))
-    made = plan(parse(text), wanted(parse(text), name, BUNDLE), facts, RELEASE, NOW_S)
-    return [*made.unfit, *made.titles]
+    before = done(build_desired_host(parse_config(STAGED.replace(TABLE, "")), name, BUNDLE))
+    facts = replace(before, app=app_facts.parse_app_facts(said))
+    made = plan_host_steps(
+        parse_config(text),
+        build_desired_host(parse_config(text), name, BUNDLE),
+        facts,
+        RELEASE,
+        NOW_S,
+    )
+    return [*made.unfit, *made.step_titles]
 
 
 def test_only_the_site_s_machine_gets_its_user_firewall_and_slice() -> None:
     steps = {f"add the user {STAGING.user}", f"write {UNITS}/{STAGING.slice}"}
-    steps |= {f"write {site.RULES}", f"start {site.FIREWALL_UNIT}"}
+    steps |= {f"write {staging_site_units.RULES}", f"start {staging_site_units.FIREWALL_UNIT}"}
     assert steps <= {*list_titles(STAGED, "fra")}
     assert not steps & {*list_titles(STAGED, "ams")}
-    assert f"BindsTo={site.FIREWALL_UNIT}\nAfter={site.FIREWALL_UNIT}\n" in site.SLICE_UNIT
+    assert (
+        f"BindsTo={staging_site_units.FIREWALL_UNIT}\nAfter={staging_site_units.FIREWALL_UNIT}\n"
+        in staging_site_units.SLICE_UNIT
+    )
 
 
 def test_a_site_that_has_left_the_machine_is_removed() -> None:
     assert REMOVE_SITE.title in list_titles(STAGED.replace(TABLE, ""), "fra", "app staging")
     assert REMOVE_SITE.title in list_titles(STAGED, "ams", "app staging")
     assert REMOVE_SITE.title not in list_titles(STAGED, "fra", "app staging")
-    assert REMOVE_SITE in removal(wanted(parse(STAGED), "fra", BUNDLE)).steps
+    assert REMOVE_SITE in plan_uninstall(build_desired_host(parse_config(STAGED), "fra", BUNDLE)).steps
 
 
 def test_celery_beat_has_a_place_for_its_schedule_on_the_site() -> None:
     text = f'{STAGED}workers = ["beat"]\n'
-    unit = app_units(derive_staging_config(parse(text)))[STAGING.name_worker("beat")]
+    unit = render_app_units(derive_staging_config(parse_config(text)))[STAGING.worker_unit_name("beat")]
     assert f"Environment=CELERY_BEAT_SCHEDULE={STAGING.home}/" in unit
 
 
@@ -59,7 +68,7 @@ def test_an_older_flightmode_gets_no_table_that_it_can_t_read() -> None:
 
 def test_the_rules_close_every_machine_and_every_port_of_production() -> None:
     text = f'{WITH_CACHE}[entry.addresses]\nams = ["203.0.113.1", "2001:db8::1"]\n'
-    lines = [each.strip() for each in site.render_rules(parse(text)).splitlines()]
+    lines = [each.strip() for each in staging_site_units.render_firewall_rules(parse_config(text)).splitlines()]
     places = [f"ip daddr {each}" for each in ("10.0.0.1", "10.0.0.2", "10.0.0.3", "203.0.113.1")]
     for place in (*places, "ip6 daddr 2001:db8::1", 'oifname "lo"'):
         assert f"{place} goto refuse" in lines
@@ -69,28 +78,28 @@ def test_the_rules_close_every_machine_and_every_port_of_production() -> None:
 
 
 def test_the_password_is_made_once_and_entries_get_only_its_hash(tmp_path: Path) -> None:
-    made = describe_staging_site(parse(STAGED), tmp_path)
+    made = describe_staging_site(parse_config(STAGED), tmp_path)
     password = (tmp_path / "secrets" / SECRET).read_text().strip()
-    assert made == describe_staging_site(parse(STAGED), tmp_path)
+    assert made == describe_staging_site(parse_config(STAGED), tmp_path)
     assert made is not None
     assert (made.machine, made.digest) == ("fra", digest_password(password))
-    files = wanted(parse(STAGED), "ams", replace(BUNDLE, staging=made)).files
+    files = build_desired_host(parse_config(STAGED), "ams", replace(BUNDLE, staging=made)).files
     shipped = b"".join(each.content for each in files).decode()
     assert (made.digest in shipped, password in shipped) == (True, False)
 
 
 def test_the_site_is_stopped_only_if_its_user_listens_on_a_port_of_production() -> None:
-    assert "sport = :8000 or" in site.render_firewall_unit(parse(STAGED))
+    assert "sport = :8000 or" in staging_site_units.render_firewall_unit(parse_config(STAGED))
     # The loop ends at its second pause.  The site's user is 990.
     stand_ins = """sleep() { [ -z "$slept" ] || exit 0; slept=1; }; id() { echo 990; }
 systemctl() { echo "$@"; }; ss() { echo "LISTEN 0 5 127.0.0.1:8000 0.0.0.0:* uid:UID ino:7"; }"""
     for uid, is_stopped in ((990, True), (9901, False)):
-        script = f"{stand_ins.replace('UID', str(uid))}\n{site.render_site_watch([8000])}"
+        script = f"{stand_ins.replace('UID', str(uid))}\n{staging_site_units.render_site_port_watch([8000])}"
         done = subprocess.run(["bash", "-c", script], capture_output=True, text=True, check=True)
         assert (f"stop {STAGING.slice}" in done.stdout) is is_stopped
 
 
 def test_the_site_s_redis_leaves_eviction_to_flightmode() -> None:
-    command = render_cache_command(parse(WITH_CACHE), 6381)
+    command = render_cache_command(parse_config(WITH_CACHE), 6381)
     assert "staging_cache 6381 allkeys-lru;" in command
     assert "--maxmemory-policy noeviction" in command

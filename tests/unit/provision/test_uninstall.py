@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.provision.desired import STATE
+from flightmode.provision.desired_state import STATE
 from flightmode.provision.uninstall import (
     KEPT,
-    aside_command,
-    kept_command,
-    removal,
-    stop_command,
+    clean_up_leftovers_command,
+    move_data_aside_command,
+    plan_uninstall,
+    stop_units_command,
 )
 from tests.unit.provision.test_plan import want
 
@@ -41,7 +41,7 @@ def room(tmp_path: Path) -> Path:
 
 
 def test_every_copy_of_data_outlives_a_removal_and_is_named(room: Path) -> None:
-    steps = removal(want("ams")).steps
+    steps = plan_uninstall(want("ams")).steps
     texts = [step.command for step in steps if step.title in ("move the data aside", KEPT)]
     for text in texts:
         done = sh(text, room)
@@ -65,8 +65,8 @@ def test_a_removal_may_be_repeated_and_leaves_no_empty_directory(tmp_path: Path)
     (room / "journal.jsonl").touch()
     for _ in range(2):
         for text in (
-            aside_command(f"{STATE}/postgres", "postgres"),
-            kept_command(f"{STATE}/postgres"),
+            move_data_aside_command(f"{STATE}/postgres", "postgres"),
+            clean_up_leftovers_command(f"{STATE}/postgres"),
         ):
             done = sh(text, room)
             assert (done.returncode, done.stdout) == (0, ""), done.stderr
@@ -76,7 +76,7 @@ def test_a_removal_may_be_repeated_and_leaves_no_empty_directory(tmp_path: Path)
 def test_data_that_a_process_works_in_are_not_moved(room: Path) -> None:
     with subprocess.Popen(["sleep", "60"], cwd=room / "postgres") as process:
         try:
-            done = sh(aside_command(f"{STATE}/postgres", "postgres"), room)
+            done = sh(move_data_aside_command(f"{STATE}/postgres", "postgres"), room)
         finally:
             process.kill()
     assert done.returncode == 1
@@ -92,14 +92,12 @@ def test_data_that_debian_s_own_server_starts_stay_where_it_finds_them(
     (etc / "15" / "main").mkdir(parents=True)
     (etc / "15" / "main" / "postgresql.conf").touch()
     conftool = programs / "pg_conftool"
-    conftool.write_text(
-        f'#!/bin/sh\n[ "$*" = "-s 15 main show data_directory" ]\necho {room}/postgres'
-    )
+    conftool.write_text(f'#!/bin/sh\n[ "$*" = "-s 15 main show data_directory" ]\necho {room}/postgres')
     conftool.chmod(0o755)
-    command = aside_command(f"{STATE}/postgres", "postgres").replace("/etc/postgresql", str(etc))
+    command = move_data_aside_command(f"{STATE}/postgres", "postgres").replace("/etc/postgresql", str(etc))
     assert sh(command, room, programs).returncode == 0
     assert (room / "postgres" / "PG_VERSION").exists()
-    assert f"{room}/postgres" in sh(kept_command(f"{STATE}/postgres"), room).stdout.split()
+    assert f"{room}/postgres" in sh(clean_up_leftovers_command(f"{STATE}/postgres"), room).stdout.split()
     (etc / "15" / "main" / "start.conf").write_text("disabled\n")
     assert sh(command, room, programs).returncode == 0
     assert not (room / "postgres").exists()
@@ -134,7 +132,7 @@ def test_what_is_not_there_or_stops_is_stopped(systemctl: Path) -> None:
         (systemctl / f"{name}.load").write_text("loaded\n")
         (systemctl / f"{name}.active").write_text("active\n")
         (systemctl / f"{name}.after").write_text(f"{after}\n")
-    done = sh(stop_command(("a.service", "b.service", "c.service")), systemctl, systemctl)
+    done = sh(stop_units_command(("a.service", "b.service", "c.service")), systemctl, systemctl)
     assert done.returncode == 0, done.stderr
 
 
@@ -143,18 +141,16 @@ def test_a_unit_that_does_not_stop_ends_the_removal(systemctl: Path, how: str) -
     (systemctl / "a.service.load").write_text("loaded\n")
     (systemctl / "a.service.active").write_text("active\n")
     (systemctl / f"a.service.{how}").write_text("deactivating\n")
-    done = sh(stop_command(("a.service",)), systemctl, systemctl)
+    done = sh(stop_units_command(("a.service",)), systemctl, systemctl)
     assert done.returncode != 0
     assert done.stderr != ""
 
 
 def test_a_socket_is_closed_before_what_it_would_start_again() -> None:
-    text = removal(want("web")).steps[0].command
+    text = plan_uninstall(want("web")).steps[0].command
     assert "for unit in flightmode-proxy.socket flightmode-proxy.service; do" in text
-    text = removal(want("ams")).steps[0].command
-    last_first = (
-        f"flightmode-{n}.service" for n in ("steward", "agent", "fence", "etcd", "firewall")
-    )
+    text = plan_uninstall(want("ams")).steps[0].command
+    last_first = (f"flightmode-{n}.service" for n in ("steward", "agent", "fence", "etcd", "firewall"))
     first = "flightmode-agent-stand-in.service flightmode-staging.socket flightmode-fault.socket"
     assert f"for unit in {first} {' '.join(last_first)}; do" in text
 
@@ -169,10 +165,10 @@ esac
 
 def test_the_rules_of_the_firewall_go_once_everything_has_stopped(tmp_path: Path) -> None:
     """Stopping the firewall's unit does not remove the rules."""
-    told = [step.title for step in removal(want("wit")).steps]
+    told = [step.title for step in plan_uninstall(want("wit")).steps]
     assert told[:2] == ["stop everything", "remove the firewall rules"]
-    assert "remove the firewall rules" not in [s.title for s in removal(want("web")).steps]
-    command = removal(want("ams")).steps[1].command
+    assert "remove the firewall rules" not in [s.title for s in plan_uninstall(want("web")).steps]
+    command = plan_uninstall(want("ams")).steps[1].command
     (tmp_path / "nft").write_text(NFT)
     (tmp_path / "nft").chmod(0o755)
     (tmp_path / "table").touch()

@@ -6,19 +6,19 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import Config, parse
-from flightmode.provision.facts import Above, read, script
-from flightmode.provision.parameter_check import judging
-from flightmode.provision.plan import fence_restart, plan
-from flightmode.provision.uninstall import removal
-from flightmode.provision.units import (
+from flightmode.config import Config, parse_config
+from flightmode.provision.host_facts import ParentDirState, parse_facts, render_facts_script
+from flightmode.provision.plan import fence_restart_step, plan_host_steps
+from flightmode.provision.postgres_settings_check import dry_run_command
+from flightmode.provision.systemd_units import (
     FIREWALL_OFF,
     agent_unit,
     etcd_unit,
     fence_unit,
     firewall_unit,
-    quoted,
+    quote_argument,
 )
+from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.provision.test_plan import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, planned, want
 
 
@@ -89,18 +89,16 @@ def test_a_firewall_that_did_not_load_at_boot_keeps_them_from_starting(name: str
     there = "/usr/sbin/nft list table inet flightmode_firewall >/dev/null"
     expected = f'ExecStartPre=+/bin/sh -c "{LOAD} || {there}"'
     assert asked == expected, "they are no root, and `-` would start them anyway"
-    assert service.index(asked) < next(
-        number for number, line in enumerate(service) if line.startswith("ExecStart=")
-    )
+    assert service.index(asked) < next(number for number, line in enumerate(service) if line.startswith("ExecStart="))
     assert "Requires=" not in UNITS[name]
     assert "Restart=on-failure" in firewall_unit()
 
 
 def test_new_rules_are_judged_before_they_are_written_and_replace_the_old_ones_at_once() -> None:
     facts = done(want("ams"))
-    wider = parse(TEXT.replace('"fd00::/8"', '"fd00::/8", "10.9.0.0/16"'), name="it")
+    wider = parse_config(TEXT.replace('"fd00::/8"', '"fd00::/8", "10.9.0.0/16"'), name="it")
     host = want("ams", wider)
-    steps = plan(wider, host, facts, RELEASE, NOW_S).steps
+    steps = plan_host_steps(wider, host, facts, RELEASE, NOW_S).steps
     assert [step.title for step in steps] == [
         "check that /etc/flightmode/firewall.nft is valid",
         "write /etc/flightmode/firewall.nft",
@@ -139,8 +137,8 @@ def test_rules_that_somebody_has_flushed_come_back() -> None:
 
 
 def test_a_look_asks_for_the_rules_and_not_for_their_unit() -> None:
-    assert "nft list table inet flightmode_firewall" in script(want("ams"))
-    flushed, loaded = read("end\n"), read("firewall\nend\n")
+    assert "nft list table inet flightmode_firewall" in render_facts_script(want("ams"))
+    flushed, loaded = parse_facts("end\n"), parse_facts("firewall\nend\n")
     assert flushed is not None
     assert loaded is not None
     assert (flushed.firewall, loaded.firewall) == (False, True)
@@ -171,7 +169,7 @@ def test_a_first_firewall_is_judged_after_its_program_has_come() -> None:
     ],
 )
 def test_systemd_listens_for_a_proxy_whose_address_it_knows(host: str, listens: str | None) -> None:
-    config = parse(f"{TEXT}[proxy]\nhost = '{host}'\n", name="it")
+    config = parse_config(f"{TEXT}[proxy]\nhost = '{host}'\n", name="it")
     files = {file.path: file.content.decode() for file in want("web", config).files}
     socket = files.get("/etc/systemd/system/flightmode-proxy.socket")
     service = files["/etc/systemd/system/flightmode-proxy.service"].splitlines()
@@ -183,7 +181,7 @@ def test_systemd_listens_for_a_proxy_whose_address_it_knows(host: str, listens: 
 
 
 def test_a_proxy_that_ends_is_given_the_time_that_it_gives_its_clients() -> None:
-    config = parse(f"{TEXT}[proxy]\nstop_grace_s = 600.5\n", name="it")
+    config = parse_config(f"{TEXT}[proxy]\nstop_grace_s = 600.5\n", name="it")
     files = {file.path: file.content.decode() for file in want("web", config).files}
     service = files["/etc/systemd/system/flightmode-proxy.service"].splitlines()
     assert "TimeoutStopSec=621" in service
@@ -199,7 +197,7 @@ def test_a_proxy_that_ends_is_given_the_time_that_it_gives_its_clients() -> None
     ],
 )
 def test_a_word_stays_a_word_in_a_unit(word: str, in_a_unit: str) -> None:
-    assert quoted(word) == in_a_unit
+    assert quote_argument(word) == in_a_unit
 
 
 # ------------------------------------------------------------------------- root's shell
@@ -235,10 +233,17 @@ def smuggling() -> Config:
 def test_no_text_of_flightmode_toml_is_a_command_of_root_s() -> None:
     config = smuggling()
     host = want("ams", config)
-    facts = replace(BARE, above_data=Above.BARE, packages=frozenset(host.packages))
-    steps = [*plan(config, host, facts, RELEASE, NOW_S).steps, *removal(host).steps]
-    steps += [fence_restart(config, host)]
-    commands = [*(step.command for step in steps), script(host), judging(config)]
+    facts = replace(BARE, above_data=ParentDirState.BARE, packages=frozenset(host.packages))
+    steps = [
+        *plan_host_steps(config, host, facts, RELEASE, NOW_S).steps,
+        *plan_uninstall(host).steps,
+    ]
+    steps += [fence_restart_step(config, host)]
+    commands = [
+        *(step.command for step in steps),
+        render_facts_script(host),
+        dry_run_command(config),
+    ]
     found = [each for each in commands if SMUGGLED in each]
     assert len(found) > 8
     for command in found:

@@ -8,12 +8,12 @@ from dataclasses import replace
 import pytest
 
 from flightmode.errors import StoreError, StoreUnknown
-from flightmode.model.member import Node, NodeKind
+from flightmode.model.member import ClusterNode, NodeKind
 from flightmode.proxy import cluster_watch
-from flightmode.proxy.cluster_watch import Watcher
-from flightmode.proxy.topology import News
+from flightmode.proxy.cluster_watch import ClusterWatcher
+from flightmode.proxy.topology import TopologyUpdate
 from flightmode.store import codec, keys
-from flightmode.store.port import Change, Put, Snapshot
+from flightmode.store.port import Put, StoreChange, StoreSnapshot
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.views import NODES, NOW_S, POLICY, STATE, member
 from tests.wait import NEVER_S, WAIT_S
@@ -31,10 +31,10 @@ class Listener:
     """A fake data path that records each topology that it receives."""
 
     def __init__(self) -> None:
-        self.news: list[News] = []
+        self.news: list[TopologyUpdate] = []
         self._told = asyncio.Event()
 
-    def __call__(self, news: News) -> None:
+    def __call__(self, news: TopologyUpdate) -> None:
         self.news.append(news)
         self._told.set()
 
@@ -55,7 +55,7 @@ class Listener:
 class Hanging(MemoryStore):
     """A store that answers reads, but whose watch hangs, as it does on a lost host."""
 
-    async def watch(self, prefix: str, from_revision: int) -> AsyncIterator[tuple[Change, ...]]:
+    async def watch(self, prefix: str, from_revision: int) -> AsyncIterator[tuple[StoreChange, ...]]:
         await asyncio.Event().wait()
         yield ()
 
@@ -63,8 +63,8 @@ class Hanging(MemoryStore):
 @asynccontextmanager
 async def watching(
     store: MemoryStore, listener: Listener, now_s: Callable[[], float] = lambda: NOW_S
-) -> AsyncIterator[Watcher]:
-    watcher = Watcher(lambda: store, CLUSTER, POLICY, now_s, listener)
+) -> AsyncIterator[ClusterWatcher]:
+    watcher = ClusterWatcher(lambda: store, CLUSTER, POLICY, now_s, listener)
     running = asyncio.create_task(watcher.run())
     try:
         yield watcher
@@ -86,8 +86,8 @@ async def test_a_node_that_was_added_is_heard_of_by_another_way_and_no_other_is_
         put(cluster, "ber")
         await listener.hears_of("fra")
         count = len(listener.news)
-        added = Node("ber", NodeKind.DATABASE, "10.0.0.4")
-        watcher.renew(lambda: after, replace(POLICY, nodes=(*NODES, added)))
+        added = ClusterNode("ber", NodeKind.DATABASE, "10.0.0.4")
+        watcher.request_reconnect(lambda: after, replace(POLICY, nodes=(*NODES, added)))
         await listener.hears_of("ber", "fra")
         assert all(news.standbys for news in listener.news[count:])
         with pytest.raises(StoreError):
@@ -120,7 +120,7 @@ class Remembering(MemoryStore):
         self._clusters = clusters
         self._newest = 0
 
-    async def read(self, prefix: str) -> Snapshot:
+    async def read(self, prefix: str) -> StoreSnapshot:
         snapshot = self._clusters[-1].snapshot(prefix)
         if snapshot.revision < self._newest:
             raise StoreUnknown("the answer is from the past")
@@ -136,7 +136,7 @@ def lead(cluster: MemoryCluster, name: str, term: int, renewal: int) -> None:
     cluster.commit((), (Put(keys.member(CLUSTER, name), codec.dump(leads)),))
 
 
-async def told_after(second: Callable[[MemoryCluster, int], None]) -> list[News]:
+async def told_after(second: Callable[[MemoryCluster, int], None]) -> list[TopologyUpdate]:
     """Return a proxy's topologies after an empty store replaces one in which fra led term 7.
 
     `second` writes to the new store once in each simulated second.
@@ -145,13 +145,13 @@ async def told_after(second: Callable[[MemoryCluster, int], None]) -> list[News]
     for renewal in range(100):
         lead(before, "fra", 7, renewal)
     clusters = [before]
-    watcher = Watcher(lambda: Remembering(clusters), CLUSTER, POLICY, lambda: moment_s, listener)
-    await watcher.look()
+    watcher = ClusterWatcher(lambda: Remembering(clusters), CLUSTER, POLICY, lambda: moment_s, listener)
+    await watcher.refresh_topology()
     clusters.append(after)
     for number in range(20):
         moment_s += 1
         second(after, number)
-        await watcher.look()
+        await watcher.refresh_topology()
     await watcher.close()
     return listener.news
 

@@ -12,15 +12,15 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from structlog.testing import capture_logs
 
-from flightmode.config import parse
-from flightmode.daemon.proxy_drills import address_of
-from flightmode.errors import ProxySettingsWrong, ServerUnwilling
+from flightmode.config import parse_config
+from flightmode.daemon.drill_writer import writer_address
+from flightmode.errors import ProxySettingsWrong, ServerRefusedConnection
 from flightmode.model.drill import WriterOrders, WriterReport
-from flightmode.model.entry import EntryMachine, Site
-from flightmode.parts.drills.proxy.orders import FollowOrders
-from flightmode.parts.drills.proxy.visits import Visitor
-from flightmode.parts.drills.proxy.writer import Visit, Writer
-from flightmode.proxy.traffic_report import sample_of
+from flightmode.model.entry import EntryMachine, EntrySite
+from flightmode.parts.drills.proxy.site_visitor import SiteVisitor
+from flightmode.parts.drills.proxy.writer import DrillWriter, Visit
+from flightmode.parts.drills.proxy.writer_supervisor import WriterSupervisor
+from flightmode.proxy.traffic_report import sample_from_stats
 from tests.unit.operations.test_people import TOML
 from tests.wait import until
 
@@ -44,15 +44,15 @@ class World:
     visit: Visit | None = None
 
     def __post_init__(self) -> None:
-        self.follow = FollowOrders(self._ask, self._writer, "p1", lambda: self.now_s)
+        self.follow = WriterSupervisor(self._ask, self._writer, "p1", lambda: self.now_s)
 
     async def report(self, orders: WriterOrders | None = WRITE) -> WriterReport:
         self.orders = orders
         with capture_logs():
-            await self.follow.step()
+            await self.follow.poll_orders()
         return self.heard
 
-    async def answers(self, after_s: float, failure: Exception | None = None) -> None:
+    async def fetch_acks(self, after_s: float, failure: Exception | None = None) -> None:
         await until(lambda: self.is_waiting)
         self.now_s += after_s
         self.outcomes.put_nowait(failure)
@@ -62,10 +62,10 @@ class World:
         self.heard = report
         return self.orders
 
-    async def _writer(self, _: str) -> Writer:
+    async def _writer(self, _: str) -> DrillWriter:
         if self.refusal is not None:
             raise self.refusal
-        return Writer(self, self.visit, lambda: self.now_s)
+        return DrillWriter(self, self.visit, lambda: self.now_s)
 
     async def insert(self, number: int) -> None:
         self.is_waiting = True
@@ -76,9 +76,9 @@ class World:
             raise failure
         self.rows.add(number)
 
-    async def stored(self) -> set[int]:
+    async def read_row_numbers(self) -> set[int]:
         if not self.is_readable:
-            raise ServerUnwilling("gone")
+            raise ServerRefusedConnection("gone")
         return self.rows
 
     async def delete(self) -> None:
@@ -99,19 +99,19 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
 
 async def test_it_measures_the_pause_and_the_errors_and_finds_a_lost_row(world: World) -> None:
     assert await world.report() == WriterReport(process="p1")
-    await world.answers(9, ServerUnwilling("no table yet"))
+    await world.fetch_acks(9, ServerRefusedConnection("no table yet"))
     assert (await world.report()).problem == "no table yet"
-    await world.answers(9)
+    await world.fetch_acks(9)
     assert await world.report() == WriterReport("d1", "p1", writes=1)
-    await world.answers(2, ServerUnwilling("lost\nmore"))
-    await world.answers(1)
+    await world.fetch_acks(2, ServerRefusedConnection("lost\nmore"))
+    await world.fetch_acks(1)
     assert await world.report() == WriterReport("d1", "p1", 2, 1, 3.0, problem="lost")
     await until(lambda: world.is_waiting)
     world.now_s += 4
     assert (await world.report(COUNT)).pause_s == 4.0, "a wait that still lasts"
     world.rows.remove(2)
     world.is_readable = False
-    await world.answers(0)
+    await world.fetch_acks(0)
     unread = await until(lambda: world.report(COUNT), holds=lambda r: "read back" in r.problem)
     assert unread.rows_lost is None
     world.is_readable, world.now_s = True, world.now_s + 30
@@ -123,12 +123,12 @@ async def test_a_stored_row_without_an_acknowledgement_does_not_hide_a_lost_one(
     world: World,
 ) -> None:
     await world.report()
-    await world.answers(0)
-    await world.answers(0, ServerUnwilling("the answer was lost"))
+    await world.fetch_acks(0)
+    await world.fetch_acks(0, ServerRefusedConnection("the answer was lost"))
     await until(lambda: world.is_waiting)
     await world.report(COUNT)
     world.rows = {2}
-    await world.answers(0)
+    await world.fetch_acks(0)
     last = await until(lambda: world.report(COUNT), holds=lambda r: r.rows_lost is not None)
     assert (last.writes, last.rows_lost) == (2, 1)
     await world.report(WriterOrders())
@@ -139,7 +139,7 @@ async def test_it_stops_and_cleans_up_at_the_deadline_and_does_not_begin_again(
     world: World,
 ) -> None:
     await world.report()
-    await world.answers(59)
+    await world.fetch_acks(59)
     assert (await world.report(None)).writes == 1
     world.now_s += 1
     assert await world.report(None) == WriterReport(process="p1")
@@ -160,7 +160,7 @@ async def test_its_own_trouble_is_only_reported(world: World) -> None:
     world.refusal = None
     assert (await world.report()).problem == "not served"
     with capture_logs():
-        await world.answers(0, ZeroDivisionError())
+        await world.fetch_acks(0, ZeroDivisionError())
         await until(world.report, holds=lambda seen: "internal error" in seen.problem)
 
 
@@ -180,7 +180,7 @@ async def test_the_website_is_asked_at_each_entry_and_a_dead_one_is_passed_over(
     await server.start_server(ssl=tls)
     # Only the second address listens.
     machines = tuple(EntryMachine(each, each, (each,)) for each in ("127.0.0.2", "127.0.0.1"))
-    world.visit = Visitor(Site(("shop.test",), machines, https_port=server.port or 0)).visit
+    world.visit = SiteVisitor(EntrySite(("shop.test",), machines, https_port=server.port or 0)).request_front_page
     try:
         assert [await world.visit(), await world.visit()] == ["", ""]
         assert asked == ["shop.test"] * 2
@@ -198,13 +198,13 @@ async def test_the_website_is_asked_at_each_entry_and_a_dead_one_is_passed_over(
 
 def test_the_writer_is_no_customer() -> None:
     stats = {"pools": [{"database": "flightmode_drills"}], "logins": {"failed": []}}
-    assert sample_of(stats, 0.0).pools == ()
+    assert sample_from_stats(stats, 0.0).pools == ()
 
 
 def test_it_connects_where_the_proxy_admits_it() -> None:
     def address(table: str) -> dict[str, object]:
-        config = parse(f"{TOML}\n[proxy]\n{table}\n", base=Path("/etc"))
-        return address_of(config.proxy, config)
+        config = parse_config(f"{TOML}\n[proxy]\n{table}\n", base=Path("/etc"))
+        return writer_address(config.proxy, config)
 
     assert address("") == {"host": "127.0.0.1", "port": 6432}
     assert address('proxy_protocol = true\nsocket_dir = "/run/x"')["host"] == "/run/x"
@@ -219,10 +219,10 @@ async def test_a_half_broken_website_is_one_long_pause_and_delays_the_count(worl
 
     async def visit() -> str:
         world.now_s += 1
-        writer.count()
+        writer.stop_and_count_rows()
         return next(pages)
 
-    writer = Writer(world, visit, lambda: world.now_s)
+    writer = DrillWriter(world, visit, lambda: world.now_s)
     world.outcomes.put_nowait(None)
     await writer.run()
-    assert (writer.report().web_pause_s, writer.report().rows_lost) == (43, 0)
+    assert (writer.build_report().web_pause_s, writer.build_report().rows_lost) == (43, 0)

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.errors import FileMissing
-from flightmode.process.send_files import read_files
-from flightmode.proxy.host_files import use_copies
+from flightmode.process.send_files import read_files_as_base64
+from flightmode.proxy.config_file_copies import use_file_copies
 from tests.unit.provision.test_plan import TEXT
 
 PROXY = """
@@ -41,7 +41,7 @@ def sender(tmp_path: Path) -> Iterator[str]:
             except OSError:
                 return
             with link:
-                found = read_files(map(str, (tmp_path / "host").iterdir()))
+                found = read_files_as_base64(map(str, (tmp_path / "host").iterdir()))
                 link.sendall(json.dumps(found).replace("/host/", "/hidden/").encode())
 
     with socket.socket(socket.AF_UNIX) as listener:
@@ -54,12 +54,12 @@ def sender(tmp_path: Path) -> Iterator[str]:
 
 
 def test_each_reading_of_the_settings_gets_fresh_copies(tmp_path: Path, sender: str) -> None:
-    config, run_dir = parse(TEXT + PROXY, base=tmp_path), tmp_path / "run"
+    config, run_dir = parse_config(TEXT + PROXY, base=tmp_path), tmp_path / "run"
     (tmp_path / "open").touch()
     (tmp_path / "host/pool").write_text("pool")
     for text in ("first", "second"):
         (tmp_path / "host/users").write_text(text)
-        proxy = use_copies(config, run_dir, sender).proxy
+        proxy = use_file_copies(config, run_dir, sender).proxy
         users, pool = proxy.users_file, proxy.databases["shop"].secret_file
         assert users is not None
         assert pool is not None
@@ -71,8 +71,8 @@ def test_each_reading_of_the_settings_gets_fresh_copies(tmp_path: Path, sender: 
         )
     (tmp_path / "host/users").unlink()
     with pytest.raises(FileMissing, match="hidden/users"):
-        use_copies(config, run_dir, sender)
-    assert use_copies(config, run_dir, str(tmp_path / "none")) is config
+        use_file_copies(config, run_dir, sender)
+    assert use_file_copies(config, run_dir, str(tmp_path / "none")) is config
 
 
 def test_a_secret_is_sent_only_by_its_own_name(tmp_path: Path) -> None:
@@ -86,4 +86,4 @@ def test_a_secret_is_sent_only_by_its_own_name(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
     names = ("secrets/users", "to-plain", "to-secret", "way/users", "pipe", "missing")
     paths = [str(tmp_path / name) for name in names]
-    assert list(read_files(paths, [str(closed)])) == paths[:2]
+    assert list(read_files_as_base64(paths, [str(closed)])) == paths[:2]

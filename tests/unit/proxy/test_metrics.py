@@ -2,11 +2,11 @@
 
 import re
 
-from flightmode.proxy.metrics import reference
+from flightmode.proxy.metrics import render_metrics_docs
 
 
 def test_the_page_has_each_metric_with_its_labels():
-    page = reference()
+    page = render_metrics_docs()
     names = re.findall(r"^- `(\w+)`", page, re.MULTILINE)
     assert len(names) == len(set(names)) > 10
     assert "- `flightmode_proxy_clients` (gauge; database, state, user): " in page

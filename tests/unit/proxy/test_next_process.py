@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from flightmode.daemon.proxy_takeover import installed_now
+from flightmode.daemon.proxy_takeover import installed_version_argv
 from tests.wait import WAIT_S
 
 _TELLS = "import json, sys\nprint(json.dumps([sys.orig_argv, sys.argv[0]]))\n"
@@ -40,10 +40,10 @@ def test_after_an_upgrade_the_next_proxy_is_of_the_new_release(tmp_path: Path) -
     argv, name = started([str(program), "proxy"])
     assert argv == [f"{tmp_path}/old/bin/python3", str(program), "proxy"]
     install(tmp_path, "new")
-    again, _ = started(installed_now(argv, name))
+    again, _ = started(installed_version_argv(argv, name))
     assert again == [f"{tmp_path}/new/bin/python3", str(program), "proxy"]
 
 
 def test_what_was_started_as_a_module_is_started_so_again() -> None:
     argv = [sys.executable, "-m", "flightmode.cli.main", "proxy"]
-    assert installed_now(argv, "/checkout/flightmode/cli/main.py") == argv
+    assert installed_version_argv(argv, "/checkout/flightmode/cli/main.py") == argv

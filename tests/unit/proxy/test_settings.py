@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.config.proxy import Proxy
-from flightmode.config.replay import uses_origins
+from flightmode.config.replay_origins import needs_replication_origins
 from flightmode.errors import FlightmodeError
-from flightmode.pki import make_secrets
-from flightmode.proxy.settings import Places, settings_of
+from flightmode.pki import create_missing_secrets
+from flightmode.proxy.settings import ProxyPaths, build_data_path_settings
 
 native = pytest.importorskip("flightmode._native", reason="./dev setup builds it")
 
@@ -29,8 +29,8 @@ host = "10.0.0.3"
 
 
 def settings(more: str = "") -> dict[str, object]:
-    made = settings_of(
-        parse(NODES + more),
+    made = build_data_path_settings(
+        parse_config(NODES + more),
         users_file=Path("/run/flightmode/proxy-users"),
         ca=Path("/etc/flightmode/tls/ca.crt"),
         admin_socket=Path("/run/flightmode/console/.s.PGSQL.6432"),
@@ -126,8 +126,7 @@ def test_a_database_may_have_a_user_and_a_user_may_have_limits_of_its_own() -> N
 def test_replay_is_full_unless_the_proxy_a_database_or_a_user_sets_it() -> None:
     assert settings()["replay"] == "strict"
     made = settings(
-        '[proxy]\nreplay = "outcome"\n[proxy.databases.app]\nreplay = "off"\n'
-        '[proxy.users.bob]\nreplay = "full"\n'
+        '[proxy]\nreplay = "outcome"\n[proxy.databases.app]\nreplay = "off"\n[proxy.users.bob]\nreplay = "full"\n'
     )
     databases, users = made["databases"], made["users"]
     assert isinstance(databases, dict)
@@ -140,7 +139,7 @@ def test_replay_is_full_unless_the_proxy_a_database_or_a_user_sets_it() -> None:
 @pytest.mark.parametrize("value", ['"on"', "true"])
 def test_a_wrong_replay_mode_is_refused_with_the_choices(table: str, value: str) -> None:
     with pytest.raises(FlightmodeError, match=rf"{table}\.replay.*off.*outcome.*full"):
-        parse(f"{NODES}[{table}]\nreplay = {value}\n")
+        parse_config(f"{NODES}[{table}]\nreplay = {value}\n")
 
 
 @pytest.mark.parametrize(
@@ -154,7 +153,7 @@ def test_a_wrong_replay_mode_is_refused_with_the_choices(table: str, value: str)
     ],
 )
 def test_origins_are_needed_if_any_client_has_replay(toml: str, uses: bool) -> None:
-    assert uses_origins(parse(NODES + toml)) is uses
+    assert needs_replication_origins(parse_config(NODES + toml)) is uses
 
 
 def test_limits_of_clients_and_the_header_of_a_balancer_reach_the_data_path() -> None:
@@ -171,17 +170,17 @@ def test_limits_of_clients_and_the_header_of_a_balancer_reach_the_data_path() ->
 def test_strangers_are_asked_by_the_secret_that_all_proxies_have_if_it_is_here(
     tmp_path: Path,
 ) -> None:
-    from flightmode.daemon.proxy import settings_here  # It needs the data path.
+    from flightmode.daemon.proxy import build_proxy_settings  # It needs the data path.
 
-    places = Places(tmp_path / "tls", "client", tmp_path / "secrets", tmp_path / "run")
+    places = ProxyPaths(tmp_path / "tls", "client", tmp_path / "secrets", tmp_path / "run")
 
     def salt_file() -> object:
-        auth = settings_here(parse(NODES), places)["auth"]
+        auth = build_proxy_settings(parse_config(NODES), places)["auth"]
         assert isinstance(auth, dict)
         return auth["salt_file"]
 
     assert salt_file() is None
-    make_secrets(places.secrets_dir)
+    create_missing_secrets(places.secrets_dir)
     assert salt_file() == str(tmp_path / "secrets" / "app")
 
 

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.daemon import proxy as daemon
 from flightmode.errors import ConfigInvalid, PortTaken, SocketDirUnusable
-from flightmode.proxy.settings import Places
-from flightmode.proxy.socket_dir import check_socket_dir, make_socket_dir, without_deleted
+from flightmode.proxy.settings import ProxyPaths
+from flightmode.proxy.socket_dir import check_socket_dir, drop_deleted_socket, make_socket_dir
 from tests.unit.provision.test_plan import TEXT
 
 
@@ -41,9 +41,7 @@ def test_an_impossible_path_is_refused(tmp_path: Path, name: str, why: str) -> N
     assert caught.value.exit_status == PortTaken.exit_status == 69, "as for a TCP port"
 
 
-def test_the_hint_gives_away_only_a_missing_or_empty_directory(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_hint_gives_away_only_a_missing_or_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def hint(directory: Path) -> str:
         with pytest.raises(SocketDirUnusable, match="can't write in") as caught:
             check_socket_dir(directory, 1)
@@ -63,24 +61,22 @@ def test_an_inherited_socket_is_dropped_only_if_its_file_was_deleted(tmp_path: P
         unix.bind(str(path))
         unix.listen()
         numbers = [tcp.fileno(), os.dup(unix.fileno())]
-        assert without_deleted(numbers, path) == numbers
+        assert drop_deleted_socket(numbers, path) == numbers
         path.unlink()
-        assert without_deleted(numbers, path) == [tcp.fileno()]
+        assert drop_deleted_socket(numbers, path) == [tcp.fileno()]
 
 
-def test_the_proxy_creates_the_directory_before_it_listens(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_proxy_creates_the_directory_before_it_listens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     directory, seen = tmp_path / "s", []
-    config = parse(f'{TEXT}[proxy]\nsocket_dir = "{directory}"\nusers_file = "u"\n', name="it")
-    monkeypatch.setattr(daemon, "check_here", lambda *_: {})
+    config = parse_config(f'{TEXT}[proxy]\nsocket_dir = "{directory}"\nusers_file = "u"\n', name="it")
+    monkeypatch.setattr(daemon, "check_proxy_can_start", lambda *_: {})
     monkeypatch.setattr("flightmode._native.Proxy", lambda *_: seen.append(mode(directory)))
-    daemon._start(config, Places(tmp_path, "client", tmp_path, tmp_path / "run"), [])
+    daemon._start_data_path(config, ProxyPaths(tmp_path, "client", tmp_path, tmp_path / "run"), [])
     assert seen == [0o755]
 
 
 def test_the_refusal_of_a_bridge_address_says_what_to_type() -> None:
     with pytest.raises(ConfigInvalid) as caught:
-        parse(f'{TEXT}[proxy]\nhost = "172.17.0.1"\n', name="it")
+        parse_config(f'{TEXT}[proxy]\nhost = "172.17.0.1"\n', name="it")
     assert 'with socket_dir = "/run/flightmode-proxy"' in caught.value.message
     assert "-v /run/flightmode-proxy:/run/flightmode-proxy:ro" in caught.value.message

@@ -4,8 +4,8 @@ import json
 from pathlib import Path
 
 from flightmode import _native
-from flightmode.config import parse
-from flightmode.parts.staging.proxy.settings import pool_users, settings_beside, users_text
+from flightmode.config import parse_config
+from flightmode.parts.staging.proxy.settings import build_proxy_settings, pool_users, render_user_list
 
 TOML = """
 [cluster]
@@ -43,8 +43,8 @@ method = "reject"
 
 
 def test_it_has_productions_pools_and_the_copy_alone_behind_it(tmp_path: Path) -> None:
-    config = parse(TOML, base=tmp_path)
-    found = settings_beside(config, "10.0.0.2", 5433, 6433, tmp_path)
+    config = parse_config(TOML, base=tmp_path)
+    found = build_proxy_settings(config, "10.0.0.2", 5433, 6433, tmp_path)
     _native.check(json.dumps(found))
     assert found["nodes"] == {"copy": {"host": "10.0.0.2", "port": 5433}}
     assert found["listen"] == [{"host": "10.0.0.2", "port": 6433}]
@@ -54,7 +54,7 @@ def test_it_has_productions_pools_and_the_copy_alone_behind_it(tmp_path: Path) -
 
 
 def test_who_may_come_to_production_may_come_encrypted_and_with_a_password(tmp_path: Path) -> None:
-    found = settings_beside(parse(TOML, base=tmp_path), "10.0.0.2", 5433, 6433, tmp_path)
+    found = build_proxy_settings(parse_config(TOML, base=tmp_path), "10.0.0.2", 5433, 6433, tmp_path)
     rules = json.loads(json.dumps(found["auth"]))["rules"]
     told = [(each["type"], each["user"], each["address"], each["method"]) for each in rules]
     assert told[:2] == [
@@ -65,12 +65,12 @@ def test_who_may_come_to_production_may_come_encrypted_and_with_a_password(tmp_p
 
 
 def test_a_name_or_a_password_with_a_quote_is_one_word() -> None:
-    assert users_text({'a"b': "x y"}) == '"a""b" "x y"\n'
+    assert render_user_list({'a"b': "x y"}) == '"a""b" "x y"\n'
 
 
 def test_a_name_that_would_break_the_list_is_left_out() -> None:
-    assert users_text({"a\nb": "x", "c\r": "x", "zz\udce9": "x", "jörg": "y"}) == '"jörg" "y"\n'
+    assert render_user_list({"a\nb": "x", "c\r": "x", "zz\udce9": "x", "jörg": "y"}) == '"jörg" "y"\n'
 
 
 def test_the_users_of_pools_need_a_password(tmp_path: Path) -> None:
-    assert pool_users(parse(TOML, base=tmp_path)) == {"app"}
+    assert pool_users(parse_config(TOML, base=tmp_path)) == {"app"}

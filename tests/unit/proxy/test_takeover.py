@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import TakeOverFailed
-from flightmode.proxy.takeover import Giver, Heir, listen
+from flightmode.proxy.takeover import TakeoverReceiver, TakeoverSender, listen_for_successor
 
 
 @dataclass
@@ -67,11 +67,11 @@ def test_an_heir_that_wakes_after_it_was_given_up_serves_nobody_twice(
     ends: tuple[socket.socket, socket.socket],
 ) -> None:
     old, new = _leaving(b"ann"), Rooms()
-    giver, heir = Giver(ends[0], old, answer_within_s=0.05), Heir(ends[1], [])
-    assert not giver.give(), "the heir sleeps"
-    giver.keep("")
+    giver, heir = TakeoverSender(ends[0], old, answer_within_s=0.05), TakeoverReceiver(ends[1], [])
+    assert not giver.hand_over_clients(), "the heir sleeps"
+    giver.resume_serving("")
     assert ends[1].recv(1) == b"Y"
-    assert heir.adopt_all(new, _check) == 0
+    assert heir.adopt_all_clients(new, _check) == 0
     assert (old.serves, new.serves) == ([b"ann"], [])
 
 
@@ -79,28 +79,26 @@ def test_an_heir_that_answered_too_late_to_be_read_has_the_client(
     ends: tuple[socket.socket, socket.socket],
 ) -> None:
     old, new = _leaving(b"ann"), Rooms()
-    giver, heir = Giver(ends[0], old, answer_within_s=0.05), Heir(ends[1], [])
-    assert not giver.give()
+    giver, heir = TakeoverSender(ends[0], old, answer_within_s=0.05), TakeoverReceiver(ends[1], [])
+    assert not giver.hand_over_clients()
     assert ends[1].recv(1) == b"Y"
     message, numbers, _, _ = socket.recv_fds(ends[1], 100, 1)
-    assert heir._adopt(new, _check, numbers[0], message[1:])
-    giver.keep("")
+    assert heir._adopt_client(new, _check, numbers[0], message[1:])
+    giver.resume_serving("")
     assert (old.serves, new.serves) == ([], [b"ann"])
 
 
 @pytest.mark.parametrize("paused", [[True], [False, True]], ids=["before", "while it gets ready"])
-def test_a_proxy_that_is_paused_gives_its_place_to_nobody_and_says_why(
-    tmp_path: Path, paused: list[bool]
-) -> None:
+def test_a_proxy_that_is_paused_gives_its_place_to_nobody_and_says_why(tmp_path: Path, paused: list[bool]) -> None:
     rooms = Rooms(paused=paused)
     offered: list[bool] = []
 
     def offer(listener: socket.socket) -> None:
         listener.setblocking(True)
         with listener.accept()[0] as link:
-            offered.append(Giver(link, rooms).offer())
+            offered.append(TakeoverSender(link, rooms).send_listening_sockets())
 
-    with listen(tmp_path) as listener:
+    with listen_for_successor(tmp_path) as listener:
         thread = threading.Thread(target=offer, args=(listener,))
         thread.start()
         with pytest.raises(TakeOverFailed, match="RESUME"):
@@ -110,7 +108,7 @@ def test_a_proxy_that_is_paused_gives_its_place_to_nobody_and_says_why(
 
 
 def take_over(run_dir: Path) -> None:
-    heir = Heir.find(run_dir)
+    heir = TakeoverReceiver.connect_to_old_proxy(run_dir)
     assert heir is not None
     with heir.link:
-        heir.begin()
+        heir.announce_ready()

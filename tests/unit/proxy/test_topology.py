@@ -2,53 +2,59 @@
 
 from dataclasses import replace
 
-from flightmode.model.cluster import Handover
+from flightmode.model.cluster_state import Handover
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import Run
+from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import StoreView
-from flightmode.proxy.topology import Following, News, Outlook, catch_up, news_of
+from flightmode.proxy.topology import (
+    ProxyOutlook,
+    ReadableStandby,
+    TopologyUpdate,
+    build_topology_update,
+    update_caught_up_times,
+)
 from tests.unit.views import NOW_S, POLICY, POSITION, STATE, member, seen, store
 
 
-def outlook(of: StoreView | None = None, now_s: float = NOW_S) -> Outlook:
-    return Outlook(now_s, POLICY, store() if of is None else of)
+def outlook(of: StoreView | None = None, now_s: float = NOW_S) -> ProxyOutlook:
+    return ProxyOutlook(now_s, POLICY, store() if of is None else of)
 
 
-def told(of: StoreView | None = None, caught_up_s: dict[str, float] | None = None) -> News:
-    moments = catch_up({}, outlook(of)) if caught_up_s is None else caught_up_s
-    news = news_of(outlook(of), 9, moments)
+def told(of: StoreView | None = None, caught_up_s: dict[str, float] | None = None) -> TopologyUpdate:
+    moments = update_caught_up_times({}, outlook(of)) if caught_up_s is None else caught_up_s
+    news = build_topology_update(outlook(of), 9, moments)
     assert news is not None
     return news
 
 
 def test_a_healthy_cluster_has_a_primary_and_a_standby_without_lag() -> None:
-    follower = Following("fra", 0, 0.0, str(POSITION))
-    assert told() == News(4, 9, "ams", (follower,), "bootstrap")
+    follower = ReadableStandby("fra", 0, 0.0, str(POSITION))
+    assert told() == TopologyUpdate(4, 9, "ams", (follower,), "bootstrap")
 
 
 def test_without_a_state_there_is_nothing_to_tell() -> None:
-    assert news_of(outlook(store(state=None)), 9, {}) is None
+    assert build_topology_update(outlook(store(state=None)), 9, {}) is None
 
 
 def test_a_primary_that_is_about_to_stop_is_told_so_and_stays_the_primary() -> None:
     """Running transactions may finish.  A proxy that took the primary for lost would abort them."""
     news = told(store(seen(member("ams", parting=True)), seen(member("fra"))))
-    assert (news.primary, news.parting, news.serving) == ("ams", True, None)
+    assert (news.primary, news.parting, news.writable_node) == ("ams", True, None)
     assert news.as_json()["parting"] is True
     assert news.reason == "ams is about to be stopped"
-    assert told().serving == "ams"
+    assert told().writable_node == "ams"
 
 
 def test_a_primary_whose_agent_died_as_it_was_about_to_stop_serves() -> None:
     """Without a standby, nothing else ends `parting`, so clients would be held for no reason."""
     said_long_ago = seen(member("ams", parting=True), ago_s=10.0)
-    assert told(store(said_long_ago, seen(member("fra")))).serving == "ams"
+    assert told(store(said_long_ago, seen(member("fra")))).writable_node == "ams"
 
 
 def test_who_is_no_primary_any_more_parts_no_more() -> None:
     """The old primary's stale record must not affect the next leader."""
     state = replace(STATE, term=5, leader="fra", previous="ams", sync=())
-    promoted = member("fra", run=Run.PRIMARY, term=5, streaming=False, following=None)
+    promoted = member("fra", run=PostgresRunState.PRIMARY, term=5, streaming=False, following=None)
     news = told(store(seen(member("ams", parting=True)), seen(promoted), state=state))
     assert (news.primary, news.parting) == ("fra", False)
 
@@ -61,10 +67,10 @@ def test_during_a_handover_nobody_takes_writes() -> None:
 
 def test_a_new_leader_is_told_once_it_takes_writes_in_its_term() -> None:
     state = replace(STATE, term=5, leader="fra", previous="ams", sync=())
-    claimed = store(seen(member("ams", run=Run.STOPPED)), seen(member("fra", term=5)), state=state)
+    claimed = store(seen(member("ams", run=PostgresRunState.STOPPED)), seen(member("fra", term=5)), state=state)
     assert told(claimed).primary is None
-    promoted = member("fra", run=Run.PRIMARY, term=5, streaming=False, following=None)
-    serving = store(seen(member("ams", run=Run.STOPPED)), seen(promoted), state=state)
+    promoted = member("fra", run=PostgresRunState.PRIMARY, term=5, streaming=False, following=None)
+    serving = store(seen(member("ams", run=PostgresRunState.STOPPED)), seen(promoted), state=state)
     assert told(serving).primary == "fra"
     assert told(serving).term == 5
 
@@ -88,8 +94,8 @@ def test_a_standby_that_never_was_seen_to_have_everything_is_not_offered() -> No
 
 def test_a_standby_that_does_not_stream_ages_although_nobody_may_have_written() -> None:
     alone = store(seen(member("ams")), seen(member("fra", streaming=False)))
-    assert catch_up({"fra": NOW_S - 3}, outlook(alone)) == {"fra": NOW_S - 3}
-    streaming = catch_up({"fra": NOW_S - 3}, outlook())
+    assert update_caught_up_times({"fra": NOW_S - 3}, outlook(alone)) == {"fra": NOW_S - 3}
+    streaming = update_caught_up_times({"fra": NOW_S - 3}, outlook())
     assert streaming == {"fra": NOW_S}
 
 

@@ -2,11 +2,11 @@
 
 from typing import Any
 
-from flightmode.model.haproxy import Row, Worker, Workers
-from flightmode.model.totals import ProxyPause, Totals
+from flightmode.model.haproxy import HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
+from flightmode.model.traffic_totals import ProxyPause, TrafficTotals
 from flightmode.parts.entry.rules.haproxy_config import CUSTOMERS
-from flightmode.parts.entry.rules.haproxy_state import Counts, counted
-from flightmode.proxy.totals import Tally
+from flightmode.parts.entry.rules.haproxy_state import RequestCounts, update_request_counts
+from flightmode.proxy.cumulative_stats import TotalsAccumulator
 
 
 def stats(uptime_s: float, *pools: object, held: int = 0, pauses: Any = ()) -> dict[str, Any]:
@@ -23,27 +23,27 @@ def pool(name: str, count: int) -> dict[str, Any]:
 
 
 def test_a_pool_that_goes_away_keeps_its_counts() -> None:
-    tally = Tally("1")
-    tally.add(stats(5, pool("a", 10), pool("b", 7)))
-    assert tally.add(stats(10, pool("a", 12))) == Totals("1", 10, 19, 2, (19, 2), (("23505", 2),))
+    tally = TotalsAccumulator("1")
+    tally.add_stats(stats(5, pool("a", 10), pool("b", 7)))
+    assert tally.add_stats(stats(10, pool("a", 12))) == TrafficTotals("1", 10, 19, 2, (19, 2), (("23505", 2),))
 
 
 def test_the_pauses_of_all_threads_are_one_once_it_is_over() -> None:
-    tally, threads = Tally("1"), [(3.25, 3.5), (3.0, 3.375)]
-    assert not tally.add(stats(4, pauses=threads)).pauses
-    assert not tally.add(stats(9, pauses=threads, held=1)).pauses
+    tally, threads = TotalsAccumulator("1"), [(3.25, 3.5), (3.0, 3.375)]
+    assert not tally.add_stats(stats(4, pauses=threads)).pauses
+    assert not tally.add_stats(stats(9, pauses=threads, held=1)).pauses
     for uptime_s in (14, 19):
-        assert tally.add(stats(uptime_s, pauses=threads)).pauses == (ProxyPause(3.0, 0.5, 4),)
+        assert tally.add_stats(stats(uptime_s, pauses=threads)).pauses == (ProxyPause(3.0, 0.5, 4),)
 
 
 def test_an_entry_counts_from_its_first_look_across_reloads() -> None:
-    counts = Counts()
+    counts = RequestCounts()
     for now_s, pid, answered, failed in ((100, 1, 50, 5), (200, 1, 60, 7), (300, 2, 4, 1)):
-        worker = Worker(pid, {CUSTOMERS: Row(answered=answered, failed=failed)})
-        counts = counted(counts, Workers(worker), now_s)
-    assert counts.totals_of("x") == Totals("x", 200, 11, 3)
+        worker = HaproxyWorker(pid, {CUSTOMERS: HaproxyStatsRow(answered=answered, failed=failed)})
+        counts = update_request_counts(counts, HaproxyWorkers(worker), now_s)
+    assert counts.lifetime_totals("x") == TrafficTotals("x", 200, 11, 3)
 
 
 def test_a_drill_s_writer_is_no_customer() -> None:
-    alone = Tally("1").add(stats(5, pool("a", 10)))
-    assert Tally("1").add(stats(5, pool("a", 10), pool("flightmode_drills", 99))) == alone
+    alone = TotalsAccumulator("1").add_stats(stats(5, pool("a", 10)))
+    assert TotalsAccumulator("1").add_stats(stats(5, pool("a", 10), pool("flightmode_drills", 99))) == alone

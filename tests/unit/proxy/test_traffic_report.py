@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.api.routes.traffic import TrafficBody
-from flightmode.model.traffic import ErrorCount, Failures, PoolCounts, PoolTraffic, Queue, Traffic
-from flightmode.proxy.traffic_report import body_of, masked, sample_of
+from flightmode.api.routes.traffic_reports import TrafficBody
+from flightmode.model.proxy_traffic import ErrorCount, PoolCounts, PoolQueue, PoolTraffic, ProxyTraffic, RecentErrors
+from flightmode.proxy.traffic_report import encode_report, mask_error_message, sample_from_stats
 
 
 @pytest.mark.parametrize(
@@ -27,7 +27,7 @@ from flightmode.proxy.traffic_report import body_of, masked, sample_of
     ],
 )
 def test_values_are_masked_and_causes_are_not(sqlstate: str, message: str, shown: str | None):
-    assert masked(sqlstate, message) == (shown or message)
+    assert mask_error_message(sqlstate, message) == (shown or message)
 
 
 def test_the_statistics_become_a_sample():
@@ -48,25 +48,23 @@ def test_the_statistics_become_a_sample():
     }
     calm = pool | {"clients_waiting": 0}
     stats = {"bounds_s": [2.5, 5.0, 10.0], "pools": [pool, calm], "logins": {"failed": [error]}}
-    sample, errors = sample_of(stats, 7.0), (ErrorCount("22P02", 2, "bad: …", by_hand=True),)
-    queue = Queue(3, 16.0, 5, 21.0, paused=True, why="refused")
+    sample, errors = (
+        sample_from_stats(stats, 7.0),
+        (ErrorCount("22P02", 2, "bad: …", by_hand=True),),
+    )
+    queue = PoolQueue(3, 16.0, 5, 21.0, paused=True, why="refused")
     assert sample.pools[0] == PoolCounts("shop", "app", 9, 12, 14, errors, queue)
     assert (sample.now_s, sample.refused, sample.pools[1].queue.why) == (7.0, errors, "")
 
 
 def test_a_report_about_60_noisy_databases_fits_and_keeps_the_worst():
     minute = (100_000,) * 12
-    noise = tuple(
-        Failures(f"U{kind:04}", "\x01" * 300, True, 99, timeline=minute) for kind in range(20)
-    )
-    damage = Failures("XX001", "invalid page", count=3, total=3, bursts=3, lasted_s=10.0)
-    pools = [
-        PoolTraffic(f"{number}{'語' * 900}", "app", 500, successes=minute, failures=noise)
-        for number in range(58)
-    ]
-    pools.append(PoolTraffic("stalled", "app", queue=Queue(stalled=8)))
+    noise = tuple(RecentErrors(f"U{kind:04}", "\x01" * 300, True, 99, timeline=minute) for kind in range(20))
+    damage = RecentErrors("XX001", "invalid page", count=3, total=3, bursts=3, lasted_s=10.0)
+    pools = [PoolTraffic(f"{number}{'語' * 900}", "app", 500, successes=minute, failures=noise) for number in range(58)]
+    pools.append(PoolTraffic("stalled", "app", queue=PoolQueue(stalled=8)))
     pools.append(replace(pools[0], database="damaged", succeeded=0, failures=(*noise, damage)))
-    body = body_of(Traffic("1", tuple(pools), (*noise, damage)))
+    body = encode_report(ProxyTraffic("1", tuple(pools), (*noise, damage)))
     assert len(body) < 64_000
     heard = TrafficBody.model_validate_json(body).traffic
     assert [each.database for each in heard.pools[:2]] == ["damaged", "stalled"]
@@ -75,7 +73,7 @@ def test_a_report_about_60_noisy_databases_fits_and_keeps_the_worst():
 
 def test_60_ordinary_databases_are_all_reported():
     minute = (1000,) * 12
-    errors = (Failures("23505", "duplicate key value " * 5, count=12, timeline=minute),) * 2
+    errors = (RecentErrors("23505", "duplicate key value " * 5, count=12, timeline=minute),) * 2
     pools = (PoolTraffic(f"db{n}", "app", 9, successes=minute, failures=errors) for n in range(60))
-    traffic = Traffic("1", tuple(pools))
-    assert TrafficBody.model_validate_json(body_of(traffic)).traffic == traffic
+    traffic = ProxyTraffic("1", tuple(pools))
+    assert TrafficBody.model_validate_json(encode_report(traffic)).traffic == traffic

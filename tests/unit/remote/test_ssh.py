@@ -14,14 +14,14 @@ import asyncssh
 import pytest
 
 from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, KeyUnusable
-from flightmode.remote.ssh import Login, SshHost
+from flightmode.remote.ssh import SshHost, SshLogin
 
 
-def login(tmp_path: Path, key: Path | None, user: str = "root", port: int = 22) -> Login:
-    return Login(user, port, key, tmp_path / "known_hosts")
+def login(tmp_path: Path, key: Path | None, user: str = "root", port: int = 22) -> SshLogin:
+    return SshLogin(user, port, key, tmp_path / "known_hosts")
 
 
-async def refused(login: Login) -> KeyUnusable:
+async def refused(login: SshLogin) -> KeyUnusable:
     """Return the error about this login's key, and check that no connection was made."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
         listening.setblocking(False)
@@ -125,9 +125,7 @@ def key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "key"
 
 
-async def test_a_first_contact_is_one_connection_and_pins_the_key(
-    tmp_path: Path, key: Path
-) -> None:
+async def test_a_first_contact_is_one_connection_and_pins_the_key(tmp_path: Path, key: Path) -> None:
     """sshd counts connections that end without a login, and then blocks their source."""
 
     def server(opens: bool) -> Any:
@@ -162,19 +160,14 @@ def other_key() -> str:
 
 async def test_the_way_over_another_host_is_taken_for_all_of_it(tmp_path: Path, key: Path) -> None:
     """The client follows `ProxyJump` in ~/.ssh/config, as `ssh` does."""
-    jump = asyncssh.listen(
-        "127.0.0.1", 0, server_factory=partial(Jump, "jump"), server_host_keys=[key]
-    )
-    ams = asyncssh.listen(
-        "127.0.0.1", 0, server_factory=partial(Jump, "ams"), server_host_keys=[key]
-    )
+    jump = asyncssh.listen("127.0.0.1", 0, server_factory=partial(Jump, "jump"), server_host_keys=[key])
+    ams = asyncssh.listen("127.0.0.1", 0, server_factory=partial(Jump, "ams"), server_host_keys=[key])
     async with jump as over, ams as server:
         shown = asyncssh.read_private_key(key).export_public_key().decode()
         known = f"[127.0.0.1]:{over.get_port()} {shown}"
         (tmp_path / ".ssh" / "known_hosts").write_text(known)
         (tmp_path / ".ssh" / "config").write_text(
-            f"Host 127.0.0.1\n  ProxyJump somebody@localhost:{over.get_port()}\n"
-            "Host localhost\n  HostName 127.0.0.1\n"
+            f"Host 127.0.0.1\n  ProxyJump somebody@localhost:{over.get_port()}\nHost localhost\n  HostName 127.0.0.1\n"
         )
         there = login(tmp_path, key, port=server.get_port())
         for _ in range(2):

@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import HostRefused, SudoRefused
-from flightmode.remote.ssh import Login, SshHost
+from flightmode.remote.ssh import SshHost, SshLogin
 from tests.integration.ssh_server import ssh_server
 
 
 @asynccontextmanager
-async def login(room: Path, user: str, first: str) -> AsyncIterator[Login]:
+async def login(room: Path, user: str, first: str) -> AsyncIterator[SshLogin]:
     """Yield the login to a host whose shell runs `first` before each command."""
     async with ssh_server(room / "key", lambda command: f"{first}; {command}") as port:
-        yield Login(user, port, room / "key", room / "known_hosts")
+        yield SshLogin(user, port, room / "key", room / "known_hosts")
 
 
 async def test_commands_run_under_sudo_with_their_input(tmp_path: Path) -> None:

@@ -7,36 +7,36 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.backup.protection import judge_protection
+from flightmode.backup.deletion_protection import judge_protection
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
-from flightmode.repository import bucket
-from flightmode.repository.bucket import Answer
-from flightmode.repository.bucket_trial import BucketTrial
+from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.repository import s3_client
+from flightmode.repository.bucket_protection import BucketProtectionTest
+from flightmode.repository.s3_client import S3Response
 from flightmode.repository.settings import KEY, KEY_ID, ArchiveConfig
 
 NOW = 1.8e9
-PLACE = Backup(kind=Kind.S3, bucket="backups", endpoint="localhost:1", path="/fm")
+PLACE = Backup(kind=BackupStorageKind.S3, bucket="backups", endpoint="localhost:1", path="/fm")
 HERE = Path()
 CONFIG = ArchiveConfig("main", PLACE, {KEY_ID: "a", KEY: "b"}, HERE, HERE, HERE, HERE, 1, 0, 0)
 
 
-def refuse(status: int, code: str) -> Answer:
-    return Answer(status, f"<Error><Code>{code}</Code></Error>".encode())
+def refuse(status: int, code: str) -> S3Response:
+    return S3Response(status, f"<Error><Code>{code}</Code></Error>".encode())
 
 
-def describe_lock(mode: str | None, left_s: float) -> Answer:
+def describe_lock(mode: str | None, left_s: float) -> S3Response:
     if mode is None:
         return refuse(404, "NoSuchObjectLockConfiguration")
     until = f"{datetime.fromtimestamp(NOW + left_s, UTC):%FT%T.000Z}"
-    return Answer(200, f"<Mode>{mode}</Mode><RetainUntilDate>{until}</RetainUntilDate>".encode())
+    return S3Response(200, f"<Mode>{mode}</Mode><RetainUntilDate>{until}</RetainUntilDate>".encode())
 
 
-def expire_versions(days: int, status: str = "Enabled") -> dict[str, Answer]:
+def expire_versions(days: int, status: str = "Enabled") -> dict[str, S3Response]:
     expiry = f"<NoncurrentDays>{days}</NoncurrentDays>"
     rule = f"<NoncurrentVersionExpiration>{expiry}</NoncurrentVersionExpiration>"
     body = f"<LifecycleConfiguration><Rule>{rule}<Status>{status}</Status></Rule>"
-    return {"GET lifecycle": Answer(200, body.encode())}
+    return {"GET lifecycle": S3Response(200, body.encode())}
 
 
 @dataclass
@@ -48,7 +48,7 @@ class Provider:
     mode: str | None = None
     backup_mode: str | None = None
     backup_left_s: float = 8 * 86400.0
-    odd: Mapping[str, Answer] = field(default_factory=dict)
+    odd: Mapping[str, S3Response] = field(default_factory=dict)
     versions: int = 0
 
     def ask(
@@ -60,7 +60,7 @@ class Provider:
         headers: Mapping[str, str],
         __: float,
         body: bytes,
-    ) -> Answer:
+    ) -> S3Response:
         if method not in ("GET", "HEAD"):
             is_own = name.endswith(("/trial", "/trial-absent"))
             assert is_own if name else body[:1].isalpha(), "it does harm"
@@ -71,7 +71,7 @@ class Provider:
             return self._delete(name, "x-amz-bypass-governance-retention" in headers)
         if not query:
             self.versions += method == "PUT"
-            return Answer(200, b"", {"x-amz-version-id": "v"}) if self.versions else Answer(404)
+            return S3Response(200, b"", {"x-amz-version-id": "v"}) if self.versions else S3Response(404)
         if method == "PUT":
             may = query.rstrip("=") in self.rights
             return refuse(400, "MalformedXML") if may else refuse(403, "AccessDenied")
@@ -83,26 +83,26 @@ class Provider:
             return refuse(404, "NoSuchLifecycleConfiguration")
         if query == "object-lock=":
             locking = b"<ObjectLockEnabled>Enabled</ObjectLockEnabled><DefaultRetention>"
-            return Answer(200, locking) if self.mode else Answer(404)
-        return Answer(200, f"<VersioningConfiguration><Status>{self.status}</Status>".encode())
+            return S3Response(200, locking) if self.mode else S3Response(404)
+        return S3Response(200, f"<VersioningConfiguration><Status>{self.status}</Status>".encode())
 
-    def _delete(self, name: str, bypasses: bool) -> Answer:
+    def _delete(self, name: str, bypasses: bool) -> S3Response:
         exists = name == "fm/trial"
         is_lifted = self.mode == "GOVERNANCE" and bypasses and "bypass" in self.rights
         if "folder" in self.rights and name.startswith("fm/archive/"):
-            return Answer(204)
+            return S3Response(204)
         if "delete" not in self.rights or (exists and self.mode and not is_lifted):
             return refuse(403, "AccessDenied")
         self.versions -= exists
-        return Answer(204)
+        return S3Response(204)
 
 
 ALL = "delete bypass versioning lifecycle policy"
 LACKING = refuse(501, "NotImplemented")
 COMPLIANCE, GOVERNANCE = "COMPLIANCE", "GOVERNANCE"
 ENABLED = b"<VersioningConfiguration><Status>Enabled</Status>"
-MINIO = {"GET versioning": Answer(200, ENABLED, {"server": "MinIO"})}
-EXCLUDING = Answer(200, ENABLED + b"<ExcludedPrefixes><Prefix>fm/backup/</Prefix>")
+MINIO = {"GET versioning": S3Response(200, ENABLED, {"server": "MinIO"})}
+EXCLUDING = S3Response(200, ENABLED + b"<ExcludedPrefixes><Prefix>fm/backup/</Prefix>")
 
 
 @pytest.mark.parametrize(
@@ -115,7 +115,10 @@ EXCLUDING = Answer(200, ENABLED + b"<ExcludedPrefixes><Prefix>fm/backup/</Prefix
         (Provider(mode=COMPLIANCE, backup_mode=COMPLIANCE, odd=expire_versions(1)), "no"),
         (Provider(odd={"GET lifecycle": refuse(403, "AccessDenied")}), "unknown"),
         (Provider(odd=MINIO), "unknown"),
-        (Provider(odd={"GET versioning": Answer(200, ENABLED, {"server": "nginx"})}), "unknown"),
+        (
+            Provider(odd={"GET versioning": S3Response(200, ENABLED, {"server": "nginx"})}),
+            "unknown",
+        ),
         (Provider("folder"), "unknown"),
         (Provider(ALL, mode=COMPLIANCE, backup_mode=COMPLIANCE, backup_left_s=3600), "unknown"),
         (Provider(mode=COMPLIANCE, odd=MINIO), "no"),
@@ -129,8 +132,8 @@ EXCLUDING = Answer(200, ENABLED + b"<ExcludedPrefixes><Prefix>fm/backup/</Prefix
         (Provider("lifecycle"), "unknown"),
         (Provider("policy"), "unknown"),
         (Provider(odd={"GET versioning": LACKING}), "unknown"),
-        (Provider(odd={"GET versioning": Answer(200, b"<ListBucketResult>")}), "unknown"),
-        (Provider(odd={"": Answer(0, failure="timed out")}), "unknown"),
+        (Provider(odd={"GET versioning": S3Response(200, b"<ListBucketResult>")}), "unknown"),
+        (Provider(odd={"": S3Response(0, failure="timed out")}), "unknown"),
         (Provider(odd={"PUT lifecycle": LACKING}), "unknown"),
         (Provider(odd={"PUT policy": refuse(403, "SignatureDoesNotMatch")}), "unknown"),
         (Provider(odd={"DELETE": refuse(400, "InvalidArgument")}), "unknown"),
@@ -139,7 +142,10 @@ EXCLUDING = Answer(200, ENABLED + b"<ExcludedPrefixes><Prefix>fm/backup/</Prefix
         (Provider(ALL, mode=COMPLIANCE), "yes"),
         (Provider(ALL, mode=COMPLIANCE, backup_mode=COMPLIANCE, backup_left_s=-1), "yes"),
         (Provider(ALL, mode=COMPLIANCE, odd={"GET retention": LACKING}), "unknown"),
-        (Provider(ALL, "Enabled", COMPLIANCE, COMPLIANCE, odd={"GET obj": Answer(404)}), "unknown"),
+        (
+            Provider(ALL, "Enabled", COMPLIANCE, COMPLIANCE, odd={"GET obj": S3Response(404)}),
+            "unknown",
+        ),
         (Provider(ALL, mode=GOVERNANCE, backup_mode=GOVERNANCE), "yes"),
         (Provider("delete lifecycle", mode=GOVERNANCE, backup_mode=GOVERNANCE), "no"),
         (Provider("delete policy", mode=GOVERNANCE, backup_mode=GOVERNANCE), "unknown"),
@@ -149,8 +155,8 @@ EXCLUDING = Answer(200, ENABLED + b"<ExcludedPrefixes><Prefix>fm/backup/</Prefix
 def test_the_answer_is_only_no_if_that_was_seen_and_no_files_pile_up(
     provider: Provider, answer: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(bucket, "ask", provider.ask)
+    monkeypatch.setattr(s3_client, "send_request", provider.ask)
     for _ in range(3):
-        found = BucketTrial(CONFIG, "trial", 1.0).find_protection("F")
+        found = BucketProtectionTest(CONFIG, "trial", 1.0).find_protection("F")
         assert judge_protection(found, NOW)[0] == answer
     assert provider.versions <= 1

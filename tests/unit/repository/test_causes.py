@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveTaken, BackupCutShort
-from flightmode.repository import bucket
+from flightmode.repository import s3_client
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.program import error_of
+from flightmode.repository.run_pgbackrest import classify_error
 from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE, ArchiveConfig
 
 real = pytest.mark.skipif(shutil.which("pgbackrest") is None, reason="pgbackrest is needed")
@@ -21,9 +21,7 @@ SEGMENT = "000000010000000000000002"
 
 def build_config(home: Path, place: Backup) -> ArchiveConfig:
     secrets = {PASSPHRASE: "open", KEY_ID: "id", KEY: "key"}
-    return ArchiveConfig(
-        "main", place, secrets, home, home, home, home, 1, os.getuid(), os.getgid()
-    )
+    return ArchiveConfig("main", place, secrets, home, home, home, home, 1, os.getuid(), os.getgid())
 
 
 @real
@@ -31,16 +29,14 @@ def build_config(home: Path, place: Backup) -> ArchiveConfig:
     ("content", "words"),
     [(None, r"ca\.crt, the `ca_file`.*No such file"), ("junk", "can't load the `ca_file`")],
 )
-async def test_a_bad_ca_file_is_not_called_a_passphrase(
-    content: str | None, words: str, tmp_path: Path
-) -> None:
+async def test_a_bad_ca_file_is_not_called_a_passphrase(content: str | None, words: str, tmp_path: Path) -> None:
     if content:
         (tmp_path / "ca.crt").write_text(content)
-    place = Backup(kind=Kind.S3, bucket="b", endpoint="localhost:1", ca_file=tmp_path / "ca.crt")
+    place = Backup(kind=BackupStorageKind.S3, bucket="b", endpoint="localhost:1", ca_file=tmp_path / "ca.crt")
     config = build_config(tmp_path, place.model_copy(update={"uri_style": "path"}))
     with pytest.raises(ArchiveRefused, match=words):
-        await PgBackRest(config).contents()
-    assert "`ca_file`" in bucket.ask(bucket.of_backups(config), "GET", "", "", {}, 5).failure
+        await PgBackRest(config).read_contents()
+    assert "`ca_file`" in s3_client.send_request(s3_client.backup_bucket(config), "GET", "", "", {}, 5).failure
 
 
 @real
@@ -48,9 +44,7 @@ async def test_a_bad_ca_file_is_not_called_a_passphrase(
     ("passphrase", "words"),
     [("lost", "different passphrase, or is damaged"), ("", "not encrypted")],
 )
-async def test_an_index_that_cannot_be_decrypted(
-    passphrase: str, words: str, tmp_path: Path
-) -> None:
+async def test_an_index_that_cannot_be_decrypted(passphrase: str, words: str, tmp_path: Path) -> None:
     index = b"[backrest]\nx=1\n"
     if passphrase:
         argv = ["openssl", "enc", "-aes-256-cbc", "-md", "sha1", "-pass", f"pass:{passphrase}"]
@@ -58,9 +52,9 @@ async def test_an_index_that_cannot_be_decrypted(
     (room := tmp_path / "repository/backup/main").mkdir(parents=True)
     for name in ("backup.info", "backup.info.copy"):
         (room / name).write_bytes(index)
-    config = build_config(tmp_path, Backup(kind=Kind.DIRECTORY, path=str(tmp_path / "repository")))
+    config = build_config(tmp_path, Backup(kind=BackupStorageKind.DIRECTORY, path=str(tmp_path / "repository")))
     with pytest.raises(ArchiveRefused, match=words):
-        await PgBackRest(config).contents()
+        await PgBackRest(config).read_contents()
 
 
 @pytest.mark.parametrize(
@@ -81,5 +75,5 @@ async def test_an_index_that_cannot_be_decrypted(
     ],
 )
 def test_any_other_failure_is_quoted(told: str, kind: type[ArchiveError]) -> None:
-    error = error_of(told)
+    error = classify_error(told)
     assert (type(error), error.message.startswith("pgBackRest says: ")) == (kind, True)

@@ -3,14 +3,14 @@
 import hashlib
 import json
 
-from flightmode.model.archive import Branch, Cause, Gap, Lineage
+from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, Lineage, LineageBranch
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History, Switch
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.repository import lineage_file
 
-GAP = Gap(Lsn(16), Lsn(32), 1.5, Cause.FOREIGN, 2.5)
-LIVE = Branch(History(26, (Switch(1, Lsn(40)),)), 3.5, Lsn(8), Lsn(64), 4.5, (GAP,))
-LINEAGE = Lineage((Branch(History(1)), LIVE), highest=30)
+GAP = ArchiveGap(Lsn(16), Lsn(32), 1.5, ArchiveGapCause.FOREIGN, 2.5)
+LIVE = LineageBranch(TimelineHistory(26, (TimelineSwitch(1, Lsn(40)),)), 3.5, Lsn(8), Lsn(64), 4.5, (GAP,))
+LINEAGE = Lineage((LineageBranch(TimelineHistory(1)), LIVE), highest=30)
 
 
 def test_a_record_keeps_every_value_and_its_type() -> None:
@@ -18,9 +18,9 @@ def test_a_record_keeps_every_value_and_its_type() -> None:
 
 
 def test_a_record_is_named_after_its_live_timeline() -> None:
-    assert lineage_file.name_of(LINEAGE) == "0000001A.json"
-    assert lineage_file.is_name("0000001A.json")
-    assert not lineage_file.is_name("0000001A.json.pgbackrest.tmp")
+    assert lineage_file.lineage_file_name(LINEAGE) == "0000001A.json"
+    assert lineage_file.is_lineage_file_name("0000001A.json")
+    assert not lineage_file.is_lineage_file_name("0000001A.json.pgbackrest.tmp")
 
 
 def test_a_changed_or_cut_record_is_no_record() -> None:

@@ -10,36 +10,30 @@ import pytest
 from flightmode import process
 from flightmode.config.backup import Backup
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
-from flightmode.repository import commands
-from flightmode.repository.program import error_of, run
+from flightmode.repository import pgbackrest_commands
+from flightmode.repository.run_pgbackrest import classify_error, run_pgbackrest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 
 HOME = Path("/srv/ams")
 SECRETS = {PASSPHRASE: "open"}
-CONFIG = ArchiveConfig(
-    "main", Backup(), SECRETS, HOME, HOME, HOME, HOME, 5432, os.getuid(), os.getgid()
-)
+CONFIG = ArchiveConfig("main", Backup(), SECRETS, HOME, HOME, HOME, HOME, 5432, os.getuid(), os.getgid())
 
 
 def test_restores_into_two_directories_share_no_lock() -> None:
     one, other = (
-        [word for word in commands.restore(CONFIG, into, "F") if word.startswith("--lock-path=")]
+        [word for word in pgbackrest_commands.restore_argv(CONFIG, into, "F") if word.startswith("--lock-path=")]
         for into in (HOME / "restored/data", HOME / "restored.rehearsal/data")
     )
     assert one != other
 
 
 @pytest.mark.parametrize("major", [16, 17])
-async def test_the_transaction_timeout_is_off_where_it_exists(
-    monkeypatch: pytest.MonkeyPatch, major: int
-) -> None:
-    async def options(
-        _argv: Sequence[str], environment: Mapping[str, str], **_: object
-    ) -> process.Ended:
-        return process.Ended(0, environment["PGOPTIONS"], "")
+async def test_the_transaction_timeout_is_off_where_it_exists(monkeypatch: pytest.MonkeyPatch, major: int) -> None:
+    async def options(_argv: Sequence[str], environment: Mapping[str, str], **_: object) -> process.ProgramResult:
+        return process.ProgramResult(0, environment["PGOPTIONS"], "")
 
-    monkeypatch.setattr(process, "run", options)
-    found = await run(replace(CONFIG, pg_major=major), ("backup",), within_s=None)
+    monkeypatch.setattr(process, "run_program", options)
+    found = await run_pgbackrest(replace(CONFIG, pg_major=major), ("backup",), within_s=None)
     assert ("transaction_timeout=0" in found) == (major == 17)
 
 
@@ -47,8 +41,7 @@ async def test_the_transaction_timeout_is_off_where_it_exists(
     ("told", "kind", "words"),
     [
         (
-            "ERROR: [101]: host [ab12] and configured fingerprint (repo-sftp-host-fingerprint) "
-            "[0000] do not match",
+            "ERROR: [101]: host [ab12] and configured fingerprint (repo-sftp-host-fingerprint) [0000] do not match",
             ArchiveRefused,
             "has the fingerprint ab12",
         ),
@@ -66,6 +59,6 @@ async def test_the_transaction_timeout_is_off_where_it_exists(
     ],
 )
 def test_a_failure_of_sftp_has_its_class(told: str, kind: type[ArchiveError], words: str) -> None:
-    error = error_of(told)
+    error = classify_error(told)
     assert type(error) is kind
     assert words in error.message

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 
@@ -33,7 +33,7 @@ def main(room: Path) -> None:
 
     Runs in a child with a fake pgBackRest in PATH.
     """
-    place = Backup(kind=Kind.DIRECTORY, path=str(room / "files"))
+    place = Backup(kind=BackupStorageKind.DIRECTORY, path=str(room / "files"))
     config = ArchiveConfig(
         stanza="main",
         place=place,
@@ -49,7 +49,7 @@ def main(room: Path) -> None:
 
     async def ask() -> tuple[int, int]:
         archive = PgBackRest(config, answer_s=ANSWER_S)
-        return len(await archive.segments()), await archive.size()
+        return len(await archive.list_segments()), await archive.total_bytes()
 
     print(json.dumps(asyncio.run(ask())))
 

@@ -8,24 +8,24 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.backup.stanzas import born_from
+from flightmode.backup.stanzas import new_cluster_ancestry
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.errors import ArchiveError, ClusterUnclear, RequestWrong
-from flightmode.model.archive import BackupKind, Branch, Contents, Lineage, StoredFile
-from flightmode.model.stanza import Birth, StoredCluster
-from flightmode.model.timeline import History
-from flightmode.operations.backups.choose_cluster import Choosing
+from flightmode.model.backup_archive import BackupKind, Lineage, LineageBranch, RepositoryContents, StoredFile
+from flightmode.model.stanza import ClusterOrigin, StoredCluster
+from flightmode.model.timeline import TimelineHistory
+from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.repository import ancestry_file
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
-from flightmode.repository.stanzas import Stanzas
+from flightmode.repository.stanzas import StanzaFinder
 from tests.unit.steward.backups.fake_restore import backup
 
 BORN_S = 1_800_000_000.0
-ANCESTRY = born_from((Birth("main"),), BORN_S, BORN_S - 60, None)
+ANCESTRY = new_cluster_ancestry((ClusterOrigin("main"),), BORN_S, BORN_S - 60, None)
 SECOND = ANCESTRY[-1].stanza
-LINEAGE = Lineage((Branch(History(1)),))
+LINEAGE = Lineage((LineageBranch(TimelineHistory(1)),))
 
 
 @dataclass
@@ -45,7 +45,7 @@ class Program:
 @pytest.fixture
 def program(monkeypatch: pytest.MonkeyPatch) -> Program:
     made = Program()
-    monkeypatch.setattr("flightmode.repository.pgbackrest.run", made)
+    monkeypatch.setattr("flightmode.repository.pgbackrest.run_pgbackrest", made)
     return made
 
 
@@ -53,7 +53,7 @@ def program(monkeypatch: pytest.MonkeyPatch) -> Program:
 def config(tmp_path: Path) -> ArchiveConfig:
     return ArchiveConfig(
         stanza="main",
-        place=Backup(kind=Kind.DIRECTORY),
+        place=Backup(kind=BackupStorageKind.DIRECTORY),
         secrets={PASSPHRASE: "open"},
         secrets_dir=tmp_path,
         home=tmp_path / "home",
@@ -74,14 +74,12 @@ def restored(config: ArchiveConfig) -> Path:
     return path
 
 
-async def test_a_client_that_is_older_than_the_data_follows_its_stanza(
-    config: ArchiveConfig, program: Program
-) -> None:
+async def test_a_client_that_is_older_than_the_data_follows_its_stanza(config: ArchiveConfig, program: Program) -> None:
     archive = PgBackRest(config)
-    assert (await archive.contents()).ancestry == ()
+    assert (await archive.read_contents()).ancestry == ()
     restored(config)
-    assert (await archive.contents()).ancestry == ANCESTRY
-    await archive.record(LINEAGE)
+    assert (await archive.read_contents()).ancestry == ANCESTRY
+    await archive.store_lineage(LINEAGE)
     assert program.stanzas == ["main", SECOND, SECOND]
 
 
@@ -92,18 +90,18 @@ async def test_nothing_is_written_to_the_first_stanza_while_a_clone_replaces_the
     await archive.prepare()
     path.unlink()
     with pytest.raises(ArchiveError, match="was replaced"):
-        await archive.record(LINEAGE)
+        await archive.store_lineage(LINEAGE)
     assert (set(program.stanzas), archive.prepared) == ({SECOND}, False)
 
 
 async def test_a_reader_writes_nothing(config: ArchiveConfig, program: Program) -> None:
-    reader = Stanzas(config, config.home).reader("main")
+    reader = StanzaFinder(config, config.home).open_for_restore("main")
     for write in (
         reader.prepare(),
-        reader.push(config.home),
-        reader.record(LINEAGE),
+        reader.push_segment(config.home),
+        reader.store_lineage(LINEAGE),
         reader.back_up(BackupKind.FULL),
-        reader.expire(["label"]),
+        reader.expire_backups(["label"]),
     ):
         with pytest.raises(ArchiveError, match="only open for reading"):
             await write
@@ -111,17 +109,15 @@ async def test_a_reader_writes_nothing(config: ArchiveConfig, program: Program) 
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", "7", "null", '[{"wall_s": 1}]', "[{"])
-def test_a_damaged_file_is_an_error_and_not_the_first_cluster(
-    config: ArchiveConfig, text: str
-) -> None:
+def test_a_damaged_file_is_an_error_and_not_the_first_cluster(config: ArchiveConfig, text: str) -> None:
     restored(config).write_text(text)
     with pytest.raises(ArchiveError, match="is damaged"):
-        ancestry_file.read(config.data_dir, "main")
+        ancestry_file.read_ancestry(config.data_dir, "main")
 
 
 def test_data_adopted_under_another_name_has_that_name_as_its_stanza(config: ArchiveConfig) -> None:
     restored(config)
-    assert ancestry_file.read(config.data_dir, "shop") == (Birth("shop"),)
+    assert ancestry_file.read_ancestry(config.data_dir, "shop") == (ClusterOrigin("shop"),)
 
 
 @pytest.mark.parametrize(
@@ -143,20 +139,20 @@ async def test_a_restore_reads_another_stanza_only_if_the_moment_is_there(
     reads: str | None,
 ) -> None:
     restored(config)
-    choosing = Choosing(Stanzas(config, config.home), lambda _: None, named)
-    other = await choosing.elsewhere(wall_s)
+    choosing = StanzaChooser(StanzaFinder(config, config.home), lambda _: None, named)
+    other = await choosing.find_other_archive(wall_s)
     program.stanzas.clear()
     if other is None:
-        choosing.check_in_place(wall_s or BORN_S)
+        choosing.check_in_place_restore(wall_s or BORN_S)
     else:
-        await other.contents()
+        await other.read_contents()
         with pytest.raises(RequestWrong, match="--in-place can only"):
-            choosing.check_in_place(wall_s or BORN_S)
+            choosing.check_in_place_restore(wall_s or BORN_S)
     assert program.stanzas == ([] if reads is None else [reads])
 
 
-class TwoClusters(Stanzas):
-    async def clusters(self) -> list[StoredCluster]:
+class TwoClusters(StanzaFinder):
+    async def list_stored_clusters(self) -> list[StoredCluster]:
         return [StoredCluster(ANCESTRY[:1], BORN_S, "1"), StoredCluster(ANCESTRY, BORN_S + 9, "2")]
 
 
@@ -164,18 +160,18 @@ async def test_a_node_without_data_does_not_take_the_first_cluster_for_its_own(
     config: ArchiveConfig,
 ) -> None:
     with pytest.raises(ClusterUnclear):
-        await Choosing(TwoClusters(config, config.home), lambda _: None).elsewhere(None)
+        await StanzaChooser(TwoClusters(config, config.home), lambda _: None).find_other_archive(None)
 
 
 async def test_a_cluster_that_etcd_knows_only_takes_its_own_backups(config: ArchiveConfig) -> None:
-    def choosing(named: str | None = None) -> Choosing:
-        return Choosing(TwoClusters(config, config.home), lambda _: None, named)
+    def choosing(named: str | None = None) -> StanzaChooser:
+        return StanzaChooser(TwoClusters(config, config.home), lambda _: None, named)
 
-    assert await choosing().for_known_cluster("2", None) == SECOND
-    assert await choosing().for_known_cluster("1", None) == "main"
+    assert await choosing().choose_for_known_cluster("2", None) == SECOND
+    assert await choosing().choose_for_known_cluster("1", None) == "main"
     for named, identifier, wall_s in ((None, "3", None), (None, "2", 1.0), ("main", "2", None)):
         with pytest.raises(RequestWrong, match="bare machines"):
-            await choosing(named).for_known_cluster(identifier, wall_s)
+            await choosing(named).choose_for_known_cluster(identifier, wall_s)
 
 
 async def test_a_cluster_that_still_stores_wal_is_not_taken_for_gone(
@@ -185,18 +181,18 @@ async def test_a_cluster_that_still_stores_wal_is_not_taken_for_gone(
     later_s = BORN_S + 30 * 86400
     stored_s = {"main": BORN_S - 60, SECOND: later_s}
 
-    async def contents(archive: PgBackRest) -> Contents:
-        return Contents("1", (backup(1, BORN_S - 60 if archive is first else later_s),))
+    async def contents(archive: PgBackRest) -> RepositoryContents:
+        return RepositoryContents("1", (backup(1, BORN_S - 60 if archive is first else later_s),))
 
     async def segments(archive: PgBackRest) -> dict[str, StoredFile]:
         return {"0" * 24: StoredFile(stored_s["main" if archive is first else SECOND])}
 
-    first, second = (PgBackRest(config).reading(each, config.home) for each in stored_s)
-    monkeypatch.setattr(Stanzas, "_reader", lambda _, name: first if name == "main" else second)
-    monkeypatch.setattr(PgBackRest, "contents", contents)
-    monkeypatch.setattr(PgBackRest, "segments", segments)
-    choosing = Choosing(Stanzas(config, config.home), lambda _: None)
-    assert await choosing.for_new_cluster(None) == (SECOND, ())
+    first, second = (PgBackRest(config).read_only_client(each, config.home) for each in stored_s)
+    monkeypatch.setattr(StanzaFinder, "_open_read_only", lambda _, name: first if name == "main" else second)
+    monkeypatch.setattr(PgBackRest, "read_contents", contents)
+    monkeypatch.setattr(PgBackRest, "list_segments", segments)
+    choosing = StanzaChooser(StanzaFinder(config, config.home), lambda _: None)
+    assert await choosing.choose_for_new_cluster(None) == (SECOND, ())
     stored_s["main"] = later_s - 60
     with pytest.raises(ClusterUnclear):
-        await choosing.for_new_cluster(None)
+        await choosing.choose_for_new_cluster(None)

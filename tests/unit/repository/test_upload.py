@@ -11,24 +11,24 @@ import pytest
 
 from flightmode import process
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
+from flightmode.config.backup_storage import BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
-from flightmode.model.archive import Branch, Lineage
-from flightmode.model.timeline import History
-from flightmode.repository import bucket, commands, lineage_file
-from flightmode.repository.pgbackrest import PgBackRest, _prepare_home
-from flightmode.repository.program import _choose_user, error_of, run
+from flightmode.model.backup_archive import Lineage, LineageBranch
+from flightmode.model.timeline import TimelineHistory
+from flightmode.repository import lineage_file, pgbackrest_commands, s3_client
+from flightmode.repository.pgbackrest import PgBackRest, _prepare_lock_dir
+from flightmode.repository.run_pgbackrest import _choose_user, classify_error, run_pgbackrest
 from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE, SSH_KEY, ArchiveConfig
 from flightmode.repository.sftp import asyncssh  # type: ignore[attr-defined]
 from flightmode.repository.upload import upload
 
-LINEAGE = Lineage((Branch(History(1)),))
+LINEAGE = Lineage((LineageBranch(TimelineHistory(1)),))
 OF_2_60 = "ERROR: [048]: invalid command 'repo-put'\n"
 
 
 @pytest.fixture
 def config(tmp_path: Path) -> ArchiveConfig:
-    place = Backup(kind=Kind.DIRECTORY, path=str(tmp_path / "files"))
+    place = Backup(kind=BackupStorageKind.DIRECTORY, path=str(tmp_path / "files"))
     secrets = dict.fromkeys((PASSPHRASE, KEY, KEY_ID), "open")
     rooms = (tmp_path, tmp_path, tmp_path, tmp_path)
     return ArchiveConfig("main", place, secrets, *rooms, 5432, os.getuid(), os.getgid())
@@ -37,35 +37,30 @@ def config(tmp_path: Path) -> ArchiveConfig:
 def stored(config: ArchiveConfig) -> dict[str, tuple[str, int]]:
     """Return each file of the storage with its content and mode."""
     files = (each for each in Path(config.place.path).rglob("*") if each.is_file())
-    return {
-        str(each.relative_to(config.place.path)): (each.read_text(), each.stat().st_mode & 0o777)
-        for each in files
-    }
+    return {str(each.relative_to(config.place.path)): (each.read_text(), each.stat().st_mode & 0o777) for each in files}
 
 
 def refuse_with(monkeypatch: pytest.MonkeyPatch, told: str) -> None:
     async def refuse(*_: object, **__: object) -> str:
-        raise error_of(told)
+        raise classify_error(told)
 
-    monkeypatch.setattr("flightmode.repository.pgbackrest.run", refuse)
+    monkeypatch.setattr("flightmode.repository.pgbackrest.run_pgbackrest", refuse)
 
 
 async def test_the_lineage_is_stored_by_a_pgbackrest_without_repo_put(
     config: ArchiveConfig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     refuse_with(monkeypatch, OF_2_60)
-    await PgBackRest(config).record(LINEAGE)
-    await PgBackRest(config).ended("old").record(LINEAGE)
+    await PgBackRest(config).store_lineage(LINEAGE)
+    await PgBackRest(config).old_stanza_client("old").store_lineage(LINEAGE)
     record = (lineage_file.dump(LINEAGE), 0o640)
     assert stored(config) == {f"lineage/{each}/00000001.json": record for each in ("main", "old")}
 
 
-async def test_another_failure_of_repo_put_is_reported(
-    config: ArchiveConfig, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_another_failure_of_repo_put_is_reported(config: ArchiveConfig, monkeypatch: pytest.MonkeyPatch) -> None:
     refuse_with(monkeypatch, "ERROR: [049]: unable to connect")
     with pytest.raises(ArchiveUnreachable):
-        await PgBackRest(config).record(LINEAGE)
+        await PgBackRest(config).store_lineage(LINEAGE)
 
 
 async def test_a_directory_that_cannot_be_written_is_an_error(config: ArchiveConfig) -> None:
@@ -86,13 +81,13 @@ async def test_only_a_bucket_that_says_200_has_the_file(
 ) -> None:
     def ask(
         _: object, method: str, name: str, __: str, more: Mapping[str, str], ___: float, body: bytes
-    ) -> bucket.Answer:
+    ) -> s3_client.S3Response:
         assert (method, name, body) == ("PUT", "flightmode/a/b", b"x")
         assert more["content-md5"] == b64encode(hashlib.md5(b"x").digest()).decode()
-        return bucket.Answer(status)
+        return s3_client.S3Response(status)
 
-    monkeypatch.setattr(bucket, "ask", ask)
-    writing = upload(replace(config, place=Backup(kind=Kind.S3)), "a/b", b"x", 60)
+    monkeypatch.setattr(s3_client, "send_request", ask)
+    writing = upload(replace(config, place=Backup(kind=BackupStorageKind.S3)), "a/b", b"x", 60)
     if kind is None:
         await writing
     else:
@@ -111,7 +106,7 @@ async def over_sftp(config: ArchiveConfig) -> AsyncIterator[ArchiveConfig]:
         "127.0.0.1", server_host_keys=keys, authorized_client_keys=allowed, sftp_factory=True
     ) as server:
         place = Backup(
-            kind=Kind.SFTP,
+            kind=BackupStorageKind.SFTP,
             path=config.place.path,
             host="127.0.0.1",
             port=server.get_port(),
@@ -139,12 +134,15 @@ async def test_a_server_with_another_key_gets_nothing(over_sftp: ArchiveConfig) 
 async def test_a_damaged_page_stops_no_restore_and_no_expiry(
     config: ArchiveConfig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def setting(_: Sequence[str], names: Mapping[str, str], **__: object) -> process.Ended:
-        return process.Ended(0, names.get("PGBACKREST_CHECKSUM_PAGE_ERROR", ""), "")
+    async def setting(_: Sequence[str], names: Mapping[str, str], **__: object) -> process.ProgramResult:
+        return process.ProgramResult(0, names.get("PGBACKREST_CHECKSUM_PAGE_ERROR", ""), "")
 
-    monkeypatch.setattr(process, "run", setting)
-    asked = commands.restore(config, config.home, "F"), commands.expire_wal(config, 1)
-    found = [await run(config, each, within_s=9) for each in (*asked, commands.info(config))]
+    monkeypatch.setattr(process, "run_program", setting)
+    asked = (
+        pgbackrest_commands.restore_argv(config, config.home, "F"),
+        pgbackrest_commands.expire_wal_argv(config, 1),
+    )
+    found = [await run_pgbackrest(config, each, within_s=9) for each in (*asked, pgbackrest_commands.info_argv(config))]
     assert found == ["n", "n", ""]
 
 
@@ -160,7 +158,7 @@ def test_old_keys_are_deleted_and_a_link_gives_nothing_away(
     given = list[Path]()
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(os, "chown", lambda path, *_, **__: given.append(path))
-    _prepare_home(config)
+    _prepare_lock_dir(config)
     assert given == [config.home]
     assert not any(path.exists() for path in old)
 
@@ -168,6 +166,6 @@ def test_old_keys_are_deleted_and_a_link_gives_nothing_away(
 def test_pgbackrest_keeps_the_group_that_opens_named_files(
     config: ArchiveConfig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("flightmode.repository.program.find_node_group", lambda: 4321)
+    monkeypatch.setattr("flightmode.repository.run_pgbackrest.find_node_group", lambda: 4321)
     user = _choose_user(config)
     assert (user.gid, user.groups) == (4321, (config.gid,))

@@ -1,11 +1,11 @@
 """A plan of backups for tests of how they are counted."""
 
-from flightmode.backup.due import Plan
+from flightmode.backup.schedule import BackupSchedule
 
 
-class CountOnly(Plan):
+class CountOnly(BackupSchedule):
     """A plan without a period, so that backups expire without a wait of days."""
 
     @property
-    def period_s(self) -> float:
+    def retention_period_s(self) -> float:
         return 0.0

@@ -9,31 +9,31 @@ from typing import Any
 
 import pytest
 
-from flightmode.api.routes.backups import BackupWish, ask_for_backup, backups_of
+from flightmode.api.routes.backups import BackupWish, build_backups_answer, request_backup
 from flightmode.errors import ArchiveUnreachable, StoreUnknown
-from flightmode.model.archive import (
+from flightmode.model.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
     BackupKind,
     BackupReport,
     BackupRequest,
-    Commit,
-    Segment,
+    WalCommit,
     WalReport,
+    WalSegment,
 )
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.timeline import History, Switch
-from flightmode.postgres.wal.retention import Replayed, Written
-from flightmode.repository.port import Archive
-from flightmode.steward.backups.archive_from_standby import LendWal
-from flightmode.steward.backups.archive_wal import KeepArchive
-from flightmode.steward.backups.base_backup import BackUp
-from flightmode.steward.backups.retain_wal import HoldWal
-from flightmode.steward.duty import Duty, DutyContext, Where
-from flightmode.steward.loop import Clocks, Steward
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.postgres.wal.retention import WalReplayPosition, WalWritePosition
+from flightmode.repository.port import BackupArchive
+from flightmode.steward.backups.archive_from_standby import StandbyArchiveDuty
+from flightmode.steward.backups.archive_wal import WalArchiveDuty
+from flightmode.steward.backups.base_backup import BaseBackupDuty
+from flightmode.steward.backups.retain_wal import RetainWalDuty
+from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
+from flightmode.steward.loop import Steward, StewardClocks
 from flightmode.store import codec, keys
-from flightmode.store.port import Put, Snapshot
+from flightmode.store.port import Put, StoreSnapshot
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.steward.count_only import CountOnly
@@ -55,11 +55,11 @@ class World:
         await MemoryStore(self.cluster).commit((), (Put(keys.state("main"), state),))
 
     def steward(self, me: str, *duties: Duty, store: MemoryStore | None = None) -> Steward:
-        clocks = Clocks(lambda: self.now, lambda: self.now)
+        clocks = StewardClocks(lambda: self.now, lambda: self.now)
         return Steward(me, "main", store or MemoryStore(self.cluster), duties, clocks)
 
-    async def report(self, kind: type, duty: str) -> object:
-        key = keys.report("main", duty)
+    async def read_report(self, kind: type, duty: str) -> object:
+        key = keys.duty_report("main", duty)
         entry = (await MemoryStore(self.cluster).read(key)).entries.get(key)
         return None if entry is None else codec.load(kind, entry.value)
 
@@ -67,7 +67,7 @@ class World:
 async def looks(*stewards: Steward) -> None:
     """Run one iteration of each steward, and let the tasks that it starts run."""
     for each in stewards:
-        await each.look()
+        await each.run_round()
         for _ in range(50):
             await asyncio.sleep(0)
 
@@ -83,8 +83,7 @@ async def test_one_node_has_a_duty_until_it_is_silent() -> None:
     world, done = World(), list[str]()
     await world.leads("ams", 1)
     ams, fra = (
-        world.steward(name, Duty("look", Where.ANYWHERE, 1.0, notes(done, name)))
-        for name in ("ams", "fra")
+        world.steward(name, Duty("look", DutyPlacement.ANYWHERE, 1.0, notes(done, name))) for name in ("ams", "fra")
     )
     for _ in range(5):
         world.now += 5
@@ -102,8 +101,7 @@ async def test_a_new_leader_takes_the_duties_of_the_old_one_at_once() -> None:
     world, done = World(), list[str]()
     await world.leads("ams", 1)
     ams, fra = (
-        world.steward(name, Duty("look", Where.LEADER, 1.0, notes(done, name)))
-        for name in ("ams", "fra")
+        world.steward(name, Duty("look", DutyPlacement.LEADER, 1.0, notes(done, name))) for name in ("ams", "fra")
     )
     await looks(ams, fra)
     await world.leads("fra", 2)
@@ -122,7 +120,7 @@ async def test_what_is_under_way_ends_when_another_node_leads() -> None:
             ended.append("cancelled")
 
     await world.leads("ams", 1)
-    ams = world.steward("ams", Duty("long", Where.LEADER, 1.0, lasts))
+    ams = world.steward("ams", Duty("long", DutyPlacement.LEADER, 1.0, lasts))
     await looks(ams)
     await looks(ams)
     assert ended == []
@@ -136,7 +134,7 @@ class Mute(MemoryStore):
 
     answers = True
 
-    async def read(self, prefix: str) -> Snapshot:
+    async def read(self, prefix: str) -> StoreSnapshot:
         if not self.answers:
             raise StoreUnknown("no answer")
         return await super().read(prefix)
@@ -152,8 +150,8 @@ async def test_without_the_store_nothing_begins_and_a_mistake_ends_one_turn_only
 
     store = Mute(world.cluster)
     duties = (
-        Duty("bad", Where.EVERYWHERE, 1.0, breaks),
-        Duty("good", Where.LEADER, 1.0, notes(done, "good")),
+        Duty("bad", DutyPlacement.EVERYWHERE, 1.0, breaks),
+        Duty("good", DutyPlacement.LEADER, 1.0, notes(done, "good")),
     )
     steward = world.steward("ams", *duties, store=store)
     await looks(steward)
@@ -174,7 +172,7 @@ class Server:
 
     def __init__(self, wal: Path) -> None:
         self.wal = wal
-        self.history = History(1)
+        self.history = TimelineHistory(1)
         self.since_s: float | None = None
         self.number = 1
         self.offset = self.transactions = self.ended = 0
@@ -191,16 +189,16 @@ class Server:
             self._finish()
 
     def _finish(self) -> None:
-        name = Segment(self.history.timeline, self.number).name(SIZE)
+        name = WalSegment(self.history.timeline, self.number).file_name(SIZE)
         (self.wal / name).write_text(name)
         self.number, self.offset = self.number + 1, 0
 
     def position(self) -> Lsn:
         return Lsn(self.number * SIZE + self.offset)
 
-    async def written(self) -> Written:
+    async def read_wal_position(self) -> WalWritePosition:
         settled = str(self.transactions)
-        return Written("1", self.position(), self.history, SIZE, settled, None, self.since_s)
+        return WalWritePosition("1", self.position(), self.history, SIZE, settled, None, self.since_s)
 
     async def end_segment(self) -> None:
         if self.offset:
@@ -209,14 +207,14 @@ class Server:
 
     async def finish_segment(self) -> str:
         self.write(1)
-        return Segment(self.history.timeline, self.number - 1).name(SIZE)
+        return WalSegment(self.history.timeline, self.number - 1).file_name(SIZE)
 
     async def checksum(self, name: str) -> str:
         return hashlib.sha1((self.wal / name).read_bytes(), usedforsecurity=False).hexdigest()
 
     async def checkpoint(self) -> None: ...
 
-    async def backup_waits(self) -> bool:
+    async def is_backup_waiting(self) -> bool:
         return False
 
 
@@ -226,10 +224,10 @@ class Reader:
 
     spool: Path
 
-    async def make_room(self) -> None:
+    async def reset_directories(self) -> None:
         self.spool.mkdir(exist_ok=True)
 
-    async def commits(self, segment: Path) -> list[Commit]:
+    async def read_commits(self, segment: Path) -> list[WalCommit]:
         await asyncio.to_thread(segment.unlink)
         return []
 
@@ -237,24 +235,22 @@ class Reader:
 PLAN = CountOnly(7 * DAY, DAY, 2)
 
 
-def keeper(server: Server, archive: Archive, world: World) -> KeepArchive:
+def keeper(server: Server, archive: BackupArchive, world: World) -> WalArchiveDuty:
     reader = Reader(server.wal / "spool")
 
     async def try_write() -> None:
-        await archive.try_out()
+        await archive.check_read_write()
 
-    return KeepArchive(server, archive, reader, lambda: world.now, try_write=try_write)
+    return WalArchiveDuty(server, archive, reader, lambda: world.now, try_write=try_write)
 
 
-def leader(
-    world: World, server: Server, archive: Archive, store: MemoryStore | None = None
-) -> Steward:
+def leader(world: World, server: Server, archive: BackupArchive, store: MemoryStore | None = None) -> Steward:
     """Start the steward of ams, with the duties `archive` and `backups`."""
     keep = keeper(server, archive, world)
     return world.steward(
         "ams",
-        Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, keep.work, alone=keep.alone),
-        Duty(BACKUP_DUTY, Where.LEADER, 1.0, BackUp(server, archive, PLAN).work),
+        Duty(ARCHIVE_DUTY, DutyPlacement.LEADER, 1.0, keep.work, alone=keep.work_without_etcd),
+        Duty(BACKUP_DUTY, DutyPlacement.LEADER, 1.0, BaseBackupDuty(server, archive, PLAN).work),
         store=store,
     )
 
@@ -270,9 +266,7 @@ class Stage:
         server = self.server
         return kind(self.repository, "1", server.wal, lambda: self.world.now, server.position)
 
-    def restart(
-        self, kind: type[MemoryArchive] = MemoryArchive, store: MemoryStore | None = None
-    ) -> None:
+    def restart(self, kind: type[MemoryArchive] = MemoryArchive, store: MemoryStore | None = None) -> None:
         """Replace the steward by a new one."""
         self.steward = leader(self.world, self.server, self.archive(kind), store)
 
@@ -283,23 +277,23 @@ class Stage:
             await looks(self.steward)
             duties = (ARCHIVE_DUTY, BACKUP_DUTY)
             await asyncio.gather(*(t for t in asyncio.all_tasks() if t.get_name() in duties))
-        found = await self.world.report(WalReport, ARCHIVE_DUTY)
+        found = await self.world.read_report(WalReport, ARCHIVE_DUTY)
         assert isinstance(found, WalReport)
         return found
 
     async def answer(self) -> dict[str, Any]:
         """Return the answer of GET /backups."""
-        found = await backups_of(MemoryStore(self.world.cluster), "main", self.world.now)
+        found = await build_backups_answer(MemoryStore(self.world.cluster), "main", self.world.now)
         return found.model_dump(mode="json")
 
     async def backs_up(self, *, full: bool = True) -> None:
         store = MemoryStore(self.world.cluster)
-        asked = await ask_for_backup(store, "main", BackupWish(full=full), "ada")
+        asked = await request_backup(store, "main", BackupWish(full=full), "ada")
         await self.stored(4)
         assert (await self.kept()).wish == asked.id
 
     async def kept(self) -> BackupReport:
-        found = await self.world.report(BackupReport, BACKUP_DUTY)
+        found = await self.world.read_report(BackupReport, BACKUP_DUTY)
         assert isinstance(found, BackupReport)
         return found
 
@@ -320,13 +314,13 @@ async def stage(tmp_path: Path) -> Stage:
 async def test_segments_that_nobody_stored_are_stored_after_a_promotion(stage: Stage) -> None:
     stage.server.write(3)
     await stage.stored()
-    stage.server.history = History(2, (Switch(1, Lsn(4 * SIZE + 50)),))
+    stage.server.history = TimelineHistory(2, (TimelineSwitch(1, Lsn(4 * SIZE + 50)),))
     stage.server.write(2)
     await stage.world.leads("ams", 2)
     found = await stage.stored()
     assert set(stage.repository.stored) >= {
-        *(Segment(1, number).name(SIZE) for number in (1, 2, 3)),
-        *(Segment(2, number).name(SIZE) for number in (4, 5)),
+        *(WalSegment(1, number).file_name(SIZE) for number in (1, 2, 3)),
+        *(WalSegment(2, number).file_name(SIZE) for number in (4, 5)),
     }
     assert (found.until, found.gaps, found.problem) == (Lsn(6 * SIZE), (), None)
     assert found.newest_wall_s == stage.world.now
@@ -348,12 +342,12 @@ async def test_a_restored_history_begins_when_its_server_did_and_not_when_it_was
 ) -> None:
     stage.server.write(1)
     await stage.stored()
-    stage.server.history = History(3, (Switch(1, Lsn(stage.server.position() - 50)),))
+    stage.server.history = TimelineHistory(3, (TimelineSwitch(1, Lsn(stage.server.position() - 50)),))
     stage.server.since_s = stage.world.now + 7
     await stage.world.leads("ams", 2)
     found = await stage.stored(apart_s=900)
     assert found.lineage is not None
-    assert found.lineage.live.began_wall_s == stage.server.since_s
+    assert found.lineage.live_branch.began_wall_s == stage.server.since_s
 
 
 async def test_on_a_calm_night_the_newest_moment_does_not_grow_old(stage: Stage) -> None:
@@ -380,13 +374,13 @@ async def test_a_segment_that_began_between_two_looks_ends_in_time(tmp_path: Pat
     server, world = Server(tmp_path), World()
     archive = MemoryArchive(MemoryRepository(), "1", tmp_path, lambda: world.now, server.position)
     keep = keeper(server, archive, world)
-    await keep.alone()
+    await keep.work_without_etcd()
     server.write(1)
     server.commit()
     changed_s, ended = world.now, server.ended
     while server.ended == ended:
         world.now += 5.15
-        await keep.alone()
+        await keep.work_without_etcd()
     assert 50 < world.now - changed_s <= 60
 
 
@@ -395,12 +389,12 @@ async def test_wal_is_held_while_what_is_stored_is_told_of_another_term(stage: S
     held = list[Lsn]()
 
     class Holder:
-        async def hold(self, since: Lsn) -> None:
+        async def retain_wal(self, since: Lsn) -> None:
             held.append(since)
 
-        async def release(self) -> None: ...
+        async def release_wal(self) -> None: ...
 
-    fra = stage.world.steward("fra", Duty("hold", Where.EVERYWHERE, 1.0, HoldWal(Holder()).work))
+    fra = stage.world.steward("fra", Duty("hold", DutyPlacement.EVERYWHERE, 1.0, RetainWalDuty(Holder()).work))
     await looks(fra)
     await stage.world.leads("ams", 2)
     stage.world.now += 2
@@ -415,9 +409,9 @@ async def test_lost_wal_is_a_gap_and_the_next_backup_is_a_full_one(stage: Stage)
     stage.server.write(2)
     before_s = (await stage.stored()).newest_wall_s
     stage.server.write(3)
-    (stage.server.wal / Segment(1, 4).name(SIZE)).unlink()
+    (stage.server.wal / WalSegment(1, 4).file_name(SIZE)).unlink()
     found = await stage.stored()
-    assert (found.gaps, found.sought) == ((), (Segment(1, 4),)), "another node may have it"
+    assert (found.gaps, found.sought) == ((), (WalSegment(1, 4),)), "another node may have it"
     assert found.until == Lsn(4 * SIZE)
     for _ in range(2):
         found = await stage.stored()
@@ -432,28 +426,26 @@ async def test_lost_wal_is_a_gap_and_the_next_backup_is_a_full_one(stage: Stage)
     assert kinds == [BackupKind.FULL, BackupKind.FULL]
 
 
-async def test_what_a_new_leader_lacks_is_stored_by_the_old_one(
-    stage: Stage, tmp_path: Path
-) -> None:
+async def test_what_a_new_leader_lacks_is_stored_by_the_old_one(stage: Stage, tmp_path: Path) -> None:
     """The new leader was cloned a moment ago, and has only the WAL that was written since."""
     old = tmp_path / "old"
     old.mkdir()
     stage.server.write(6)
     for number in (2, 3, 4, 6):
-        name = Segment(1, number).name(SIZE)
+        name = WalSegment(1, number).file_name(SIZE)
         (stage.server.wal / name).rename(old / name)
-    (stage.server.wal / Segment(1, 6).name(SIZE)).write_text("the leader's")
-    (old / Segment(1, 6).name(SIZE)).write_text("older WAL, in a file that waits to be written")
+    (stage.server.wal / WalSegment(1, 6).file_name(SIZE)).write_text("the leader's")
+    (old / WalSegment(1, 6).file_name(SIZE)).write_text("older WAL, in a file that waits to be written")
 
     class Standby:
         wal = old
 
-        async def replayed(self) -> Replayed:
-            return Replayed(Lsn(6 * SIZE), SIZE)
+        async def read_replay_position(self) -> WalReplayPosition:
+            return WalReplayPosition(Lsn(6 * SIZE), SIZE)
 
     archive = MemoryArchive(stage.repository, "1", old, lambda: stage.world.now)
-    work = LendWal(Standby(), archive).work
-    fra = stage.world.steward("fra", Duty("lend", Where.EVERYWHERE, 1.0, work))
+    work = StandbyArchiveDuty(Standby(), archive).work
+    fra = stage.world.steward("fra", Duty("lend", DutyPlacement.EVERYWHERE, 1.0, work))
     await looks(fra)
     assert len((await stage.stored()).sought) == 3
     stage.world.now += 2
@@ -461,7 +453,7 @@ async def test_what_a_new_leader_lacks_is_stored_by_the_old_one(
     await asyncio.gather(*(t for t in asyncio.all_tasks() if t.get_name() == "lend"))
     found = await stage.stored()
     assert (found.until, found.gaps, found.sought) == (Lsn(7 * SIZE), (), ())
-    assert stage.repository.stored[Segment(1, 6).name(SIZE)][0] == b"the leader's"
+    assert stage.repository.stored[WalSegment(1, 6).file_name(SIZE)][0] == b"the leader's"
 
 
 async def test_a_storage_that_is_away_is_told_and_what_it_missed_is_stored(stage: Stage) -> None:
@@ -475,7 +467,7 @@ async def test_a_storage_that_is_away_is_told_and_what_it_missed_is_stored(stage
 
 async def test_a_backup_that_is_asked_for_is_made_once(stage: Stage) -> None:
     wish = codec.dump(BackupRequest("7", BackupKind.INCREMENTAL, "operator"))
-    await MemoryStore(stage.world.cluster).commit((), (Put(keys.wish("main", BACKUP_DUTY), wish),))
+    await MemoryStore(stage.world.cluster).commit((), (Put(keys.duty_request("main", BACKUP_DUTY), wish),))
     for _ in range(3):
         await stage.stored()
     kept = await stage.kept()
@@ -488,7 +480,7 @@ async def test_a_full_backup_that_is_asked_for_is_full_also_when_a_small_one_is_
 ) -> None:
     stage.world.now += DAY + 1
     wish = codec.dump(BackupRequest("7", BackupKind.FULL, "operator"))
-    await MemoryStore(stage.world.cluster).commit((), (Put(keys.wish("main", BACKUP_DUTY), wish),))
+    await MemoryStore(stage.world.cluster).commit((), (Put(keys.duty_request("main", BACKUP_DUTY), wish),))
     await stage.stored()
     kept = await stage.kept()
     assert [each.kind for each in kept.backups] == [BackupKind.FULL, BackupKind.FULL]
@@ -498,10 +490,10 @@ async def test_a_key_that_may_delete_nothing_makes_no_backup_fail(stage: Stage) 
     class Keeping(MemoryArchive):
         refuses = True
 
-        async def expire(self, labels: Sequence[str]) -> None:
+        async def expire_backups(self, labels: Sequence[str]) -> None:
             if Keeping.refuses:
                 raise ArchiveUnreachable("access denied")
-            await super().expire(labels)
+            await super().expire_backups(labels)
 
     stage.restart(Keeping)
     for _ in range(2):
@@ -521,12 +513,12 @@ async def test_a_backup_is_made_once_also_if_nobody_can_tell_what_it_takes(stage
     """Otherwise `flightmode backup now` would cause one backup after another, and never end."""
 
     class Uncounted(MemoryArchive):
-        async def size(self) -> int:
+        async def total_bytes(self) -> int:
             raise ArchiveUnreachable("the list takes too long")
 
     stage.restart(Uncounted)
     wish = codec.dump(BackupRequest("7", BackupKind.INCREMENTAL, "operator"))
-    await MemoryStore(stage.world.cluster).commit((), (Put(keys.wish("main", BACKUP_DUTY), wish),))
+    await MemoryStore(stage.world.cluster).commit((), (Put(keys.duty_request("main", BACKUP_DUTY), wish),))
     for _ in range(4):
         await stage.stored()
     kept = await stage.kept()
@@ -539,9 +531,7 @@ async def test_a_backup_that_was_cut_off_is_made_again_unless_it_happens_twice(
 ) -> None:
     async def ask(wish: str) -> BackupReport:
         record = codec.dump(BackupRequest(wish, BackupKind.INCREMENTAL, "operator"))
-        await MemoryStore(stage.world.cluster).commit(
-            (), (Put(keys.wish("main", BACKUP_DUTY), record),)
-        )
+        await MemoryStore(stage.world.cluster).commit((), (Put(keys.duty_request("main", BACKUP_DUTY), record),))
         await stage.stored(4)
         return await stage.kept()
 
@@ -556,21 +546,19 @@ async def test_a_backup_that_was_cut_off_is_made_again_unless_it_happens_twice(
     assert "FM904" in str(kept.problem)
 
 
-async def test_a_cluster_with_a_new_etcd_goes_on_with_the_backups_that_are_there(
-    stage: Stage, tmp_path: Path
-) -> None:
+async def test_a_cluster_with_a_new_etcd_goes_on_with_the_backups_that_are_there(stage: Stage, tmp_path: Path) -> None:
     stage.server.write(2)
     await stage.stored()
-    stage.server.history = History(2, (Switch(1, Lsn(3 * SIZE)),))
+    stage.server.history = TimelineHistory(2, (TimelineSwitch(1, Lsn(3 * SIZE)),))
     stage.server.write(2)
     world = World(now=stage.world.now)
     await world.leads("ams", 1)
     archive = MemoryArchive(stage.repository, "1", tmp_path, lambda: world.now)
-    duty = Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, keeper(stage.server, archive, world).work)
+    duty = Duty(ARCHIVE_DUTY, DutyPlacement.LEADER, 1.0, keeper(stage.server, archive, world).work)
     again = Stage(world, stage.server, stage.repository, world.steward("ams", duty))
     found = await again.stored()
     assert (found.until, found.gaps) == (Lsn(5 * SIZE), ())
-    assert Segment(2, 3).name(SIZE) in stage.repository.stored
+    assert WalSegment(2, 3).file_name(SIZE) in stage.repository.stored
 
 
 async def test_a_turn_asks_the_store_once_for_all_that_others_said() -> None:
@@ -578,18 +566,18 @@ async def test_a_turn_asks_the_store_once_for_all_that_others_said() -> None:
     world, asked = World(), list[str]()
 
     class Counting(MemoryStore):
-        async def read(self, key: str) -> Snapshot:
+        async def read(self, key: str) -> StoreSnapshot:
             asked.append(key)
             return await super().read(key)
 
     async def work(scene: DutyContext) -> None:
         asked.clear()
         for duty in (ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY):
-            await scene.reports.report(WalReport, duty)
-            await scene.reports.wish(BackupRequest, duty)
-        await scene.reports.readings()
+            await scene.reports.read_report(WalReport, duty)
+            await scene.reports.read_request(BackupRequest, duty)
+        await scene.reports.read_readings()
 
     await world.leads("ams", 1)
-    duty = Duty("look", Where.ANYWHERE, 1.0, work)
+    duty = Duty("look", DutyPlacement.ANYWHERE, 1.0, work)
     await looks(world.steward("ams", duty, store=Counting(world.cluster)))
-    assert asked == [keys.steward("main")]
+    assert asked == [keys.steward_prefix("main")]

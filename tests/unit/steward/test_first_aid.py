@@ -8,33 +8,33 @@ from typing import Any, cast
 
 import pytest
 
-from flightmode.alert.book import Book
-from flightmode.alert.due import Plan, due
-from flightmode.alert.first_aid import aid_signals
-from flightmode.alert.from_status import STOPPED
-from flightmode.alert.look import Look, looked
-from flightmode.alert.requests import Flight
-from flightmode.alert.signal import Level, Signal
-from flightmode.alert.stretches import Got
-from flightmode.api.app import Access, make_app
-from flightmode.api.state.evidence import Inbox
-from flightmode.api.state.steward_files import Beside
+from flightmode.alert.alert_book import AlertBook
+from flightmode.alert.due_messages import EscalationPlan, list_due_messages
+from flightmode.alert.first_aid_signals import first_aid_signals
+from flightmode.alert.observation import ClusterObservation, apply_observation
+from flightmode.alert.service_periods import ServiceLevel
+from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.alert.status_signals import STOPPED
+from flightmode.alert.user_requests import OwnerFlight
+from flightmode.api.app import AccessControl, make_app
+from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.steward_files import StewardFiles
 from flightmode.errors import ServerSilent, StoreUnknown
-from flightmode.model.activity import Activity, Horizon, Session
-from flightmode.model.first_aid import PATH, Act, Outcome, merged
-from flightmode.operations.clients.api import Answer, Cluster
-from flightmode.operations.first_aid import Seen, acts_since, outcome_of, seen_by
-from flightmode.steward.duty import DutyContext, Reports
-from flightmode.steward.first_aid import FirstAid, Means
-from flightmode.store.first_aid_files import recorded
+from flightmode.model.first_aid import PATH, AppliedRemedy, RemedyOutcome, merge_applied_remedies
+from flightmode.model.postgres_activity import PostgresActivity, PostgresSession, VacuumHorizon
+from flightmode.operations.clients.api import ClusterClient, NodeResponse
+from flightmode.operations.first_aid import FirstAidOverview, fetch_actions_since, fetch_overview, wait_for_remedies
+from flightmode.steward.duty import DutyContext, DutyReports
+from flightmode.steward.first_aid import FirstAidDependencies, FirstAidDuty
+from flightmode.store.first_aid_files import read_recorded_acts
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.activities import IDLE, JAM, REPORT, activity, crowd
 from tests.unit.api.test_app import NAMES, TOKEN, Face
 from tests.unit.asgi import Reply, call
 from tests.unit.views import STATE, WALL_S
 
-FLIGHT = Flight(WALL_S - 1, WALL_S + 3600, "operator")
-OLD = Activity(xid_age=2_145_000_000)
+FLIGHT = OwnerFlight(WALL_S - 1, WALL_S + 3600, "operator")
+OLD = PostgresActivity(xid_age=2_145_000_000)
 
 
 class World:
@@ -42,41 +42,41 @@ class World:
 
     def __init__(self, room: Path, setting: str = "in-flight") -> None:
         self.room, self.setting, self.face = room, setting, Face()
-        self.activity: Activity | None = JAM
-        self.flight: Flight | StoreUnknown | None = None
-        self.outcome: Outcome | ServerSilent = Outcome.DONE
+        self.activity: PostgresActivity | None = JAM
+        self.flight: OwnerFlight | StoreUnknown | None = None
+        self.outcome: RemedyOutcome | ServerSilent = RemedyOutcome.DONE
         self.signalled: list[tuple[str, int]] = []
         self.posts, self.vacuums = 0, list[asyncio.Future[Sequence[str]]]()
-        self.inbox, store = Inbox(self.face.now_s), MemoryStore(MemoryCluster())
-        access = Access(TOKEN, NAMES, frozenset(["deputy.anna"]))
+        self.inbox, store = ReportInbox(self.face.now_s), MemoryStore(MemoryCluster())
+        access = AccessControl(TOKEN, NAMES, frozenset(["deputy.anna"]))
         self.apps = {
-            name: make_app(self.face, store, "main", access, None, Beside(room / name), None, inbox)
+            name: make_app(self.face, store, "main", access, None, StewardFiles(room / name), None, inbox)
             for name, inbox in (("ams", None), ("wit", self.inbox))
         }
         self.duty = self.started()
 
-    def started(self) -> FirstAid:
-        means = Means(self, self.freeze, self, self.read_flight, self.face.wall_s, self)
-        return FirstAid("ams", self.setting, self.room / "ams", means)
+    def started(self) -> FirstAidDuty:
+        means = FirstAidDependencies(self, self.freeze, self, self.read_flight, self.face.wall_s, self)
+        return FirstAidDuty("ams", self.setting, self.room / "ams", means)
 
     async def round(self, leader: str = "ams") -> None:
         state = replace(STATE, leader=leader)
-        await self.duty.work(DutyContext("ams", WALL_S, state, (), cast("Reports", None)))
+        await self.duty.work(DutyContext("ams", WALL_S, state, (), cast("DutyReports", None)))
 
-    async def look(self) -> Activity | None:
+    async def read_activity(self) -> PostgresActivity | None:
         return self.activity
 
-    async def cancel(self, one: Session) -> Outcome:
+    async def cancel_statement(self, one: PostgresSession) -> RemedyOutcome:
         return self._signal("cancel", one)
 
-    async def terminate(self, one: Session) -> Outcome:
+    async def terminate_session(self, one: PostgresSession) -> RemedyOutcome:
         return self._signal("terminate", one)
 
-    def _signal(self, how: str, one: Session) -> Outcome:
+    def _signal(self, how: str, one: PostgresSession) -> RemedyOutcome:
         self.signalled.append((how, one.pid))
         if isinstance(self.outcome, ServerSilent):
             raise self.outcome
-        if self.outcome is Outcome.DONE:
+        if self.outcome is RemedyOutcome.DONE:
             self.activity = activity(REPORT)
         return self.outcome
 
@@ -87,38 +87,38 @@ class World:
         self.vacuums.append(asyncio.Future())
         return self.vacuums[-1]
 
-    async def read_flight(self) -> Flight | None:
+    async def read_flight(self) -> OwnerFlight | None:
         if isinstance(self.flight, StoreUnknown):
             raise self.flight
         return self.flight
 
-    async def tell(self, path: str, body: Mapping[str, Any]) -> None:
+    async def post_to_all(self, path: str, body: Mapping[str, Any]) -> None:
         assert "secret" not in str(body)
         self.posts += 1
         for app in self.apps.values():
             assert (await call(app, "POST", path, body, certificate="ams")).status == 204
 
-    async def ask_all(self, path: str) -> Sequence[Mapping[str, Any]]:
+    async def get_from_all(self, path: str) -> Sequence[Mapping[str, Any]]:
         return [each.body for each in (await self.all(path))[0]]
 
-    async def all(self, path: str) -> tuple[list[Answer], dict[str, Any]]:
+    async def all(self, path: str) -> tuple[list[NodeResponse], dict[str, Any]]:
         path, _, query = path.partition("?")
         return [
-            Answer(name, 200, (await call(app, "GET", path, query=query, certificate="ams")).json)
+            NodeResponse(name, 200, (await call(app, "GET", path, query=query, certificate="ams")).json)
             for name, app in self.apps.items()
         ], {}
 
-    async def seen(self) -> Seen:
-        return await seen_by(cast("Cluster", self))
+    async def seen(self) -> FirstAidOverview:
+        return await fetch_overview(cast("ClusterClient", self))
 
     async def press(self, *remedies: str) -> Reply:
         body = {"remedies": remedies}
         return await call(self.apps["wit"], "POST", PATH, body, certificate="deputy.anna")
 
     @property
-    def acts(self) -> tuple[Act, ...]:
+    def acts(self) -> tuple[AppliedRemedy, ...]:
         """The record on the witness."""
-        return recorded(self.room / "wit")
+        return read_recorded_acts(self.room / "wit")
 
 
 async def test_it_speaks_only_while_there_is_something_to_say(tmp_path: Path) -> None:
@@ -126,14 +126,14 @@ async def test_it_speaks_only_while_there_is_something_to_say(tmp_path: Path) ->
     assert (await world.seen()).node is None, "nobody has looked"
     world.activity = activity(REPORT)
     await world.round()
-    assert (world.posts, await world.seen()) == (0, Seen("ams", (), ()))
+    assert (world.posts, await world.seen()) == (0, FirstAidOverview("ams", (), ()))
     world.activity = JAM
     await world.round()
-    assert (world.inbox.evidence().causes.lock_waiters, world.signalled) == (9, [])
+    assert (world.inbox.current_evidence().causes.lock_waiters, world.signalled) == (9, [])
     world.activity = activity(REPORT)
     await world.round()
     await world.round()
-    assert (world.posts, world.inbox.evidence().causes.found) == (4, ())
+    assert (world.posts, world.inbox.current_evidence().causes.found) == (4, ())
 
 
 @pytest.mark.parametrize(
@@ -146,7 +146,7 @@ async def test_it_speaks_only_while_there_is_something_to_say(tmp_path: Path) ->
     ],
 )
 async def test_it_acts_by_the_setting_and_the_flight(
-    tmp_path: Path, setting: str, flight: Flight | None, acts: bool
+    tmp_path: Path, setting: str, flight: OwnerFlight | None, acts: bool
 ) -> None:
     world = World(tmp_path, setting)
     world.flight = flight
@@ -162,42 +162,44 @@ async def test_a_standby_keeps_the_flight_for_a_time_without_etcd(tmp_path: Path
     await world.round(leader="fra")
     assert (world.signalled, world.posts) == ([], 0)
     world.activity = activity(IDLE, *crowd(1))
-    await world.started().alone()
+    await world.started().work_without_etcd()
     assert world.signalled == [("terminate", 1)]
-    assert [each.seen for each in world.acts] == [
-        "Its transaction was rolled back. The queue is gone."
-    ]
+    assert [each.seen for each in world.acts] == ["Its transaction was rolled back. The queue is gone."]
 
 
 async def test_an_act_is_pushed_once_and_also_during_an_outage(tmp_path: Path) -> None:
     world = World(tmp_path, "always")
     await world.round()
-    outage = Signal("FM652", "", Level.ALARM, STOPPED, "x", "x", hurts=True)
-    book = looked(Book(), Look((outage, *aid_signals(world.acts, WALL_S)), Got.STOPPED), WALL_S)
+    outage = AlertSignal("FM652", "", AlertLevel.ALARM, STOPPED, "x", "x", hurts=True)
+    book = apply_observation(
+        AlertBook(),
+        ClusterObservation((outage, *first_aid_signals(world.acts, WALL_S)), ServiceLevel.STOPPED),
+        WALL_S,
+    )
     pushed = {
-        each.alert.signal.code: each.alert.signal for each in due(book, Plan(("jo",)), WALL_S)
+        each.alert.signal.code: each.alert.signal for each in list_due_messages(book, EscalationPlan(("jo",)), WALL_S)
     }
     assert "`ALTER TABLE orders ADD note text DEFAULT ?`" in pushed["FM989"].cause
-    assert list(aid_signals(world.acts, WALL_S + 600)) == []
-    cluster = cast("Cluster", world)
-    assert [await acts_since(cluster, WALL_S + s) for s in (0, 1)] == [world.acts, ()]
+    assert list(first_aid_signals(world.acts, WALL_S + 600)) == []
+    cluster = cast("ClusterClient", world)
+    assert [await fetch_actions_since(cluster, WALL_S + s) for s in (0, 1)] == [world.acts, ()]
 
 
-@pytest.mark.parametrize("outcome", [Outcome.FAILED, ServerSilent("no answer")])
+@pytest.mark.parametrize("outcome", [RemedyOutcome.FAILED, ServerSilent("no answer")])
 async def test_a_signal_without_a_seen_effect_is_a_failure_and_is_not_repeated(
-    tmp_path: Path, outcome: Outcome | ServerSilent
+    tmp_path: Path, outcome: RemedyOutcome | ServerSilent
 ) -> None:
     world = World(tmp_path, "always")
     world.outcome = outcome
     await world.round()
-    await world.started().alone()
+    await world.started().work_without_etcd()
     assert len(world.signalled) == 1
-    assert [each.code for each in aid_signals(world.acts, WALL_S)] == ["FM990"]
+    assert [each.code for each in first_aid_signals(world.acts, WALL_S)] == ["FM990"]
 
 
 async def test_a_session_that_has_moved_on_leaves_no_record(tmp_path: Path) -> None:
     world = World(tmp_path, "always")
-    world.outcome = Outcome.NEEDLESS
+    world.outcome = RemedyOutcome.NEEDLESS
     await world.round()
     assert (len(world.signalled), world.acts) == (1, ())
 
@@ -208,22 +210,22 @@ async def test_a_deputy_triggers_only_what_the_rule_chooses_and_only_once(tmp_pa
     before = await world.seen()
     assert (await world.press("terminate-1-0")).status == 404
     assert (await world.press(before.plan[0].id)).status == 202
-    world.outcome = Outcome.FAILED
+    world.outcome = RemedyOutcome.FAILED
     await world.round()
     await world.round()
     assert world.signalled == [("cancel", 2)]
-    (act,) = await outcome_of(cast("Cluster", world), before, before.plan, 0)
-    assert (act.by, act.outcome) == ("deputy.anna", Outcome.FAILED)
-    assert act in merged([act, *(replace(act, id=str(n), by="x", wall_s=2e9) for n in range(300))])
+    (act,) = await wait_for_remedies(cast("ClusterClient", world), before, before.plan, 0)
+    assert (act.by, act.outcome) == ("deputy.anna", RemedyOutcome.FAILED)
+    assert act in merge_applied_remedies([act, *(replace(act, id=str(n), by="x", wall_s=2e9) for n in range(300))])
     assert (await world.press(before.plan[0].id)).status == 202
     world.face.now += 30
     await world.round()
     assert len(world.signalled) == 1, "the request has expired"
 
 
-@pytest.mark.parametrize(("after", "outcome"), [(Activity(), Outcome.DONE), (OLD, Outcome.FAILED)])
+@pytest.mark.parametrize(("after", "outcome"), [(PostgresActivity(), RemedyOutcome.DONE), (OLD, RemedyOutcome.FAILED)])
 async def test_a_vacuum_runs_beside_the_looks_and_is_judged_by_the_age(
-    tmp_path: Path, after: Activity, outcome: Outcome
+    tmp_path: Path, after: PostgresActivity, outcome: RemedyOutcome
 ) -> None:
     world = World(tmp_path, "always")
     world.activity = OLD
@@ -231,13 +233,13 @@ async def test_a_vacuum_runs_beside_the_looks_and_is_judged_by_the_age(
     world.activity = replace(JAM, xid_age=OLD.xid_age)
     await world.round()
     assert (len(world.vacuums), world.signalled) == (1, [("cancel", 2)])
-    assert {each.outcome for each in world.acts} == {Outcome.RUNNING, Outcome.DONE}
+    assert {each.outcome for each in world.acts} == {RemedyOutcome.RUNNING, RemedyOutcome.DONE}
     world.activity = after
     world.vacuums[0].set_result(["the table t of database shop"])
     await world.round()
     (act,) = (each for each in world.acts if each.remedy.id == "vacuum")
     assert (act.outcome, len(world.vacuums)) == (outcome, 1)
-    assert ("could not freeze the table t" in act.seen) == (outcome is Outcome.FAILED)
+    assert ("could not freeze the table t" in act.seen) == (outcome is RemedyOutcome.FAILED)
 
 
 async def test_a_vacuum_ends_when_the_node_is_no_longer_primary(tmp_path: Path) -> None:
@@ -245,16 +247,16 @@ async def test_a_vacuum_ends_when_the_node_is_no_longer_primary(tmp_path: Path) 
     world.activity = OLD
     await world.round()
     world.activity = None
-    await world.duty.alone()
+    await world.duty.work_without_etcd()
     assert world.vacuums[0].cancelled()
-    assert [each.outcome for each in world.acts] == [Outcome.FAILED]
+    assert [each.outcome for each in world.acts] == [RemedyOutcome.FAILED]
 
 
 async def test_a_useless_vacuum_is_announced_once_and_not_run(tmp_path: Path) -> None:
     world = World(tmp_path, "always")
-    world.activity = replace(OLD, horizon=Horizon("slot", "cdc", "", OLD.xid_age))
+    world.activity = replace(OLD, horizon=VacuumHorizon("slot", "cdc", "", OLD.xid_age))
     await world.round()
     await world.round()
-    (signal,) = aid_signals(world.acts, WALL_S)
+    (signal,) = first_aid_signals(world.acts, WALL_S)
     assert "VACUUM can't help while the replication slot 'cdc' exists" in signal.cause
     assert (world.vacuums, (await world.press("vacuum-held")).status) == ([], 404)

@@ -2,10 +2,10 @@
 
 from dataclasses import dataclass, replace
 
-from flightmode.alert.logical_slots import slot_signals
-from flightmode.model.consumers import LogicalSlot, SlotsReport
-from flightmode.steward.duty import Duty, Where
-from flightmode.steward.logical_slots import NAME, KeepSlots
+from flightmode.alert.lost_slot_signals import lost_slot_signals
+from flightmode.model.logical_slots import LogicalSlot, SlotsReport
+from flightmode.steward.duty import Duty, DutyPlacement
+from flightmode.steward.logical_slots import NAME, LogicalSlotsDuty
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryStore
@@ -18,13 +18,13 @@ from tests.unit.steward.test_duties import World, looks
 class Server:
     names: tuple[str, ...]
 
-    async def as_leader(self) -> tuple[LogicalSlot, ...]:
+    async def read_leader_slots(self) -> tuple[LogicalSlot, ...]:
         return tuple(replace(SOURCE, name=name) for name in self.names)
 
-    async def as_standby(self, leader: str) -> tuple[LogicalSlot, ...]:
+    async def sync_slots_from_leader(self, leader: str) -> tuple[LogicalSlot, ...]:
         return ()
 
-    async def unlogged(self) -> tuple[str, ...]:
+    async def list_unlogged_tables(self) -> tuple[str, ...]:
         return ()
 
 
@@ -34,11 +34,11 @@ async def told(world: World, node: str, term: int, *names: str) -> str:
     await world.leads(node, term)
     record = codec.dump(member(AMS, PRIMARY, name=node, term=term))
     await store.commit((), (Put(keys.member("main", node), record),))
-    keep = KeepSlots("main", store, Server(names))
-    await looks(world.steward(node, Duty(NAME, Where.EVERYWHERE, 1.0, keep.work)))
-    report = await world.report(SlotsReport, NAME)
+    keep = LogicalSlotsDuty("main", store, Server(names))
+    await looks(world.steward(node, Duty(NAME, DutyPlacement.EVERYWHERE, 1.0, keep.work)))
+    report = await world.read_report(SlotsReport, NAME)
     assert isinstance(report, SlotsReport)
-    return "".join(signal.cause for signal in slot_signals(report))
+    return "".join(signal.cause for signal in lost_slot_signals(report))
 
 
 async def test_a_lost_slot_is_told_until_it_is_back_or_a_day_has_passed() -> None:

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
 
-from flightmode.model.major_upgrade import Phase
-from flightmode.steward.marked_indexes import RebuildMarked
+from flightmode.model.major_upgrade import UpgradePhase
+from flightmode.steward.reindex_after_upgrade import ReindexDuty
 
 
 async def test_it_looks_once_in_a_term_after_the_upgrade_and_hourly_while_it_fails() -> None:
@@ -16,8 +16,14 @@ async def test_it_looks_once_in_a_term_after_the_upgrade_and_hourly_while_it_fai
         return outcomes.pop(0)
 
     note = AsyncMock()
-    duty, done = RebuildMarked(rebuild, note), Phase.DONE
-    rounds = ((0, 1, Phase.FINISHING), (1, 1, done), (2, 1, done), (3601, 1, done), (9000, 1, done))
+    duty, done = ReindexDuty(rebuild, note), UpgradePhase.DONE
+    rounds = (
+        (0, 1, UpgradePhase.FINISHING),
+        (1, 1, done),
+        (2, 1, done),
+        (3601, 1, done),
+        (9000, 1, done),
+    )
     for wall_s, term, phase in (*rounds, (9001, 2, done)):
         state = SimpleNamespace(term=term, upgrade=SimpleNamespace(phase=phase))
         context: Any = SimpleNamespace(wall_s=wall_s, state=state)

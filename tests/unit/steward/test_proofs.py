@@ -8,19 +8,19 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from structlog.testing import capture_logs
 
-from flightmode.alert.from_status import signals_of
-from flightmode.api.state.evidence import Inbox
-from flightmode.api.state.findings import findings_at
-from flightmode.api.state.proofs import follow_proofs
-from flightmode.daemon.proof_duty import EVERY_S, StorageProof, choose_pause_s, prove_person
+from flightmode.alert.status_signals import signals_from_status
+from flightmode.api.state.health_findings import findings_at
+from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.state.service_proofs import poll_service_proofs
+from flightmode.daemon.service_proof_duty import EVERY_S, StorageProof, probe_interval_s, probe_person_addresses
 from flightmode.errors import ArchiveError, NotDelivered
-from flightmode.model.archive import BackupReport, Contents
-from flightmode.model.proofs import Doubt, NodeProofs, Proof
+from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters
+from flightmode.model.backup_archive import BackupReport, RepositoryContents
+from flightmode.model.service_proofs import InconclusiveProof, NodeProofs, ServiceProof
 from flightmode.model.status import Status, StatusFinding
-from flightmode.notify.apprise_channel import Others
-from flightmode.preflight.evidence import Evidence, Expected
-from flightmode.steward.loop import Clocks
-from flightmode.steward.proofs import Need, Prover
+from flightmode.notify.apprise_channel import AppriseChannel
+from flightmode.steward.loop import StewardClocks
+from flightmode.steward.service_proofs import RequiredService, ServiceProver
 from flightmode.store import codec, keys
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.views import WALL_S, view
@@ -31,7 +31,7 @@ NEED = "use the backup storage"
 
 def judge(records: tuple[NodeProofs, ...] | None, listened_s: float = 60) -> list[str]:
     about = view("wit")
-    evidence = Evidence(Expected(provers=("fra",)), listened_s, proofs=records)
+    evidence = CustomerEvidence(ExpectedReporters(provers=("fra",)), listened_s, proofs=records)
     found = findings_at(about, about.now_s, evidence)
     return [f"{x.code} {x.what}" for x in found if x.code in ("FM625", "FM626")]
 
@@ -45,16 +45,16 @@ class Node:
     prove: AsyncMock = field(default_factory=AsyncMock)
     store: MemoryStore = field(default_factory=lambda: MemoryStore(MemoryCluster()))
 
-    def start(self) -> Prover:
-        clocks = Clocks(lambda: self.now_s, lambda: WALL_S - self.lasts_s + self.now_s)
-        return Prover("fra", "shop", self.store, [Need(NEED, EVERY_S, self.prove)], clocks)
+    def start(self) -> ServiceProver:
+        clocks = StewardClocks(lambda: self.now_s, lambda: WALL_S - self.lasts_s + self.now_s)
+        return ServiceProver("fra", "shop", self.store, [RequiredService(NEED, EVERY_S, self.prove)], clocks)
 
-    async def run(self, prover: Prover, for_s: int, step_s: int = 5) -> list[str]:
+    async def run(self, prover: ServiceProver, for_s: int, step_s: int = 5) -> list[str]:
         for _ in range(for_s // step_s):
             await prover.work(Mock())
             self.now_s += step_s
-        key = keys.proof("shop", "fra")
-        record = codec.load_at(NodeProofs, await self.store.read(key), key)
+        key = keys.service_proof("shop", "fra")
+        record = codec.load_from_snapshot(NodeProofs, await self.store.read(key), key)
         assert record is not None
         return [each[:5] for each in judge((record,))]
 
@@ -81,45 +81,49 @@ async def test_a_first_try_that_fails_in_any_way_is_unknown(failure: Exception) 
 
 @pytest.mark.parametrize("problem", ["", "HTTP 401"])
 def test_a_day_costs_at_most_500_requests(problem: str) -> None:
-    proof, wall_s, tries = Proof(NEED, EVERY_S), 0.0, 0
+    proof, wall_s, tries = ServiceProof(NEED, EVERY_S), 0.0, 0
     while wall_s < 86400:
-        proof = proof.add_try(problem, wall_s)
-        wall_s, tries = wall_s + proof.pause_s, tries + 1
+        proof = proof.record_attempt(problem, wall_s)
+        wall_s, tries = wall_s + proof.retry_delay_s, tries + 1
     assert 400 < tries <= 500
 
 
 @pytest.mark.parametrize(("address", "most"), [("json://a.test", 1400), ("mailtos://a.test", 260)])
 def test_a_service_that_comes_and_goes_gets_few_tries_a_day(address: str, most: int) -> None:
     for in_a_row in range(20):
-        proof, wall_s, tries = Proof(NEED, choose_pause_s([Others(address)])), 0.0, 0
+        proof, wall_s, tries = (
+            ServiceProof(NEED, probe_interval_s([AppriseChannel(address)])),
+            0.0,
+            0,
+        )
         while wall_s < 86400:
-            proof = proof.add_try("HTTP 503" if proof.failures < in_a_row else "", wall_s)
-            wall_s, tries = wall_s + proof.pause_s, tries + 1
+            proof = proof.record_attempt("HTTP 503" if proof.failures < in_a_row else "", wall_s)
+            wall_s, tries = wall_s + proof.retry_delay_s, tries + 1
         assert tries <= most
 
 
 async def test_a_try_that_shows_nothing_stays_unknown() -> None:
     node = Node(900)
-    node.prove.side_effect = [None, *[Doubt("HTTP 501")] * 4]
+    node.prove.side_effect = [None, *[InconclusiveProof("HTTP 501")] * 4]
     assert await node.run(node.start(), 900) == ["FM626"]
 
 
 async def test_a_try_that_shows_nothing_ends_an_earlier_success_at_once() -> None:
     node = Node(EVERY_S + 5)
     prover = node.start()
-    node.prove.side_effect = [None, Doubt("HTTP 501")]
+    node.prove.side_effect = [None, InconclusiveProof("HTTP 501")]
     assert await node.run(prover, int(EVERY_S)) == []
     assert await node.run(prover, 5) == ["FM626"]
 
 
 def test_all_nodes_that_lack_a_service_ring_once() -> None:
     found = tuple(StatusFinding("FM625", what=f"{x} can't", node=x) for x in ("ams", "fra"))
-    (both,), (one,) = (signals_of(Status(findings=each)) for each in (found, found[1:]))
+    (both,), (one,) = (signals_from_status(Status(findings=each)) for each in (found, found[1:]))
     assert (both.key, both.cause) == (one.key, "ams can't; fra can't")
 
 
 def test_a_proof_that_is_missing_or_old_is_unknown() -> None:
-    old = NodeProofs("fra", (Proof(NEED, EVERY_S, WALL_S - 600),))
+    old = NodeProofs("fra", (ServiceProof(NEED, EVERY_S, WALL_S - 600),))
     assert judge((old,)) == [f"FM626 it is unknown whether fra can {NEED} (last shown 10 min ago)"]
     assert [x[:5] for x in (*judge(()), *judge(None))] == ["FM626", "FM626"]
     assert judge(None, listened_s=1) == judge((NodeProofs("fra"), replace(old, node="x"))) == []
@@ -127,16 +131,16 @@ def test_a_proof_that_is_missing_or_old_is_unknown() -> None:
 
 def test_neither_a_short_outage_nor_a_rolling_upgrade_alerts() -> None:
     status = Status(findings=(StatusFinding("FM625"), StatusFinding("FM626")))
-    failed, unknown = signals_of(status)
+    failed, unknown = signals_from_status(status)
     assert (failed.after_s, unknown.after_s >= 3600) == (600, True)
 
 
 async def test_the_proofs_reach_the_api() -> None:
-    node, inbox = Node(0), Inbox(lambda: 0.0)
+    node, inbox = Node(0), ReportInbox(lambda: 0.0)
     await node.start().work(Mock())
-    following = asyncio.create_task(follow_proofs(inbox, node.store, "shop"))
-    proved = NodeProofs("fra", (Proof(NEED, EVERY_S, WALL_S),))
-    await until(lambda: inbox.evidence().proofs, equals=(proved,))
+    following = asyncio.create_task(poll_service_proofs(inbox, node.store, "shop"))
+    proved = NodeProofs("fra", (ServiceProof(NEED, EVERY_S, WALL_S),))
+    await until(lambda: inbox.current_evidence().proofs, equals=(proved,))
     following.cancel()
 
 
@@ -147,12 +151,12 @@ async def test_the_storage_is_written_each_hour_and_after_a_failure() -> None:
     proof = StorageProof(archive, clock)
     for clock.return_value in (0.0, 3599.0, 3600.0):
         await proof.prove(context)
-    assert (archive.contents.await_count, archive.try_write.await_count) == (2, 2)
+    assert (archive.contents.await_count, archive.write_test_file.await_count) == (2, 2)
     archive.stanzas.side_effect = [[], ["shop"]]
     with pytest.raises(ArchiveError, match="empty here, but ams has seen backups"):
         await proof.prove(context)
     await proof.prove(context)
-    assert archive.try_write.await_count == 3
+    assert archive.write_test_file.await_count == 3
 
 
 async def test_a_storage_without_the_newest_backup_is_another_one() -> None:
@@ -161,21 +165,27 @@ async def test_a_storage_without_the_newest_backup_is_another_one() -> None:
     archive, context = AsyncMock(), AsyncMock()
     proof = StorageProof(archive, lambda: 0.0)
     context.reports.report.return_value = BackupReport("ams", 0.0, (old, new))
-    for archive.contents.return_value in (Contents(None), Contents("1", (old,))):
+    for archive.contents.return_value in (
+        RepositoryContents(None),
+        RepositoryContents("1", (old,)),
+    ):
         with pytest.raises(ArchiveError, match="lacks the backup new, which ams has seen"):
             await proof.prove(context)
     # The report is older than an expiry, or than a major upgrade.
     context.reports.report.return_value = BackupReport("ams", 0.0, (old,))
     births: Any = ("first", "second")
-    for archive.contents.return_value in (Contents("1", (new,)), Contents("2", ancestry=births)):
+    for archive.contents.return_value in (
+        RepositoryContents("1", (new,)),
+        RepositoryContents("2", ancestry=births),
+    ):
         await StorageProof(archive, lambda: 0.0).prove(context)
-    assert archive.try_write.await_count == 2
+    assert archive.write_test_file.await_count == 2
 
 
 async def test_one_working_address_of_a_person_is_enough() -> None:
     good, bad = AsyncMock(), AsyncMock(**{"probe.side_effect": NotDelivered("HTTP 401")})
-    await prove_person([bad, good], Mock())
+    await probe_person_addresses([bad, good], Mock())
     for channels in ([bad], []):
         with pytest.raises(NotDelivered):
-            await prove_person(channels, Mock())
+            await probe_person_addresses(channels, Mock())
     good.send.assert_not_called()

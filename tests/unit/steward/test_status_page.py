@@ -8,17 +8,17 @@ from typing import Any
 
 import pytest
 
-from flightmode.config.plain import plain
-from flightmode.daemon.alert_duties import alert_duties
+from flightmode.config.plain_objects import to_plain_config
+from flightmode.daemon.alert_duties import build_alert_duties
 from flightmode.errors import ConfigInvalid, FileMissing, StatusPageNotPushed
 from flightmode.model.status import Status
-from flightmode.model.status_page import Push
-from flightmode.operations.local.cluster_dir import place
+from flightmode.model.status_page import StatusPagePush
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.history.rules.status_page_alerts import status_page_signals
-from flightmode.parts.history.steward.status_page import PushPage
-from flightmode.pki.files import write_private
-from flightmode.provision.bundle import bundle_of
-from flightmode.steward.loop import Clocks
+from flightmode.parts.history.steward.status_page_duty import StatusPageDuty
+from flightmode.pki.private_files import write_private
+from flightmode.provision.host_file_bundle import load_host_bundle
+from flightmode.steward.loop import StewardClocks
 from flightmode.store import codec
 from tests.unit.commands import local
 from tests.unit.parts.history.rules.test_status_page import NOW_S, bars, history
@@ -33,10 +33,10 @@ class World:
         self.now_s, self.customers, self.age, self.fails = 0.0, "served", 0.0, False
         self.has_etcd = dict.fromkeys("abc", False)
         self.pages: list[str] = []
-        self.reports: list[Push] = []
+        self.reports: list[StatusPagePush] = []
         nodes = {name: self.api(name) for name in "abc"}
-        clocks = Clocks(lambda: self.now_s, lambda: NOW_S + self.now_s)
-        self.duty = PushPage(me, "Shop", 120.0, self, nodes[me], nodes, clocks).duty()
+        clocks = StewardClocks(lambda: self.now_s, lambda: NOW_S + self.now_s)
+        self.duty = StatusPageDuty(me, "Shop", 120.0, self, nodes[me], nodes, clocks).duty()
 
     def api(self, name: str) -> Any:
         async def status() -> Status | None:
@@ -59,7 +59,7 @@ class World:
     def age_s(self) -> Any:
         return self.age
 
-    async def publish(self, report: Push) -> None:
+    async def publish(self, report: StatusPagePush) -> None:
         self.reports.append(report)
 
     async def rounds(self, *customers: str) -> list[str]:
@@ -120,15 +120,15 @@ async def test_without_etcd_one_node_goes_on_but_not_one_that_is_cut_off(
 
 def test_each_node_gets_the_page_s_own_key_and_never_that_of_the_backups(toml: Path) -> None:
     toml.write_text(toml.read_text().replace("\n[status_page]\n", SECTION))
-    config, secrets = place(toml).config, toml.parent / "secrets"
+    config, secrets = load_cluster_dir(toml).config, toml.parent / "secrets"
     with pytest.raises(FileMissing, match="status-key-id is missing"):
-        bundle_of(config, toml, "wit")
+        load_host_bundle(config, toml, "wit")
     for name, value in (("status-key-id", "id"), ("status-key", "key"), ("backup-key-id", "other")):
         write_private(secrets / name, value)
-    assert bundle_of(config, toml, "wit").files["secrets/status-key"] == b"key\n"
+    assert load_host_bundle(config, toml, "wit").files["secrets/status-key"] == b"key\n"
     write_private(secrets / "backup-key-id", "id")
     with pytest.raises(FileMissing, match="key of the backups"):
-        bundle_of(config, toml, "wit")
+        load_host_bundle(config, toml, "wit")
 
 
 @pytest.mark.parametrize(
@@ -144,12 +144,12 @@ def test_a_wrong_bucket_is_refused(tmp_path: Path, text: str, told: str) -> None
     nodes = "".join(f'[nodes.n{n}]\nhost = "10.0.0.{n}"\n' for n in (1, 2, 3))
     (tmp_path / "f.toml").write_text(f'[cluster]\nname = "main"\n{nodes}{text}')
     with pytest.raises(ConfigInvalid, match=told):
-        place(tmp_path / "f.toml")
+        load_cluster_dir(tmp_path / "f.toml")
 
 
 def test_the_witness_has_the_duty_too_but_only_with_a_bucket(made: Path) -> None:
     def names(toml: Path) -> list[str]:
-        duties = alert_duties(plain(place(toml).config), "wit", None)  # type: ignore[arg-type]
+        duties = build_alert_duties(to_plain_config(load_cluster_dir(toml).config), "wit", None)  # type: ignore[arg-type]
         return [each.name for each in duties]
 
     toml = local(made)

@@ -2,16 +2,16 @@
 
 import asyncio
 
-from flightmode.store.calls import Call, Calls
-from flightmode.store.endpoints import Endpoints
-from flightmode.store.gateway import Gateway
-from flightmode.store.wire import Json
+from flightmode.store.etcd_calls import EtcdCall, EtcdCaller
+from flightmode.store.etcd_endpoints import EtcdEndpoints
+from flightmode.store.etcd_gateway import EtcdGateway
+from flightmode.store.etcd_messages import Json
 from simulator.loop import VirtualLoop
 
 HEADER: Json = {"cluster_id": "1", "member_id": "1", "revision": "1", "raft_term": "1"}
 
 
-class Members(Gateway):
+class Members(EtcdGateway):
     """The first member answers after `takes_s`, and the second after half a second."""
 
     def __init__(self) -> None:
@@ -31,10 +31,10 @@ def asked_in_reads_of(*times_s: float) -> list[int]:
     async def reads() -> list[int]:
         members, counts = Members(), []
         clock = asyncio.get_running_loop().time
-        calls = Calls(members, Endpoints(("first", "second"), 10.0), clock, 1.0)
+        calls = EtcdCaller(members, EtcdEndpoints(("first", "second"), 10.0), clock, 1.0)
         for takes_s in times_s:
             members.takes_s, members.asked = takes_s, []
-            await calls.ask(Call("/read", {}, lambda answer: answer))
+            await calls.read(EtcdCall("/read", {}, lambda answer: answer))
             counts.append(len(members.asked))
         return counts
 

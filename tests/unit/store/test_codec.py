@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 
 from flightmode.errors import RecordUnreadable
 from flightmode.model.action import Action, Admit, Detach, KillRemnants
-from flightmode.model.cluster import ClusterState, HistoryEntry, Mode, Outcome, Request
+from flightmode.model.cluster_state import ClusterRequest, ClusterState, CommitMode, LeaderChange, RequestOutcome
 from flightmode.model.decision import Decision
+from flightmode.model.decision_memory import DecisionMemory
 from flightmode.model.lsn import Lsn
-from flightmode.model.member import Member
-from flightmode.model.memory import Memory
+from flightmode.model.member import MemberRecord
 from flightmode.model.view import View
 from flightmode.store.codec import VERSION, dump, from_data, load, to_data
 
@@ -25,7 +25,16 @@ st.register_type_strategy(float, st.floats(allow_nan=False, allow_infinity=False
 # Whole views are large; a handful of each shows every field.
 few = settings(max_examples=15)
 
-WORDS = (ClusterState, HistoryEntry, Request, Outcome, Member, Memory, Decision, View)
+WORDS = (
+    ClusterState,
+    LeaderChange,
+    ClusterRequest,
+    RequestOutcome,
+    MemberRecord,
+    DecisionMemory,
+    Decision,
+    View,
+)
 
 
 @pytest.mark.parametrize("word", WORDS, ids=lambda word: word.__name__)
@@ -41,17 +50,17 @@ def test_every_word_comes_back_as_it_went(word: type, data: st.DataObject) -> No
 @given(data=st.data())
 def test_every_verb_keeps_its_class_inside_a_decision(verb: type, data: st.DataObject) -> None:
     action = data.draw(st.from_type(verb))
-    decision = Decision("rule", "why", (action,), Memory(), 0.5)
+    decision = Decision("rule", "why", (action,), DecisionMemory(), 0.5)
     assert type(load(Decision, dump(decision)).actions[0]) is verb
 
 
 def test_verbs_with_equal_fields_are_not_taken_for_each_other() -> None:
     actions = (Admit(3), Detach(3), KillRemnants(3))
-    decision = Decision("rule", "why", actions, Memory(), 0.5)
+    decision = Decision("rule", "why", actions, DecisionMemory(), 0.5)
     assert load(Decision, dump(decision)).actions == actions
 
 
-STATE = ClusterState("7001", 4, "ams", Mode.SYNC, ("fra",), 17, "bootstrap", 1.5)
+STATE = ClusterState("7001", 4, "ams", CommitMode.SYNC, ("fra",), 17, "bootstrap", 1.5)
 
 
 def test_a_record_says_its_version() -> None:
@@ -59,7 +68,7 @@ def test_a_record_says_its_version() -> None:
 
 
 def test_a_position_is_written_as_postgres_prints_it() -> None:
-    entry = HistoryEntry(2, "ams", None, "bootstrap", 0.0, Lsn.parse("0/16B3748"))
+    entry = LeaderChange(2, "ams", None, "bootstrap", 0.0, Lsn.parse("0/16B3748"))
     assert to_data(entry)["lsn"] == "0/16B3748"
 
 
@@ -115,7 +124,7 @@ def test_any_bytes_are_a_state_or_the_one_error(record: bytes) -> None:
 
 
 def test_an_unknown_verb_is_refused() -> None:
-    data = to_data(Decision("rule", "why", (Admit(3),), Memory(), 0.5))
+    data = to_data(Decision("rule", "why", (Admit(3),), DecisionMemory(), 0.5))
     data["actions"][0]["_type"] = "Explode"
     with pytest.raises(RecordUnreadable):
         from_data(Decision, data)

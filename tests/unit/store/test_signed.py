@@ -5,34 +5,34 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from flightmode.alert.requests import FLIGHT
-from flightmode.api.routes.requests import standing_of, write_down
-from flightmode.errors import AgentUnseen, FileUnsafe, StoreUnknown
+from flightmode.alert.user_requests import FLIGHT
+from flightmode.api.routes.operator_requests import read_request_progress, store_request
+from flightmode.errors import AgentUnavailable, FileUnsafe, StoreUnknown
 from flightmode.model import drill
-from flightmode.model.archive import BACKUP_DUTY, REHEARSAL_DUTY
-from flightmode.model.cluster import Request, RequestKind
-from flightmode.model.entry import Attempts, Certificate, Maintenance, OpenOrder, Wishes
-from flightmode.model.order_keys import OrderKeys
-from flightmode.parts.drills.rules.steps import Step, accepted
+from flightmode.model.backup_archive import BACKUP_DUTY, REHEARSAL_DUTY
+from flightmode.model.cluster_state import ClusterRequest, RequestKind
+from flightmode.model.entry import AcmeAttempts, EntryRequests, MaintenanceMode, OpenOrder, SiteCertificate
+from flightmode.model.signing_keys import OrderKeys
+from flightmode.parts.drills.rules.state_machine import DrillStep, begin_next_drill
 from flightmode.parts.drills.store.records import DrillRecords
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.store import codec, keys
 from flightmode.store.port import Delete, Put
 from flightmode.store.request_guard import RequestGuard
 from flightmode.store.signatures import WITHIN_REVISIONS
-from flightmode.store.signed import VOID, SignedStore
-from flightmode.store.tracker import Tracker
+from flightmode.store.signed_store import VOID, SignedStore
+from flightmode.store.view_tracker import StoreViewTracker
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.decide.views import SYNC
 
 KEYS = OrderKeys(("one",))
-FAILOVER = Request("id", RequestKind.FAILOVER, "fra", "operator", 120.0)
+FAILOVER = ClusterRequest("id", RequestKind.FAILOVER, "fra", "operator", 120.0)
 AT = keys.request("main", FAILOVER.kind, "fra")
-SITE = Certificate(
+SITE = SiteCertificate(
     "PRIVATE account",
     "thumb",
     "PRIVATE site",
-    attempts=Attempts(order=OpenOrder("url", "PRIVATE order")),
+    attempts=AcmeAttempts(order=OpenOrder("url", "PRIVATE order")),
     is_sealed=True,
 )
 
@@ -60,28 +60,28 @@ class Etcd:
             self.put("other", b"")
 
 
-async def list_obeyed(agent: RequestGuard) -> tuple[Request, ...]:
-    return (await Tracker(agent, "main", lambda: 0.0).read()).requests
+async def list_obeyed(agent: RequestGuard) -> tuple[ClusterRequest, ...]:
+    return (await StoreViewTracker(agent, "main", lambda: 0.0).read()).requests
 
 
 async def test_a_signed_order_is_obeyed_however_long_it_stays_and_older_releases_read_it() -> None:
     etcd = Etcd()
-    await write_down(etcd.connect(), "main", FAILOVER, 0.0)
+    await store_request(etcd.connect(), "main", FAILOVER, 0.0)
     etcd.wait()
     assert await list_obeyed(etcd.start_agent()) == (FAILOVER,)
-    assert codec.load(Request, etcd.get(AT)) == FAILOVER
+    assert codec.load(ClusterRequest, etcd.get(AT)) == FAILOVER
 
 
 @pytest.mark.parametrize("known", [OrderKeys(accepts_unsigned=True), OrderKeys(("other",))])
 async def test_its_node_refuses_any_other_order_and_says_so(known: OrderKeys) -> None:
     etcd = Etcd()
     etcd.put(keys.state("main"), codec.dump(SYNC))
-    await write_down(etcd.connect(known), "main", FAILOVER, 0.0)
+    await store_request(etcd.connect(known), "main", FAILOVER, 0.0)
     for name, is_open in ((SYNC.leader, True), ("fra", False)):
         agent = etcd.start_agent(name)
         assert await list_obeyed(agent) == ()
-        await agent.answer_refused()
-        standing = await standing_of(etcd.connect(None), "main", "id")
+        await agent.end_refused_requests()
+        standing = await read_request_progress(etcd.connect(None), "main", "id")
         assert standing.open is is_open
     assert standing.outcome is not None
     assert (standing.outcome.ok, "FM628" in standing.outcome.why) == (False, True)
@@ -89,18 +89,18 @@ async def test_its_node_refuses_any_other_order_and_says_so(known: OrderKeys) ->
 
 async def test_a_changed_or_moved_order_is_void_and_blocks_no_real_one() -> None:
     etcd = Etcd()
-    await write_down(etcd.connect(), "main", FAILOVER, 0.0)
+    await store_request(etcd.connect(), "main", FAILOVER, 0.0)
     etcd.put(keys.request("main", FAILOVER.kind, "ams"), etcd.get(AT))
     etcd.put(AT, etcd.get(AT).replace(b"120.0", b"999.0"))
     assert await list_obeyed(etcd.start_agent()) == ()
     real = replace(FAILOVER, id="real")
-    await write_down(etcd.connect(), "main", real, 0.0)
+    await store_request(etcd.connect(), "main", real, 0.0)
     assert await list_obeyed(etcd.start_agent()) == (real,)
 
 
 async def test_a_copy_of_an_ended_order_is_void() -> None:
     etcd = Etcd()
-    await write_down(etcd.connect(), "main", FAILOVER, 0.0)
+    await store_request(etcd.connect(), "main", FAILOVER, 0.0)
     agent, other, copy = etcd.start_agent(), etcd.start_agent("ams"), etcd.get(AT)
     assert await list_obeyed(agent) == await list_obeyed(other) == (FAILOVER,)
     assert await list_obeyed(etcd.start_agent(wall_s=4000.0)) == ()
@@ -120,25 +120,25 @@ async def test_a_damaged_key_stops_orders_loudly_but_no_election() -> None:
     etcd = Etcd()
     agent = etcd.start_agent(read=read)
     etcd.put(AT, codec.dump(FAILOVER))
-    etcd.put(keys.entry_record("main", "wishes"), codec.dump(Wishes()))
+    etcd.put(keys.entry_record("main", "wishes"), codec.dump(EntryRequests()))
     await agent.commit((), (Put(keys.state("main"), codec.dump(SYNC)),))
-    view = await Tracker(agent, "main", lambda: 0.0).read()
+    view = await StoreViewTracker(agent, "main", lambda: 0.0).read()
     assert (view.state, view.requests) == (SYNC, ())
-    with pytest.raises(AgentUnseen, match="others can read it"):
-        await write_down(agent, "main", FAILOVER, 0.0)
+    with pytest.raises(AgentUnavailable, match="others can read it"):
+        await store_request(agent, "main", FAILOVER, 0.0)
     with pytest.raises(StoreUnknown):
         await EntryRecords(agent, "main").read()
 
 
 async def test_the_witness_passes_an_order_on_to_the_next_node() -> None:
-    with pytest.raises(AgentUnseen, match="ask a database node"):
-        await write_down(Etcd().connect(None), "main", FAILOVER, 0.0)
+    with pytest.raises(AgentUnavailable, match="ask a database node"):
+        await store_request(Etcd().connect(None), "main", FAILOVER, 0.0)
 
 
 @pytest.mark.parametrize(
     "key",
     [
-        *(keys.wish("main", x) for x in (BACKUP_DUTY, REHEARSAL_DUTY, FLIGHT, drill.DRILL_DUTY)),
+        *(keys.duty_request("main", x) for x in (BACKUP_DUTY, REHEARSAL_DUTY, FLIGHT, drill.DRILL_DUTY)),
         *(keys.entry_record("main", x) for x in ("certificate", "dns", "floating", "fault")),
     ],
 )
@@ -149,38 +149,38 @@ async def test_these_records_need_a_signature(key: str) -> None:
 
 
 async def test_an_upgrade_and_a_renewal_keep_the_records_and_the_witness_reads_no_key() -> None:
-    etcd, wishes = Etcd(), Wishes(maintenance=Maintenance("jo"))
+    etcd, wishes = Etcd(), EntryRequests(maintenance=MaintenanceMode("jo"))
     etcd.put(keys.entry_record("main", "wishes"), codec.dump(wishes))
-    await etcd.connect(replace(KEYS, accepts_unsigned=True)).sign_again()
+    await etcd.connect(replace(KEYS, accepts_unsigned=True)).sign_all_again()
     records = EntryRecords(etcd.connect(), "main")
-    await records.replace((await records.read()).certificate, SITE)
+    await records.compare_and_swap((await records.read()).certificate, SITE)
     etcd.put(keys.entry_record("main", "dns"), b'{"node":"forged"}')
-    await etcd.connect(OrderKeys(("two", "one"))).sign_again()
+    await etcd.connect(OrderKeys(("two", "one"))).sign_all_again()
     state = await EntryRecords(etcd.connect(OrderKeys(("two",))), "main").read()
     assert (state.wishes.value, state.certificate.value, state.dns.value.node) == (wishes, SITE, "")
-    assert (await records.read()).certificate.value == Certificate()
+    assert (await records.read()).certificate.value == SiteCertificate()
     assert b"PRIVATE" not in etcd.get(state.certificate.key)
     shown = await EntryRecords(etcd.connect(None), "main").read()
-    assert shown.certificate.value == SITE.without_keys()
+    assert shown.certificate.value == SITE.strip_private_keys()
 
 
 @pytest.mark.parametrize("known", [KEYS, OrderKeys(accepts_unsigned=True)])
 async def test_a_drill_counts_as_ordered_only_with_a_signed_request(known: OrderKeys) -> None:
     etcd = Etcd()
     writer, node = (DrillRecords(etcd.connect(each), "main") for each in (known, KEYS))
-    asked = drill.Request("r", (drill.Kind.HOST,), "jo", 0.0, 10.0)
-    stored = await writer.take(await writer.read(), Step(accepted(drill.Drills(), asked, 0.0)))
+    asked = drill.DrillRequest("r", (drill.DrillKind.HOST,), "jo", 0.0, 10.0)
+    stored = await writer.store_step(await writer.read(), DrillStep(begin_next_drill(drill.DrillsRecord(), asked, 0.0)))
     assert stored is not None
     running = stored.value.running
     assert running is not None
-    assert await node.was_ordered(running, 1.0) is (known is KEYS)
-    assert not await node.was_ordered(running, 1000.0)
-    assert not await node.was_ordered(replace(running, id="again"), 1.0)
+    assert await node.has_signed_request(running, 1.0) is (known is KEYS)
+    assert not await node.has_signed_request(running, 1000.0)
+    assert not await node.has_signed_request(replace(running, id="again"), 1.0)
 
 
 async def test_the_witness_cannot_keep_its_keys_in_use_by_calling_them_sealed() -> None:
     etcd = Etcd()
     etcd.put(keys.entry_record("main", "certificate"), codec.dump(SITE))
-    await etcd.connect(replace(KEYS, accepts_unsigned=True)).sign_again()
+    await etcd.connect(replace(KEYS, accepts_unsigned=True)).sign_all_again()
     state = await EntryRecords(etcd.connect(), "main").read()
     assert state.certificate.value == replace(SITE, is_sealed=False)

@@ -3,11 +3,11 @@
 import asyncio
 from dataclasses import replace
 
-from flightmode.model.cluster import Mode, RequestKind
-from flightmode.model.view import Renewed
+from flightmode.model.cluster_state import CommitMode, RequestKind
+from flightmode.model.view import LastRenewal
 from flightmode.store import codec, keys
-from flightmode.store.port import Put, Snapshot
-from flightmode.store.tracker import Tracker
+from flightmode.store.port import Put, StoreSnapshot
+from flightmode.store.view_tracker import StoreViewTracker
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.decide.views import FRA, STANDBY, SYNC, member, request
 
@@ -21,18 +21,18 @@ GOOD = {
 OF_A_NEWER_VERSION = {
     keys.member(CLUSTER, "ber"): codec.dump(member(FRA, STANDBY)).replace(b"standby", b"asleep"),
     keys.request(CLUSTER, "dance"): codec.dump(WISH).replace(b"switchover", b"dance"),
-    keys.requests(CLUSTER) + "junk": b"\x00",
+    keys.requests_prefix(CLUSTER) + "junk": b"\x00",
 }
 
 
-def read(tracker: Tracker, cluster: MemoryCluster, content: dict[str, bytes]) -> None:
+def read(tracker: StoreViewTracker, cluster: MemoryCluster, content: dict[str, bytes]) -> None:
     cluster.commit((), tuple(Put(key, value) for key, value in content.items()))
     asyncio.run(tracker.read())
 
 
-def made() -> tuple[MemoryCluster, Tracker]:
+def made() -> tuple[MemoryCluster, StoreViewTracker]:
     cluster = MemoryCluster()
-    return cluster, Tracker(MemoryStore(cluster), CLUSTER, lambda: 1000.0)
+    return cluster, StoreViewTracker(MemoryStore(cluster), CLUSTER, lambda: 1000.0)
 
 
 def test_members_and_requests_that_cannot_be_read_are_passed_over_and_told() -> None:
@@ -65,9 +65,9 @@ def test_what_was_written_is_known_before_it_is_read() -> None:
     cluster, tracker = made()
     read(tracker, cluster, GOOD)
     before = tracker.view.state_revision
-    tracker.doubted(before, SYNC)
-    alone = replace(SYNC, mode=Mode.SOLO, sync=())
-    tracker.wrote(alone, before + 1)
+    tracker.record_uncertain_write(before, SYNC)
+    alone = replace(SYNC, mode=CommitMode.SOLO, sync=())
+    tracker.record_confirmed_write(alone, before + 1)
     view = tracker.view
     assert (view.state, view.state_revision, view.in_doubt) == (alone, before + 1, None)
     assert view.saw_change
@@ -76,9 +76,7 @@ def test_what_was_written_is_known_before_it_is_read() -> None:
 def test_of_a_state_that_cannot_be_read_nothing_is_known() -> None:
     cluster, tracker = made()
     read(tracker, cluster, GOOD)
-    read(
-        tracker, cluster, {keys.state(CLUSTER): codec.dump(SYNC).replace(b'"sync"', b'"quorum"', 1)}
-    )
+    read(tracker, cluster, {keys.state(CLUSTER): codec.dump(SYNC).replace(b'"sync"', b'"quorum"', 1)})
     assert not tracker.view.reachable
     assert tracker.view.state == SYNC, "what was last known"
 
@@ -86,24 +84,24 @@ def test_of_a_state_that_cannot_be_read_nothing_is_known() -> None:
 def test_a_swap_that_is_read_back_counts_from_the_read_before_it_was_first_sent() -> None:
     """No node can have seen the renewal earlier, and either of two equal attempts may have won."""
     cluster, now_s = MemoryCluster(), [1000.0]
-    tracker = Tracker(MemoryStore(cluster), CLUSTER, lambda: now_s[0])
+    tracker = StoreViewTracker(MemoryStore(cluster), CLUSTER, lambda: now_s[0])
     read(tracker, cluster, GOOD)
     renewal = replace(SYNC, renewal=SYNC.renewal + 1)
     revision = tracker.view.state_revision
-    tracker.doubted(revision, renewal)
+    tracker.record_uncertain_write(revision, renewal)
     for now_s[0] in (1001.0, 1002.0):
         asyncio.run(tracker.read())
         assert tracker.view.in_doubt == revision
-        tracker.doubted(revision, renewal)
+        tracker.record_uncertain_write(revision, renewal)
     read(tracker, cluster, {keys.state(CLUSTER): codec.dump(renewal)})
     assert tracker.view.in_doubt is None
-    assert tracker.renewed == Renewed(SYNC.term, 1000.0, solo=False)
+    assert tracker.renewed == LastRenewal(SYNC.term, 1000.0, solo=False)
 
 
 def test_what_somebody_else_wrote_confirms_nothing() -> None:
     cluster, tracker = made()
     read(tracker, cluster, GOOD)
-    tracker.doubted(tracker.view.state_revision, replace(SYNC, renewal=SYNC.renewal + 1))
+    tracker.record_uncertain_write(tracker.view.state_revision, replace(SYNC, renewal=SYNC.renewal + 1))
     other = replace(SYNC, leader="fra", term=SYNC.term + 1)
     read(tracker, cluster, {keys.state(CLUSTER): codec.dump(other)})
     assert (tracker.view.in_doubt, tracker.renewed) == (None, None)
@@ -116,7 +114,7 @@ class Slow(MemoryStore):
         super().__init__(cluster)
         self._now_s = now_s
 
-    async def read(self, prefix: str) -> Snapshot:
+    async def read(self, prefix: str) -> StoreSnapshot:
         self._now_s[0] += 0.9
         return await super().read(prefix)
 
@@ -124,7 +122,7 @@ class Slow(MemoryStore):
 def test_a_silence_counts_from_the_answer_and_not_from_the_question() -> None:
     """The leader may have sent the renewal after the read began, so its lease ends later (I8)."""
     cluster, now_s = MemoryCluster(), [1000.0]
-    tracker = Tracker(Slow(cluster, now_s), CLUSTER, lambda: now_s[0])
+    tracker = StoreViewTracker(Slow(cluster, now_s), CLUSTER, lambda: now_s[0])
     read(tracker, cluster, GOOD)
     assert (tracker.view.read_s, tracker.view.state_changed_s) == (1000.0, 1000.9)
 
@@ -135,7 +133,7 @@ def test_a_store_that_has_gone_back_does_not_count_as_one_that_answers() -> None
     read(tracker, cluster, GOOD)
     read(tracker, cluster, {keys.state(CLUSTER): codec.dump(replace(SYNC, renewal=41))})
     restored = MemoryCluster()
-    tracker.move_to(MemoryStore(restored))
+    tracker.switch_store(MemoryStore(restored))
     read(tracker, restored, {keys.state(CLUSTER): codec.dump(replace(SYNC, leader="fra"))})
     assert not tracker.view.reachable
     assert tracker.state == replace(SYNC, renewal=41)

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flightmode.store import wire
-from flightmode.store.port import Change, Compare, Delete, Put, Txn
+from flightmode.store import etcd_messages
+from flightmode.store.port import Compare, Delete, Put, StoreChange, Txn
 
 HEADER = {"cluster_id": "7", "member_id": "8", "revision": "42", "raft_term": "3"}
 
@@ -31,14 +31,12 @@ def row(key: str, mod_revision: int, value: str = "") -> dict[str, Any]:
     [(b"a", b"b"), (b"a/", b"a0"), (b"a\xff", b"b"), (b"\xff\xff", b"\0"), (b"", b"\0")],
 )
 def test_the_end_of_a_prefix_is_the_first_key_after_it(prefix: bytes, end: bytes) -> None:
-    assert wire.prefix_end(prefix) == end
+    assert etcd_messages.prefix_end(prefix) == end
 
 
 @given(prefix=st.binary(max_size=4), key=st.binary(min_size=1, max_size=6))
-def test_a_key_lies_in_the_range_of_a_prefix_if_and_only_if_it_begins_with_it(
-    prefix: bytes, key: bytes
-) -> None:
-    end = wire.prefix_end(prefix)
+def test_a_key_lies_in_the_range_of_a_prefix_if_and_only_if_it_begins_with_it(prefix: bytes, key: bytes) -> None:
+    end = etcd_messages.prefix_end(prefix)
     inside = key >= prefix and (end == b"\0" or key < end)
     assert inside == key.startswith(prefix)
 
@@ -50,8 +48,8 @@ def test_foreign_keys_that_are_not_utf8_survive_the_round_trip(raw: bytes) -> No
         "count": "1",
         "kvs": [{"key": base64.b64encode(raw).decode(), "mod_revision": "5"}],
     }
-    (key,) = wire.read_range(answer).entries
-    assert base64.b64decode(wire.encode(key)) == raw
+    (key,) = etcd_messages.parse_range_answer(answer).entries
+    assert base64.b64decode(etcd_messages.encode_key(key)) == raw
 
 
 # --------------------------------------------------------------------- answers
@@ -59,7 +57,7 @@ def test_foreign_keys_that_are_not_utf8_survive_the_round_trip(raw: bytes) -> No
 
 def test_a_range_is_read_whole() -> None:
     answer = {"header": HEADER, "count": "2", "kvs": [row("a", 4, "x"), row("b", 9)]}
-    snapshot = wire.read_range(answer)
+    snapshot = etcd_messages.parse_range_answer(answer)
     assert snapshot.revision == 42
     assert {k: (e.value, e.mod_revision) for k, e in snapshot.entries.items()} == {
         "a": (b"x", 4),
@@ -86,8 +84,8 @@ def test_a_range_is_read_whole() -> None:
     ],
 )
 def test_half_a_range_is_no_answer(answer: dict[str, Any]) -> None:
-    with pytest.raises(wire.Malformed):
-        wire.read_range(answer)
+    with pytest.raises(etcd_messages.MalformedEtcdAnswer):
+        etcd_messages.parse_range_answer(answer)
 
 
 COMPARES = (Compare("a", 4), Compare("b", 0))
@@ -99,22 +97,19 @@ def lost(a: int | None, b: int | None) -> dict[str, Any]:
     return {
         "header": HEADER,
         "responses": [
-            {"response_range": {"kvs": [row(key, at)]} if at is not None else {}}
-            for key, at in (("a", a), ("b", b))
+            {"response_range": {"kvs": [row(key, at)]} if at is not None else {}} for key, at in (("a", a), ("b", b))
         ],
     }
 
 
 def test_a_transaction_is_done_if_it_says_so() -> None:
     answer = {"header": HEADER, "succeeded": True, "responses": [{}, {}]}
-    assert wire.read_txn(answer, COMPARES, OPS) == Txn(True, 42)
+    assert etcd_messages.parse_txn_answer(answer, COMPARES, OPS) == Txn(True, 42)
 
 
 @pytest.mark.parametrize(("a", "b"), [(5, None), (None, None), (4, 7), (3, 7)])
-def test_a_transaction_is_lost_if_a_comparison_is_shown_not_to_hold(
-    a: int | None, b: int | None
-) -> None:
-    assert wire.read_txn(lost(a, b), COMPARES, OPS) == Txn(False, 42)
+def test_a_transaction_is_lost_if_a_comparison_is_shown_not_to_hold(a: int | None, b: int | None) -> None:
+    assert etcd_messages.parse_txn_answer(lost(a, b), COMPARES, OPS) == Txn(False, 42)
 
 
 @pytest.mark.parametrize(
@@ -133,8 +128,8 @@ def test_a_transaction_is_lost_if_a_comparison_is_shown_not_to_hold(
     ],
 )
 def test_a_transaction_neither_done_nor_proved_lost_is_no_answer(answer: dict[str, Any]) -> None:
-    with pytest.raises(wire.Malformed):
-        wire.read_txn(answer, COMPARES, OPS)
+    with pytest.raises(etcd_messages.MalformedEtcdAnswer):
+        etcd_messages.parse_txn_answer(answer, COMPARES, OPS)
 
 
 @given(data=st.data())
@@ -156,14 +151,14 @@ def test_no_mutilation_makes_lost_out_of_done(data: st.DataObject) -> None:
                 break
             node = node[key]
     try:
-        outcome = wire.read_txn(mutilated, COMPARES, OPS)
-    except wire.Malformed:
+        outcome = etcd_messages.parse_txn_answer(mutilated, COMPARES, OPS)
+    except etcd_messages.MalformedEtcdAnswer:
         return
     assert outcome.succeeded
 
 
 def test_a_transaction_asks_for_the_proof_of_its_loss() -> None:
-    body = wire.txn_body(COMPARES, OPS)
+    body = etcd_messages.build_txn_request(COMPARES, OPS)
     json.dumps(body)
     assert [each["request_range"]["key"] for each in body["failure"]] == [b64("a"), b64("b")]
     assert body["compare"][1]["mod_revision"] == "0"
@@ -179,14 +174,14 @@ def test_events_become_changes() -> None:
             "events": [{"kv": row("a", 41, "x")}, {"type": "DELETE", "kv": row("b", 42)}],
         }
     }
-    news = wire.read_watch(message)
-    assert news.changes == (Change("a", b"x", 41), Change("b", None, 42))
+    news = etcd_messages.parse_watch_message(message)
+    assert news.changes == (StoreChange("a", b"x", 41), StoreChange("b", None, 42))
     assert (news.compact_revision, news.canceled) == (0, None)
 
 
 def test_a_compaction_is_told_with_its_revision() -> None:
     message = {"result": {"header": HEADER, "canceled": True, "compact_revision": "40"}}
-    assert wire.read_watch(message).compact_revision == 40
+    assert etcd_messages.parse_watch_message(message).compact_revision == 40
 
 
 @pytest.mark.parametrize(
@@ -201,8 +196,8 @@ def test_a_compaction_is_told_with_its_revision() -> None:
     ],
 )
 def test_anything_else_on_a_watch_is_no_news(message: dict[str, Any]) -> None:
-    with pytest.raises(wire.Malformed):
-        wire.read_watch(message)
+    with pytest.raises(etcd_messages.MalformedEtcdAnswer):
+        etcd_messages.parse_watch_message(message)
 
 
 @pytest.mark.parametrize(
@@ -215,4 +210,4 @@ def test_anything_else_on_a_watch_is_no_news(message: dict[str, Any]) -> None:
     ],
 )
 def test_etcds_own_words_are_found_in_an_error_of_any_version(answer: dict[str, Any]) -> None:
-    assert wire.error_text(answer) == "etcdserver: no leader"
+    assert etcd_messages.extract_error_text(answer) == "etcdserver: no leader"

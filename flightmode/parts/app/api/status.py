@@ -2,8 +2,8 @@
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.parts.app.rules.worker_findings import AppMachine, list_app_machines
-from flightmode.preflight.evidence import Evidence
 
 
 class WorkerStatus(BaseModel):
@@ -33,7 +33,7 @@ class AppMachineStatus(BaseModel):
     )
 
 
-def build_app_status(evidence: Evidence) -> tuple[AppMachineStatus, ...]:
+def build_app_status(evidence: CustomerEvidence) -> tuple[AppMachineStatus, ...]:
     """Describe the application on each of its machines."""
     expected = evidence.expected.workers
     return tuple(_describe_machine(each, expected) for each in list_app_machines(evidence))
@@ -43,9 +43,7 @@ def _describe_machine(machine: AppMachine, expected: tuple[str, ...]) -> AppMach
     report, state = machine.report, "unknown" if machine.report is None else "missing"
     workers = {name: WorkerStatus(name=name, state=state, runs_once=None) for name in expected}
     for each in report.workers if report else ():
-        workers[each.name] = WorkerStatus(
-            name=each.name, state=each.state, runs_once=each.runs_once
-        )
+        workers[each.name] = WorkerStatus(name=each.name, state=each.state, runs_once=each.runs_once)
     files = report and report.files
     return AppMachineStatus(
         name=machine.name,

@@ -6,7 +6,7 @@ import tarfile
 from collections.abc import Mapping
 from typing import Final
 
-from flightmode.model.app import PROJECT_LINK
+from flightmode.model.app_paths import PROJECT_LINK
 from flightmode.parts.app.project.build_plan import BuildPlan
 from flightmode.store import codec
 
@@ -15,11 +15,7 @@ _PLAN: Final = ".flightmode-build.json"
 
 
 def write_archive(
-    tar: bytes,
-    plan: BuildPlan,
-    folder: str,
-    files: Mapping[str, bytes],
-    edited: Mapping[str, bytes],
+    tar: bytes, plan: BuildPlan, folder: str, files: Mapping[str, bytes], edited: Mapping[str, bytes]
 ) -> bytes:
     """Return the compressed archive.
 

@@ -5,15 +5,15 @@ from collections.abc import Collection
 from flightmode.config.app import app_machines
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.parts.app.operations.machines import Connect, Machines, by_ssh, reached
-from flightmode.parts.app.operations.rollout import Rollout
-from flightmode.parts.app.operations.rule import Given, Memory
+from flightmode.parts.app.operations.deploy_rules import DeployInputs, DeployProgress
+from flightmode.parts.app.operations.machines import Connect, DeployMachines, connect_by_ssh, connect_machines
+from flightmode.parts.app.operations.rollout import DeployRollout
 from flightmode.parts.app.operations.static_files import StaticFiles
-from flightmode.parts.app.operations.traffic import traffic_of
+from flightmode.parts.app.operations.traffic import open_traffic
 
 
-async def catch_up(
-    here: ClusterDir, *, report: Report, lost: Collection[str] = (), connect: Connect = by_ssh
+async def catch_up_machines(
+    here: ClusterDir, *, report: Report, lost: Collection[str] = (), connect: Connect = connect_by_ssh
 ) -> list[str]:
     """Build and start the release of the others, without migrations, and end leftover drains.
 
@@ -22,17 +22,17 @@ async def catch_up(
     """
     if not (names := app_machines(here.config)):
         return []
-    async with reached(here, connect, report, optional=names, lost=lost) as machines:
-        await machines.look()
-        await machines.note_archives()
+    async with connect_machines(here, connect, report, optional=names, lost=lost) as machines:
+        await machines.read_state()
+        await machines.save_archive_digests()
         machines.left_out = tuple(machines.missing)
-        if not _behind(machines):
+        if not _list_outdated_machines(machines):
             if await StaticFiles(machines).are_outdated():
-                async with machines.locked():
-                    await StaticFiles(machines).share(machines.record.good, is_new=False)
+                async with machines.hold_lock():
+                    await StaticFiles(machines).sync_to_machines(machines.record.good, is_new=False)
             return []
-        async with machines.locked(), traffic_of(here, machines) as traffic:
-            record, behind = machines.record, _behind(machines)
+        async with machines.hold_lock(), open_traffic(here, machines) as traffic:
+            record, behind = machines.record, _list_outdated_machines(machines)
             if record.is_unconfirmed:
                 text = f"An application's machine says that {record.good} was deployed, but no node"
                 report(Caution(f"{text} confirms that. To settle it, run `flightmode deploy`."))
@@ -44,11 +44,11 @@ async def catch_up(
                 return []
             # The other machines are neither checked nor restarted.
             others = {each.name: "" for each in machines.present if each.name not in behind}
-            await Rollout(machines, traffic, memory=Memory(others)).to(record.good, Given())
+            await DeployRollout(machines, traffic, memory=DeployProgress(others)).roll_out(record.good, DeployInputs())
             return behind
 
 
-def _behind(machines: Machines) -> list[str]:
+def _list_outdated_machines(machines: DeployMachines) -> list[str]:
     record = machines.record
     return [
         each.name

@@ -14,14 +14,14 @@ from flightmode.config.app import Application
 from flightmode.config.databases import OWNER_SECRET
 from flightmode.errors import ProjectUnfit, RequestWrong
 from flightmode.model import cache
-from flightmode.model.app import HOME
-from flightmode.model.order_keys import ORDER_KEY
-from flightmode.model.plural import counted
+from flightmode.model.app_paths import HOME
+from flightmode.model.plural import format_count
+from flightmode.model.signing_keys import ORDER_KEY
 from flightmode.parts.app.operations.archive import write_archive
 from flightmode.parts.app.operations.frontend import build_frontend
-from flightmode.parts.app.project.build_plan import BuildPlan, is_plain, plan_build
-from flightmode.parts.app.project.files import Project
-from flightmode.parts.app.project.locks import LOCK_FILES
+from flightmode.parts.app.project.build_plan import BuildPlan, is_default_plan, plan_build
+from flightmode.parts.app.project.files import ProjectFiles
+from flightmode.parts.app.project.lock_files import LOCK_FILES
 from flightmode.parts.app.project.requirements import drop_editable_marks
 from flightmode.parts.app.project.workspace import is_member
 from flightmode.pki.passwords import API_TOKEN, BOTH, SECRETS
@@ -57,7 +57,7 @@ _OF_A_CLUSTER: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Packed:
+class PackedRelease:
     """A project, ready to be sent."""
 
     release: str
@@ -70,7 +70,7 @@ class Packed:
 
 
 @dataclass(frozen=True, slots=True)
-class _Export:
+class _GitExport:
     """What git has of a project."""
 
     commit: str
@@ -81,10 +81,10 @@ class _Export:
     tar: bytes
     holes: tuple[str, ...]
     """Says what the commit has and the tar lacks."""
-    project: Project
+    project: ProjectFiles
 
 
-def read_project(directory: Path, revision: str = "HEAD") -> Project:
+def read_project(directory: Path, revision: str = "HEAD") -> ProjectFiles:
     """Read the files that a deploy of that commit would send.  Raises ProjectUnfit."""
     return _export_commit(directory, revision).project
 
@@ -101,8 +101,8 @@ def refuse_other_checkout(project: Path, directory: Path) -> None:
     """
     places = (project, directory)
     try:
-        heads = {_text(each, "", "rev-parse", "HEAD") for each in places}
-        firsts = {_text(each, "", "rev-list", "--max-parents=0", "HEAD") for each in places}
+        heads = {_read_git_text(each, "", "rev-parse", "HEAD") for each in places}
+        firsts = {_read_git_text(each, "", "rev-list", "--max-parents=0", "HEAD") for each in places}
     except ProjectUnfit:
         return  # One is in no repository.  If that is the project, packing it says so.
     if len(heads) == 2 and len(firsts) == 1:
@@ -113,31 +113,29 @@ def refuse_other_checkout(project: Path, directory: Path) -> None:
         )
 
 
-def _export_commit(project: Path, revision: str) -> _Export:
+def _export_commit(project: Path, revision: str) -> _GitExport:
     if not project.is_dir():
         raise ProjectUnfit(
             f"{project} is not a directory. Name your project's directory.\n"
             "To run a command of your own, give it a machine: -- ./release.sh {host}"
         )
-    prefix = _text(
-        project, f"{project.absolute()} is in no git repository", "rev-parse", "--show-prefix"
-    )
+    prefix = _read_git_text(project, f"{project.absolute()} is in no git repository", "rev-parse", "--show-prefix")
     name = ("rev-parse", "--verify", "--end-of-options", f"{revision}^{{commit}}")
-    commit = _text(project, f"the repository has no commit {revision!r}", *name)
+    commit = _read_git_text(project, f"the repository has no commit {revision!r}", *name)
     what = f"{project.absolute()} in commit {commit[:12]}"
-    member = _find_member(project, commit, prefix)
-    root = _climb(project, member)
-    listed = _text(root, f"{what} can't be read", "ls-tree", "-r", "-z", commit).split("\0")
+    member = _find_workspace_member(project, commit, prefix)
+    root = _find_repository_root(project, member)
+    listed = _read_git_text(root, f"{what} can't be read", "ls-tree", "-r", "-z", commit).split("\0")
     if not any(listed):
         raise ProjectUnfit(f"{what} has no files.\nCommit your project, or name its directory.")
-    tar = _git(root, f"{what} can't be packed", "archive", "--format=tar", commit)
-    files = Project(_read_files(tar), member)
-    return _Export(commit, prefix, what, tar, tuple(_list_left_out(listed, files)), files)
+    tar = _run_git(root, f"{what} can't be packed", "archive", "--format=tar", commit)
+    files = ProjectFiles(_read_tar_files(tar), member)
+    return _GitExport(commit, prefix, what, tar, tuple(_list_omitted_files(listed, files)), files)
 
 
-def _list_left_out(listed: list[str], project: Project) -> Iterator[str]:
+def _list_omitted_files(listed: list[str], project: ProjectFiles) -> Iterator[str]:
     """`listed` are the lines of `git ls-tree`."""
-    deciding = {each for name in _DECIDE_THE_BUILD for each in (name, project.locate(name))}
+    deciding = {each for name in _DECIDE_THE_BUILD for each in (name, project.path_from_root(name))}
     for line in listed:
         path = line.partition("\t")[2]
         if line.startswith(_SUBMODULE):
@@ -146,22 +144,22 @@ def _list_left_out(listed: list[str], project: Project) -> Iterator[str]:
             yield f"{path} decides the build, but .gitattributes marks it export-ignore"
 
 
-def _find_member(project: Path, commit: str, prefix: str) -> str:
+def _find_workspace_member(project: Path, commit: str, prefix: str) -> str:
     """Return the project's directory in its uv workspace, or `.` if it is no member of one."""
     above = [str(each / "pyproject.toml") for each in Path(prefix, "x").parents]
     words = ("ls-tree", "--full-tree", "--name-only", "-z", commit, "--", *above)
-    found = _text(project, "git can't list the commit", *words).split("\0")
+    found = _read_git_text(project, "git can't list the commit", *words).split("\0")
     if above[0] not in found:
         return "."
     for path in (each for each in above[1:] if each in found):
-        content = _git(project, f"{path} can't be read", "cat-file", "blob", f"{commit}:{path}")
+        content = _run_git(project, f"{path} can't be read", "cat-file", "blob", f"{commit}:{path}")
         member = str(Path(prefix).relative_to(Path(path).parent))
-        if is_member(Project({"pyproject.toml": content}), member):
+        if is_member(ProjectFiles({"pyproject.toml": content}), member):
             return member
     return "."
 
 
-def _read_files(tar: bytes) -> dict[str, bytes]:
+def _read_tar_files(tar: bytes) -> dict[str, bytes]:
     with tarfile.open(fileobj=io.BytesIO(tar)) as archive:
         links = {each.name: _follow_link(each) for each in archive if each.issym()}
         opened = ((each.name, archive.extractfile(each)) for each in archive if each.isfile())
@@ -173,15 +171,15 @@ def _follow_link(link: tarfile.TarInfo) -> str:
     return posixpath.normpath(posixpath.join(posixpath.dirname(link.name), link.linkname))
 
 
-def _check_export(export: _Export, app: Application) -> BuildPlan:
+def _check_export(export: _GitExport, app: Application) -> BuildPlan:
     what, tar = export.what, export.tar
-    if holes := [*export.holes, *_holes_in(tar)]:
+    if holes := [*export.holes, *_find_missing_content(tar)]:
         raise ProjectUnfit(
             f"{what} would arrive incomplete:\n  " + "\n  ".join(holes[:10]) + "\n"
             "Commit these files themselves, or install them as a package."
         )
     _refuse_secrets(tar, what, "Your application")
-    output = export.project.locate(app.frontend.output) if app.frontend else ""
+    output = export.project.path_from_root(app.frontend.output) if app.frontend else ""
     if output.partition("/")[0] in (".", "..") or output == export.project.directory:
         raise ProjectUnfit(
             f"`app.frontend.output` is no folder inside {what}.\n"
@@ -193,41 +191,41 @@ def _check_export(export: _Export, app: Application) -> BuildPlan:
         raise type(unfit)(f"{what}: {unfit.message}", hint=unfit.hint_text) from None
 
 
-def pack(project: Path, revision: str, app: Application) -> Packed:
+def pack_release(project: Path, revision: str, app: Application) -> PackedRelease:
     """Pack the project as it is in that commit.  Raises ProjectUnfit, FrontendFailed."""
     export = _export_commit(project, revision)
     plan, commit, what = _check_export(export, app), export.commit, export.what
     # An older Flightmode may have built this commit without its lock or its Python.
-    mark = () if is_plain(plan) else ("by plan",)
+    mark = () if is_default_plan(plan) else ("by plan",)
     recipe = _hash_words(export.prefix, app.build, app.migrate, app.database, *mark)[:4]
     folder, files = "", dict[str, bytes]()
     if app.frontend:
-        folder = export.project.locate(app.frontend.output)
-        top = _climb(project, export.prefix)
-        whole = _git(top, f"{what} can't be packed", "archive", "--format=tar", commit)
+        folder = export.project.path_from_root(app.frontend.output)
+        top = _find_repository_root(project, export.prefix)
+        whole = _run_git(top, f"{what} can't be packed", "archive", "--format=tar", commit)
         _refuse_secrets(whole, what, "The front end's build")
         files = build_frontend(whole, export.prefix, app.frontend)
     if files or app.python_packages:
         # Two builds of one commit may differ.  One name must never stand for both.
         sums = (f"{hashlib.sha256(data).hexdigest()} {name}" for name, data in files.items())
         recipe += _hash_words(*app.python_packages, folder, *sums)[:8]
-    subject = _text(project, f"{what} can't be read", "log", "-1", "--format=%s", commit, "--")
+    subject = _read_git_text(project, f"{what} can't be read", "log", "-1", "--format=%s", commit, "--")
     archive = write_archive(export.tar, plan, folder, files, drop_editable_marks(export.project))
-    caution = _uncommitted(_climb(project, export.project.directory))
-    return Packed(f"{commit[:12]}-{recipe}", commit, subject, archive, caution)
+    caution = _describe_uncommitted(_find_repository_root(project, export.project.directory))
+    return PackedRelease(f"{commit[:12]}-{recipe}", commit, subject, archive, caution)
 
 
 def _hash_words(*words: str) -> str:
     return hashlib.sha256("\0".join(words).encode(errors="surrogateescape")).hexdigest()
 
 
-def _climb(project: Path, path: str) -> Path:
+def _find_repository_root(project: Path, path: str) -> Path:
     """Return the directory in which the project has that path."""
     return project.resolve().joinpath(*(".." for _ in Path(path).parts))
 
 
 def _refuse_secrets(tar: bytes, what: str, reader: str) -> None:
-    if secret := _secret_in(tar):
+    if secret := _find_cluster_secret(tar):
         raise ProjectUnfit(
             f"{what} contains the cluster's secrets, such as {secret}. {reader} could "
             "read them, and take the cluster over.\n"
@@ -235,7 +233,7 @@ def _refuse_secrets(tar: bytes, what: str, reader: str) -> None:
         )
 
 
-def _holes_in(tar: bytes) -> Iterator[str]:
+def _find_missing_content(tar: bytes) -> Iterator[str]:
     with tarfile.open(fileobj=io.BytesIO(tar)) as files:
         for each in files:
             if each.issym():
@@ -246,7 +244,7 @@ def _holes_in(tar: bytes) -> Iterator[str]:
                 yield f"{each.name} is a Git LFS pointer"
 
 
-def _secret_in(tar: bytes) -> str:
+def _find_cluster_secret(tar: bytes) -> str:
     with tarfile.open(fileobj=io.BytesIO(tar)) as files:
         paths = [Path(each.name) for each in files if each.isfile()]
     homes = {each.parent for each in paths if each.name == "flightmode.toml"}
@@ -254,19 +252,19 @@ def _secret_in(tar: bytes) -> str:
     return next((str(each) for each in inside if any(map(each.match, _OF_A_CLUSTER))), "")
 
 
-def _uncommitted(project: Path) -> str:
-    status = _text(project, "`git status` has failed", "status", "--porcelain", "--", ".")
+def _describe_uncommitted(project: Path) -> str:
+    status = _read_git_text(project, "`git status` has failed", "status", "--porcelain", "--", ".")
     if not (lines := status.splitlines()):
         return ""
     names = ", ".join(each[3:] for each in lines[:3]) + (", …" if lines[3:] else "")
-    return f"Not deployed: {counted(len(lines), 'uncommitted change')} ({names})."
+    return f"Not deployed: {format_count(len(lines), 'uncommitted change')} ({names})."
 
 
-def _text(project: Path, failure: str, *words: str) -> str:
-    return _git(project, failure, *words).decode(errors="replace").rstrip("\n")
+def _read_git_text(project: Path, failure: str, *words: str) -> str:
+    return _run_git(project, failure, *words).decode(errors="replace").rstrip("\n")
 
 
-def _git(project: Path, failure: str, *words: str) -> bytes:
+def _run_git(project: Path, failure: str, *words: str) -> bytes:
     # The user's own settings must not change line ends, file modes or the output.
     settings = ("core.autocrlf=false", "core.eol=lf", "tar.umask=022", "log.showSignature=false")
     command = ["git", "-C", str(project), *(word for each in settings for word in ("-c", each))]

@@ -8,34 +8,34 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
-from flightmode.config.site import possible_machines
-from flightmode.errors import (
-    DeployUnfinished,
-    DirectoryOutdated,
-    FlightmodeError,
-    MachineLeftOut,
-    RequestWrong,
-)
-from flightmode.model.app import ENVIRONMENT
+from flightmode.config.entry_site import candidate_app_machines
+from flightmode.errors import DeployUnfinished, DirectoryOutdated, FlightmodeError, MachineLeftOut, RequestWrong
+from flightmode.model.app_paths import ENVIRONMENT
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.parts.app.operations import rule, scripts
-from flightmode.parts.app.operations.commit import Packed
-from flightmode.parts.app.operations.machines import Connect, Machines, by_ssh, on_each, reached
-from flightmode.parts.app.operations.record import recorded
-from flightmode.parts.app.operations.restart import bring_back
-from flightmode.parts.app.operations.rollout import CHECK_S, Rollout
-from flightmode.parts.app.operations.traffic import Traffic, traffic_of
-from flightmode.parts.app.operations.without_nodes import optional_traffic_of
-from flightmode.parts.app.provision.environment import environment_file, environment_of
-from flightmode.parts.app.provision.units import app_units
-from flightmode.pki.password_changes import changes_in
-from flightmode.provision.desired import UNITS
-from flightmode.provision.outdated_copy import LAST_CHANGE, refuse_outdated
+from flightmode.parts.app.operations import deploy_rules, deploy_scripts
+from flightmode.parts.app.operations.commit import PackedRelease
+from flightmode.parts.app.operations.deploy_events import report_deploy_events
+from flightmode.parts.app.operations.machines import (
+    Connect,
+    DeployMachines,
+    connect_by_ssh,
+    connect_machines,
+    run_on_each,
+)
+from flightmode.parts.app.operations.optional_traffic import open_optional_traffic
+from flightmode.parts.app.operations.restart import check_and_undrain
+from flightmode.parts.app.operations.rollout import CHECK_S, DeployRollout
+from flightmode.parts.app.operations.traffic import DeployTraffic, open_traffic
+from flightmode.parts.app.provision.environment import build_app_environment, render_environment_file
+from flightmode.parts.app.provision.units import render_app_units
+from flightmode.pki.password_changes import read_password_changes
+from flightmode.provision.desired_state import UNITS
+from flightmode.provision.outdated_directory import LAST_CHANGE, refuse_outdated_directory
 
 
 @dataclass(frozen=True, slots=True)
-class Deployed:
+class DeployResult:
     """Every machine was seen to serve."""
 
     machines: tuple[str, ...]
@@ -46,13 +46,13 @@ class Deployed:
 
 
 @dataclass(frozen=True, slots=True)
-class Deploys:
+class Deployer:
     """The three ways to change the application.  Each continues if it is repeated."""
 
     here: ClusterDir
     report: Report
     without: Sequence[str] = ()
-    connect: Connect = by_ssh
+    connect: Connect = connect_by_ssh
 
     def refuse_without_app(self) -> None:
         """Raise RequestWrong if Flightmode does not run the application."""
@@ -64,67 +64,67 @@ class Deploys:
                 hint="flightmode deploy --help",
             )
 
-    async def commit(self, packed: Packed) -> Deployed:
+    async def deploy_commit(self, packed: PackedRelease) -> DeployResult:
         """Deploy a commit."""
-        async with self._locked() as (machines, traffic):
-            return await self._roll(Rollout(machines, traffic, packed.archive), packed.release)
+        async with self._lock_machines() as (machines, traffic):
+            return await self._run_rollout(DeployRollout(machines, traffic, packed.archive), packed.release)
 
-    async def rollback(self) -> Deployed:
+    async def rollback(self) -> DeployResult:
         """Go back one release, or to the last complete one if a deploy was interrupted.
 
         It needs only the application's machines.
         """
         self.refuse_without_app()
-        async with self._locked(needs_nodes=False) as (machines, traffic):
-            release = rule.release_before(machines.record)
+        async with self._lock_machines(needs_nodes=False) as (machines, traffic):
+            release = deploy_rules.find_rollback_release(machines.record)
             self.report(Caution(f"Going back to {release}. This undoes no migration."))
-            return await self._roll(Rollout(machines, traffic), release, is_rollback=True)
+            return await self._run_rollout(DeployRollout(machines, traffic), release, is_rollback=True)
 
-    async def _roll(self, rollout: Rollout, release: str, *, is_rollback: bool = False) -> Deployed:
+    async def _run_rollout(self, rollout: DeployRollout, release: str, *, is_rollback: bool = False) -> DeployResult:
         machines, traffic, record = rollout.machines, rollout.traffic, rollout.machines.record
         for name, path in machines.missing.items():
             if name not in self.without:
                 text = f"{name} is not set up for [app] yet: it lacks {path}"
                 text += ".\nIf that is a worker that needs the new code, deploy without it first."
                 raise RequestWrong(text, hint="flightmode provision")
-        await self._tell_other_settings(machines)
+        await self._warn_of_pending_settings(machines)
         if any(each.current != release for each in machines.present):
-            await traffic.refuse_needless_gap()
+            await traffic.refuse_needless_downtime()
         if record.target:
             does = "Continuing" if record.target == release else "Giving up"
             self.report(f"{does} the interrupted change to {record.target}.")
         migrates = bool(self.here.config.app.migrate)
-        given = rule.Given(migrates, tuple(self.without), await traffic.drained_by_user())
-        async with recorded(self.here, "rollback" if is_rollback else "deploy", release):
-            await rollout.to(release, given, is_rollback=is_rollback)
-        names = self._all_or_refuse(machines, release)
+        given = deploy_rules.DeployInputs(migrates, tuple(self.without), await traffic.list_user_drains())
+        async with report_deploy_events(self.here, "rollback" if is_rollback else "deploy", release):
+            await rollout.roll_out(release, given, is_rollback=is_rollback)
+        names = self._require_all_machines(machines, release)
         restarted = tuple(name for name in names if name in rollout.memory.switched)
-        return Deployed(names, release, record.good, restarted, rollout.has_migrated)
+        return DeployResult(names, release, record.good, restarted, rollout.has_migrated)
 
-    async def _tell_other_settings(self, machines: Machines) -> None:
+    async def _warn_of_pending_settings(self, machines: DeployMachines) -> None:
         """Warn of edits that `provision` has not installed.  They must not hold up a rollback."""
         config = self.here.config
         try:
-            variables = environment_of(config, self.here.path.absolute().parent)
-            known = changes_in(self.here.path.absolute().parent / "secrets")
+            variables = build_app_environment(config, self.here.path.absolute().parent)
+            known = read_password_changes(self.here.path.absolute().parent / "secrets")
             for each in machines.present:
                 last = (await machines.remotes[each.name].run(LAST_CHANGE)).out.strip()
-                refuse_outdated(each.name, last, known)
+                refuse_outdated_directory(each.name, last, known)
         except DirectoryOutdated as failure:
             self.report(Caution(f"The machines keep their passwords, but {failure.message}"))
             return
         except FlightmodeError as failure:
             self.report(f"The machines' settings were not compared: {failure.message}")
             return
-        files = {f"{UNITS}/{name}": text.encode() for name, text in app_units(config).items()}
-        command, sums = scripts.differing({ENVIRONMENT: environment_file(variables), **files})
+        files = {f"{UNITS}/{name}": text.encode() for name, text in render_app_units(config).items()}
+        command, sums = deploy_scripts.find_changed_files({ENVIRONMENT: render_environment_file(variables), **files})
         for each in machines.present:
             if paths := (await machines.remotes[each.name].run(command, stdin=sums)).out.split():
                 what = "secrets" if ENVIRONMENT in paths else "[app] settings"
                 text = f"{each.name} has other {what} than this computer, and keeps them."
                 self.report(Caution(f"{text} To install yours, run `flightmode provision`."))
 
-    async def command(self, words: Sequence[str]) -> Deployed:
+    async def deploy_by_command(self, words: Sequence[str]) -> DeployResult:
         """Run the user's own command for each machine, while that is drained."""
         config = self.here.config
         if not config.entry.domains and not config.app.command:
@@ -133,23 +133,23 @@ class Deploys:
         if shutil.which(words[0]) is None:
             text = f"{words[0]} is not an executable file, so nothing was changed"
             raise RequestWrong(text, hint=shlex.join(["ls", "-l", words[0]]))
-        async with self._locked() as (machines, traffic):
-            await traffic.refuse_needless_gap()
+        async with self._lock_machines() as (machines, traffic):
+            await traffic.refuse_needless_downtime()
             names = [each.name for each in machines.present]
-            check = scripts.check(config, within_s=CHECK_S, is_steady=False, units=())
-            problems = await on_each(names, lambda name: machines.judge(name, check))
-            idle = await traffic.drained_by_user()
-            async with recorded(self.here, "deploy"):
-                for name in rule.in_order(names, problems, machines.record.drained, idle):
-                    await traffic.take_out(name, is_up=not problems[name])
-                    await self._run(words, name)
-                    await bring_back(machines, traffic, name, ())
+            check = deploy_scripts.check_health(config, within_s=CHECK_S, is_steady=False, units=())
+            problems = await run_on_each(names, lambda name: machines.run_checked_step(name, check))
+            idle = await traffic.list_user_drains()
+            async with report_deploy_events(self.here, "deploy"):
+                for name in deploy_rules.sort_idle_first(names, problems, machines.record.drained, idle):
+                    await traffic.drain_machine(name, is_up=not problems[name])
+                    await self._run_user_command(words, name)
+                    await check_and_undrain(machines, traffic, name, ())
             for name in self.without:
-                await traffic.hold(name)
-            served = self._all_or_refuse(machines, "the new release")
-            return Deployed(served, restarted=served)
+                await traffic.drain_skipped_machine(name)
+            served = self._require_all_machines(machines, "the new release")
+            return DeployResult(served, restarted=served)
 
-    async def _run(self, words: Sequence[str], machine: str) -> None:
+    async def _run_user_command(self, words: Sequence[str], machine: str) -> None:
         host = self.here.host_of(machine)
         filled = [each.replace("{host}", host).replace("{name}", machine) for each in words]
         self.report(f"{machine}: running {filled[0]}")
@@ -173,24 +173,24 @@ class Deploys:
             )
 
     @asynccontextmanager
-    async def _locked(self, *, needs_nodes: bool = True) -> AsyncIterator[tuple[Machines, Traffic]]:
-        names = possible_machines(self.here.config)
+    async def _lock_machines(self, *, needs_nodes: bool = True) -> AsyncIterator[tuple[DeployMachines, DeployTraffic]]:
+        names = candidate_app_machines(self.here.config)
         if unknown := [each for each in self.without if each not in names]:
             text = f"{unknown[0]!r} runs no application; choose from: {', '.join(names)}"
             raise RequestWrong(text, hint="flightmode deploy --help")
         if {*self.without} == {*names}:
             raise RequestWrong("--without leaves no machine", hint="flightmode deploy --help")
-        async with reached(self.here, self.connect, self.report, optional=self.without) as machines:
+        async with connect_machines(self.here, self.connect, self.report, optional=self.without) as machines:
             machines.left_out = self.without
-            drains = traffic_of if needs_nodes else optional_traffic_of
-            async with machines.locked(), drains(self.here, machines) as traffic:
+            drains = open_traffic if needs_nodes else open_optional_traffic
+            async with machines.hold_lock(), drains(self.here, machines) as traffic:
                 await traffic.refuse_without_nodes()
-                for name in await traffic.machines_besides(names):
+                for name in await traffic.list_other_serving(names):
                     text = f"{name} serves customers, but is not changed: it is no application"
                     self.report(Caution(f"{text} machine in {self.here.path}. Is that file old?"))
                 yield machines, traffic
 
-    def _all_or_refuse(self, machines: Machines, release: str) -> tuple[str, ...]:
+    def _require_all_machines(self, machines: DeployMachines, release: str) -> tuple[str, ...]:
         names = tuple(each.name for each in machines.present)
         if self.without:
             is_ours = bool(machines.record.good) and release == machines.record.good

@@ -11,8 +11,8 @@ from typing import Final
 
 from flightmode.errors import FlightmodeError
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.parts.app.operations.rule import Record
-from flightmode.pki.files import write_private
+from flightmode.parts.app.operations.deploy_rules import DeployRecord
+from flightmode.pki.private_files import write_private
 from flightmode.store import codec
 
 DIGESTS: Final = "release-digests.json"
@@ -41,7 +41,7 @@ class DigestFile:
         """Whether this archive is known to be that of the release."""
         return compute_digest(archive) in self._read().archives.get(release, ())
 
-    def has_record(self, record: Record) -> bool:
+    def has_record(self, record: DeployRecord) -> bool:
         """Whether this computer has saved this record last."""
         return compute_digest(codec.dump(record)) == self._read().record
 
@@ -53,7 +53,7 @@ class DigestFile:
         if archives != known.archives:
             self._write(replace(known, archives=archives))
 
-    def add_record(self, record: Record) -> None:
+    def add_record(self, record: DeployRecord) -> None:
         """Note a record that this computer is about to save."""
         self._write(replace(self._read(), record=compute_digest(codec.dump(record))))
 

@@ -53,12 +53,7 @@ def _run_command(command: str, directory: Path) -> None:
     environment = {key: value for key, value in os.environ.items() if _PASSED_ON.fullmatch(key)}
     # Standard output is kept for the result of the deploy.
     status = subprocess.run(
-        words,
-        cwd=directory,
-        env=environment,
-        stdin=subprocess.DEVNULL,
-        stdout=sys.__stderr__,
-        check=False,
+        words, cwd=directory, env=environment, stdin=subprocess.DEVNULL, stdout=sys.__stderr__, check=False
     ).returncode
     if status != 0:
         why = "names a program that this computer lacks" if status == 127 else "has failed"

@@ -35,7 +35,7 @@ _REACHED = ("00000000", "0100007F", "0" * 32, "0000000000000000FFFF00000100007F"
 
 
 @dataclass(frozen=True)
-class Check:
+class AppHealthCheck:
     """What healthy means."""
 
     port: int
@@ -50,13 +50,13 @@ class Check:
     """How long the same processes must stay up."""
 
 
-def wait(check: Check) -> tuple[str, str]:
+def wait_until_healthy(check: AppHealthCheck) -> tuple[str, str]:
     """Return why the application is not healthy, and the unit at fault.  Empty texts if it is."""
     began_s = since_s = time.monotonic()
-    first = last = {unit: _state_of(unit) for unit in check.units}
+    first = last = {unit: _read_unit_state(unit) for unit in check.units}
     while True:
-        now = {unit: _state_of(unit) for unit in check.units}
-        problem, unit = _problem(check, now)
+        now = {unit: _read_unit_state(unit) for unit in check.units}
+        problem, unit = _find_health_problem(check, now)
         within_s = check.within_s
         if not problem:
             problem, unit = _find_unsettled_lease(check, now)
@@ -82,7 +82,7 @@ def _identify_run(state: dict[str, str]) -> tuple[str, bool]:
     return state["MainPID"], state.get("StatusText") == "lease: here"
 
 
-def _find_unsettled_lease(check: Check, states: dict[str, dict[str, str]]) -> tuple[str, str]:
+def _find_unsettled_lease(check: AppHealthCheck, states: dict[str, dict[str, str]]) -> tuple[str, str]:
     """A worker that nobody runs may start here soon, and then crash."""
     for unit in check.units[1:]:
         state = states[unit]
@@ -91,19 +91,19 @@ def _find_unsettled_lease(check: Check, states: dict[str, dict[str, str]]) -> tu
     return "", ""
 
 
-def _problem(check: Check, states: dict[str, dict[str, str]]) -> tuple[str, str]:
+def _find_health_problem(check: AppHealthCheck, states: dict[str, dict[str, str]]) -> tuple[str, str]:
     for unit, state in states.items():
         if state["SubState"] != "running":
             return f"{unit} does not run", unit
     web = check.units[0] if check.units else ""
-    if problem := _ask(check):
+    if problem := _probe_health_page(check):
         return problem, web
-    if web and _listeners(check.port) - _sockets_below(states[web]["MainPID"]):
+    if web and _list_listening_sockets(check.port) - _list_process_sockets(states[web]["MainPID"]):
         return f"another program than {web} listens on port {check.port}", web
     return "", ""
 
 
-def _ask(check: Check) -> str:
+def _probe_health_page(check: AppHealthCheck) -> str:
     """Follow an ordinary page's redirects within the site, because the login page may be broken."""
     path, cookies = check.path, dict[str, str]()
     for _ in range(_REDIRECTS):
@@ -124,7 +124,7 @@ def _ask(check: Check) -> str:
     return f"{what} redirects in a circle: the application must trust X-Forwarded-Proto"
 
 
-def _get_page(check: Check, path: str, cookies: dict[str, str]) -> tuple[int, str]:
+def _get_page(check: AppHealthCheck, path: str, cookies: dict[str, str]) -> tuple[int, str]:
     """Return the status, and the path of a redirect within the site.  Keeps new cookies."""
     link = http.client.HTTPConnection("127.0.0.1", check.port, timeout=_ANSWER_S)
     headers = {"Host": check.host, "X-Forwarded-Proto": "https", "User-Agent": "Flightmode-probe"}
@@ -145,20 +145,20 @@ def _get_page(check: Check, path: str, cookies: dict[str, str]) -> tuple[int, st
     return answer.status, quote(inside, safe=string.punctuation, encoding="latin-1")
 
 
-def _state_of(unit: str) -> dict[str, str]:
+def _read_unit_state(unit: str) -> dict[str, str]:
     wanted = "ActiveState,SubState,MainPID,NRestarts,NotifyAccess,StatusText"
-    shown = _said("systemctl", "show", f"--property={wanted}", unit)
+    shown = _read_command_output("systemctl", "show", f"--property={wanted}", unit)
     return dict(line.split("=", 1) for line in shown.splitlines())
 
 
-def _listeners(port: int) -> set[str]:
+def _list_listening_sockets(port: int) -> set[str]:
     tables = (each for each in (Path("/proc/net/tcp"), Path("/proc/net/tcp6")) if each.exists())
     rows = (line.split() for table in tables for line in table.read_text().splitlines()[1:])
     local = {f"{address}:{port:04X}" for address in _REACHED}
     return {f"socket:[{row[9]}]" for row in rows if row[1] in local and row[3] == _LISTENS}
 
 
-def _sockets_below(pid: str) -> set[str]:
+def _list_process_sockets(pid: str) -> set[str]:
     """Return the open files of a process and its descendants.  Any may vanish meanwhile."""
     children: dict[str, list[str]] = {}
     for stat in Path("/proc").glob("[0-9]*/stat"):
@@ -175,19 +175,17 @@ def _sockets_below(pid: str) -> set[str]:
     return found
 
 
-def _said(*command: str) -> str:
-    return subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout.decode(
-        errors="replace"
-    )
+def _read_command_output(*command: str) -> str:
+    return subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout.decode(errors="replace")
 
 
 def main() -> None:
-    """The arguments are the `Check` as JSON, and the time from which the log is of interest."""
-    check = Check(**json.loads(sys.argv[1]))
-    problem, unit = wait(check)
+    """The arguments are the `AppHealthCheck` as JSON, and the time from which the log is of interest."""
+    check = AppHealthCheck(**json.loads(sys.argv[1]))
+    problem, unit = wait_until_healthy(check)
     if not problem:
         for each in check.units[1:]:
-            if _state_of(each).get("StatusText") == "lease: unknown":
+            if _read_unit_state(each).get("StatusText") == "lease: unknown":
                 print(f"{UNCHECKED}{each}")
         return
     print(problem)
@@ -195,7 +193,7 @@ def main() -> None:
         since = f"--since=@{sys.argv[2]}"
         with suppress(subprocess.CalledProcessError):
             # With --since, the option -n of Debian 12's journalctl keeps the first lines.
-            log = _said("journalctl", "--quiet", "--output=cat", since, "-u", unit)
+            log = _read_command_output("journalctl", "--quiet", "--output=cat", since, "-u", unit)
             print("\n".join(log.splitlines()[-_LOG_LINES:]))
     sys.exit(UNHEALTHY)
 

@@ -9,13 +9,13 @@ from typing import Final
 
 from packaging.specifiers import SpecifierSet
 
-from flightmode.model.app import Instance
-from flightmode.parts.app.project import failures
-from flightmode.parts.app.project.build_plan import BuildPlan, Installer
-from flightmode.parts.app.project.locks import LOCK_FILES
+from flightmode.model.app_paths import AppInstance
+from flightmode.parts.app.project import build_failures
+from flightmode.parts.app.project.build_plan import BuildPlan, PackageInstaller
+from flightmode.parts.app.project.lock_files import LOCK_FILES
 from flightmode.parts.app.project.python_version import PythonRange
 from flightmode.provision.apt_install import install_command
-from flightmode.provision.release.lock import LockedPackage, read_own_lock
+from flightmode.provision.release.package_lock import LockedPackage, read_own_lock
 from flightmode.provision.throwaway_user import render_systemd_run
 from flightmode.remote.system_python import SYSTEM_PYTHON
 
@@ -28,7 +28,7 @@ def get_locked_uv() -> LockedPackage:
     return next(each for each in read_own_lock().tools if each.name == "uv")
 
 
-def install_tools(at: Instance, plan: BuildPlan | None, mirror: str | None) -> str:
+def install_tools(at: AppInstance, plan: BuildPlan | None, mirror: str | None) -> str:
     """Install what the build needs.  Set `$python` to the release's interpreter."""
     lines = [_install_uv(at.root), f"python={SYSTEM_PYTHON}"]
     if plan and plan.needs_git:
@@ -52,7 +52,7 @@ def _install_uv(root: str) -> str:
     echo {quote(locked.render_requirement())} > {uv}.new/wanted
     nice {uv}.new/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \\
         --only-binary :all: --no-deps --require-hashes --requirement {uv}.new/wanted ||
-        {{ rm -rf {uv}.new; echo {quote(f"{failures.NO_UV} {locked.version}")}; exit 1; }}
+        {{ rm -rf {uv}.new; echo {quote(f"{build_failures.NO_UV} {locked.version}")}; exit 1; }}
     sync {uv}.new/bin/uv
     mv {uv}.new/bin/uv {uv}
     rm -rf {uv}.new
@@ -60,7 +60,7 @@ def _install_uv(root: str) -> str:
 fi"""
 
 
-def _install_python(at: Instance, python: PythonRange, mirror: str | None) -> str:
+def _install_python(at: AppInstance, python: PythonRange, mirror: str | None) -> str:
     """Take Debian's Python if it fits, and else one of uv's.  Only root can write to those.
 
     uv checks each download against the checksum in its list.  It sees an empty directory in place
@@ -81,10 +81,10 @@ def _install_python(at: Instance, python: PythonRange, mirror: str | None) -> st
 find {home} -maxdepth 1 -type l -delete
 python=$({managed})
 "$python" -I -m compileall -qq -x /tests?/ "${{python%/bin/*}}"/lib/python3.*/ || :"""
-    failed = f"{failures.NO_PYTHON} {python.specifier} ({python.source or 'its packages'})"
-    fail = f"{{ rm -rf {draft}; cat {at.log}; echo {quote(failed)}; exit 1; }}"
+    failed = f"{build_failures.NO_PYTHON} {python.specifier} ({python.source or 'its packages'})"
+    fail = f"{{ rm -rf {draft}; cat {at.log_file}; echo {quote(failed)}; exit 1; }}"
     return f"""find_python() {{
-    {_run_unprivileged(at, look)} && python=$(tail -n 1 {at.log})
+    {_run_unprivileged(at, look)} && python=$(tail -n 1 {at.log_file})
 }}
 mkdir -p {home}
 for each in {home}/*; do [ -e "$each/.complete" ] || rm -rf "$each"; done
@@ -107,16 +107,16 @@ if ! find_python; then
 fi"""
 
 
-def _run_unprivileged(at: Instance, script: str, *properties: str) -> str:
-    """Run a script without the application's secrets, and leave its output in `at.log`.
+def _run_unprivileged(at: AppInstance, script: str, *properties: str) -> str:
+    """Run a script without the application's secrets, and leave its output in `at.log_file`.
 
     It is in a file, because systemd would expand each `$` of an argument.
     """
     file = f"{at.deploy_dir}/script"
     limits = ("Type=oneshot", f"TimeoutStartSec={_PYTHON_S}", "Nice=10")
     return f"""printf '%s\\n' {quote(script)} > {file} &&
-    install -m 600 /dev/null {at.log} &&
-    {render_systemd_run(at.log, *limits, *properties)} /bin/sh -e {file} 2>>{at.log}"""
+    install -m 600 /dev/null {at.log_file} &&
+    {render_systemd_run(at.log_file, *limits, *properties)} /bin/sh -e {file} 2>>{at.log_file}"""
 
 
 def prune_pythons(root: str, built: str) -> str:
@@ -171,19 +171,19 @@ def _install_by_plan(own_uv: str, plan: BuildPlan) -> str:
     lines = [f'{uv} venv --quiet --no-project --python "$python" .venv']
     if plan.package_list == "uv.lock" or plan.package_list not in LOCK_FILES:
         lines.append(f"cd {quote(f'./{plan.directory}')}")
-    if plan.installer is Installer.UV_SYNC:
+    if plan.installer is PackageInstaller.UV_SYNC:
         lock = ("--locked" if plan.is_dynamic else "--frozen") * (plan.package_list == "uv.lock")
         lines.append(f'{uv} sync --python "$python" --no-dev {lock}')
-    elif plan.installer is Installer.UV_PIP:
+    elif plan.installer is PackageInstaller.UV_PIP:
         if plan.package_list not in LOCK_FILES:
-            lines.append(_offer_setuptools(pip))
+            lines.append(_install_setuptools(pip))
         lines.append(f"{pip} -r {quote(plan.package_list)}")
     else:
-        lines.append(_run_owner(own_uv, plan))
+        lines.append(_run_package_manager(own_uv, plan))
     if plan.expected:
         lines.append(
             f"{pip} --dry-run --no-config --no-index -- {join(plan.expected)} || "
-            f"{{ echo {failures.LACKS_EXTRA}; exit 1; }}"
+            f"{{ echo {build_failures.LACKS_EXTRA}; exit 1; }}"
         )
     if plan.additions:
         freeze = f'{uv} pip freeze --quiet --python "$VIRTUAL_ENV/bin/python"'
@@ -193,13 +193,13 @@ sed -n '/^[A-Za-z0-9._-]*==/p' "$scratch/before" >> "$scratch/pins"
 {pip} --constraints "$scratch/pins" -- {join(plan.additions)}
 {freeze} > "$scratch/after"
 if changed=$(grep -vxFf "$scratch/after" "$scratch/before"); then
-    echo {failures.CHANGES_LOCK} "$changed"
+    echo {build_failures.CHANGES_LOCK} "$changed"
     exit 1
 fi""")
     return "\n".join(lines)
 
 
-def _offer_setuptools(pip: str) -> str:
+def _install_setuptools(pip: str) -> str:
     """Install `pkg_resources` up to Python 3.12, as Heroku does.  Newer setuptools lack it.
 
     Many older packages import it, and `pip freeze` never lists it.  A requirements file can still
@@ -225,7 +225,7 @@ def _write_requirements(installer: str) -> str:
     return f"printf '%s\\n' {join(lines)} > \"$scratch/locked.txt\""
 
 
-def _install_owner(uv: str, python: str, installer: Installer) -> str:
+def _install_package_manager(uv: str, python: str, installer: PackageInstaller) -> str:
     """Put the locked Poetry, PDM or Pipenv into `$cache/installer`, if all hashes are right.
 
     uv runs in `/`, so that it does not read the project's settings.
@@ -237,22 +237,22 @@ def _install_owner(uv: str, python: str, installer: Installer) -> str:
 {uv} pip install --python "$cache/installer/bin/python" {_LOCKED}"""
 
 
-def _run_owner(uv: str, plan: BuildPlan) -> str:
+def _run_package_manager(uv: str, plan: BuildPlan) -> str:
     """Let Poetry, PDM or Pipenv fill the active environment.  The tool stays outside of it."""
     # Pipenv and PDM run their own code in the environment, so an old Python needs an older tool.
-    is_old = plan.installer is Installer.PDM and plan.python.choose_minor() < 11
-    python = '"$python"' if is_old or plan.installer is Installer.PIPENV else SYSTEM_PYTHON
+    is_old = plan.installer is PackageInstaller.PDM and plan.python.choose_minor() < 11
+    python = '"$python"' if is_old or plan.installer is PackageInstaller.PIPENV else SYSTEM_PYTHON
     tool = f'"$cache"/installer/bin/{plan.installer}'
     lines = [
-        _install_owner(uv, python, plan.installer),
+        _install_package_manager(uv, python, plan.installer),
         'export NETRC="${NETRC:-$HOME/.netrc}" HOME="$scratch" XDG_CACHE_HOME="$cache/tools"',
         'export XDG_CONFIG_HOME="$scratch" NO_COLOR=1',
     ]
-    if plan.installer is Installer.POETRY:
+    if plan.installer is PackageInstaller.POETRY:
         root = "" if plan.is_package else " --no-root"
         lines += ["export POETRY_KEYRING_ENABLED=false"]
         lines += [f"{tool} install --no-interaction --only main{root}"]
-    elif plan.installer is Installer.PDM:
+    elif plan.installer is PackageInstaller.PDM:
         lines += ['export PDM_CHECK_UPDATE=false PDM_PYTHON="$VIRTUAL_ENV/bin/python"']
         verb = "sync" if plan.has_old_hash else "install --check --frozen-lockfile"
         lines += [f"{tool} {verb} --prod"]

@@ -7,20 +7,20 @@ not renewed it for `LEASE_S`.  A step of a killed deploy runs on, so steps have 
 from shlex import quote
 from typing import Final
 
-from flightmode.model.app import Instance
+from flightmode.model.app_paths import AppInstance
 
 BUSY: Final = 75
 LEASE_S: Final = 45
 
 
-def take(at: Instance, token: str, who: str) -> str:
+def acquire_lock(at: AppInstance, token: str, who: str) -> str:
     """Take the lock, or print who has it and exit with `BUSY`."""
     return f"""set -e
 install -d -m 755 {at.deploy_dir}
 exec 8>{at.deploy_dir}/taking
 flock 8
-if [ -s {at.lock_owner} ] && read -r token pid who < {at.lock_owner} && [ -d "/proc/$pid" ] &&
-    [ $(($(date +%s) - $(stat -c %Y {at.lock_owner}))) -lt {LEASE_S} ]; then
+if [ -s {at.lock_owner_file} ] && read -r token pid who < {at.lock_owner_file} && [ -d "/proc/$pid" ] &&
+    [ $(($(date +%s) - $(stat -c %Y {at.lock_owner_file}))) -lt {LEASE_S} ]; then
     printf '%s\\n' "$who"
     exit {BUSY}
 fi
@@ -29,20 +29,20 @@ while [ "$pid" -gt 1 ] && ! grep -q ^sshd "/proc/$pid/comm"; do
     pid=$(sed -n 's/^PPid:[[:space:]]*//p' "/proc/$pid/status")
 done
 [ "$pid" -gt 1 ] || pid=1
-printf '%s %s %s\\n' {token} "$pid" {quote(" ".join(who.split()))} > {at.lock_owner}"""
+printf '%s %s %s\\n' {token} "$pid" {quote(" ".join(who.split()))} > {at.lock_owner_file}"""
 
 
-def renew(at: Instance, token: str) -> str:
+def renew_lock(at: AppInstance, token: str) -> str:
     """Extend the lease."""
     return _change_lock(at, token, "touch")
 
 
-def release(at: Instance, token: str) -> str:
+def release_lock(at: AppInstance, token: str) -> str:
     """Give the lock up, unless somebody else has it by now."""
     return _change_lock(at, token, "rm")
 
 
-def leftover(at: Instance) -> str:
+def find_leftover_step(at: AppInstance) -> str:
     """Print what an earlier deploy has left running, if anything."""
     return f"""for unit in {at.migrate_unit} {at.build_unit}; do
     case $(systemctl show --property=ActiveState --value $unit) in
@@ -52,20 +52,20 @@ done
 flock -n {at.deploy_dir}/step true || echo step"""
 
 
-def as_step(at: Instance, token: str, script: str) -> str:
+def wrap_in_lock(at: AppInstance, token: str, script: str) -> str:
     """Run a script only for the lock's owner, and never beside another step."""
     return f"""exec 9>{at.deploy_dir}/step
 flock 9
-{_is_mine(at, token)} || exit {BUSY}
+{_check_lock_owner(at, token)} || exit {BUSY}
 set -e
 umask 022
 {script}"""
 
 
-def _change_lock(at: Instance, token: str, program: str) -> str:
-    change = f"{_is_mine(at, token)} && {program} {at.lock_owner}"
+def _change_lock(at: AppInstance, token: str, program: str) -> str:
+    change = f"{_check_lock_owner(at, token)} && {program} {at.lock_owner_file}"
     return f"flock {at.deploy_dir}/taking sh -c {quote(change)}"
 
 
-def _is_mine(at: Instance, token: str) -> str:
-    return f"grep -qs '^{token} ' {at.lock_owner}"
+def _check_lock_owner(at: AppInstance, token: str) -> str:
+    return f"grep -qs '^{token} ' {at.lock_owner_file}"

@@ -10,29 +10,27 @@ from dataclasses import replace
 from typing import Final, TypeVar
 
 from flightmode.config import Config
-from flightmode.config.site import possible_machines
-from flightmode.errors import (
-    DeployBusy,
-    DeployUnfinished,
-    HostKeyChanged,
-    HostRefused,
-    HostUnreachable,
-    MachineLeftOut,
-)
-from flightmode.model.app import PRODUCTION
-from flightmode.operations.clients.ssh import login_of
+from flightmode.config.entry_site import candidate_app_machines
+from flightmode.errors import DeployBusy, DeployUnfinished, HostKeyChanged, HostRefused, HostUnreachable, MachineLeftOut
+from flightmode.model.app_paths import PRODUCTION
+from flightmode.operations.clients.ssh import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.parts.app.operations import lock_scripts, scripts
+from flightmode.parts.app.operations import deploy_scripts, lock_scripts
+from flightmode.parts.app.operations.deploy_rules import (
+    DeployMachineState,
+    DeployRecord,
+    choose_record,
+    has_safe_release_names,
+)
 from flightmode.parts.app.operations.digests import DIGESTS, DigestFile
 from flightmode.parts.app.operations.health_check import UNCHECKED, UNHEALTHY
-from flightmode.parts.app.operations.rule import Machine, Record, choose_record, has_plain_names
-from flightmode.remote.port import Ran, Remote
+from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.remote.ssh import SshHost
 from flightmode.store import codec
 
 T = TypeVar("T")
-Connect = Callable[[ClusterDir, str], Awaitable[Remote]]
+Connect = Callable[[ClusterDir, str], Awaitable[RemoteHost]]
 
 LONG_S: Final = 7 * 86400.0
 """The limit of a step that has its own, or may take any time.  SSH notices a dead machine."""
@@ -40,19 +38,19 @@ _RENEW_S: Final = 10.0
 _POLL_S: Final = 0.5
 
 
-async def by_ssh(here: ClusterDir, machine: str) -> Remote:
+async def connect_by_ssh(here: ClusterDir, machine: str) -> RemoteHost:
     """Connect to a machine."""
-    return await SshHost.connect(machine, here.host_of(machine), login_of(here))
+    return await SshHost.connect(machine, here.host_of(machine), ssh_login_of(here))
 
 
-class Machines:
+class DeployMachines:
     """The machines that have answered."""
 
-    def __init__(self, config: Config, remotes: Mapping[str, Remote], report: Report) -> None:
+    def __init__(self, config: Config, remotes: Mapping[str, RemoteHost], report: Report) -> None:
         self.config, self.remotes, self.report = config, remotes, report
-        self.instance, self.record = config.app.instance, Record()
+        self.instance, self.record = config.app.instance, DeployRecord()
         self.digests = DigestFile(None, report)
-        self.seen: dict[str, Machine] = {}
+        self.seen: dict[str, DeployMachineState] = {}
         self.missing: dict[str, str] = {}
         """For each machine that has one, a file that `provision` has not installed yet."""
         self.left_out: Collection[str] = ()
@@ -60,42 +58,42 @@ class Machines:
         self._token, self._now_s = secrets.token_hex(8), 0
 
     @property
-    def present(self) -> list[Machine]:
+    def present(self) -> list[DeployMachineState]:
         return [each for name, each in self.seen.items() if name not in self.left_out]
 
     def is_node(self, name: str) -> bool:
         """Whether it is a database node.  The witness never runs the application."""
         return name in self.config.nodes
 
-    async def look(self) -> None:
+    async def read_state(self) -> None:
         """Read each machine's releases, and the newest record."""
-        script = scripts.look(self.config)
-        answers = await on_each(self.remotes, lambda name: self.remotes[name].run(script))
-        copies = dict[str, Record]()
+        script = deploy_scripts.inspect_machine(self.config)
+        answers = await run_on_each(self.remotes, lambda name: self.remotes[name].run(script))
+        copies = dict[str, DeployRecord]()
         for name, ran in answers.items():
             if ran.status != 0:
-                raise DeployUnfinished(f"{name} can't be inspected:\n{output_of(ran)}")
+                raise DeployUnfinished(f"{name} can't be inspected:\n{failure_output(ran)}")
             lines = [line.partition(" ")[::2] for line in ran.out.splitlines()]
             said, built = dict(lines), frozenset(value for key, value in lines if key == "built")
             current = said.get("current", "")
             has_passed = said.get("passed") == current
-            self.seen[name] = Machine(
+            self.seen[name] = DeployMachineState(
                 name, current, has_passed, built, said.get("migrated", ""), self.is_node(name)
             )
             self._now_s = max(self._now_s, int(said["now"]))
             if "missing" in said:
                 self.missing[name] = said["missing"]
             if text := said.get("deploys.json"):
-                copies[name] = codec.load(Record, text.encode())
+                copies[name] = codec.load(DeployRecord, text.encode())
         self._choose_record(copies)
 
-    def _choose_record(self, copies: Mapping[str, Record]) -> None:
-        trusted, claimed = [self.record] if self.record.serial else [], list[Record]()
+    def _choose_record(self, copies: Mapping[str, DeployRecord]) -> None:
+        trusted, claimed = [self.record] if self.record.serial else [], list[DeployRecord]()
         # Among themselves, the application's machines have the same rights.
-        has_nodes = any(map(self.is_node, possible_machines(self.config)))
+        has_nodes = any(map(self.is_node, candidate_app_machines(self.config)))
         for name, copy in copies.items():
-            if not has_plain_names(copy):
-                text = f"{self.instance.record} on {name} is ignored, because no deploy wrote it."
+            if not has_safe_release_names(copy):
+                text = f"{self.instance.deploy_record_file} on {name} is ignored, because no deploy wrote it."
                 self.report(Caution(f"{text} Has somebody taken {name} over?"))
             elif self.is_node(name) or not has_nodes or self.digests.has_record(copy):
                 trusted.append(copy)
@@ -103,20 +101,20 @@ class Machines:
                 claimed.append(copy)
         self.record = choose_record(trusted, claimed)
 
-    async def note_archives(self, *packed: tuple[str, str]) -> None:
+    async def save_archive_digests(self, *packed: tuple[str, str]) -> None:
         """Keep the digests of the nodes' archives, and these pairs of a release and a digest.
 
         When the nodes are lost, an application's machine can then supply their successors.
         """
         if self.digests.path is None:
             return
-        script, nodes = scripts.hash_archives(self.instance), filter(self.is_node, self.remotes)
-        answers = await on_each(nodes, lambda n: self.remotes[n].run(script, within_s=LONG_S))
+        script, nodes = (deploy_scripts.hash_archives(self.instance), filter(self.is_node, self.remotes))
+        answers = await run_on_each(nodes, lambda n: self.remotes[n].run(script, within_s=LONG_S))
         lines = (line.partition("  ") for ran in answers.values() for line in ran.out.splitlines())
         found = [(release, digest) for digest, _, release in lines]
         self.digests.add_archives([*found, *packed], (*self.record.history, self.record.target))
 
-    async def save(self, record: Record) -> None:
+    async def save_record(self, record: DeployRecord) -> None:
         """Write the record to the machines.
 
         The serial follows the clock.  So of two machines that were each down in turn, the one that
@@ -124,42 +122,40 @@ class Machines:
         """
         self.record = replace(record, serial=max(self.record.serial + 1, self._now_s * 1000))
         self.digests.add_record(self.record)
-        script = scripts.save(self.instance, codec.dump(self.record).decode())
+        script = deploy_scripts.save_record(self.instance, codec.dump(self.record).decode())
         names = [each.name for each in self.present]
-        for name, problem in (await on_each(names, lambda n: self.attempt(n, script))).items():
+        for name, problem in (await run_on_each(names, lambda n: self.try_step(n, script))).items():
             if problem:
-                raise DeployUnfinished(f"{name} can't write {self.instance.record}:\n{problem}")
+                raise DeployUnfinished(f"{name} can't write {self.instance.deploy_record_file}:\n{problem}")
 
-    async def attempt(self, name: str, script: str) -> str:
+    async def try_step(self, name: str, script: str) -> str:
         """Run a step, and return its output if it fails.  Raises DeployBusy, HostUnreachable."""
-        ran = await self._step(name, script)
-        return "" if ran.status == 0 else output_of(ran)
+        ran = await self._run_step(name, script)
+        return "" if ran.status == 0 else failure_output(ran)
 
-    async def judge(self, name: str, script: str) -> str:
+    async def run_checked_step(self, name: str, script: str) -> str:
         """Run a step that ends in a check, and return why the application is not healthy."""
-        ran = await self._step(name, script)
+        ran = await self._run_step(name, script)
         if ran.status not in (0, UNHEALTHY):
-            raise DeployUnfinished(f"{name} could not be switched or checked:\n{output_of(ran)}")
+            raise DeployUnfinished(f"{name} could not be switched or checked:\n{failure_output(ran)}")
         for line in ran.out.splitlines() if ran.status == 0 else ():
             if line.startswith(UNCHECKED):
                 text = f"{name}: {line.removeprefix(UNCHECKED)} does not run, and was not checked"
                 why = "the database does not answer for its lease. See `flightmode explain FM848`"
                 self.report(Caution(f"{text}: {why}."))
-        return "" if ran.status == 0 else output_of(ran)
+        return "" if ran.status == 0 else failure_output(ran)
 
-    async def _step(self, name: str, script: str) -> Ran:
-        step = lock_scripts.as_step(self.instance, self._token, script)
+    async def _run_step(self, name: str, script: str) -> RemoteCommandResult:
+        step = lock_scripts.wrap_in_lock(self.instance, self._token, script)
         ran = await self.remotes[name].run(step, within_s=LONG_S)
         if ran.status == lock_scripts.BUSY:
             raise DeployBusy(f"another deploy has taken over on {name}, while this one was silent")
         return ran
 
     @asynccontextmanager
-    async def locked(self) -> AsyncIterator[None]:
+    async def hold_lock(self) -> AsyncIterator[None]:
         """Lock the machines, wait for steps of a killed deploy, and look.  Raises DeployBusy."""
-        take = lock_scripts.take(
-            self.instance, self._token, f"{getpass.getuser()}@{socket.gethostname()}"
-        )
+        take = lock_scripts.acquire_lock(self.instance, self._token, f"{getpass.getuser()}@{socket.gethostname()}")
         async with AsyncExitStack() as stack:
             # In one order, so that of two deploys one gets all machines.
             for name in sorted(self.remotes):
@@ -171,12 +167,10 @@ class Machines:
                         f"this takes {lock_scripts.LEASE_S} s."
                     )
                 if ran.status != 0:
-                    raise DeployUnfinished(f"{name} can't be locked:\n{output_of(ran)}")
-                stack.push_async_callback(
-                    self._release, name, asyncio.create_task(self._renew(name))
-                )
-            await on_each(self.remotes, self._wait_for_leftover)
-            await self.look()
+                    raise DeployUnfinished(f"{name} can't be locked:\n{failure_output(ran)}")
+                stack.push_async_callback(self._release_lock, name, asyncio.create_task(self._keep_renewing_lock(name)))
+            await run_on_each(self.remotes, self._wait_for_leftover_step)
+            await self.read_state()
             try:
                 yield
             except BaseException:
@@ -184,27 +178,23 @@ class Machines:
                     self.report(Caution(f"{name} may still be drained. The next deploy ends that."))
                 raise
 
-    async def _renew(self, name: str) -> None:
+    async def _keep_renewing_lock(self, name: str) -> None:
         # The next step on that machine reports the lost connection.
         with suppress(HostUnreachable):
             while True:
                 await asyncio.sleep(_RENEW_S)
-                await self.remotes[name].run(lock_scripts.renew(self.instance, self._token))
+                await self.remotes[name].run(lock_scripts.renew_lock(self.instance, self._token))
 
-    async def _release(self, name: str, renewal: asyncio.Task[None]) -> None:
+    async def _release_lock(self, name: str, renewal: asyncio.Task[None]) -> None:
         renewal.cancel()
         await asyncio.wait([renewal])
         # The lock ends with the connection in any case.
         with suppress(HostUnreachable):
-            await self.remotes[name].run(
-                lock_scripts.release(self.instance, self._token), within_s=_RENEW_S
-            )
+            await self.remotes[name].run(lock_scripts.release_lock(self.instance, self._token), within_s=_RENEW_S)
 
-    async def _wait_for_leftover(self, name: str) -> None:
+    async def _wait_for_leftover_step(self, name: str) -> None:
         told = ""
-        while what := (
-            await self.remotes[name].run(lock_scripts.leftover(self.instance))
-        ).out.strip():
+        while what := (await self.remotes[name].run(lock_scripts.find_leftover_step(self.instance))).out.strip():
             if what != told:
                 end = "" if what == "step" else f" To end it there: `systemctl stop {what}`"
                 self.report(Caution(f"{name}: waiting for a step of an interrupted deploy.{end}"))
@@ -213,22 +203,17 @@ class Machines:
 
 
 @asynccontextmanager
-async def reached(
-    here: ClusterDir,
-    connect: Connect,
-    report: Report,
-    *,
-    optional: Collection[str] = (),
-    lost: Collection[str] = (),
-) -> AsyncIterator[Machines]:
+async def connect_machines(
+    here: ClusterDir, connect: Connect, report: Report, *, optional: Collection[str] = (), lost: Collection[str] = ()
+) -> AsyncIterator[DeployMachines]:
     """Connect to the application's machines, except the `lost` ones.
 
     Raises MachineLeftOut if one that is not `optional` does not answer.
     """
-    names = [each for each in possible_machines(here.config) if each not in lost]
+    names = [each for each in candidate_app_machines(here.config) if each not in lost]
     async with AsyncExitStack() as stack:
 
-        async def link(name: str) -> Remote | None:
+        async def link(name: str) -> RemoteHost | None:
             try:
                 remote = await connect(here, name)
             except (HostUnreachable, HostRefused, HostKeyChanged) as failure:
@@ -244,8 +229,8 @@ async def reached(
             stack.push_async_callback(remote.close)
             return remote
 
-        links = await on_each(names, link)
-        machines = Machines(here.config, {n: r for n, r in links.items() if r is not None}, report)
+        links = await run_on_each(names, link)
+        machines = DeployMachines(here.config, {n: r for n, r in links.items() if r is not None}, report)
         if here.config.provision.apps and machines.instance == PRODUCTION:
             machines.digests = DigestFile(here.path.parent / DIGESTS, report)
         try:
@@ -256,7 +241,7 @@ async def reached(
             raise DeployUnfinished(text) from failure
 
 
-async def on_each(names: Iterable[str], work: Callable[[str], Awaitable[T]]) -> dict[str, T]:
+async def run_on_each(names: Iterable[str], work: Callable[[str], Awaitable[T]]) -> dict[str, T]:
     """Work on all machines at once.  The first error is raised when all have ended."""
     listed, results = list(names), dict[str, T]()
     outcomes = await asyncio.gather(*map(work, listed), return_exceptions=True)
@@ -267,7 +252,7 @@ async def on_each(names: Iterable[str], work: Callable[[str], Awaitable[T]]) -> 
     return results
 
 
-def output_of(ran: Ran) -> str:
+def failure_output(ran: RemoteCommandResult) -> str:
     """Return what a failed command has said.  Never empty."""
     said = "\n".join(filter(None, (ran.out.strip(), ran.err.strip())))
     return said or f"exit status {ran.status}"

@@ -16,74 +16,66 @@ from flightmode.errors import (
     NoMachineToRunOn,
     RequestWrong,
 )
-from flightmode.model.app import STAGING
-from flightmode.operations.clients.ssh import login_of
+from flightmode.model.app_paths import STAGING
+from flightmode.operations.clients.ssh import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.parts.app.operations import one_off_scripts, scripts
-from flightmode.parts.app.operations.machines import Machines, on_each
-from flightmode.parts.app.operations.one_off_rule import (
-    Candidate,
-    choose_machine,
-    find_newest_record,
-)
-from flightmode.parts.app.operations.one_off_scripts import OneOff
-from flightmode.parts.app.operations.rule import Machine
-from flightmode.provision.desired import PROXY
+from flightmode.parts.app.operations import deploy_scripts, one_off_scripts
+from flightmode.parts.app.operations.deploy_rules import DeployMachineState
+from flightmode.parts.app.operations.machines import DeployMachines, run_on_each
+from flightmode.parts.app.operations.one_off_placement import OneOffCandidate, choose_machine, find_newest_record
+from flightmode.parts.app.operations.one_off_scripts import OneOffRun
+from flightmode.provision.desired_state import PROXY
 from flightmode.remote.local import LocalHost
-from flightmode.remote.port import Dialogue, Shell
+from flightmode.remote.port import CommandStreams, InteractiveHost
 from flightmode.remote.ssh import SshHost
 from flightmode.remote.terminal import SshShell, has_terminal
 
-Connect = Callable[[ClusterDir, str], Awaitable[Shell]]
+Connect = Callable[[ClusterDir, str], Awaitable[InteractiveHost]]
 
 _RENEW_S: Final = one_off_scripts.LEASE_S / 6
 _ANSWER_S: Final = 60.0
 
 
-async def connect_shell(here: ClusterDir, name: str) -> Shell:
+async def connect_shell(here: ClusterDir, name: str) -> InteractiveHost:
     """Connect to a machine, unless the command was typed on it."""
     if here.is_installed:
         return LocalHost(name)
-    return SshShell(await SshHost.connect(name, here.host_of(name), login_of(here)))
+    return SshShell(await SshHost.connect(name, here.host_of(name), ssh_login_of(here)))
 
 
 async def run_command(
-    here: ClusterDir,
-    words: Sequence[str],
-    named: str | None,
-    report: Report,
-    connect: Connect = connect_shell,
+    here: ClusterDir, words: Sequence[str], named: str | None, report: Report, connect: Connect = connect_shell
 ) -> int:
     """Run the command at most once, and return its exit status.
 
     Raises CommandCutOff if it may have run.  After any other error it has not.
     """
     names = _list_machines(here, named)
-    shells, failures = dict[str, Shell](), dict[str, FlightmodeError]()
+    shells, failures = dict[str, InteractiveHost](), dict[str, FlightmodeError]()
     async with AsyncExitStack() as stack:
 
-        async def inspect(name: str) -> Candidate | None:
+        async def inspect(name: str) -> OneOffCandidate | None:
             try:
                 shells[name] = await connect(here, name)
                 stack.push_async_callback(shells[name].close)
                 async with asyncio.timeout(_ANSWER_S):
-                    return await _inspect(here, name, shells[name], report, is_alone=not names[1:])
+                    return await _inspect_machine(here, name, shells[name], report, is_alone=not names[1:])
             except FlightmodeError as failure:
                 failures[name] = failure
             except TimeoutError:
                 failures[name] = HostUnreachable(f"{name} gave no answer in {_ANSWER_S:.0f} s")
             return None
 
-        found = [each for each in (await on_each(names, inspect)).values() if each is not None]
+        found = [each for each in (await run_on_each(names, inspect)).values() if each is not None]
         if not found and len(names) == 1:
             raise failures[names[0]]
         deploy = f"flightmode deploy{' --staging' if here.config.app.instance == STAGING else ''}"
-        machine = _choose(found, failures, report, deploy, is_named=named is not None)
+        machine = _choose_and_report_machine(found, failures, report, deploy, is_named=named is not None)
         if has_terminal():
             report(f"running on {machine.name}, in release {machine.current}")
-        run = OneOff(here.config.app.instance, machine.current, secrets.token_hex(6))
-        return await _run_on(here, machine.name, shells[machine.name], run, words)
+        run = OneOffRun(here.config.app.instance, machine.current, secrets.token_hex(6))
+        return await _run_on_machine(here, machine.name, shells[machine.name], run, words)
 
 
 def _list_machines(here: ClusterDir, named: str | None) -> Sequence[str]:
@@ -100,7 +92,7 @@ def _list_machines(here: ClusterDir, named: str | None) -> Sequence[str]:
     if (
         named not in (None, mine)
         or mine not in (None, *names)
-        or not os.path.exists(here.config.app.instance.run)
+        or not os.path.exists(here.config.app.instance.run_script)
     ):
         there = named or " or ".join(names)
         text = f"this machine can't run it: type the command on your own computer, or on {there}"
@@ -108,28 +100,28 @@ def _list_machines(here: ClusterDir, named: str | None) -> Sequence[str]:
     return [mine or "this machine"]
 
 
-async def _inspect(
-    here: ClusterDir, name: str, shell: Shell, report: Report, *, is_alone: bool
-) -> Candidate:
-    one = Machines(here.config, {name: shell}, report)
-    await one.look()
+async def _inspect_machine(
+    here: ClusterDir, name: str, shell: InteractiveHost, report: Report, *, is_alone: bool
+) -> OneOffCandidate:
+    one = DeployMachines(here.config, {name: shell}, report)
+    await one.read_state()
     has_proxy = is_healthy = True
     if not is_alone:
         units = [here.config.app.instance.web_unit]
-        web = scripts.check(here.config, within_s=0, is_steady=False, units=units)
+        web = deploy_scripts.check_health(here.config, within_s=0, is_steady=False, units=units)
         checks = await asyncio.gather(shell.run(f"systemctl is-active {PROXY}"), shell.run(web))
         has_proxy, is_healthy = (each.status == 0 for each in checks)
-    return Candidate(one.seen[name], one.record, has_proxy, is_healthy)
+    return OneOffCandidate(one.seen[name], one.record, has_proxy, is_healthy)
 
 
-def _choose(
-    found: Sequence[Candidate],
+def _choose_and_report_machine(
+    found: Sequence[OneOffCandidate],
     failures: Mapping[str, FlightmodeError],
     report: Report,
     deploy: str,
     *,
     is_named: bool,
-) -> Machine:
+) -> DeployMachineState:
     """Choose the machine, and report what is unusual.  Raises NoMachineToRunOn."""
     good, chosen = find_newest_record(found).good, choose_machine(found)
     if chosen is None and is_named and found[0].machine.current:
@@ -147,21 +139,21 @@ def _choose(
     return chosen
 
 
-async def _run_on(
-    here: ClusterDir, name: str, shell: Shell, run: OneOff, words: Sequence[str]
+async def _run_on_machine(
+    here: ClusterDir, name: str, shell: InteractiveHost, run: OneOffRun, words: Sequence[str]
 ) -> int:
-    async with shell.converse(one_off_scripts.hold_lease(run)) as lease:
+    async with shell.open_command_streams(one_off_scripts.hold_lease(run)) as lease:
         lease.write(one_off_scripts.encode_command(run, [*map(os.fsencode, words)]))
         said = await _read_until(lease, one_off_scripts.READY)
         if said[-1:] != [one_off_scripts.READY]:
             why = b"".join(said).decode(errors="replace").strip() or "it gave no answer"
             raise CommandNotStarted(f"{name} did not start the command: {why}")
-        renewal = asyncio.create_task(_renew(lease))
+        renewal = asyncio.create_task(_keep_renewing_lease(lease))
         try:
             start = one_off_scripts.start_command(here.config, run, has_terminal=has_terminal())
-            await shell.attach(start, lambda: lease.write(one_off_scripts.INTERRUPT))
+            await shell.run_attached(start, lambda: lease.write(one_off_scripts.INTERRUPT))
         except HostUnreachable as failure:
-            raise _describe_cut(failure.message) from None
+            raise _build_cut_off_error(failure.message) from None
         finally:
             renewal.cancel()
         lease.write(one_off_scripts.REPORT)
@@ -170,16 +162,16 @@ async def _run_on(
     if outcome == one_off_scripts.OUTCOME:
         hint = f"sudo journalctl --unit={run.unit}"
         if not here.is_installed:
-            hint = f"ssh {here.login(here.host_of(name))} journalctl --unit={run.unit}"
+            hint = f"ssh {here.ssh_arguments(here.host_of(name))} journalctl --unit={run.unit}"
         text = f"systemd on {name} could not start the command in its sandbox"
         raise CommandNotStarted(text, hint=hint)
     status = outcome.removeprefix(one_off_scripts.OUTCOME)
     if not (status.isascii() and status.isdigit()):
-        raise _describe_cut(f"{name} did not report how the command ended")
+        raise _build_cut_off_error(f"{name} did not report how the command ended")
     return int(status)
 
 
-async def _read_until(lease: Dialogue, start: bytes) -> list[bytes]:
+async def _read_until(lease: CommandStreams, start: bytes) -> list[bytes]:
     """Return the lines up to one with this start.  It is missing if the lease is lost."""
     lines = list[bytes]()
     with suppress(HostUnreachable, TimeoutError):
@@ -191,13 +183,13 @@ async def _read_until(lease: Dialogue, start: bytes) -> list[bytes]:
     return lines
 
 
-async def _renew(lease: Dialogue) -> None:
+async def _keep_renewing_lease(lease: CommandStreams) -> None:
     while True:
         await asyncio.sleep(_RENEW_S)
         lease.write(one_off_scripts.RENEW)
 
 
-def _describe_cut(cause: str) -> CommandCutOff:
+def _build_cut_off_error(cause: str) -> CommandCutOff:
     return CommandCutOff(
         f"{cause}.\nThe command may have done some or all of its work, and was not repeated. "
         f"If it still runs, its machine stops it within {one_off_scripts.LEASE_S} s."

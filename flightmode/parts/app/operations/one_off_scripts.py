@@ -15,8 +15,8 @@ from shlex import join, quote
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model.app import Instance
-from flightmode.parts.app.provision.units import sandbox
+from flightmode.model.app_paths import AppInstance
+from flightmode.parts.app.provision.units import render_sandbox
 
 LEASE_S: Final = 30
 READY: Final = b"ready\n"
@@ -30,17 +30,17 @@ STARTED: Final = "started"
 
 
 @dataclass(frozen=True, slots=True)
-class OneOff:
+class OneOffRun:
     """One run of a command on one machine."""
 
-    instance: Instance
+    instance: AppInstance
     release: str
     token: str
     """Tells it from the other runs."""
 
     @property
     def unit(self) -> str:
-        return self.instance.name_unit(f"run-{self.token}")
+        return self.instance.unit_name(f"run-{self.token}")
 
     @property
     def lease(self) -> str:
@@ -52,17 +52,17 @@ class OneOff:
 
     @property
     def release_dir(self) -> str:
-        return f"{self.instance.releases}/{self.release}"
+        return f"{self.instance.releases_dir}/{self.release}"
 
 
-def hold_lease(run: OneOff) -> str:
+def hold_lease(run: OneOffRun) -> str:
     """Start the lease.  Its first line of input is `encode_command`, and the others are orders.
 
     A deploy keeps each release that a process names, as this one does.  The release is still the
     current one after that, so no deploy has begun to delete it.
     """
     script = f"""set -e
-if [ "$(readlink {run.instance.current})" != {quote(run.release_dir)} ]; then
+if [ "$(readlink {run.instance.current_link})" != {quote(run.release_dir)} ]; then
     echo "a deploy has just changed the release"
     exit 1
 fi
@@ -81,12 +81,12 @@ while read -r -t {LEASE_S} order; do
             exit ;;
     esac
 done"""
-    words = _start_unit(f"{run.lease}.service", "the connection of", "--pipe")
+    words = _systemd_run_args(f"{run.lease}.service", "the connection of", "--pipe")
     words += [f"--property=RuntimeDirectory={run.lease}", "/bin/bash", "--norc", "-c"]
     return f"exec {join([*words, script.replace('$', '$$')])}"
 
 
-def encode_command(run: OneOff, words: list[bytes]) -> bytes:
+def encode_command(run: OneOffRun, words: list[bytes]) -> bytes:
     """Return the line that gives the lease the script for these words.
 
     The script outlives Ctrl-C, and hides bash's remark on a killed command.  If systemd stops it,
@@ -98,25 +98,21 @@ trap exit TERM HUP
 echo %(started)s > %(status)s || exit
 { (exec -- %(command)s 2>&3 3>&-); } 3>&2 2>/dev/null
 echo $? > %(status)s
-""" % {
-        b"started": STARTED.encode(),
-        b"status": f"{run.directory}/status".encode(),
-        b"command": command,
-    }
+""" % {b"started": STARTED.encode(), b"status": f"{run.directory}/status".encode(), b"command": command}
     return base64.b64encode(script) + b"\n"
 
 
-def start_command(config: Config, run: OneOff, *, has_terminal: bool) -> str:
+def start_command(config: Config, run: OneOffRun, *, has_terminal: bool) -> str:
     """Run the command in the application's sandbox, with our standard input and output."""
-    lines = [each.strip() for each in sandbox(config).splitlines()]
+    lines = [each.strip() for each in render_sandbox(config).splitlines()]
     lines = [each for each in lines if each and not each.startswith("#")]
     lines += [f"BindsTo={run.lease}.service", f"After={run.lease}.service", "IgnoreSIGPIPE=no"]
     # The staging site's sandbox has an empty /run.
     lines += [f"BindReadOnlyPaths={run.directory}/command", f"BindPaths={run.directory}/status"]
     lines += [f"TimeoutStopSec={ceil(config.app.stop_s)}"]
-    words = _start_unit(run.unit, "the command of", "--pty" if has_terminal else "--pipe")
+    words = _systemd_run_args(run.unit, "the command of", "--pty" if has_terminal else "--pipe")
     words += [f"--property={each}" for each in lines]
-    words += [run.instance.run, run.release_dir, f". {run.directory}/command"]
+    words += [run.instance.run_script, run.release_dir, f". {run.directory}/command"]
     # Only the owner of a pipe can open it by a name such as /dev/stdout.
     return f"""for number in 0 1 2; do
     case $(readlink /proc/$$/fd/$number) in
@@ -126,6 +122,6 @@ done
 SYSTEMD_ADJUST_TERMINAL_TITLE=0 exec {join(words)}"""
 
 
-def _start_unit(unit: str, what: str, streams: str) -> list[str]:
+def _systemd_run_args(unit: str, what: str, streams: str) -> list[str]:
     names = [f"--unit={unit}", f"--description=Flightmode: {what} `flightmode run`"]
     return ["systemd-run", "--quiet", "--collect", "--wait", streams, *names]

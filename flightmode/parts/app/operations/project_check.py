@@ -5,17 +5,17 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.site import domain_of
+from flightmode.config.entry_site import normalize_domain
 from flightmode.errors import AppProgramMissing, DjangoSettingsMissing
 from flightmode.parts.app.operations.commit import check_project, read_project
-from flightmode.parts.app.project.describe.django import SETTINGS_VARIABLE
-from flightmode.parts.app.project.describe.programs import find_missing_programs
-from flightmode.parts.app.project.describe.project import describe_project
-from flightmode.parts.app.project.files import Project
-from flightmode.parts.app.project.locks import LOCK_FILES
+from flightmode.parts.app.project.detect.django import SETTINGS_VARIABLE
+from flightmode.parts.app.project.detect.extra_packages import find_missing_programs
+from flightmode.parts.app.project.detect.project import describe_project
+from flightmode.parts.app.project.files import ProjectFiles
+from flightmode.parts.app.project.lock_files import LOCK_FILES
 from flightmode.parts.app.project.packages import find_package_list, list_packages
 from flightmode.parts.app.project.requirements import parse_requirements
-from flightmode.parts.app.provision.environment import secrets_of
+from flightmode.parts.app.provision.environment import read_app_secrets
 
 
 def check_app(config: Config, home: Path) -> list[str]:
@@ -32,7 +32,7 @@ def check_app(config: Config, home: Path) -> list[str]:
     return list(_find_warnings(config, project, home))
 
 
-def refuse_missing_programs(config: Config, project: Project) -> None:
+def refuse_missing_programs(config: Config, project: ProjectFiles) -> None:
     """Raise AppProgramMissing if a command runs a well-known program that nothing installs."""
     app = config.app
     added = (each.name.lower() for each in parse_requirements(app.python_packages))
@@ -50,15 +50,13 @@ def refuse_missing_programs(config: Config, project: Project) -> None:
         )
 
 
-def _find_warnings(config: Config, project: Project, home: Path) -> Iterator[str]:
+def _find_warnings(config: Config, project: ProjectFiles, home: Path) -> Iterator[str]:
     """Only a run of the code could prove the warnings.  Raises DjangoSettingsMissing."""
-    given = {**config.app.environment, **secrets_of(config, home)}
-    domains = list(map(domain_of, config.entry.domains))
+    given = {**config.app.environment, **read_app_secrets(config, home)}
+    domains = list(map(normalize_domain, config.entry.domains))
     found = describe_project(project, domains, given.get(SETTINGS_VARIABLE, ""))
     is_named = re.search(rf"--settings|{SETTINGS_VARIABLE}=", config.app.command)
-    if given.get(SETTINGS_VARIABLE) == "" or (
-        found.lacks_settings and SETTINGS_VARIABLE not in given and not is_named
-    ):
+    if given.get(SETTINGS_VARIABLE) == "" or (found.lacks_settings and SETTINGS_VARIABLE not in given and not is_named):
         guess = describe_project(project).environment.get(SETTINGS_VARIABLE, "PACKAGE.MODULE")
         raise DjangoSettingsMissing(
             f"{SETTINGS_VARIABLE} is empty or not set, so Django can't start.\n"

@@ -5,22 +5,22 @@ from dataclasses import dataclass, field, replace
 from shlex import join
 from typing import Final
 
-from flightmode.errors import (
-    BuildFailed,
-    DeployUnfinished,
-    FlightmodeError,
-    MigrationFailed,
-    ReleaseUnhealthy,
-)
+from flightmode.errors import BuildFailed, DeployUnfinished, FlightmodeError, MigrationFailed, ReleaseUnhealthy
 from flightmode.operations.local.progress import Caution
-from flightmode.parts.app.operations import rule, scripts
+from flightmode.parts.app.operations import deploy_rules, deploy_scripts
 from flightmode.parts.app.operations.archive import list_paths, read_plan
+from flightmode.parts.app.operations.deploy_rules import (
+    DeployFailure,
+    DeployInputs,
+    DeployProgress,
+    DeployStep,
+    DeployStepKind,
+)
 from flightmode.parts.app.operations.digests import compute_digest
-from flightmode.parts.app.operations.machines import LONG_S, Machines, on_each, output_of
-from flightmode.parts.app.operations.rule import Do, Failure, Given, Memory, Step
+from flightmode.parts.app.operations.machines import LONG_S, DeployMachines, failure_output, run_on_each
 from flightmode.parts.app.operations.static_files import StaticFiles
-from flightmode.parts.app.operations.traffic import Traffic
-from flightmode.parts.app.project import failures
+from flightmode.parts.app.operations.traffic import DeployTraffic
+from flightmode.parts.app.project import build_failures
 
 CHECK_S: Final = 10.0
 """How long an application that runs already may take to answer."""
@@ -29,105 +29,106 @@ _UPLOAD_S: Final = 3600.0
 
 
 @dataclass(slots=True)
-class Rollout:
+class DeployRollout:
     """One run, on machines that are locked."""
 
-    machines: Machines
-    traffic: Traffic
+    machines: DeployMachines
+    traffic: DeployTraffic
     archive: bytes | None = None
     """The release's source.  None: a machine that has the release sends it."""
-    memory: Memory = field(default_factory=Memory)
+    memory: DeployProgress = field(default_factory=DeployProgress)
     has_migrated: bool = False
     _is_unproven: bool = False
     """Whether `archive` rests on the word of an application's machine.  No node gets it then."""
 
-    async def to(self, release: str, given: Given, *, is_rollback: bool = False) -> None:
+    async def roll_out(self, release: str, given: DeployInputs, *, is_rollback: bool = False) -> None:
         """Raises BuildFailed, MigrationFailed or ReleaseUnhealthy after it has gone back."""
         machines = self.machines
         is_new, has_shared = self.archive is not None, False
         packed = [] if self.archive is None else [(release, compute_digest(self.archive))]
-        await machines.note_archives(*packed)
+        await machines.save_archive_digests(*packed)
         # Without the source, the record must not say that a change has begun.
-        await self._fetch(release)
-        await machines.save(rule.begun(machines.record, release, is_rollback=is_rollback))
+        await self._fetch_archive(release)
+        await machines.save_record(deploy_rules.begin_deploy(machines.record, release, is_rollback=is_rollback))
         while True:
-            step = rule.next_step(machines.record, machines.present, given, self.memory)
-            if step.do is not Do.BUILD and self.memory.failure is None and not has_shared:
-                problems = await StaticFiles(machines).share(release, is_new=is_new)
-                self.memory, has_shared = rule.after(self.memory, Step(Do.BUILD), problems), True
+            step = deploy_rules.next_step(machines.record, machines.present, given, self.memory)
+            if step.do is not DeployStepKind.BUILD and self.memory.failure is None and not has_shared:
+                problems = await StaticFiles(machines).sync_to_machines(release, is_new=is_new)
+                self.memory, has_shared = (
+                    deploy_rules.record_step_result(self.memory, DeployStep(DeployStepKind.BUILD), problems),
+                    True,
+                )
                 continue
-            if step.do is Do.END:
+            if step.do is DeployStepKind.END:
                 break
             before = self.memory.failure
-            self.memory = rule.after(self.memory, step, await self._carry_out(step))
+            self.memory = deploy_rules.record_step_result(self.memory, step, await self._run_step(step))
             if before is None and (failure := self.memory.failure) and self.memory.switched:
                 why = failure.problem.partition("\n")[0]
                 machines.report(Caution(f"{failure.machine}: {release} is not healthy: {why}"))
-            await machines.look()
-        last = rule.ended(machines.record, machines.present, self.memory)
+            await machines.read_state()
+        last = deploy_rules.end_deploy(machines.record, machines.present, self.memory)
         if self.memory.failure is None:
-            await on_each((each.name for each in machines.present), lambda n: self._prune(n, last))
-        await machines.save(last)
+            await run_on_each((each.name for each in machines.present), lambda n: self._prune_releases(n, last))
+        await machines.save_record(last)
         if self.memory.failure is not None:
-            raise self._error(self.memory.failure, release)
+            raise self._build_error(self.memory.failure, release)
 
-    async def _carry_out(self, step: Step) -> dict[str, str]:
-        if step.do is Do.BUILD:
-            await self._fetch(step.release)
-        return await on_each(step.machines, lambda name: self._on(name, step))
+    async def _run_step(self, step: DeployStep) -> dict[str, str]:
+        if step.do is DeployStepKind.BUILD:
+            await self._fetch_archive(step.release)
+        return await run_on_each(step.machines, lambda name: self._run_step_on_machine(name, step))
 
-    async def _on(self, name: str, step: Step) -> str:
+    async def _run_step_on_machine(self, name: str, step: DeployStep) -> str:
         """Carry out a step on one machine, and return its problem."""
         machines, memory, release = self.machines, self.memory, step.release
         is_up = memory.problems.get(name) == ""
         match step.do:
-            case Do.BUILD:
-                return await self._build(name, release)
-            case Do.MIGRATE:
+            case DeployStepKind.BUILD:
+                return await self._build_release(name, release)
+            case DeployStepKind.MIGRATE:
                 machines.report(f"{name}: migrating: {machines.config.app.migrate}")
                 self.has_migrated = True
-                script = scripts.migrate(machines.config, release, machines.record.attempt)
-                return await machines.attempt(name, script)
-            case Do.CHECK:
-                return await self._check(name, release)
-            case Do.DRAIN:
+                script = deploy_scripts.run_migration(machines.config, release, machines.record.attempt)
+                return await machines.try_step(name, script)
+            case DeployStepKind.CHECK:
+                return await self._check_health(name, release)
+            case DeployStepKind.DRAIN:
                 is_back = memory.failure is not None
-                await self.traffic.take_out(name, is_up=is_up, at_any_cost=is_back)
-            case Do.SWITCH:
-                return await self._switch(name, release)
-            case Do.UNDRAIN:
+                await self.traffic.drain_machine(name, is_up=is_up, at_any_cost=is_back)
+            case DeployStepKind.SWITCH:
+                return await self._switch_release(name, release)
+            case DeployStepKind.UNDRAIN:
                 runs = is_up and bool(machines.seen[name].current)
-                return await self.traffic.put_back(name, is_up=runs)
+                return await self.traffic.undrain_machine(name, is_up=runs)
             case _:
-                await self.traffic.hold(name)
+                await self.traffic.drain_skipped_machine(name)
         return ""
 
-    async def _build(self, name: str, release: str) -> str:
+    async def _build_release(self, name: str, release: str) -> str:
         machines, archive = self.machines, self.archive
         assert archive is not None
         machines.report(f"{name}: building {release}")
         keep = (*machines.record.history, release)
-        if problem := await machines.attempt(
-            name, scripts.make_room(machines.instance, keep, len(archive))
+        if problem := await machines.try_step(
+            name, deploy_scripts.free_disk_space(machines.instance, keep, len(archive))
         ):
             return problem
         # This is no step: an upload that hangs must not hold up the next deploy.
-        receive = scripts.receive(machines.instance, release, compute_digest(archive))
+        receive = deploy_scripts.receive_archive(machines.instance, release, compute_digest(archive))
         sent = await machines.remotes[name].run(receive, stdin=archive, within_s=_UPLOAD_S)
         if sent.status != 0:
-            return output_of(sent)
+            return failure_output(sent)
         plan = read_plan(archive)
-        while problem := await machines.attempt(
-            name, scripts.build(machines.config, release, plan)
-        ):
-            if plan is None or not (newer := failures.require_newer_python(plan.python, problem)):
+        while problem := await machines.try_step(name, deploy_scripts.build_release(machines.config, release, plan)):
+            if plan is None or not (newer := build_failures.require_newer_python(plan.python, problem)):
                 break
             machines.report(f"{name}: the packages need Python 3.{newer.choose_minor()}")
             plan = replace(plan, python=newer)
         machines.report(f"{name}: {'the build has failed' if problem else 'built'}")
         return problem
 
-    async def _fetch(self, release: str) -> None:
+    async def _fetch_archive(self, release: str) -> None:
         """Get the source if a machine lacks the release.  Raises DeployUnfinished."""
         machines = self.machines
         lacking = [each.name for each in machines.present if release not in each.built]
@@ -137,7 +138,7 @@ class Rollout:
         holders = [name for name in machines.remotes if release in machines.seen[name].built]
         unproven = list[str]()
         for name in sorted(holders, key=lambda each: not machines.is_node(each)):
-            if (archive := await self._download(name, release)) is None:
+            if (archive := await self._download_archive(name, release)) is None:
                 continue
             is_proven = machines.is_node(name) or machines.digests.has_archive(release, archive)
             if is_proven or not is_for_node:
@@ -152,84 +153,77 @@ class Rollout:
                 "know that copy's digest."
             )
         raise DeployUnfinished(
-            f"{text} Deploy it from your project.",
-            hint=f"flightmode deploy --commit {release.partition('-')[0]}",
+            f"{text} Deploy it from your project.", hint=f"flightmode deploy --commit {release.partition('-')[0]}"
         )
 
-    async def _download(self, name: str, release: str) -> bytes | None:
-        command = f"base64 {self.machines.instance.archives}/{release}"
+    async def _download_archive(self, name: str, release: str) -> bytes | None:
+        command = f"base64 {self.machines.instance.archives_dir}/{release}"
         ran = await self.machines.remotes[name].run(command, within_s=LONG_S)
         try:
             return base64.b64decode(ran.out) if ran.status == 0 else None
         except ValueError:
             return None
 
-    async def _check(self, name: str, release: str) -> str:
+    async def _check_health(self, name: str, release: str) -> str:
         machines = self.machines
         if not (current := machines.seen[name].current):
             return "it has no release"
         is_steady = current == release and name not in self.memory.switched
-        script = scripts.check(machines.config, within_s=CHECK_S, is_steady=is_steady)
-        return await machines.judge(name, script)
+        script = deploy_scripts.check_health(machines.config, within_s=CHECK_S, is_steady=is_steady)
+        return await machines.run_checked_step(name, script)
 
-    async def _switch(self, name: str, release: str) -> str:
+    async def _switch_release(self, name: str, release: str) -> str:
         machines = self.machines
         if not release:
             machines.report(f"{name}: stopping, because it has no earlier release")
-            return await machines.judge(name, scripts.stop(machines.config))
-        machines.report(
-            f"{name}: {'going back to' if self.memory.failure else 'starting'} {release}"
-        )
-        problem = await machines.judge(name, scripts.switch(machines.config, release))
+            return await machines.run_checked_step(name, deploy_scripts.stop_app(machines.config))
+        machines.report(f"{name}: {'going back to' if self.memory.failure else 'starting'} {release}")
+        problem = await machines.run_checked_step(name, deploy_scripts.switch_release(machines.config, release))
         if not problem:
             machines.report(f"{name}: {release} is healthy")
         return problem
 
-    async def _prune(self, name: str, last: rule.Record) -> None:
-        if problem := await self.machines.attempt(
-            name, scripts.prune(self.machines.instance, last.history)
+    async def _prune_releases(self, name: str, last: deploy_rules.DeployRecord) -> None:
+        if problem := await self.machines.try_step(
+            name, deploy_scripts.prune_releases(self.machines.instance, last.history)
         ):
             self.machines.report(Caution(f"{name}: old releases could not be deleted: {problem}"))
 
-    def _error(self, failure: Failure, release: str) -> FlightmodeError:
+    def _build_error(self, failure: DeployFailure, release: str) -> FlightmodeError:
         kind, what = {
-            Do.BUILD: (BuildFailed, f"{release} could not be built"),
-            Do.MIGRATE: (MigrationFailed, f"the migration of {release} has failed"),
+            DeployStepKind.BUILD: (BuildFailed, f"{release} could not be built"),
+            DeployStepKind.MIGRATE: (MigrationFailed, f"the migration of {release} has failed"),
         }.get(failure.do, (ReleaseUnhealthy, f"{release} is not healthy"))
-        why, output = self._explain(failure), failure.problem.splitlines()
+        why, output = self._explain_failure(failure), failure.problem.splitlines()
         lines = [f"{what} on {failure.machine}:{f' {why.cause}' if why else ''}"]
         lines += [f"  | {line}" for line in (output[-_SHOWN_LINES:] if why else output)]
         if not self.memory.switched | self.memory.taken_back:
             lines.append("No machine was switched.")
         for each in self.machines.present:
-            problem = (
-                self.memory.problems.get(each.name) if each.name in self.memory.taken_back else ""
-            )
+            problem = self.memory.problems.get(each.name) if each.name in self.memory.taken_back else ""
             but = f", but that fails too: {problem.splitlines()[0]}" if problem else "."
             lines.append(f"{each.name} has {each.current or 'no release'}{but}")
-        if failure.do is not Do.MIGRATE and self.has_migrated:
+        if failure.do is not DeployStepKind.MIGRATE and self.has_migrated:
             lines.append("The migration has run, and was not undone.")
         if why is None:
             return kind("\n".join(lines))
-        hint = why.hint or self._suggest_log(failure.machine)
+        hint = why.hint or self._suggest_log_command(failure.machine)
         return kind("\n".join(filter(None, [*lines, why.remedy])), hint=hint)
 
-    def _suggest_log(self, name: str) -> str:
+    def _suggest_log_command(self, name: str) -> str:
         """Return the command that prints a step's whole output."""
         config = self.machines.config
         host, login = (config.nodes.get(name) or config.provision.apps[name]).host, config.provision
         port = ["-p", str(login.ssh_port)] if login.ssh_port != 22 else []
         key = ["-i", str(login.ssh_key)] if login.ssh_key else []
         sudo = [] if login.ssh_user == "root" else ["sudo"]
-        log = self.machines.instance.log
+        log = self.machines.instance.log_file
         return join(["ssh", *port, *key, f"{login.ssh_user}@{host}", *sudo, "cat", log])
 
-    def _explain(self, failure: Failure) -> failures.Explanation | None:
-        if failure.do is Do.MIGRATE:
-            return failures.explain_migration(failure.problem, list_paths(self.archive))
-        if failure.do is not Do.BUILD:
+    def _explain_failure(self, failure: DeployFailure) -> build_failures.FailureExplanation | None:
+        if failure.do is DeployStepKind.MIGRATE:
+            return build_failures.explain_migration(failure.problem, list_paths(self.archive))
+        if failure.do is not DeployStepKind.BUILD:
             return None
         plan = read_plan(self.archive) if self.archive else None
-        return failures.explain_build(
-            failure.problem, plan.package_list if plan else "requirements.txt"
-        )
+        return build_failures.explain_build(failure.problem, plan.package_list if plan else "requirements.txt")

@@ -5,40 +5,40 @@ import time
 from dataclasses import dataclass, field
 from shlex import join
 
-from flightmode.config.databases import owner_of
+from flightmode.config.databases import database_owner
 from flightmode.errors import HostUnreachable, StagingCopyUnusable
 from flightmode.model.database_url import database_url
-from flightmode.model.staging import HOME, Staged
+from flightmode.model.staging_copy import HOME, StagingCopyRecord
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.parts.app.operations.machines import Connect, on_each
-from flightmode.parts.staging.operations.copy import machines
+from flightmode.parts.app.operations.machines import Connect, run_on_each
+from flightmode.parts.staging.operations.copy import list_eligible_nodes
 from flightmode.parts.staging.proxy.settings import USERS
 from flightmode.store import codec
 
 
 @dataclass(frozen=True, slots=True)
-class FoundCopy:
+class StagingCopyAccess:
     """A copy that accepts clients."""
 
     node: str
-    staged: Staged
+    staged: StagingCopyRecord
     url: str = field(repr=False)
     """Leads to `app.database`, through the copy's proxy."""
 
 
-async def find_copy(here: ClusterDir, connect: Connect) -> FoundCopy:
+async def find_copy(here: ClusterDir, connect: Connect) -> StagingCopyAccess:
     """Return the newest copy.  Raises StagingCopyUnusable."""
     silent: list[str] = []
 
-    async def ask(node: str) -> FoundCopy | None:
+    async def ask(node: str) -> StagingCopyAccess | None:
         try:
             return await _read_copy(here, connect, node)
         except HostUnreachable:
             silent.append(node)
             return None
 
-    nodes = machines(here)
-    if found := [each for each in (await on_each(nodes, ask)).values() if each is not None]:
+    nodes = list_eligible_nodes(here)
+    if found := [each for each in (await run_on_each(nodes, ask)).values() if each is not None]:
         return max(found, key=lambda each: each.staged.made_wall_s)
     answering = [each for each in nodes if each not in silent] or nodes
     but = f", unless {' or '.join(sorted(silent))} has one, which does not answer" if silent else ""
@@ -48,22 +48,22 @@ async def find_copy(here: ClusterDir, connect: Connect) -> FoundCopy:
     )
 
 
-async def _read_copy(here: ClusterDir, connect: Connect, node: str) -> FoundCopy | None:
-    config, room = here.config, here.locations(node).staging_dir
+async def _read_copy(here: ClusterDir, connect: Connect, node: str) -> StagingCopyAccess | None:
+    config, room = here.config, here.node_locations(node).staging_dir
     remote = await connect(here, node)
     try:
         # Each file is read as its owner, who could have replaced it with a link.
-        record = await remote.run(_read_as(config.postgres.user, f"{room}.json"))
-        users = await remote.run(_read_as(config.postgres.staging_user, f"{room}/{HOME}/{USERS}"))
+        record = await remote.run(_read_as_user_command(config.postgres.user, f"{room}.json"))
+        users = await remote.run(_read_as_user_command(config.postgres.staging_user, f"{room}/{HOME}/{USERS}"))
     finally:
         await remote.close()
     if record.status != 0 or users.status != 0:
         return None
-    staged = codec.load(Staged, record.out)
+    staged = codec.load(StagingCopyRecord, record.out)
     runs = staged.open and staged.user == config.postgres.staging_user
     if not runs or staged.until_wall_s <= time.time():
         return None
-    role = owner_of(config, config.app.database)
+    role = database_owner(config, config.app.database)
     password = dict(csv.reader(users.out.splitlines(), delimiter=" ")).get(role, "")
     if not password or password.startswith(("SCRAM-SHA-256$", "md5")):
         why = "its scrub file has set that password" if password else "that role can't log in there"
@@ -73,14 +73,10 @@ async def _read_copy(here: ClusterDir, connect: Connect, node: str) -> FoundCopy
             hint=f"flightmode staging down --on {node}",
         )
     url = database_url(
-        host=config.nodes[node].host,
-        port=staged.proxy_port,
-        user=role,
-        password=password,
-        database=config.app.database,
+        host=config.nodes[node].host, port=staged.proxy_port, user=role, password=password, database=config.app.database
     )
-    return FoundCopy(node, staged, url)
+    return StagingCopyAccess(node, staged, url)
 
 
-def _read_as(user: str, path: str) -> str:
+def _read_as_user_command(user: str, path: str) -> str:
     return join(["runuser", "-u", user, "--", "cat", path])

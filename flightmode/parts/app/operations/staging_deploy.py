@@ -11,7 +11,7 @@ from pathlib import Path
 from shlex import join
 from typing import Final
 
-from flightmode.config.site import domain_of, entry_machines, get_checked_path
+from flightmode.config.entry_site import entry_machines, health_check_path, normalize_domain
 from flightmode.errors import (
     DeployUnfinished,
     FlightmodeError,
@@ -19,41 +19,41 @@ from flightmode.errors import (
     StagingCopyUnusable,
     StagingSiteUnreachable,
 )
-from flightmode.model.staging_site import SECRET, build_authorization
+from flightmode.model.staging_site import SECRET, authorization_header
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, Report, ignore
-from flightmode.parts.app.operations import scripts, staging_install, staging_visit
-from flightmode.parts.app.operations.commit import Packed
-from flightmode.parts.app.operations.deploy import Deployed
+from flightmode.operations.local.progress import Caution, Report, ignore_progress
+from flightmode.parts.app.operations import deploy_scripts, staging_install, staging_probe
+from flightmode.parts.app.operations.commit import PackedRelease
+from flightmode.parts.app.operations.deploy import DeployResult
+from flightmode.parts.app.operations.deploy_rules import DeployInputs, DeployRecord
 from flightmode.parts.app.operations.machines import (
     Connect,
-    Machines,
-    by_ssh,
-    on_each,
-    output_of,
-    reached,
+    DeployMachines,
+    connect_by_ssh,
+    connect_machines,
+    failure_output,
+    run_on_each,
 )
-from flightmode.parts.app.operations.rollout import CHECK_S, Rollout
-from flightmode.parts.app.operations.rule import Given, Record
-from flightmode.parts.app.operations.staging_copy import FoundCopy, find_copy
-from flightmode.parts.app.operations.traffic import Traffic
-from flightmode.parts.app.provision.environment import secrets_of
+from flightmode.parts.app.operations.rollout import CHECK_S, DeployRollout
+from flightmode.parts.app.operations.staging_copy import StagingCopyAccess, find_copy
+from flightmode.parts.app.operations.traffic import DeployTraffic
+from flightmode.parts.app.provision.environment import read_app_secrets
 from flightmode.parts.app.provision.staging_environment import (
     build_staging_environment,
     find_shared_secrets,
     read_staging_secrets,
 )
 from flightmode.pki import read_secret
-from flightmode.provision.desired import UNITS, File
-from flightmode.remote.system_python import embed_module
+from flightmode.provision.desired_state import UNITS, DesiredFile
+from flightmode.remote.system_python import module_source_argv
 
 _DEPLOY: Final = "flightmode deploy"
 
 
-class _NoCustomers(Traffic):
+class _StagingTraffic(DeployTraffic):
     """The site has no customers, so a gap needs no warning."""
 
-    async def take_out(self, machine: str, *, is_up: bool, at_any_cost: bool = False) -> None:
+    async def drain_machine(self, machine: str, *, is_up: bool, at_any_cost: bool = False) -> None:
         return
 
 
@@ -63,7 +63,7 @@ class StagingDeploy:
 
     here: ClusterDir
     report: Report
-    connect: Connect = by_ssh
+    connect: Connect = connect_by_ssh
 
     @property
     def url(self) -> str:
@@ -72,14 +72,14 @@ class StagingDeploy:
 
     @property
     def password_file(self) -> Path:
-        return self._home / "secrets" / SECRET
+        return self._cluster_dir / "secrets" / SECRET
 
     @property
     def _domain(self) -> str:
-        return domain_of(self.here.config.app.staging.domain)
+        return normalize_domain(self.here.config.app.staging.domain)
 
     @property
-    def _home(self) -> Path:
+    def _cluster_dir(self) -> Path:
         return self.here.path.absolute().parent
 
     def refuse_without_site(self) -> None:
@@ -91,7 +91,7 @@ class StagingDeploy:
                 hint="flightmode provision",
             )
 
-    async def deploy_commit(self, packed: Packed) -> Deployed:
+    async def deploy_commit(self, packed: PackedRelease) -> DeployResult:
         """Run a commit against the copy, and see it answer through the entries."""
         try:
             return await self._deploy(packed)
@@ -101,36 +101,34 @@ class StagingDeploy:
                 failure.hint_text = failure.hint_text.replace(_DEPLOY, f"{_DEPLOY} --staging", 1)
             raise
 
-    async def _deploy(self, packed: Packed) -> Deployed:
+    async def _deploy(self, packed: PackedRelease) -> DeployResult:
         config = self.here.config
         self._warn_of_shared_secrets()
         copy = await find_copy(self.here, self.connect)
         self.report(f"using the staging copy on {copy.node}")
-        variables = build_staging_environment(config, self._home, copy.url)
+        variables = build_staging_environment(config, self._cluster_dir, copy.url)
         at = config.nodes[copy.node].host, copy.staged.proxy_port
         site = select_staging_site(self.here)
-        async with reached(site, self.connect, self.report) as machines:
+        async with connect_machines(site, self.connect, self.report) as machines:
             ((name, remote),) = machines.remotes.items()
             is_ready = (await remote.run(staging_install.IS_PROVISIONED)).status == 0
             if not (is_ready and self.password_file.exists()):
                 text = f"{name} is not set up for [app.staging] yet"
                 raise RequestWrong(text, hint="flightmode provision")
-            async with machines.locked():
-                await _install(
-                    machines, name, staging_install.list_site_files(config, variables, at)
-                )
-                await _log_in(machines, name, copy)
-                rollout = Rollout(machines, _NoCustomers(None, machines), packed.archive)
+            async with machines.hold_lock():
+                await _install_site_files(machines, name, staging_install.list_site_files(config, variables, at))
+                await _check_copy_login(machines, name, copy)
+                rollout = DeployRollout(machines, _StagingTraffic(None, machines), packed.archive)
                 previous = machines.record.good
-                await rollout.to(packed.release, Given(bool(config.app.migrate)))
-                await self._visit(machines, name)
+                await rollout.roll_out(packed.release, DeployInputs(bool(config.app.migrate)))
+                await self._probe_site(machines, name)
         restarted = tuple(rollout.memory.switched)
-        return Deployed((name,), packed.release, previous, restarted, rollout.has_migrated)
+        return DeployResult((name,), packed.release, previous, restarted, rollout.has_migrated)
 
     def _warn_of_shared_secrets(self) -> None:
-        ours = read_staging_secrets(self.here.config, self._home)
+        ours = read_staging_secrets(self.here.config, self._cluster_dir)
         try:
-            theirs = secrets_of(self.here.config, self._home)
+            theirs = read_app_secrets(self.here.config, self._cluster_dir)
         except FlightmodeError as failure:
             self.report(f"The secrets were not compared with production's: {failure.message}")
             return
@@ -138,22 +136,20 @@ class StagingDeploy:
             text = f"The staging site has production's value in {', '.join(names)}."
             self.report(Caution(f"{text} With such a key, it can act as production."))
 
-    async def _visit(self, machines: Machines, name: str) -> None:
+    async def _probe_site(self, machines: DeployMachines, name: str) -> None:
         """The site's own entry must lead to it.  Another one may be down."""
         config = self.here.config
-        login = build_authorization(read_secret(self.password_file.parent, SECRET))
-        command = join(embed_module(staging_visit))
+        login = authorization_header(read_secret(self.password_file.parent, SECRET))
+        command = join(module_source_argv(staging_probe))
 
         async def visit(entry: str) -> str:
             host, port = self.here.host_of(entry), config.entry.https_port
-            path = get_checked_path(config)
-            asked = staging_visit.Visit(host, port, self._domain, path, login, CHECK_S)
-            ran = await machines.remotes[name].run(
-                command, stdin=json.dumps(asdict(asked)).encode()
-            )
-            return "" if ran.status == 0 else output_of(ran)
+            path = health_check_path(config)
+            asked = staging_probe.StagingProbe(host, port, self._domain, path, login, CHECK_S)
+            ran = await machines.remotes[name].run(command, stdin=json.dumps(asdict(asked)).encode())
+            return "" if ran.status == 0 else failure_output(ran)
 
-        for entry, problem in (await on_each(entry_machines(config), visit)).items():
+        for entry, problem in (await run_on_each(entry_machines(config), visit)).items():
             text = f"the entry on {entry} does not lead to the staging site: {problem}"
             if problem and entry == name:
                 raise StagingSiteUnreachable(text)
@@ -163,33 +159,30 @@ class StagingDeploy:
 
 def select_staging_site(here: ClusterDir) -> ClusterDir:
     """Return the settings in which the staging site is the application.  Raises RequestWrong."""
-    StagingDeploy(here, ignore).refuse_without_site()
-    return ClusterDir(staging_install.derive_site(here.config), here.path)
+    StagingDeploy(here, ignore_progress).refuse_without_site()
+    return ClusterDir(staging_install.derive_site_config(here.config), here.path)
 
 
-async def _install(machines: Machines, name: str, files: Sequence[File]) -> None:
+async def _install_site_files(machines: DeployMachines, name: str, files: Sequence[DesiredFile]) -> None:
     """Give the site these files.  If it had others, it stops, and begins as if it were new."""
     remote = machines.remotes[name]
-    command, sums = scripts.differing({each.path: each.content for each in files})
+    command, sums = deploy_scripts.find_changed_files({each.path: each.content for each in files})
     units = {basename(each.path) for each in files if each.path.startswith(UNITS)}
     differs = (await remote.run(command, stdin=sums)).out.strip()
     if not differs and units == {*(await remote.run(staging_install.LIST_OWN_UNITS)).out.split()}:
         return
     machines.report(f"{name}: installing the site's settings, and the address of the copy")
-    for script, written in (
-        (staging_install.RESET, files[:-1]),
-        (staging_install.LOAD, files[-1:]),
-    ):
-        if problem := await machines.attempt(name, script):
+    for script, written in ((staging_install.RESET, files[:-1]), (staging_install.LOAD, files[-1:])):
+        if problem := await machines.try_step(name, script):
             raise DeployUnfinished(f"{name} can't set up the staging site:\n{problem}")
         for each in written:
             await remote.put(each.path, each.content, mode=each.owned.mode, owner=each.owned.owner)
-    machines.record = Record()
-    await machines.look()
+    machines.record = DeployRecord()
+    await machines.read_state()
 
 
-async def _log_in(machines: Machines, name: str, copy: FoundCopy) -> None:
-    if problem := await machines.attempt(name, staging_install.log_in_to_copy(machines.config)):
+async def _check_copy_login(machines: DeployMachines, name: str, copy: StagingCopyAccess) -> None:
+    if problem := await machines.try_step(name, staging_install.log_in_to_copy(machines.config)):
         quoted = "".join(f"\n  | {line}" for line in problem.splitlines())
         raise StagingCopyUnusable(
             f"the staging site on {name} can't use the copy on {copy.node}:{quoted}\n"

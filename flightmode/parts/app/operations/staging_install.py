@@ -5,12 +5,12 @@ from shlex import join, quote
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.derive import jobs_of
+from flightmode.config.derived_values import jobs_of
 from flightmode.config.staging_config import derive_staging_config
-from flightmode.model.app import STAGING
+from flightmode.model.app_paths import STAGING
 from flightmode.model.processes import CURRENT
-from flightmode.parts.app.provision.environment import environment_file
-from flightmode.parts.app.provision.staging_site_part import LIST_UNITS, REMOVE_UNITS
+from flightmode.parts.app.provision.environment import render_environment_file
+from flightmode.parts.app.provision.staging_site_state import LIST_UNITS, REMOVE_UNITS
 from flightmode.parts.app.provision.staging_site_units import (
     CACHE_UNIT,
     COPY_RULE,
@@ -19,9 +19,9 @@ from flightmode.parts.app.provision.staging_site_units import (
     RULES,
     render_copy_rule,
 )
-from flightmode.parts.app.provision.units import app_units, render_run_script, sandbox
-from flightmode.provision.desired import PUBLIC, UNITS, File, Owned
-from flightmode.provision.units import quoted
+from flightmode.parts.app.provision.units import render_app_units, render_run_script, render_sandbox
+from flightmode.provision.desired_state import PUBLIC, UNITS, DesiredFile, Ownership
+from flightmode.provision.systemd_units import quote_argument
 from flightmode.store import codec
 
 _PYTHON: Final = f"{CURRENT}/bin/python3"
@@ -32,42 +32,36 @@ try:
 except psycopg.Error as failure:
     sys.exit(str(failure))"""
 
-IS_PROVISIONED: Final = (
-    f"test -e {RULES} -a -e {UNITS}/{STAGING.slice} -a -e {UNITS}/{FIREWALL_UNIT}"
-)
+IS_PROVISIONED: Final = f"test -e {RULES} -a -e {UNITS}/{STAGING.slice} -a -e {UNITS}/{FIREWALL_UNIT}"
 LIST_OWN_UNITS: Final = f"{LIST_UNITS} | sed /^{FIREWALL_UNIT}/d"
 
-RESET: Final = f"""rm -f {STAGING.environment}
+RESET: Final = f"""rm -f {STAGING.environment_file}
 units=$({LIST_OWN_UNITS})
 {REMOVE_UNITS}
-rm -f {STAGING.current} {STAGING.record} {STAGING.passed} {STAGING.migrated}"""
+rm -f {STAGING.current_link} {STAGING.deploy_record_file} {STAGING.passed_marker} {STAGING.migrated_marker}"""
 """Stops the site and forgets its deploys, so that the next one migrates.  The builds stay."""
 
 
-def derive_site(config: Config) -> Config:
+def derive_site_config(config: Config) -> Config:
     """Return the site's settings, in which each of its jobs is a worker that waits for its time."""
     site = derive_staging_config(config)
     program = (_PYTHON, "-I", "-m", "flightmode.daemon.staging_job")
-    jobs = {
-        f"job.{each.name}": join((*program, codec.dump(each).decode())) for each in jobs_of(site)
-    }
+    jobs = {f"job.{each.name}": join((*program, codec.dump(each).decode())) for each in jobs_of(site)}
     app = site.app.model_copy(update={"workers": site.app.workers | jobs})
     return site.model_copy(update={"app": app})
 
 
-def list_site_files(
-    config: Config, variables: Mapping[str, str], copy_at: tuple[str, int]
-) -> list[File]:
+def list_site_files(config: Config, variables: Mapping[str, str], copy_at: tuple[str, int]) -> list[DesiredFile]:
     """Return the site's files.  The environment is the last, and marks the others as complete."""
-    site = derive_site(config)
-    units = app_units(site)
+    site = derive_site_config(config)
+    units = render_app_units(site)
     if config.cache.memory_mb is not None:
         units[CACHE_UNIT] = _render_cache_unit(site, config.app.staging.cache_port)
     return [
-        File(STAGING.run, render_run_script(MEMORY_PERCENT).encode(), Owned(0o755, "root:root")),
-        File(COPY_RULE, render_copy_rule(*copy_at).encode(), PUBLIC),
-        *(File(f"{UNITS}/{name}", text.encode(), PUBLIC) for name, text in units.items()),
-        File(STAGING.environment, environment_file(variables), Owned(0o600, "root:root")),
+        DesiredFile(STAGING.run_script, render_run_script(MEMORY_PERCENT).encode(), Ownership(0o755, "root:root")),
+        DesiredFile(COPY_RULE, render_copy_rule(*copy_at).encode(), PUBLIC),
+        *(DesiredFile(f"{UNITS}/{name}", text.encode(), PUBLIC) for name, text in units.items()),
+        DesiredFile(STAGING.environment_file, render_environment_file(variables), Ownership(0o600, "root:root")),
     ]
 
 
@@ -85,10 +79,10 @@ Description=Flightmode: your staging site's cache
 StartLimitIntervalSec=0
 
 [Service]
-ExecStart=/bin/sh -c {quoted(render_cache_command(site, port))}
+ExecStart=/bin/sh -c {quote_argument(render_cache_command(site, port))}
 Restart=always
 RestartSec=1
-{sandbox(site)}
+{render_sandbox(site)}
 [Install]
 WantedBy=multi-user.target
 """
@@ -104,7 +98,7 @@ def log_in_to_copy(site: Config) -> str:
     """Start what a migration needs, and log in to the copy from within the site's sandbox."""
     cache = "" if site.cache.memory_mb is None else f"systemctl start {CACHE_UNIT}\n"
     log = f"{STAGING.root}/login.log"
-    lines = [each for each in sandbox(site).splitlines() if each and not each.startswith("#")]
+    lines = [each for each in render_sandbox(site).splitlines() if each and not each.startswith("#")]
     lines += ["Type=oneshot", f"StandardError=append:{log}"]
     words = ["systemd-run", "--quiet", "--collect", *(f"--property={each}" for each in lines)]
     return f"""systemctl start {FIREWALL_UNIT}

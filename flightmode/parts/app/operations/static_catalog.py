@@ -45,9 +45,7 @@ class StaticInventory:
     objects: frozenset[str] = frozenset()
 
 
-def merge_catalogs(
-    inventories: Sequence[StaticInventory], setting: str, needed: Sequence[str]
-) -> list[StaticRelease]:
+def merge_catalogs(inventories: Sequence[StaticInventory], setting: str, needed: Sequence[str]) -> list[StaticRelease]:
     """Return the catalog for all machines.  `needed` are releases, with the newest last."""
     stored = [entry for each in inventories for entry in each.catalog]
     available = frozenset[str]().union(*(each.objects for each in inventories))
@@ -74,8 +72,7 @@ def _merge_release(
     same = [each.files for each in before if each.setting == setting]
     is_collected = bool(fresh or same)
     earlier = [
-        {url: each.files[url] for url in each.files if not is_collected or url.startswith(missing)}
-        for each in before
+        {url: each.files[url] for url in each.files if not is_collected or url.startswith(missing)} for each in before
     ]
     files: dict[str, str] = {}
     for source in reversed([*(each.files for each in fresh), *same, *earlier]):

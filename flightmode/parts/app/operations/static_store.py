@@ -41,9 +41,7 @@ def collect_releases(store: Path, asked: dict[str, Any]) -> dict[str, Any]:
     return {"catalog": catalog, "found": found, "objects": os.listdir(store / "objects")}
 
 
-def collect_release(
-    store: Path, release: Path, project_link: str, folders: dict[str, str]
-) -> dict[str, Any]:
+def collect_release(store: Path, release: Path, project_link: str, folders: dict[str, str]) -> dict[str, Any]:
     """Store one release's files.  A release is read-only, so no link changes during this."""
     release = Path(os.path.realpath(release))
     link = release / project_link
@@ -109,7 +107,7 @@ def pack_objects(store: Path, digests: Iterable[str]) -> bytes:
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=1) as archive:
         for digest in digests:
-            archive.add(find_object(store, digest), digest)
+            archive.add(object_path(store, digest), digest)
     return packed.getvalue()
 
 
@@ -124,10 +122,10 @@ def unpack_objects(store: Path, packed: bytes) -> None:
 
 def install_catalog(store: Path, digest: str) -> None:
     """Make this object the catalog, serve its files, and delete all others."""
-    text = find_object(store, digest).read_bytes()
+    text = object_path(store, digest).read_bytes()
     catalog = json.loads(text)
     publish_files(store, catalog)
-    find_object(store, digest).replace(store / CATALOG)
+    object_path(store, digest).replace(store / CATALOG)
     sync_disk(store)
     used = {each for entry in catalog for each in entry["files"].values()}
     for path in (store / "objects").iterdir():
@@ -156,7 +154,7 @@ def publish_files(store: Path, catalog: list[dict[str, Any]]) -> None:
             path = tree / url.lstrip("/")
             try:
                 path.parent.mkdir(parents=True, exist_ok=True)
-                os.link(find_object(store, digest), path)
+                os.link(object_path(store, digest), path)
             except (FileExistsError, NotADirectoryError):
                 continue  # An earlier release has this name.
     draft = store / "served.new"
@@ -171,7 +169,7 @@ def read_catalog(store: Path) -> list[dict[str, Any]]:
     return json.loads((store / CATALOG).read_bytes()) if (store / CATALOG).exists() else []
 
 
-def find_object(store: Path, digest: str) -> Path:
+def object_path(store: Path, digest: str) -> Path:
     """Return an object's path.  The digest may come from another machine."""
     if not _DIGEST.fullmatch(digest):
         sys.exit(f"{digest!r} is no digest of a static file")
@@ -183,7 +181,7 @@ def sync_disk(store: Path) -> None:
     subprocess.run(["sync", "-f", str(store)], check=True)
 
 
-def run_verb(store: Path, verb: str, argument: str = "") -> None:
+def run_subcommand(store: Path, verb: str, argument: str = "") -> None:
     """Carry out one request of a deploy."""
     os.umask(0o022)
     (store / "objects").mkdir(parents=True, exist_ok=True)
@@ -204,6 +202,6 @@ def run_verb(store: Path, verb: str, argument: str = "") -> None:
 
 if __name__ == "__main__":
     try:
-        run_verb(Path(sys.argv[1]), *sys.argv[2:])
+        run_subcommand(Path(sys.argv[1]), *sys.argv[2:])
     except OSError as failure:
         sys.exit(f"the static files can't be stored: {failure}")

@@ -11,18 +11,18 @@ from packaging.utils import canonicalize_name
 
 from flightmode.errors import LockStale, ProjectUnfit
 from flightmode.parts.app.project import requirements
-from flightmode.parts.app.project.files import Project, find_table
-from flightmode.parts.app.project.locks import LOCK_FILES, read_versions
+from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
+from flightmode.parts.app.project.lock_files import LOCK_FILES, read_versions
 from flightmode.parts.app.project.packages import find_package_list, list_packages, refuse_malformed
 from flightmode.parts.app.project.python_version import PythonRange, choose_python
-from flightmode.parts.app.project.stale_locks import find_unmet, has_old_pdm_hash, refuse_stale
+from flightmode.parts.app.project.stale_locks import find_unmet_requirements, has_old_pdm_hash, refuse_stale_lock
 
 _FROM_GIT: Final = re.compile(r"""git\+\w+://|\b(git|vcs)["']?\s*[=:]\s*["'{]|type = "git\"""")
 _DEBIAN_PYTHONS: Final = ("3.11.2", "3.13.5")
 _OTHER_LOCK: Final = re.compile(r"requirements\.lock|pylock\.(?!dev|test|doc)[^./]+\.toml")
 
 
-class Installer(StrEnum):
+class PackageInstaller(StrEnum):
     """The program that installs the packages."""
 
     UV_SYNC = "uv sync"
@@ -39,7 +39,7 @@ class BuildPlan:
     package_list: str
     """The file that lists the packages."""
     python: PythonRange
-    installer: Installer
+    installer: PackageInstaller
     directory: str = "."
     """The project's directory in the release."""
     is_package: bool = False
@@ -59,7 +59,7 @@ class BuildPlan:
     """Whether pdm.lock is fresh by a hash that today's PDM does not know."""
 
 
-def plan_build(project: Project, python_packages: Sequence[str] = ()) -> BuildPlan:
+def plan_build(project: ProjectFiles, python_packages: Sequence[str] = ()) -> BuildPlan:
     """Raises ProjectUnfit, or one of its kinds, for whatever the files show to stop a build."""
     file = find_package_list(project)
     list_packages(project)
@@ -70,8 +70,8 @@ def plan_build(project: Project, python_packages: Sequence[str] = ()) -> BuildPl
             _choose_installer(project, file),
             project.directory,
             is_package=_is_poetry_package(project),
-            is_dynamic="dependencies" in _read_table(project, "project").get("dynamic", ()),
-            needs_git=bool(_FROM_GIT.search("\n".join([*_read(project, file), *python_packages]))),
+            is_dynamic="dependencies" in _read_pyproject_table(project, "project").get("dynamic", ()),
+            needs_git=bool(_FROM_GIT.search("\n".join([*_read_package_list(project, file), *python_packages]))),
             additions=tuple(python_packages),
             uv_version=_read_uv_version(project.root),
         )
@@ -81,17 +81,17 @@ def plan_build(project: Project, python_packages: Sequence[str] = ()) -> BuildPl
         return plan
 
 
-def is_plain(plan: BuildPlan) -> bool:
+def is_default_plan(plan: BuildPlan) -> bool:
     """Say whether the build of an archive without a plan would install the same."""
     return (
         plan.package_list in ("uv.lock", "requirements.txt", "pyproject.toml")
-        and plan.installer is not Installer.POETRY
+        and plan.installer is not PackageInstaller.POETRY
         and plan.directory == "."
         and all(each in SpecifierSet(plan.python.specifier) for each in _DEBIAN_PYTHONS)
     )
 
 
-def _refuse_unused_lock(project: Project, file: str) -> None:
+def _refuse_unused_lock(project: ProjectFiles, file: str) -> None:
     """Raise LockStale for the lock of Rye or pip-tools, or a named pylock, that nothing reads."""
 
     def list_wanted(path: str) -> set[str]:
@@ -110,13 +110,13 @@ def _refuse_unused_lock(project: Project, file: str) -> None:
         raise LockStale(f"{text}\n{remedy}, or remove it. Then commit.", hint=f"git log -3 {lock}")
 
 
-def _apply_lock(project: Project, plan: BuildPlan) -> BuildPlan:
-    refuse_stale(project, plan.python)
+def _apply_lock(project: ProjectFiles, plan: BuildPlan) -> BuildPlan:
+    refuse_stale_lock(project, plan.python)
     lock, additions, expected = plan.package_list, list(plan.additions), []
     versions = read_versions(project, lock)
     added = requirements.parse_requirements(additions)
     known = [each for each in added if canonicalize_name(each.name) in versions]
-    if unmet := find_unmet(known, versions, plan.python):
+    if unmet := find_unmet_requirements(known, versions, plan.python):
         raise ProjectUnfit(
             f"`app.python_packages` would change {lock}: {unmet[0]}.\n"
             "Name the package without a version in flightmode.toml, or change the lock."
@@ -134,43 +134,43 @@ def _apply_lock(project: Project, plan: BuildPlan) -> BuildPlan:
     return replace(plan, expected=tuple(expected), additions=tuple(additions), locked=locked)
 
 
-def _read_uv_version(root: Project) -> str:
+def _read_uv_version(root: ProjectFiles) -> str:
     """Raises ValueError if it is no range of versions."""
-    table = root.read_toml("uv.toml") if root.has("uv.toml") else _read_table(root, "tool", "uv")
+    table = root.read_toml("uv.toml") if root.has_file("uv.toml") else _read_pyproject_table(root, "tool", "uv")
     required = table.get("required-version", "").strip()
     return str(SpecifierSet(f"=={required}" if required[:1].isdigit() else required))
 
 
-def _choose_installer(project: Project, file: str) -> Installer:
-    if file == "pyproject.toml" and _read_table(project, "tool", "poetry", "dependencies"):
-        return Installer.POETRY
+def _choose_installer(project: ProjectFiles, file: str) -> PackageInstaller:
+    if file == "pyproject.toml" and _read_pyproject_table(project, "tool", "poetry", "dependencies"):
+        return PackageInstaller.POETRY
     return {
-        "uv.lock": Installer.UV_SYNC,
-        "pyproject.toml": Installer.UV_SYNC,
-        "poetry.lock": Installer.POETRY,
-        "pdm.lock": Installer.PDM,
-        "Pipfile.lock": Installer.PIPENV,
-        "Pipfile": Installer.PIPENV,
-    }.get(file, Installer.UV_PIP)
+        "uv.lock": PackageInstaller.UV_SYNC,
+        "pyproject.toml": PackageInstaller.UV_SYNC,
+        "poetry.lock": PackageInstaller.POETRY,
+        "pdm.lock": PackageInstaller.PDM,
+        "Pipfile.lock": PackageInstaller.PIPENV,
+        "Pipfile": PackageInstaller.PIPENV,
+    }.get(file, PackageInstaller.UV_PIP)
 
 
-def _is_poetry_package(project: Project) -> bool:
+def _is_poetry_package(project: ProjectFiles) -> bool:
     """Poetry fails on a project without a module of its own name, which many applications are."""
-    poetry = _read_table(project, "tool", "poetry")
-    name = _read_table(project, "project").get("name") or poetry.get("name", "")
+    poetry = _read_pyproject_table(project, "tool", "poetry")
+    name = _read_pyproject_table(project, "project").get("name") or poetry.get("name", "")
     module = canonicalize_name(name).replace("-", "_")
     places = tuple(f"{top}{module}{end}" for top in ("", "src/") for end in ("/", ".py"))
     has_code = "packages" in poetry or any(e.startswith(places) for e in project.list_paths())
-    readme = _read_table(project, "project").get("readme") or poetry.get("readme")
-    lacks_readme = isinstance(readme, str) and not project.has(readme)
+    readme = _read_pyproject_table(project, "project").get("readme") or poetry.get("readme")
+    lacks_readme = isinstance(readme, str) and not project.has_file(readme)
     return has_code and not lacks_readme and poetry.get("package-mode") is not False
 
 
-def _read_table(project: Project, *keys: str) -> dict[str, Any]:
-    return find_table(project.read_toml("pyproject.toml"), *keys)
+def _read_pyproject_table(project: ProjectFiles, *keys: str) -> dict[str, Any]:
+    return find_nested_table(project.read_toml("pyproject.toml"), *keys)
 
 
-def _read(project: Project, file: str) -> list[str]:
+def _read_package_list(project: ProjectFiles, file: str) -> list[str]:
     if file.endswith(".txt"):
         return requirements.read_lines(project, file)
     return [project.read_text(file), project.root.read_text(file)]

@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from flightmode.errors import ProjectUnfit
-from flightmode.model.text_file import decoded
+from flightmode.model.text_file import decode_text_file
 
 
 @dataclass(frozen=True, slots=True)
-class Project:
+class ProjectFiles:
     """What a release holds.  Each method takes a path from the project's directory."""
 
     files: Mapping[str, bytes] = field(repr=False)
@@ -21,16 +21,16 @@ class Project:
     """The project's directory.  It differs from the root only in a uv workspace."""
 
     @property
-    def root(self) -> "Project":
+    def root(self) -> "ProjectFiles":
         """The same files, seen from the release's root."""
-        return Project(self.files)
+        return ProjectFiles(self.files)
 
-    def locate(self, path: str) -> str:
+    def path_from_root(self, path: str) -> str:
         """Return the path from the release's root."""
         return posixpath.normpath(posixpath.join(self.directory, path))
 
-    def has(self, path: str) -> bool:
-        return self.locate(path) in self.files
+    def has_file(self, path: str) -> bool:
+        return self.path_from_root(path) in self.files
 
     def list_paths(self) -> list[str]:
         """Return the files in the project's directory and below it, sorted."""
@@ -40,34 +40,32 @@ class Project:
     def read_text(self, path: str) -> str:
         """Decode a file as people save it.  A missing one is empty.  Raises ProjectUnfit."""
         try:
-            return decoded(self.files.get(self.locate(path), b""))
+            return decode_text_file(self.files.get(self.path_from_root(path), b""))
         except ValueError as wrong:
-            raise self._refuse(path, wrong) from None
+            raise self._build_unreadable_error(path, wrong) from None
 
     def read_toml(self, path: str) -> dict[str, Any]:
         """Parse a TOML file.  A missing one is empty.  Raises ProjectUnfit."""
         try:
             return tomllib.loads(self.read_text(path))
         except (tomllib.TOMLDecodeError, RecursionError) as wrong:
-            raise self._refuse(path, wrong) from None
+            raise self._build_unreadable_error(path, wrong) from None
 
     def read_json(self, path: str) -> dict[str, Any]:
         """Parse a file with a JSON object.  A missing one is empty.  Raises ProjectUnfit."""
         try:
-            value = json.loads(self.read_text(path)) if self.has(path) else {}
+            value = json.loads(self.read_text(path)) if self.has_file(path) else {}
         except (json.JSONDecodeError, RecursionError) as wrong:
-            raise self._refuse(path, wrong) from None
+            raise self._build_unreadable_error(path, wrong) from None
         if not isinstance(value, dict):
-            raise self._refuse(path, "it holds no JSON object")
+            raise self._build_unreadable_error(path, "it holds no JSON object")
         return value
 
-    def _refuse(self, path: str, why: object) -> ProjectUnfit:
-        return ProjectUnfit(
-            f"{self.locate(path)} can't be read: {why}.\nRepair that file, and commit it."
-        )
+    def _build_unreadable_error(self, path: str, why: object) -> ProjectUnfit:
+        return ProjectUnfit(f"{self.path_from_root(path)} can't be read: {why}.\nRepair that file, and commit it.")
 
 
-def find_table(document: Mapping[str, Any], *keys: str) -> dict[str, Any]:
+def find_nested_table(document: Mapping[str, Any], *keys: str) -> dict[str, Any]:
     """Return a nested table of a parsed file.  It is empty if there is none."""
     value: Any = document
     for key in keys:

@@ -8,27 +8,27 @@ from typing import Final
 from packaging.utils import canonicalize_name
 
 from flightmode.errors import LockStale, ProjectUnfit
-from flightmode.parts.app.project import locks, requirements
-from flightmode.parts.app.project.files import Project, find_table
+from flightmode.parts.app.project import lock_files, requirements
+from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
 
 _OTHER_LIST: Final = re.compile(r"setup\.py|requirements(?!.*(dev|test|doc))[\w./-]*\.(txt|in)")
 
 
-def find_package_list(project: Project) -> str:
+def find_package_list(project: ProjectFiles) -> str:
     """Return the file from which the packages are installed.  Raises ProjectUnfit."""
-    if found := locks.find_locks(project):
+    if found := lock_files.find_lock_files(project):
         return found[0]
-    if stray := next(filter(project.has, locks.LOCK_FILES), ""):
+    if stray := next(filter(project.has_file, lock_files.LOCK_FILES), ""):
         raise LockStale(
-            f"{project.locate(stray)} is not used, because its directory belongs to a uv workspace."
+            f"{project.path_from_root(stray)} is not used, because its directory belongs to a uv workspace."
             "\nRun `uv lock`, and commit the workspace's uv.lock in its place."
         )
     if file := requirements.find_requirements_file(project):
         return file
-    if project.has("Pipfile") and not requirements.read_dependencies(project):
+    if project.has_file("Pipfile") and not requirements.read_dependencies(project):
         return "Pipfile"
-    if project.has("pyproject.toml"):
-        _refuse_unread_list(project)
+    if project.has_file("pyproject.toml"):
+        _refuse_ignored_list(project)
         return "pyproject.toml"
     raise ProjectUnfit(
         "the project has no requirements.txt, no pyproject.toml and no Pipfile.\n"
@@ -36,10 +36,10 @@ def find_package_list(project: Project) -> str:
     )
 
 
-def _refuse_unread_list(project: Project) -> None:
+def _refuse_ignored_list(project: ProjectFiles) -> None:
     """uv installs nothing from a pyproject.toml that holds only settings, and succeeds."""
     document = project.read_toml("pyproject.toml")
-    if "project" in document or find_table(document, "tool", "poetry"):
+    if "project" in document or find_nested_table(document, "tool", "poetry"):
         return
     for path in filter(_OTHER_LIST.fullmatch, project.list_paths()):
         line = "." if path == "setup.py" else f"-r {path}"
@@ -49,19 +49,19 @@ def _refuse_unread_list(project: Project) -> None:
         )
 
 
-def list_packages(project: Project) -> frozenset[str]:
+def list_packages(project: ProjectFiles) -> frozenset[str]:
     """Return the packages for production, in lower case and with `-`.  Raises ProjectUnfit.
 
     Only a lock file also names the packages that these need.
     """
     file = find_package_list(project)
     with refuse_malformed(file):
-        if file in locks.LOCK_FILES:
-            names = list(locks.list_installed(project, file))
+        if file in lock_files.LOCK_FILES:
+            names = list(lock_files.list_installed(project, file))
         elif file == "Pipfile":
-            names = list(find_table(project.read_toml(file), "packages"))
+            names = list(find_nested_table(project.read_toml(file), "packages"))
         elif file == "pyproject.toml":
-            poetry = find_table(project.read_toml(file), "tool", "poetry", "dependencies")
+            poetry = find_nested_table(project.read_toml(file), "tool", "poetry", "dependencies")
             names = [each.name for each in requirements.read_dependencies(project)]
             names += poetry.keys() - {"python"}
         else:

@@ -7,8 +7,8 @@ from typing import Final
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from flightmode.errors import PythonUnfit
-from flightmode.parts.app.project.files import Project, find_table
-from flightmode.parts.app.project.locks import find_locks
+from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
+from flightmode.parts.app.project.lock_files import find_lock_files
 from flightmode.parts.app.project.workspace import list_members
 
 _MINORS: Final = range(8, 30)
@@ -38,7 +38,7 @@ class PythonRange:
         return min((n for n in minors if n >= 11), default=minors[-1])
 
 
-def choose_python(project: Project) -> PythonRange:
+def choose_python(project: ProjectFiles) -> PythonRange:
     """Combine the first pinned version with every declared range.  Raises PythonUnfit."""
     pins = (_read_pin(project, file) for file in (".python-version", "runtime.txt", "Pipfile"))
     pinned = [each for each in pins if each.specifier][:1]
@@ -52,11 +52,7 @@ def choose_python(project: Project) -> PythonRange:
                 '\nWrite one like ">=3.12", and commit.'
             ) from None
     both = PythonRange(
-        ",".join(
-            dict.fromkeys(
-                str(one) for e in ranges for one in sorted(SpecifierSet(e.specifier), key=str)
-            )
-        ),
+        ",".join(dict.fromkeys(str(one) for e in ranges for one in sorted(SpecifierSet(e.specifier), key=str))),
         " and ".join(dict.fromkeys(each.source for each in ranges)),
     )
     if not both.list_minors():
@@ -68,15 +64,15 @@ def choose_python(project: Project) -> PythonRange:
     return both
 
 
-def _read_pin(project: Project, file: str) -> PythonRange:
-    home = project if project.has(file) else project.root
+def _read_pin(project: ProjectFiles, file: str) -> PythonRange:
+    home = project if project.has_file(file) else project.root
     if file == "Pipfile":
-        is_used = find_locks(project)[:1] in ([], ["Pipfile.lock"])
-        requires = find_table(home.read_toml(file), "requires") if is_used else {}
+        is_used = find_lock_files(project)[:1] in ([], ["Pipfile.lock"])
+        requires = find_nested_table(home.read_toml(file), "requires") if is_used else {}
         words = [str(requires.get("python_full_version") or requires.get("python_version", ""))]
     else:
         words = re.sub(r"#.*", "", home.read_text(file)).split()
-    word, source = next(iter(words), ""), home.locate(file)
+    word, source = next(iter(words), ""), home.path_from_root(file)
     if found := _VERSION.fullmatch(word):
         return PythonRange(f"=={found[1]}{'' if found[1].count('.') == 2 else '.*'}", source)
     if word.startswith((">", "<", "=", "~")):
@@ -90,28 +86,28 @@ def _read_pin(project: Project, file: str) -> PythonRange:
     return PythonRange()
 
 
-def _read_ranges(project: Project) -> list[PythonRange]:
+def _read_ranges(project: ProjectFiles) -> list[PythonRange]:
     ranges = []
     for directory in list_members(project.root):
-        member = Project(project.files, directory)
-        document, source = member.read_toml("pyproject.toml"), member.locate("pyproject.toml")
-        standard = find_table(document, "project").get("requires-python", "")
-        poetry = find_table(document, "tool", "poetry", "dependencies").get("python", "")
-        if find_locks(project)[:1] == ["poetry.lock"]:
+        member = ProjectFiles(project.files, directory)
+        document, source = (member.read_toml("pyproject.toml"), member.path_from_root("pyproject.toml"))
+        standard = find_nested_table(document, "project").get("requires-python", "")
+        poetry = find_nested_table(document, "tool", "poetry", "dependencies").get("python", "")
+        if find_lock_files(project)[:1] == ["poetry.lock"]:
             # Poetry takes its own notation there too, and `poetry init` writes it.
-            standard = _translate_poetry(str(standard))
+            standard = _convert_poetry_range(str(standard))
         ranges += [PythonRange(str(standard).strip(), source)]
-        ranges += [PythonRange(_translate_poetry(str(poetry)), source)]
-    for lock in find_locks(project)[:1]:
+        ranges += [PythonRange(_convert_poetry_range(str(poetry)), source)]
+    for lock in find_lock_files(project)[:1]:
         if lock in ("uv.lock", "pylock.toml"):
             ranges += [PythonRange(project.root.read_toml(lock).get("requires-python", ""), lock)]
     return ranges
 
 
-def _translate_poetry(constraint: str) -> str:
+def _convert_poetry_range(constraint: str) -> str:
     """Return Poetry's `^3.12`, `~3.12` or `3.11.* || 3.12.*` as a standard range."""
     if "|" in constraint:
-        choices = (PythonRange(_translate_poetry(each)) for each in re.split(r"\|+", constraint))
+        choices = (PythonRange(_convert_poetry_range(each)) for each in re.split(r"\|+", constraint))
         minors = {n for each in choices for n in each.list_minors()}
         return ",".join(f"!=3.{n}.*" for n in _MINORS if n not in minors)
     parts = []

@@ -15,8 +15,8 @@ from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 
-from flightmode.parts.app.project.files import Project, find_table
-from flightmode.parts.app.project.locks import is_local
+from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
+from flightmode.parts.app.project.lock_files import is_local_package
 from flightmode.parts.app.project.requirements import parse_requirements
 from flightmode.parts.app.project.workspace import list_members
 
@@ -24,7 +24,7 @@ Table = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class _Need:
+class _ComparableRequirement:
     """One requirement, in a form that both files can give."""
 
     name: str
@@ -34,51 +34,48 @@ class _Need:
     marker: str
 
 
-def find_changes(root: Project, minors: Iterable[int]) -> list[str]:
+def find_changes(root: ProjectFiles, minors: Iterable[int]) -> list[str]:
     """Return the packages that were added, changed or removed since `uv lock`."""
-    lock, top = (
-        root.read_toml("uv.lock"),
-        find_table(root.read_toml("pyproject.toml"), "tool", "uv"),
-    )
-    own = {each["name"]: each for each in lock.get("package", ()) if is_local(each)}
+    lock, top = (root.read_toml("uv.lock"), find_nested_table(root.read_toml("pyproject.toml"), "tool", "uv"))
+    own = {each["name"]: each for each in lock.get("package", ()) if is_local_package(each)}
     machines = [
         {"python_version": f"3.{n}", "python_full_version": f"3.{n}.20", "platform_machine": cpu}
         | {"sys_platform": "linux", "platform_system": "Linux", "os_name": "posix"}
         for n, cpu in product(list(minors)[:8], ("x86_64", "aarch64"))
     ]
     changed, members = set[str](), list_members(root)
-    for directory in dict.fromkeys([*members, *_list_directories(own.values())]):
-        document = Project(root.files, directory).read_toml("pyproject.toml")
-        name = canonicalize_name(find_table(document, "project").get("name", ""))
+    for directory in dict.fromkeys([*members, *_list_local_package_dirs(own.values())]):
+        document = ProjectFiles(root.files, directory).read_toml("pyproject.toml")
+        name = canonicalize_name(find_nested_table(document, "project").get("name", ""))
         if name and name not in own:
             changed.add(name)
             continue
-        metadata = find_table(own.get(name, {}), "metadata")
+        metadata = find_nested_table(own.get(name, {}), "metadata")
         sources = _read_sources(top, document, is_member=directory in members)
-        pairs = list(_pair_extras(find_table(document, "project"), metadata))
+        pairs = list(_pair_extras(find_nested_table(document, "project"), metadata))
         if directory in members:
             pairs += _pair_groups(document, metadata, lock)
-        if directory == "." and not root.has("uv.toml"):
+        if directory == "." and not root.has_file("uv.toml"):
             for kind in ("override", "constraint"):
-                locked = find_table(lock, "manifest").get(f"{kind}s", ())
+                locked = find_nested_table(lock, "manifest").get(f"{kind}s", ())
                 pairs.append((top.get(f"{kind}-dependencies", ()), locked, ""))
         for lines, entries, extra in pairs:
-            wanted = [_read_wanted(each, sources) for each in parse_requirements(lines)]
-            locked = [_read_locked(each, sources) for each in entries]
+            wanted = [_read_declared_requirement(each, sources) for each in parse_requirements(lines)]
+            locked = [_read_locked_requirement(each, sources) for each in entries]
             for machine in machines:
-                differing = _select(wanted, machine, extra) ^ _select(locked, machine, extra)
+                differing = _filter_by_markers(wanted, machine, extra) ^ _filter_by_markers(locked, machine, extra)
                 changed |= {each[0] for each in differing} - {name}
     return sorted(changed)
 
 
-def _list_directories(entries: Iterable[Table]) -> list[str]:
+def _list_local_package_dirs(entries: Iterable[Table]) -> list[str]:
     """Return where the lock's local packages are.  A dependency on a path need not be a member."""
     return [posixpath.normpath(path) for each in entries for path in each["source"].values()]
 
 
 def _read_sources(top: Table, document: Table, *, is_member: bool) -> Table:
     """Return each package's source.  One that applies only sometimes becomes a list of one."""
-    tables = (top if is_member else {}, find_table(document, "tool", "uv"))
+    tables = (top if is_member else {}, find_nested_table(document, "tool", "uv"))
     ignored = set(map(canonicalize_name, top.get("no-sources-package", ())))
     sources = dict[str, Any]()
     for package, source in (each for table in tables for each in table.get("sources", {}).items()):
@@ -93,7 +90,7 @@ def _pair_extras(project: Table, metadata: Table) -> Iterator[tuple[Any, Any, st
     if not project or "dependencies" in project.get("dynamic", ()):
         return
     name, locked = canonicalize_name(project.get("name", "")), metadata.get("requires-dist", ())
-    always, named = project.get("dependencies", []), find_table(project, "optional-dependencies")
+    always, named = (project.get("dependencies", []), find_nested_table(project, "optional-dependencies"))
     extras: Table = {canonicalize_name(extra): lines for extra, lines in named.items()}
     # Some build backends replace `shop[web]` in an extra of shop with the packages of `web`.
     is_flat = not any(each["name"] == name for each in locked)
@@ -115,15 +112,15 @@ def _expand_extra(extras: Table, extra: str, project: str) -> list[str]:
 
 def _pair_groups(document: Table, metadata: Table, lock: Table) -> Iterator[tuple[Any, Any, str]]:
     """Yield each dependency group, and the lock's copy of it."""
-    groups = {canonicalize_name(n): g for n, g in find_table(document, "dependency-groups").items()}
-    older = find_table(document, "tool", "uv").get("dev-dependencies", [])
+    groups = {canonicalize_name(n): g for n, g in find_nested_table(document, "dependency-groups").items()}
+    older = find_nested_table(document, "tool", "uv").get("dev-dependencies", [])
     groups[canonicalize_name("dev")] = groups.get(canonicalize_name("dev"), []) + older
-    copies = find_table(metadata, "requires-dev")
-    if not find_table(document, "project"):
-        copies = find_table(lock, "manifest", "dependency-groups")
+    copies = find_nested_table(metadata, "requires-dev")
+    if not find_nested_table(document, "project"):
+        copies = find_nested_table(lock, "manifest", "dependency-groups")
     for group in {*groups, *copies}:
         lines, entries = _expand_group(groups, group), copies.get(group, ())
-        if find_table(document, "tool", "uv", "dependency-groups"):
+        if find_nested_table(document, "tool", "uv", "dependency-groups"):
             # uv adds a group's own `requires-python` to the markers.
             lines = [each.partition(";")[0] for each in lines]
             entries = [{**each, "marker": ""} for each in entries]
@@ -141,52 +138,54 @@ def _expand_group(groups: Mapping[Any, Any], group: str) -> list[str]:
     return lines
 
 
-def _select(needs: list[_Need], machine: dict[str, str], extra: str) -> set[tuple[str, object]]:
+def _filter_by_markers(
+    needs: list[_ComparableRequirement], machine: dict[str, str], extra: str
+) -> set[tuple[str, object]]:
     """Return what applies on a machine.  uv rewrites markers, so their texts can't be compared."""
     given = machine | {"extra": extra}
     chosen = (each for each in needs if not each.marker or Marker(each.marker).evaluate(given))
     return {(each.name, part) for each in chosen for part in (each.origin, *each.extras)}
 
 
-def _read_wanted(requirement: Requirement, sources: Table) -> _Need:
+def _read_declared_requirement(requirement: Requirement, sources: Table) -> _ComparableRequirement:
     name = canonicalize_name(requirement.name)
     source, origin = sources.get(name, {}), object()
     if isinstance(source, list):
-        origin = _name_several(source, requirement.specifier)
+        origin = _multi_source_origin(source, requirement.specifier)
     elif "git" in source:
         named = (source[key] for key in ("rev", "tag", "branch") if key in source)
-        origin = _name_place(source["git"], next(named, ""))
+        origin = _url_origin(source["git"], next(named, ""))
     elif source.keys() & {"path", "workspace"} or (requirement.url or "").startswith("file:"):
         origin = "a path"
     elif url := source.get("url", requirement.url):
         path, _, revision = urlsplit(url).path.partition("@" if url.startswith("git+") else "\0")
-        origin = _name_place(urlsplit(url)._replace(path=path).geturl(), unquote(revision))
+        origin = _url_origin(urlsplit(url)._replace(path=path).geturl(), unquote(revision))
     else:
         origin = (requirement.specifier, "index" in source)
     extras = frozenset(map(canonicalize_name, requirement.extras))
-    return _Need(name, extras, origin, str(requirement.marker or ""))
+    return _ComparableRequirement(name, extras, origin, str(requirement.marker or ""))
 
 
-def _read_locked(entry: Table, sources: Table) -> _Need:
+def _read_locked_requirement(entry: Table, sources: Table) -> _ComparableRequirement:
     specifier = SpecifierSet(entry.get("specifier", ""))
     origin: object = (specifier, "index" in entry)
     if isinstance(source := sources.get(entry["name"]), list):
-        origin = _name_several(source, specifier)
+        origin = _multi_source_origin(source, specifier)
     elif url := entry.get("git", entry.get("url")):
         query = parse_qs(urlsplit(url).query) if "git" in entry else {}
         named = (query[key][0] for key in ("rev", "tag", "branch") if key in query)
-        origin = _name_place(url, next(named, ""))
+        origin = _url_origin(url, next(named, ""))
     elif entry.keys() & {"path", "directory", "editable", "virtual"}:
         origin = "a path"
-    return _Need(entry["name"], frozenset(entry.get("extras", ())), origin, entry.get("marker", ""))
+    return _ComparableRequirement(entry["name"], frozenset(entry.get("extras", ())), origin, entry.get("marker", ""))
 
 
-def _name_several(sources: Iterable[Table], specifier: SpecifierSet) -> object:
+def _multi_source_origin(sources: Iterable[Table], specifier: SpecifierSet) -> object:
     """The lock has the allowed versions only for a package from an index."""
     return specifier if all("index" in each for each in sources) else "several sources"
 
 
-def _name_place(url: str, revision: str) -> tuple[str, ...]:
+def _url_origin(url: str, revision: str) -> tuple[str, ...]:
     """uv leaves a URL's password out of the lock."""
     parts = urlsplit(url)
     return parts.hostname or "", unquote(parts.path).rstrip("/").removesuffix(".git"), revision

@@ -4,17 +4,17 @@ import posixpath
 from collections.abc import Iterable
 from pathlib import PurePosixPath
 
-from flightmode.parts.app.project.files import Project, find_table
+from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
 
 
-def is_member(root: Project, directory: str) -> bool:
+def is_member(root: ProjectFiles, directory: str) -> bool:
     """Say whether the pyproject.toml of `root` lists a directory below it as a member."""
-    workspace = find_table(root.read_toml("pyproject.toml"), "tool", "uv", "workspace")
+    workspace = find_nested_table(root.read_toml("pyproject.toml"), "tool", "uv", "workspace")
     is_listed = _match_any(directory, workspace.get("members", ()))
     return is_listed and not _match_any(directory, workspace.get("exclude", ()))
 
 
-def list_members(root: Project) -> list[str]:
+def list_members(root: ProjectFiles) -> list[str]:
     """Return the directories of the root and of its members."""
     found = (each for each in root.list_paths() if each.endswith("/pyproject.toml"))
     return [".", *(each for each in map(posixpath.dirname, found) if is_member(root, each))]

@@ -5,26 +5,26 @@ A change keeps the previous files in `BEFORE` until it has ended, so it can alwa
 
 from typing import Final
 
-from flightmode.model import app
-from flightmode.provision.desired import UNITS
+from flightmode.model import app_paths
+from flightmode.provision.desired_state import UNITS
 
-NEXT: Final = f"{app.DIRECTORY}/next"
-BEFORE: Final = f"{app.DIRECTORY}/before"
+NEXT: Final = f"{app_paths.DIRECTORY}/next"
+BEFORE: Final = f"{app_paths.DIRECTORY}/before"
 
 
-def list_installed(at: app.Instance) -> str:
+def list_units_command(at: app_paths.AppInstance) -> str:
     """Return a command that prints the units of the web server and the workers."""
-    return f"cd {UNITS} && ls -d {at.web_unit} {at.name_worker('*')} 2>/dev/null || true"
+    return f"cd {UNITS} && ls -d {at.web_unit} {at.worker_unit_name('*')} 2>/dev/null || true"
 
 
-INSTALLED: Final = list_installed(app.PRODUCTION)
+INSTALLED: Final = list_units_command(app_paths.PRODUCTION)
 
 BEGIN: Final = f"""set -e
 rm -rf {NEXT} {BEFORE}.draft
 mkdir -m 700 {NEXT}
 [ ! -d {BEFORE} ] || exit 0
 mkdir -m 700 {BEFORE}.draft
-[ ! -e {app.ENVIRONMENT} ] || cp -p {app.ENVIRONMENT} {BEFORE}.draft
+[ ! -e {app_paths.ENVIRONMENT} ] || cp -p {app_paths.ENVIRONMENT} {BEFORE}.draft
 for unit in $({INSTALLED}); do cp -p "{UNITS}/$unit" {BEFORE}.draft; done
 sync {BEFORE}.draft/*
 mv -T {BEFORE}.draft {BEFORE}
@@ -40,7 +40,7 @@ END: Final = f"mv -T {BEFORE} {BEFORE}.draft && rm -rf {BEFORE}.draft {NEXT}"
 """Renames first, because a half deleted `BEFORE` would be restored as it is."""
 
 
-def install_from(directory: str) -> str:
+def install_files_command(directory: str) -> str:
     """Return a command that makes the files in `NEXT` or `BEFORE` the installed ones.
 
     It stops the workers that are not among them, and restarts nothing.
@@ -48,10 +48,10 @@ def install_from(directory: str) -> str:
     return f"""set -e
 cd {directory}
 for unit in $({INSTALLED}); do
-    [ -e "$unit" ] || {{ {_removing('"$unit"')}; }}
+    [ -e "$unit" ] || {{ {_remove_units_command('"$unit"')}; }}
 done
 for file in *; do
-    case $file in *.service) to={UNITS}/$file ;; *) to={app.ENVIRONMENT} ;; esac
+    case $file in *.service) to={UNITS}/$file ;; *) to={app_paths.ENVIRONMENT} ;; esac
     cp -p "$file" "$to.flightmode-draft"
     sync "$to.flightmode-draft"
     mv -fT "$to.flightmode-draft" "$to"
@@ -61,7 +61,7 @@ systemctl enable --quiet *.service
 """
 
 
-def _removing(units: str) -> str:
+def _remove_units_command(units: str) -> str:
     """A unit that had to be killed would stay in systemd's list of failures."""
     forget = f"systemctl reset-failed {units} 2>/dev/null || true"
     return f"systemctl disable --quiet --now {units}; {forget}; (cd {UNITS}; rm -f {units})"
@@ -69,10 +69,10 @@ def _removing(units: str) -> str:
 
 def remove_workers(units: list[str]) -> str:
     """Return a command that stops and removes these units."""
-    return f"set -e; {_removing(' '.join(units))}; systemctl daemon-reload"
+    return f"set -e; {_remove_units_command(' '.join(units))}; systemctl daemon-reload"
 
 
 STOP_ALL: Final = f"""set -e
 units=$({INSTALLED})
-[ -z "$units" ] || {{ {_removing("$units")}; }}
+[ -z "$units" ] || {{ {_remove_units_command("$units")}; }}
 """

@@ -10,25 +10,25 @@ from dotenv.parser import Binding, parse_stream
 
 from flightmode.config import Config
 from flightmode.config.environment_rules import VARIABLE
-from flightmode.errors import AppSecretsWrong, typed
+from flightmode.errors import AppSecretsWrong, shell_quote
 from flightmode.model.placeholders import fill_placeholders
-from flightmode.model.text_file import decoded
-from flightmode.parts.cache.provision.bundle import cache_url, queue_url
-from flightmode.pki.files import check_private
-from flightmode.provision.logins import url_of
+from flightmode.model.text_file import decode_text_file
+from flightmode.parts.cache.provision.credentials import cache_url, queue_url
+from flightmode.pki.private_files import check_private
+from flightmode.provision.app_logins import build_database_url
 
 _ALWAYS_OURS: Final = ("PORT", "DATABASE_URL")
 _LONGEST_BYTES: Final = 128 * 1024 - 1
 """Linux starts no program with a longer NAME=value (execve(2), MAX_ARG_STRLEN)."""
 
 
-def environment_of(config: Config, home: Path) -> dict[str, str]:
+def build_app_environment(config: Config, home: Path) -> dict[str, str]:
     """Return the variables for all of the user's code.  `home` holds flightmode.toml.
 
     Raises AppSecretsWrong, FileMissing, FileUnsafe.
     """
-    ours = _ours(config, home)
-    return {**_build_defaults(config, home), **secrets_of(config, home, reserved=ours), **ours}
+    ours = _build_flightmode_variables(config, home)
+    return {**_build_defaults(config, home), **read_app_secrets(config, home, reserved=ours), **ours}
 
 
 def _build_defaults(config: Config, home: Path) -> dict[str, str]:
@@ -36,19 +36,17 @@ def _build_defaults(config: Config, home: Path) -> dict[str, str]:
     return {} if config.cache.memory_mb is None else {"QUEUE_URL": queue_url(config, home)}
 
 
-def _ours(config: Config, home: Path) -> dict[str, str]:
+def _build_flightmode_variables(config: Config, home: Path) -> dict[str, str]:
     """Return the variables that Flightmode sets, with those of [app.environment]."""
     ours = {
         "PORT": str(config.entry.port),
-        "DATABASE_URL": url_of(config, home, config.app.database),
+        "DATABASE_URL": build_database_url(config, home, config.app.database),
         **({} if config.cache.memory_mb is None else {"CACHE_URL": cache_url(config, home)}),
     }
     return ours | fill_placeholders(config.app.environment, _build_defaults(config, home) | ours)
 
 
-def secrets_of(
-    config: Config, home: Path, *, reserved: Container[str] = _ALWAYS_OURS
-) -> dict[str, str]:
+def read_app_secrets(config: Config, home: Path, *, reserved: Container[str] = _ALWAYS_OURS) -> dict[str, str]:
     """Read `app.secrets_file` as python-dotenv does, except that `${NAME}` stays text.
 
     An error names the line and never quotes it, because any part of it may be a secret.
@@ -58,29 +56,29 @@ def secrets_of(
     path, found = home / config.app.secrets_file, {}
     if reserved is _ALWAYS_OURS and config.cache.memory_mb is not None:
         reserved = (*_ALWAYS_OURS, "CACHE_URL")
-    for each in parse_stream(io.StringIO(_text_of(path))):
+    for each in parse_stream(io.StringIO(_read_secrets_file(path))):
         if each.key in config.app.environment:
             text = f"sets {each.key}, and so does [app.environment]: remove one of them"
-            raise _wrong(path, f"line {_line_of(each)} {text}")
-        if wrong := _wrong_with(each, reserved):
-            raise _wrong(path, f"line {_line_of(each)} {wrong}")
+            raise _build_secrets_error(path, f"line {_binding_line_number(each)} {text}")
+        if wrong := _find_binding_problem(each, reserved):
+            raise _build_secrets_error(path, f"line {_binding_line_number(each)} {wrong}")
         if each.key is not None and each.value is not None:
             found[each.key] = each.value
     return found
 
 
-def _text_of(path: Path) -> str:
+def _read_secrets_file(path: Path) -> str:
     if not path.exists():
         text = f"app.secrets_file: {path} is missing. Create it, and add NAME=value lines"
-        raise AppSecretsWrong(text, hint=f"install -D -m 600 /dev/null {typed(path)}")
+        raise AppSecretsWrong(text, hint=f"install -D -m 600 /dev/null {shell_quote(path)}")
     check_private(path)
     try:
-        return decoded(path.read_bytes())
+        return decode_text_file(path.read_bytes())
     except ValueError as wrong:
-        raise _wrong(path, str(wrong)) from None
+        raise _build_secrets_error(path, str(wrong)) from None
 
 
-def _wrong_with(each: Binding, reserved: Container[str]) -> str:
+def _find_binding_problem(each: Binding, reserved: Container[str]) -> str:
     """Say what is wrong with a line, or nothing."""
     if each.error or (each.key is not None and each.value is None):
         return "is not NAME=value. Close each quote, and put a value of several lines in quotes"
@@ -92,28 +90,26 @@ def _wrong_with(each: Binding, reserved: Container[str]) -> str:
         return f"sets {each.key}, which Flightmode sets itself: remove the line, or rename it"
     if len(f"{each.key}={each.value}".encode()) > _LONGEST_BYTES:
         return "has a value of more than 128 kB, which Linux passes to no program"
-    if any(map(_is_no_character, each.value)):
+    if any(map(_is_unicode_noncharacter, each.value)):
         return "has a Unicode noncharacter, which systemd refuses: encode the value in base64"
     return ""
 
 
-def _is_no_character(character: str) -> bool:
+def _is_unicode_noncharacter(character: str) -> bool:
     return "\ufdd0" <= character <= "\ufdef" or ord(character) & 0xFFFE == 0xFFFE
 
 
-def _line_of(each: Binding) -> int:
+def _binding_line_number(each: Binding) -> int:
     """The parser counts from the blank lines before a binding."""
     text = each.original.string
     return each.original.line + text[: len(text) - len(text.lstrip())].count("\n")
 
 
-def _wrong(path: Path, text: str) -> AppSecretsWrong:
-    return AppSecretsWrong(
-        f"app.secrets_file: {path}: {text}", hint=f"sensible-editor {typed(path)}"
-    )
+def _build_secrets_error(path: Path, text: str) -> AppSecretsWrong:
+    return AppSecretsWrong(f"app.secrets_file: {path}: {text}", hint=f"sensible-editor {shell_quote(path)}")
 
 
-def environment_file(variables: Mapping[str, str]) -> bytes:
+def render_environment_file(variables: Mapping[str, str]) -> bytes:
     """Render the variables for `EnvironmentFile=`.  Sorted, so that a new order restarts nothing.
 
     Between double quotes, only these four characters are special, and line breaks stay.
@@ -124,10 +120,10 @@ def environment_file(variables: Mapping[str, str]) -> bytes:
     return "".join(("# Made by `flightmode provision`.\n", *lines)).encode()
 
 
-def secrets_in(environment: bytes, config: Config, home: Path) -> str:
-    """Return the text of a secrets file from a machine's `environment_file`, for `regain`."""
+def recover_secrets_file(environment: bytes, config: Config, home: Path) -> str:
+    """Return the text of a secrets file from a machine's `render_environment_file`, for `regain`."""
     pairs = re.findall(r'(?ms)^(\w+)="((?:\\.|[^"\\])*)"$', environment.decode())
-    ours, defaults, lines = _ours(config, home), _build_defaults(config, home), []
+    ours, defaults, lines = (_build_flightmode_variables(config, home), _build_defaults(config, home), [])
     for name, value in pairs:
         # python-dotenv has the same escapes for quotes and backslashes, and none for these two.
         plain = re.sub(r"\\(.)", lambda found: found[1] if found[1] in "`$" else found[0], value)

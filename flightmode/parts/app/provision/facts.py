@@ -4,16 +4,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.model import app
+from flightmode.model import app_paths
 from flightmode.model.processes import CURRENT
 from flightmode.parts.app.provision.commands import BEFORE, INSTALLED
 
-SCRIPT: Final = f"""[ ! -e {app.DIRECTORY} ] || echo "app installed"
-[ ! -e {app.CURRENT} ] || echo "app released"
+SCRIPT: Final = f"""[ ! -e {app_paths.DIRECTORY} ] || echo "app installed"
+[ ! -e {app_paths.CURRENT} ] || echo "app released"
 [ ! -e {BEFORE} ] || echo "app unfinished"
 [ ! -e {CURRENT} ] || ls {CURRENT}/lib/python3*/site-packages/flightmode/config/app.py \
 >/dev/null 2>&1 || echo "app predates"
-[ ! -e {app.STAGING.directory} ] || echo "app staging"
+[ ! -e {app_paths.STAGING.directory} ] || echo "app staging"
 [ ! -e {CURRENT} ] || ls {CURRENT}/lib/python3*/site-packages/flightmode/config/staging_site.py \
 >/dev/null 2>&1 || echo "app unstaged"
 for name in $({INSTALLED}); do
@@ -43,10 +43,10 @@ class AppFacts:
     @property
     def is_live(self) -> bool:
         """Whether it may serve customers, now or after a boot."""
-        return self.has_release and app.WEB_UNIT in self.units
+        return self.has_release and app_paths.WEB_UNIT in self.units
 
 
-def read(answer: str) -> AppFacts:
+def parse_app_facts(answer: str) -> AppFacts:
     """Parse the output of `SCRIPT`.  Other lines are ignored."""
     words, units, enabled = set[str](), dict[str, str](), set[str]()
     for line in answer.splitlines():

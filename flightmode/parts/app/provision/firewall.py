@@ -8,14 +8,14 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model import app
+from flightmode.model import app_paths
 from flightmode.parts.app.provision.port_watch import REFUSE_CHAIN, render_port_watch
 from flightmode.parts.app.provision.units import SLICE
-from flightmode.provision.desired import PUBLIC, UNITS, Bundle, File, Wanted, unit_files
-from flightmode.provision.units import quoted
+from flightmode.provision.desired_state import PUBLIC, UNITS, DesiredFile, DesiredHost, HostBundle, unit_files
+from flightmode.provision.systemd_units import quote_argument
 
 GUARD: Final = "flightmode-guard.service"
-RULES: Final = f"{app.DIRECTORY}/firewall.nft"
+RULES: Final = f"{app_paths.DIRECTORY}/firewall.nft"
 _TABLE: Final = "inet flightmode_app"
 _LOAD: Final = f"/usr/sbin/nft -f {RULES}"
 
@@ -25,7 +25,7 @@ rm -f {UNITS}/{GUARD}
 """
 
 
-def add_app_firewall(_config: Config, host: Wanted, _: Bundle) -> Wanted:
+def add_app_firewall(_config: Config, host: DesiredHost, _: HostBundle) -> DesiredHost:
     """Add the rules and their unit.  All parts that have ports must be there already."""
     if not host.app_files:
         return host
@@ -33,11 +33,8 @@ def add_app_firewall(_config: Config, host: Wanted, _: Bundle) -> Wanted:
     denied = "".join(f"SocketBindDeny=tcp:{each}\n" for each in ports).encode()
     limits = f"{UNITS}/{SLICE}"
     files = (
-        *(
-            replace(each, content=each.content + denied) if each.path == limits else each
-            for each in host.files
-        ),
-        File(RULES, render_rules(ports).encode(), PUBLIC, (GUARD,), judge="nft -c -f -"),
+        *(replace(each, content=each.content + denied) if each.path == limits else each for each in host.files),
+        DesiredFile(RULES, render_rules(ports).encode(), PUBLIC, (GUARD,), judge="nft -c -f -"),
         *unit_files({GUARD: _render_unit(ports)}),
     )
     packages = tuple(dict.fromkeys((*host.packages, "nftables", "iproute2")))
@@ -63,18 +60,18 @@ table {_TABLE} {{
   }}
   chain output {{
     type filter hook output priority filter; policy accept;
-    meta skuid "{app.USER}" jump application
+    meta skuid "{app_paths.USER}" jump application
   }}
 }}
 """
 
 
-def render_guard(ports: list[int]) -> str:
+def render_guard_script(ports: list[int]) -> str:
     """Render the guard's loop.  It frees our ports, and loads the rules again after a flush."""
     told = 'echo "the application is killed, because it listens on a port of Flightmode"'
     kill = f"{told}; systemctl kill --signal=KILL {SLICE} || exit 1"
     load = f"/usr/sbin/nft list table {_TABLE} >/dev/null 2>&1 || {_LOAD}"
-    return render_port_watch(ports, app.USER, kill, 5, load)
+    return render_port_watch(ports, app_paths.USER, kill, 5, load)
 
 
 def _render_unit(ports: list[int]) -> str:
@@ -87,7 +84,7 @@ StartLimitIntervalSec=0
 
 [Service]
 ExecStartPre={_LOAD}
-ExecStart=/bin/sh -c {quoted(render_guard(ports))}
+ExecStart=/bin/sh -c {quote_argument(render_guard_script(ports))}
 Restart=always
 RestartSec=5
 CapabilityBoundingSet=CAP_NET_ADMIN

@@ -10,9 +10,9 @@ from os.path import basename
 from flightmode.config import Config
 from flightmode.model.entry import is_wildcard
 from flightmode.parts.app.provision.commands import remove_workers
-from flightmode.provision.desired import Wanted
-from flightmode.provision.facts import Facts
-from flightmode.provision.step import AppWork, Step
+from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.host_facts import HostFacts
+from flightmode.provision.step import AppWork, ProvisionStep
 
 _STOPPED = ("inactive", "failed")
 _OLDER_KEYS = {"command", "health_path", "workers", "packages", "secrets_file", "database"}
@@ -33,38 +33,38 @@ def list_newer_settings(config: Config) -> list[str]:
     return [*keys, "wildcard in entry.domains"] if has_wildcard else keys
 
 
-def units_of(host: Wanted) -> list[str]:
+def list_app_units(host: DesiredHost) -> list[str]:
     """Return the units of the host's web server and workers."""
     return [basename(file.path) for file in host.app_files if file.path.endswith(".service")]
 
 
-def with_idle_files(host: Wanted, facts: Facts) -> Wanted:
+def merge_idle_app_files(host: DesiredHost, facts: HostFacts) -> DesiredHost:
     """Treat the application's files like all others, if no customer can notice that."""
     return host if facts.app.is_live else replace(host, files=(*host.files, *host.app_files))
 
 
-def app_steps(host: Wanted, facts: Facts) -> list[Step]:
+def plan_app_steps(host: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
     """Return the steps that disturb no customer.  They follow the files and systemd's reload."""
-    units, had, steps = units_of(host), facts.app, []
+    units, had, steps = list_app_units(host), facts.app, []
     extra = [name for name in had.units if name not in units]
     if units and extra and not had.is_live:
-        steps.append(Step(f"remove {' '.join(extra)}", remove_workers(extra)))
+        steps.append(ProvisionStep(f"remove {' '.join(extra)}", remove_workers(extra)))
     # A new worker of a live application has no file before the machine's turn.
     there = [name for name in units if name in had.units or not had.is_live]
     if disabled := [name for name in there if name not in had.enabled]:
         command = f"systemctl enable --quiet {' '.join(disabled)}"
-        steps.append(Step("enable the application at boot", command))
+        steps.append(ProvisionStep("enable the application at boot", command))
     return steps
 
 
-def app_work(host: Wanted, facts: Facts, *, differs: bool) -> AppWork:
+def find_remaining_work(host: DesiredHost, facts: HostFacts, *, differs: bool) -> AppWork:
     """Return what is left after the steps of all hosts.  `differs`: whether an app file does."""
     had = facts.app
     if not host.app_files:
         return AppWork.REMOVE if had.is_installed or had.units else AppWork.NOTHING
     if not had.has_release:
         return AppWork.RELEASE
-    is_changed = differs or {*had.units} != {*units_of(host)}
+    is_changed = differs or {*had.units} != {*list_app_units(host)}
     # A unit that crashes is `activating` between its attempts, and a restart would not help it.
     is_stopped = any(state in _STOPPED for state in had.units.values())
     return AppWork.RESTART if is_changed or is_stopped or had.is_unfinished else AppWork.NOTHING

@@ -9,9 +9,7 @@ REFUSE_CHAIN: Final = """  chain refuse {
   }"""
 
 
-def render_port_watch(
-    ports: Collection[int], user: str, stop: str, every_s: int, also: str = ":"
-) -> str:
+def render_port_watch(ports: Collection[int], user: str, stop: str, every_s: int, also: str = ":") -> str:
     """Render a loop that runs `stop` when the user listens on one of these ports.
 
     Debian 12's systemd can't refuse the bind, because it is built without `SocketBindDeny=`.

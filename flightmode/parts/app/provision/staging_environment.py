@@ -6,10 +6,10 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.staging_config import derive_staging_config
-from flightmode.errors import AppSecretsWrong, typed
+from flightmode.errors import AppSecretsWrong, shell_quote
 from flightmode.model.cache import QUEUE_DATABASE
 from flightmode.model.placeholders import fill_placeholders
-from flightmode.parts.app.provision.environment import secrets_of
+from flightmode.parts.app.provision.environment import read_app_secrets
 
 _KEY: Final = "app.staging.secrets_file"
 _TLS: Final = {"PGSSLMODE": "require", "PGCHANNELBINDING": "require"}
@@ -19,7 +19,7 @@ _SECRET_CHARACTERS: Final = 16
 
 
 def build_staging_environment(config: Config, home: Path, database_url: str) -> dict[str, str]:
-    """Return the site's variables.  `config` is production's.  Raises like `secrets_of`."""
+    """Return the site's variables.  `config` is production's.  Raises like `read_app_secrets`."""
     table = config.app.staging
     ours = {"PORT": str(table.port), "DATABASE_URL": database_url}
     if config.cache.memory_mb is not None:
@@ -34,7 +34,7 @@ def read_staging_secrets(config: Config, home: Path) -> dict[str, str]:
     site = derive_staging_config(config)
     plain = site.model_copy(update={"app": site.app.model_copy(update={"environment": {}})})
     try:
-        found = secrets_of(plain, home)
+        found = read_app_secrets(plain, home)
     except AppSecretsWrong as wrong:
         text = wrong.message.replace("app.secrets_file", _KEY, 1)
         raise AppSecretsWrong(text, hint=wrong.hint_text) from None
@@ -42,7 +42,7 @@ def read_staging_secrets(config: Config, home: Path) -> dict[str, str]:
         ours, theirs = home / site.app.secrets_file, home / config.app.secrets_file
         if theirs.exists() and ours.samefile(theirs):
             text = f"{_KEY}: {ours} is production's file. Give the site secrets of its own"
-            raise AppSecretsWrong(text, hint=f"ls -l {typed(ours)}")
+            raise AppSecretsWrong(text, hint=f"ls -l {shell_quote(ours)}")
     return found
 
 

@@ -9,15 +9,15 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.site import site_of
+from flightmode.config.entry_site import site_of
 from flightmode.config.staging_site_rules import list_production_ports
 from flightmode.model import entry_settings
-from flightmode.model.app import PRODUCTION, STAGING
+from flightmode.model.app_paths import PRODUCTION, STAGING
 from flightmode.parts.app.provision.port_watch import REFUSE_CHAIN, render_port_watch
-from flightmode.provision.units import quoted
+from flightmode.provision.systemd_units import quote_argument
 
-FIREWALL_UNIT: Final = STAGING.name_unit("firewall")
-CACHE_UNIT: Final = STAGING.name_unit("cache")
+FIREWALL_UNIT: Final = STAGING.unit_name("firewall")
+CACHE_UNIT: Final = STAGING.unit_name("cache")
 RULES: Final = f"{STAGING.directory}/firewall.nft"
 COPY_RULE: Final = f"{STAGING.directory}/copy.nft"
 """Opens the way to the staging copy.  `deploy --staging` writes it."""
@@ -41,7 +41,7 @@ TasksMax=10%
 """
 
 
-def render_site_watch(ports: Collection[int]) -> str:
+def render_site_port_watch(ports: Collection[int]) -> str:
     """Render a loop that stops the site when it listens on one of these ports.
 
     The rules keep requests from such a socket, but production could not start again.
@@ -58,7 +58,7 @@ def render_firewall_unit(config: Config) -> str:
     nftables.service runs, leaves it alone.  The rules end with the process, so if it
     dies, the site is killed at once.  Source: nft(8), "Table flags".
     """
-    watch = render_site_watch(list_production_ports(config))
+    watch = render_site_port_watch(list_production_ports(config))
     rules = f"echo 'include \"{RULES}\"'; exec sleep infinity"
     # If the watch fails, so does the unit.
     hold = f"{{ ({watch}); kill -KILL $$; }} & exec /usr/sbin/nft -i < <({rules})"
@@ -69,8 +69,8 @@ After=network.target network-online.target
 Wants=network-online.target
 
 [Service]
-ExecStart=/bin/bash -c {quoted(hold)}
-ExecStartPost=/bin/sh -c {quoted(wait)}
+ExecStart=/bin/bash -c {quote_argument(hold)}
+ExecStartPost=/bin/sh -c {quote_argument(wait)}
 ExecStopPost=-+/bin/systemctl kill --signal=KILL {STAGING.slice}
 TimeoutStartSec=20
 OOMScoreAdjust=-1000
@@ -84,7 +84,7 @@ WantedBy=multi-user.target
 """
 
 
-def render_rules(config: Config) -> str:
+def render_firewall_rules(config: Config) -> str:
     """Render the rules for the site's user.  Of the cluster's machines, it reaches only the copy.
 
     Production's ports are closed at every address, because a machine may have more addresses than
@@ -94,9 +94,7 @@ def render_rules(config: Config) -> str:
     table, entry = config.app.staging, config.entry
     own = f"{{ {table.port}{'' if config.cache.memory_mb is None else f', {table.cache_port}'} }}"
     closed = sorted(list_production_ports(config).keys() - {entry.http_port, entry.https_port})
-    machines = "".join(
-        f"    {_match_address(each)} goto refuse\n" for each in _list_addresses(config)
-    )
+    machines = "".join(f"    {_render_address_match(each)} goto refuse\n" for each in _list_addresses(config))
     callers = f'{{ "root", "{entry_settings.USER}", "{STAGING.user}" }}'
     return f"""# Made by `flightmode provision`.
 table {_TABLE} {{
@@ -127,10 +125,10 @@ include "{COPY_RULE.replace(".nft", "*.nft")}"
 
 def render_copy_rule(host: str, port: int) -> str:
     """Render the rule that admits the site to the copy's proxy."""
-    return f"add rule {_TABLE} copy {_match_address(host)} tcp dport {port} accept\n"
+    return f"add rule {_TABLE} copy {_render_address_match(host)} tcp dport {port} accept\n"
 
 
-def _match_address(address: str) -> str:
+def _render_address_match(address: str) -> str:
     return f"{'ip6' if ':' in address else 'ip'} daddr {address}"
 
 
@@ -139,7 +137,7 @@ def _list_addresses(config: Config) -> list[str]:
     site = site_of(config)
     hosts = [each.host for each in config.nodes.values()]
     hosts += [each.host for each in config.provision.apps.values()]
-    public = site.probed if site else ()
+    public = site.probed_addresses if site else ()
     return list(dict.fromkeys((*hosts, *public, "169.254.0.0/16", "fe80::/10")))
 
 
@@ -157,6 +155,6 @@ def render_isolation(config: Config) -> str:
         "OOMScoreAdjust=1000",
         "TemporaryFileSystem=/run:ro /etc/flightmode:ro",
         *(f"BindReadOnlyPaths=-{each}" for each in shown),
-        *(f"InaccessiblePaths={quoted(f'-{each}').replace('$$', '$')}" for each in hidden),
+        *(f"InaccessiblePaths={quote_argument(f'-{each}').replace('$$', '$')}" for each in hidden),
     ]
     return "".join(f"{each}\n" for each in lines)

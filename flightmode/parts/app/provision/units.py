@@ -5,14 +5,14 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config, locations_of
-from flightmode.model import app
+from flightmode.model import app_paths
+from flightmode.model.app_report import SCRIPT as WORKER_SCRIPT
 from flightmode.model.member import NodeKind
-from flightmode.model.workers import SCRIPT as WORKER_SCRIPT
 from flightmode.parts.app.provision.staging_site_units import render_isolation
 from flightmode.parts.app.provision.worker_script import render_lease_lines
-from flightmode.provision.units import literal, quoted
+from flightmode.provision.systemd_units import escape_specifiers, quote_argument
 
-SLICE: Final = app.PRODUCTION.slice
+SLICE: Final = app_paths.PRODUCTION.slice
 """Holds all of the user's code.  Its name puts it beside our services, so weights compare."""
 MEMORY_PERCENT: Final = 40
 """The share of a database node's memory that all of the user's code may use."""
@@ -26,7 +26,7 @@ set -e
 # Behind the link, a running process never imports the modules of a later release.
 cd -P -- "$1"
 export VIRTUAL_ENV="$PWD/.venv" PATH="$PWD/.venv/bin:$PATH"
-[ ! -L {app.PROJECT_LINK} ] || cd -P ./{app.PROJECT_LINK}
+[ ! -L {app_paths.PROJECT_LINK} ] || cd -P ./{app_paths.PROJECT_LINK}
 # In this mode, memory that is reserved and never used is lost to PostgreSQL too.
 if grep -qsx 2 /proc/sys/vm/overcommit_memory; then
     ulimit -d "$(awk '/^MemTotal:/ {{ print int($2 * {memory_percent} / 100) }}' /proc/meminfo)"
@@ -41,25 +41,25 @@ RUN_SCRIPT: Final = render_run_script(MEMORY_PERCENT)
 # A server stops its own children in order, so it gets SIGTERM alone.  Then systemd sends SIGTERM to
 # what is left, such as the programs of a pipeline.
 _STOP: Final = 'kill "$MAINPID" && while kill -0 "$MAINPID"; do sleep 0.05; done'
-STOP_LINE: Final = f"ExecStop=-/bin/sh -c {quoted(f'exec 2>/dev/null; {_STOP}')}"
+STOP_LINE: Final = f"ExecStop=-/bin/sh -c {quote_argument(f'exec 2>/dev/null; {_STOP}')}"
 
-_NEEDED: Final = (app.RELEASES, app.HOME, app.RUN, "/tmp", "/var/tmp", "/run/systemd", "/var/run")
+_NEEDED: Final = (app_paths.RELEASES, app_paths.HOME, app_paths.RUN, "/tmp", "/var/tmp", "/run/systemd", "/var/run")
 """A directory that holds one of these is never hidden."""
 
 
-def sandbox(config: Config) -> str:
+def render_sandbox(config: Config) -> str:
     """Render the [Service] lines for everything that runs the user's code.
 
     Each line is also a property for `systemd-run`.  Add `ReadWritePaths=` to open a directory.
     Source: systemd.exec(5).
     """
-    hidden = "".join(f"InaccessiblePaths={_path(f'-{path}')}\n" for path in _hidden(config))
+    hidden = "".join(f"InaccessiblePaths={_quote_path(f'-{path}')}\n" for path in _list_hidden_dirs(config))
     at = config.app.instance
     return f"""User={at.user}
 Group={at.user}
 Slice={at.slice}
 Environment=HOME={at.home} LANG=C.UTF-8 PYTHONUNBUFFERED=1
-EnvironmentFile={at.environment}
+EnvironmentFile={at.environment_file}
 OOMScoreAdjust=600
 OOMPolicy=continue
 LimitNOFILE=65536
@@ -79,10 +79,10 @@ RestrictNamespaces=yes
 RestrictRealtime=yes
 RestrictSUIDSGID=yes
 LockPersonality=yes
-{hidden}{render_isolation(config) if at == app.STAGING else ""}"""
+{hidden}{render_isolation(config) if at == app_paths.STAGING else ""}"""
 
 
-def _hidden(config: Config) -> list[Path]:
+def _list_hidden_dirs(config: Config) -> list[Path]:
     """Return the nodes' directories.  Their modes close the secrets too, but not every log."""
     paths = {Path("/run/postgresql")}
     for name, node in config.nodes.items():
@@ -93,12 +93,12 @@ def _hidden(config: Config) -> list[Path]:
     return sorted(path for path in paths if not any(each.is_relative_to(path) for each in needed))
 
 
-def _path(path: str) -> str:
+def _quote_path(path: str) -> str:
     """Quote a path for a list of paths, in which `$` is not special."""
-    return quoted(path).replace("$$", "$")
+    return quote_argument(path).replace("$$", "$")
 
 
-def slice_unit(*, beside_database: bool) -> str:
+def render_slice_unit(*, beside_database: bool) -> str:
     """Render the limits that all of the user's code shares.  PostgreSQL's weights are 100."""
     limits = f"CPUWeight=50\nIOWeight=50\nMemoryMax={MEMORY_PERCENT}%\nTasksMax=25%\n"
     return f"""[Unit]
@@ -108,45 +108,45 @@ Description=Flightmode: your application
 {limits if beside_database else ""}"""
 
 
-def app_units(config: Config) -> dict[str, str]:
+def render_app_units(config: Config) -> dict[str, str]:
     """Render the units of the web server and of each worker, by name."""
     at = config.app.instance
     commands = {at.web_unit: ("web server", config.app.command, "")}
     for name, command in config.app.workers.items():
         lease = name if name in config.app.run_once else ""
-        commands[at.name_worker(name)] = (f"worker {name}", command, lease)
-    return {unit: _service(config, unit, *each) for unit, each in commands.items()}
+        commands[at.worker_unit_name(name)] = (f"worker {name}", command, lease)
+    return {unit: _render_service_unit(config, unit, *each) for unit, each in commands.items()}
 
 
-def _service(config: Config, unit: str, what: str, command: str, lease: str) -> str:
+def _render_service_unit(config: Config, unit: str, what: str, command: str, lease: str) -> str:
     """Render one unit.  `lease` is the name of a worker that runs once, or empty.
 
     It waits only for the proxy's port.  On a node, the proxy itself waits for etcd's quorum, and
     the application must start without a database too.
     """
     at = config.app.instance
-    start = f"{WORKER_SCRIPT} once {lease}" if lease else f"{at.run} {at.current}"
+    start = f"{WORKER_SCRIPT} once {lease}" if lease else f"{at.run_script} {at.current_link}"
     last = render_lease_lines(ceil(config.app.stop_s)) if lease else ""
-    if at == app.STAGING and unit != at.web_unit:
+    if at == app_paths.STAGING and unit != at.web_unit:
         # The site's one machine needs no lease, but its release is read-only too.
         last = f"Environment=CELERY_BEAT_SCHEDULE={at.home}/celerybeat-schedule\n"
     return f"""[Unit]
-Description=Flightmode: your application's {literal(what)}
+Description=Flightmode: your application's {escape_specifiers(what)}
 After=network.target network-online.target flightmode-proxy.socket
 Wants=network-online.target
-ConditionPathExists={at.current}
+ConditionPathExists={at.current_link}
 StartLimitIntervalSec=0
 
 [Service]
 Type=simple
-ExecStart={start} {quoted(command)}
+ExecStart={start} {quote_argument(command)}
 {STOP_LINE}
 TimeoutStopSec={ceil(config.app.stop_s)}
 TimeoutStopFailureMode=kill
 Restart=always
 RestartSec=1
 SyslogIdentifier={unit.removesuffix(".service")}
-{sandbox(config)}{last}
+{render_sandbox(config)}{last}
 [Install]
 WantedBy=multi-user.target
 """

@@ -5,10 +5,10 @@ It runs in the worker's own unit, as the application's user.
 
 from typing import Final
 
-from flightmode.model import app
+from flightmode.model import app_paths
+from flightmode.model.app_report import EXITS, LEASES, RUNNING, RUNTIME, SCRIPT
 from flightmode.model.worker_lease import STOP_S, WATCHDOG_S
-from flightmode.model.workers import EXITS, LEASES, RUNNING, RUNTIME, SCRIPT
-from flightmode.parts.app.rules.lease import Holder
+from flightmode.parts.app.rules.worker_lease import WorkerLeaseHolder
 
 WORKER_SCRIPT: Final = f"""#!/bin/sh
 # Made by `flightmode provision`.  Usage: worker stopping | ended | once NAME COMMAND
@@ -30,7 +30,7 @@ record_exit() {{
 
 # Prints `here` while this machine has the lease.  Otherwise it prints who has it.
 find_holder() {{
-    {{ read -r ends holder < "{LEASES}/$1"; }} 2>/dev/null || ends=0 holder={Holder.NOBODY}
+    {{ read -r ends holder < "{LEASES}/$1"; }} 2>/dev/null || ends=0 holder={WorkerLeaseHolder.NOBODY}
     read -r now _ < /proc/uptime
     if [ "${{now%.*}}" -lt "$ends" ]; then echo here; else echo "$holder"; fi
 }}
@@ -66,7 +66,7 @@ once)
     wait_for_lease "$2" || exit
     (guard_lease "$2" &)
     unset NOTIFY_SOCKET WATCHDOG_PID WATCHDOG_USEC
-    exec {app.RUN} {app.CURRENT} "$3"
+    exec {app_paths.RUN} {app_paths.CURRENT} "$3"
     ;;
 esac
 """

@@ -4,15 +4,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model import app
-from flightmode.model.plural import counted
-from flightmode.model.printable import printable
-from flightmode.model.workers import AppReport, LocalFiles, WorkerReport, WorkerState
-from flightmode.preflight.customers import is_rolling_out
-from flightmode.preflight.evidence import SILENT_S, Evidence
-from flightmode.preflight.facts import Facts
-from flightmode.preflight.finding import Finding, Level
-from flightmode.preflight.shortfalls import Shortfall
+from flightmode.health.customer_evidence import SILENT_S, CustomerEvidence
+from flightmode.health.customer_impact import is_rolling_out
+from flightmode.health.facts import HealthFacts
+from flightmode.health.finding import Finding, Level
+from flightmode.health.finding_codes import Shortfall
+from flightmode.model import app_paths
+from flightmode.model.app_report import AppReport, LocalFiles, WorkerReport, WorkerState
+from flightmode.model.plural import format_count
+from flightmode.model.printable import escape_unprintable
 
 
 class WorkerCrashes(Shortfall):
@@ -82,17 +82,17 @@ class AppMachine:
     """Whether its proxy is alive, and too old to report the application."""
 
 
-def list_app_machines(evidence: Evidence) -> list[AppMachine]:
+def list_app_machines(evidence: CustomerEvidence) -> list[AppMachine]:
     """Return each machine that flightmode.toml gives the application, with its fresh report."""
     return [_find_report(evidence, name) for name in evidence.expected.app_machines]
 
 
-def _find_report(evidence: Evidence, name: str) -> AppMachine:
+def _find_report(evidence: CustomerEvidence, name: str) -> AppMachine:
     fresh = [each for each in evidence.proxies if each.proxy == name and each.ago_s < SILENT_S]
     for heard in sorted(fresh, key=lambda each: each.ago_s):
         if heard.traffic is not None and (report := heard.traffic.app) is not None:
             if report.problem:
-                return AppMachine(name, None, f"it can't see them: {printable(report.problem)}")
+                return AppMachine(name, None, f"it can't see them: {escape_unprintable(report.problem)}")
             return AppMachine(name, report)
     if fresh:
         why = "it has an older Flightmode, or `provision` has not reached it"
@@ -100,7 +100,7 @@ def _find_report(evidence: Evidence, name: str) -> AppMachine:
     return AppMachine(name, None, "its proxy does not report")
 
 
-def check_workers(facts: Facts) -> Iterator[Finding]:
+def check_workers(facts: HealthFacts) -> Iterator[Finding]:
     """Check that each worker runs where it should.  Nothing should before the first deploy."""
     machines, expected = list_app_machines(facts.evidence), facts.evidence.expected.workers
     released = {e.name: e.report for e in machines if e.report is not None and e.report.release}
@@ -110,39 +110,39 @@ def check_workers(facts: Facts) -> Iterator[Finding]:
         if report is None:
             if expected and not (machine.is_older and is_changing):
                 text = f"the state of the workers on {name} is unknown: {machine.why_unknown}"
-                yield WorkersUnseen.found(text, name)
+                yield WorkersUnseen.build_finding(text, name)
             continue
         has = report.workers if report.release else ()
         for worker in has:
-            yield from _judge_worker(name, worker)
+            yield from _check_worker_state(name, worker)
         lacking = [each for each in expected if each not in {worker.name for worker in has}]
         if lacking and released:
             what = f"the worker {', '.join(lacking)}" if report.release else "a release"
             text = f"{name} lacks {what}, so it does not do all background work"
-            yield WorkersUnseen.found(text, name, "flightmode provision")
-    yield from _check_copies(facts.evidence.expected.run_once, released)
+            yield WorkersUnseen.build_finding(text, name, "flightmode provision")
+    yield from _check_duplicate_workers(facts.evidence.expected.run_once, released)
     # A machine that has not been heard yet may be the one that runs it.
     if facts.evidence.listened_s >= SILENT_S or all(each.report for each in machines):
-        yield from _check_run_once([one for each in released.values() for one in each.workers])
+        yield from _check_singleton_running([one for each in released.values() for one in each.workers])
 
 
-def _judge_worker(machine: str, worker: WorkerReport) -> Iterator[Finding]:
-    name, why = printable(worker.name), printable(worker.why)
+def _check_worker_state(machine: str, worker: WorkerReport) -> Iterator[Finding]:
+    name, why = escape_unprintable(worker.name), escape_unprintable(worker.why)
     subject = f"the worker {name} on {machine}"
     if worker.state == WorkerState.CRASHING:
-        yield WorkerCrashes.found(f"{subject} keeps crashing: {why}", machine)
+        yield WorkerCrashes.build_finding(f"{subject} keeps crashing: {why}", machine)
     elif worker.state == WorkerState.STOPPED:
         # The name comes from the machine, and a person may paste this command.
         is_plain = name.isascii() and name.replace("-", "").isalnum()
-        remedy = f"systemctl restart {app.worker_unit(name)}" if is_plain else None
-        yield WorkerStopped.found(f"{subject} is stopped", machine, remedy)
+        remedy = f"systemctl restart {app_paths.worker_unit(name)}" if is_plain else None
+        yield WorkerStopped.build_finding(f"{subject} is stopped", machine, remedy)
     elif worker.state not in tuple(WorkerState):
-        yield WorkersUnseen.found(f"{subject} is {printable(worker.state)}", machine)
+        yield WorkersUnseen.build_finding(f"{subject} is {escape_unprintable(worker.state)}", machine)
     elif why:
-        yield WorkerKilled.found(f"{subject} {why}", machine)
+        yield WorkerKilled.build_finding(f"{subject} {why}", machine)
 
 
-def _check_copies(run_once: Sequence[str], reports: Mapping[str, AppReport]) -> Iterator[Finding]:
+def _check_duplicate_workers(run_once: Sequence[str], reports: Mapping[str, AppReport]) -> Iterator[Finding]:
     """`upgrade` and a failed `provision` install flightmode.toml, but leave the workers' units."""
     for name in run_once:
         busy = [
@@ -152,34 +152,28 @@ def _check_copies(run_once: Sequence[str], reports: Mapping[str, AppReport]) -> 
         ]
         if busy[1:]:
             text = f"the worker {name} must run once, but runs on {' and '.join(busy)}"
-            yield WorkerRunsTwice.found(text)
+            yield WorkerRunsTwice.build_finding(text)
 
 
-def _check_run_once(workers: list[WorkerReport]) -> Iterator[Finding]:
+def _check_singleton_running(workers: list[WorkerReport]) -> Iterator[Finding]:
     idle = (WorkerState.WAITING, WorkerState.STOPPED)
     for name in sorted({each.name for each in workers if each.runs_once}):
         if all(each.state in idle for each in workers if each.name == name):
-            text = f"the worker {printable(name)} must run once, but no machine is seen to run it"
-            yield WorkerNowhere.found(text)
+            text = f"the worker {escape_unprintable(name)} must run once, but no machine is seen to run it"
+            yield WorkerNowhere.build_finding(text)
 
 
-def check_local_files(facts: Facts) -> Iterator[Finding]:
+def check_local_files(facts: HealthFacts) -> Iterator[Finding]:
     """Check that the application keeps no data in its home."""
     for machine in list_app_machines(facts.evidence):
         files = machine.report and machine.report.files
         if files and files.count:
             text = f"only {machine.name} has {describe_files(files)}: a lost machine loses them"
-            yield FilesOnOneMachine.found(text, machine.name)
+            yield FilesOnOneMachine.build_finding(text, machine.name)
 
 
 def describe_files(files: LocalFiles) -> str:
     """Say how many files there are, and where."""
-    count = ("at least " if files.is_partial else "") + counted(files.count, "file")
-    where = (
-        "such as the SQLite database"
-        if files.has_sqlite
-        else "mostly in"
-        if files.count > 1
-        else "in"
-    )
-    return f"{count} of your application, {where} {printable(files.example)}"
+    count = ("at least " if files.is_partial else "") + format_count(files.count, "file")
+    where = "such as the SQLite database" if files.has_sqlite else "mostly in" if files.count > 1 else "in"
+    return f"{count} of your application, {where} {escape_unprintable(files.example)}"

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from flightmode.model.worker_lease import LeaseMemory, LeaseRow
-from flightmode.parts.app.rules import lease
+from flightmode.parts.app.rules import worker_lease
 
 
 class LeaseTable(Protocol):
@@ -24,7 +24,7 @@ class LeaseTable(Protocol):
         """Count a renewal, and return whether the row has this token."""
 
 
-class MemoryFile(Protocol):
+class LeaseMemoryFile(Protocol):
     """Where the machine keeps its memory of one lease.  Both calls may raise OSError."""
 
     async def load_memory(self) -> LeaseMemory | None:
@@ -42,7 +42,7 @@ class LeaseKeeper:
         worker: str,
         machine: str,
         table: LeaseTable,
-        file: MemoryFile,
+        file: LeaseMemoryFile,
         now_s: Callable[[], float],
         make_token: Callable[[], str],
     ) -> None:
@@ -56,20 +56,20 @@ class LeaseKeeper:
         """
         memory = await self._file.load_memory() or LeaseMemory(self._now_s())
         try:
-            if not lease.has_token(memory, self._now_s()):
+            if not worker_lease.has_token(memory, self._now_s()):
                 row = await self._table.read_row(self._worker)
-                memory = lease.note_row(memory, row, self._now_s())
-                if can_run and lease.may_claim(memory, self._now_s()):
-                    memory = lease.note_claim(memory, self._make_token(), self._now_s())
+                memory = worker_lease.record_lease_row(memory, row, self._now_s())
+                if can_run and worker_lease.may_claim(memory, self._now_s()):
+                    memory = worker_lease.record_claim(memory, self._make_token(), self._now_s())
                     # A machine that can't write the deadline must not take the lease.
-                    await self._save(memory)
+                    await self._save_memory(memory)
                     await self._table.claim_row(self._worker, row, memory.token, self._machine)
             sent_s = self._now_s()
-            if can_run and lease.has_token(memory, sent_s):
+            if can_run and worker_lease.has_token(memory, sent_s):
                 is_ours = await self._table.renew_row(self._worker, memory.token)
-                memory = lease.note_renewal(memory, sent_s, is_ours=is_ours)
+                memory = worker_lease.record_renewal(memory, sent_s, is_ours=is_ours)
         finally:
-            await self._save(memory)
+            await self._save_memory(memory)
 
-    async def _save(self, memory: LeaseMemory) -> None:
-        await self._file.save_memory(memory, lease.find_holder(memory, self._now_s()))
+    async def _save_memory(self, memory: LeaseMemory) -> None:
+        await self._file.save_memory(memory, worker_lease.find_holder(memory, self._now_s()))

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from flightmode.model.worker_lease import LeaseRow
-from flightmode.parts.jobs.postgres.claims import Tables, connect_through_proxy
+from flightmode.parts.jobs.postgres.claims import JobTables, connect_through_proxy
 from flightmode.postgres.sql.connection import Connection
 
 _ANSWER_S: Final = 10.0
@@ -24,7 +24,7 @@ UPDATE flightmode.leases SET renewals = renewals + 1 WHERE worker = %s AND token
 """
 
 
-class WorkerLeases(Tables):
+class WorkerLeases(JobTables):
     """The table, through the proxy and as the application's role.  Raises PostgresError."""
 
     def __init__(self, read_login: Callable[[], str]) -> None:
@@ -37,12 +37,12 @@ class WorkerLeases(Tables):
 
     async def read_row(self, worker: str) -> LeaseRow:
         """Read the worker's row."""
-        return LeaseRow(*(await self._ask(_READ, worker))[0])
+        return LeaseRow(*(await self._query(_READ, worker))[0])
 
     async def claim_row(self, worker: str, seen: LeaseRow, token: str, machine: str) -> None:
         """Write the token, if the server and the row are still as `seen`."""
-        await self._ask(_CLAIM, worker, token, machine, seen.server, seen.token, seen.renewals)
+        await self._query(_CLAIM, worker, token, machine, seen.server, seen.token, seen.renewals)
 
     async def renew_row(self, worker: str, token: str) -> bool:
         """Count a renewal, and return whether the row has this token."""
-        return bool(await self._ask(_RENEW, worker, token))
+        return bool(await self._query(_RENEW, worker, token))

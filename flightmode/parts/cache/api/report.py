@@ -5,7 +5,7 @@ from typing import Final
 
 import structlog
 
-from flightmode.api.state.evidence import Inbox
+from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.errors import StoreError
 from flightmode.model.cache import DUTY, CacheReport
 from flightmode.store import codec, keys
@@ -16,12 +16,12 @@ _log = structlog.get_logger("api.cache")
 _EVERY_S: Final = 5.0
 
 
-async def follow_cache(inbox: Inbox, store: Store, cluster: str) -> None:
+async def poll_cache_report(inbox: ReportInbox, store: Store, cluster: str) -> None:
     """Keep the inbox's copy fresh until cancelled.  Without etcd it ages, and becomes unknown."""
-    key = keys.report(cluster, DUTY)
+    key = keys.duty_report(cluster, DUTY)
     while True:
         try:
-            inbox.cache = codec.load_at(CacheReport, await store.read(key), key)
+            inbox.cache = codec.load_from_snapshot(CacheReport, await store.read(key), key)
         except StoreError as failure:
             _log.debug("can't read the report on the cache", why=failure.message)
         await asyncio.sleep(_EVERY_S)

@@ -1,26 +1,24 @@
 """`flightmode url --cache` and `--queue`."""
 
-from flightmode.config.cache import cache_clients
-from flightmode.errors import RequestWrong, typed
+from flightmode.config.cache import cache_client_machines
+from flightmode.errors import RequestWrong, shell_quote
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.parts.cache.provision.bundle import cache_url, queue_url
+from flightmode.parts.cache.provision.credentials import cache_url, queue_url
 
 
-def cache_url_for(
-    here: ClusterDir, machine: str | None, *, of_database: bool, of_queue: bool = False
-) -> str:
+def cache_url_for(here: ClusterDir, machine: str | None, *, of_database: bool, of_queue: bool = False) -> str:
     """Return CACHE_URL or QUEUE_URL.  `of_database`: an option for DATABASE_URL was given too.
 
     Raises RequestWrong, FileUnsafe, FileMissing.
     """
     option, build_url = ("--queue", queue_url) if of_queue else ("--cache", cache_url)
-    clients = cache_clients(here.config)
-    hint = f"flightmode url {option} --config {typed(here.path)}"
+    clients = cache_client_machines(here.config)
+    hint = f"flightmode url {option} --config {shell_quote(here.path)}"
     if of_database:
         raise RequestWrong(f"{option} goes with neither --database nor --socket", hint=hint)
     if not clients:
         text = "there is no cache: add [cache] with memory_mb = 256, and run `flightmode provision`"
-        raise RequestWrong(text, hint=f"sensible-editor {typed(here.path)}")
+        raise RequestWrong(text, hint=f"sensible-editor {shell_quote(here.path)}")
     if machine not in (None, *clients):
         text = f"{machine} has no address for the cache. These have one: {', '.join(clients)}"
         raise RequestWrong(text, hint=hint)

@@ -19,8 +19,8 @@ from flightmode.model.cache import (
     STATE_DIR,
     STEERER,
     WATCHER,
-    Cache,
     CacheNode,
+    CacheTopology,
 )
 from flightmode.pki.passwords import BOTH
 
@@ -31,8 +31,7 @@ _MADE: Final = "# Made by `flightmode provision`."
 _RIGHTS: Final = {
     # The Sentinels believe what is published in the channel __sentinel__:hello.
     # FLUSHALL and SWAPDB would take the queues along with the cache.
-    APP: "~* &* +@all -@admin -migrate -flushall -swapdb -publish "
-    "(+publish &[^_]* &_[^_]* &__[^s]*)",
+    APP: "~* &* +@all -@admin -migrate -flushall -swapdb -publish (+publish &[^_]* &_[^_]* &__[^s]*)",
     NODE: "~* &* +@all",
     # Source: Redis' manual, "ACL rules for Sentinel and Replicas".
     STEERER: "&__sentinel__:hello +multi +slaveof +replicaof +ping +exec +subscribe +role +publish "
@@ -42,14 +41,14 @@ _RIGHTS: Final = {
 _ASKS: Final = "+sentinel|get-master-addr-by-name +sentinel|master +sentinel|replicas"
 
 
-def _user(name: str, passwords: Mapping[str, str], account: str, rights: str) -> str:
+def _render_acl_user(name: str, passwords: Mapping[str, str], account: str, rights: str) -> str:
     """Render a user who accepts the passwords of `account`.  During a renewal there are two."""
     accepted = passwords.get(account + BOTH, passwords[account]).split()
     hashes = " ".join(f"#{hashlib.sha256(each.encode()).hexdigest()}" for each in accepted)
     return f"user {name} on {hashes} {rights}"
 
 
-def _listening(host: str, port: int) -> str:
+def _render_listen_settings(host: str, port: int) -> str:
     return f"""{_MADE}
 bind {host}
 port 0
@@ -67,19 +66,19 @@ def replica_buffer_mb(memory_mb: int) -> int:
     return max(memory_mb // 4, 32)
 
 
-def server_conf(table: CacheTable, host: str, passwords: Mapping[str, str]) -> str:
+def render_server_conf(table: CacheTable, host: str, passwords: Mapping[str, str]) -> str:
     """Render a server's file.  Its role is added at each start (`daemon/cache.py`).
 
     The server itself evicts nothing, because it would drop queues (`parts/cache/eviction.py`).
     """
-    users = "\n".join(_user(name, passwords, name, rights) for name, rights in _RIGHTS.items())
+    users = "\n".join(_render_acl_user(name, passwords, name, rights) for name, rights in _RIGHTS.items())
     for_queues = _RIGHTS[APP].replace("-flushall", "-flushall -flushdb")
-    return f"""{_listening(host, table.server_port)}
+    return f"""{_render_listen_settings(host, table.server_port)}
 replica-announce-ip {host}
 masteruser {NODE}
 masterauth {passwords[NODE]}
 {users}
-{_user(QUEUE, passwords, APP, for_queues)}
+{_render_acl_user(QUEUE, passwords, APP, for_queues)}
 maxmemory {table.memory_mb}mb
 {NO_EVICTION}
 maxmemory-clients {replica_buffer_mb(table.memory_mb or 0)}mb
@@ -91,15 +90,15 @@ appendfsync everysec
 """
 
 
-def sentinel_conf(table: CacheTable, host: str, passwords: Mapping[str, str]) -> str:
+def render_sentinel_conf(table: CacheTable, host: str, passwords: Mapping[str, str]) -> str:
     """Render a Sentinel's file.  Its primary and its peers are added at each start.
 
     A primary counts as down after 5 s.  A proxy that is cut off with it gives up sooner.
     """
-    return f"""{_listening(host, table.sentinel_port)}
+    return f"""{_render_listen_settings(host, table.sentinel_port)}
 dir {STATE_DIR}
-{_user("default", passwords, STEERER, "~* &* +@all")}
-{_user(WATCHER, passwords, WATCHER, _ASKS)}
+{_render_acl_user("default", passwords, STEERER, "~* &* +@all")}
+{_render_acl_user(WATCHER, passwords, WATCHER, _ASKS)}
 sentinel announce-ip {host}
 sentinel sentinel-pass {passwords[STEERER]}
 sentinel auth-user {GROUP} {STEERER}
@@ -109,7 +108,7 @@ sentinel failover-timeout {GROUP} 10000
 """
 
 
-def proxy_conf(cache: Cache, port: int) -> str:
+def render_proxy_conf(cache: CacheTopology, port: int) -> str:
     """Render HAProxy's file.  Clients reach only the server that most Sentinels name.
 
     In `named_X`, a Sentinel is up while it names the server X.  HAProxy cuts connections only when
@@ -124,8 +123,7 @@ def proxy_conf(cache: Cache, port: int) -> str:
         for name in names
     )
     votes = "\n".join(
-        f"    http-request return status 200 if {{ path /{n} }} {{ nbsrv(named_{n}) ge {most} }}"
-        for n in names
+        f"    http-request return status 200 if {{ path /{n} }} {{ nbsrv(named_{n}) ge {most} }}" for n in names
     )
     return f"""{_MADE}
 global
@@ -150,17 +148,13 @@ frontend votes
     bind unix@{_VOTES} mode 600
 {votes}
     http-request return status 503
-{"".join(_backends(cache, each) for each in cache.servers)}"""
+{"".join(_render_backends(cache, each) for each in cache.servers)}"""
 
 
-def _backends(cache: Cache, server: CacheNode) -> str:
-    tls = (
-        f"ssl crt {DIRECTORY}/tls/peer.pem ca-file {DIRECTORY}/tls/ca.crt "
-        f"verify required verifyhost {PEER_NAME}"
-    )
+def _render_backends(cache: CacheTopology, server: CacheNode) -> str:
+    tls = f"ssl crt {DIRECTORY}/tls/peer.pem ca-file {DIRECTORY}/tls/ca.crt verify required verifyhost {PEER_NAME}"
     sentinels = "\n".join(
-        f"    server {each.name} {each.host}:{cache.sentinel_port} {tls} "
-        "check inter 1s fastinter 100ms rise 1 fall 2"
+        f"    server {each.name} {each.host}:{cache.sentinel_port} {tls} check inter 1s fastinter 100ms rise 1 fall 2"
         for each in cache.nodes
     )
     name, line = server.name, f"\r\n{server.host}\r\n".encode().hex()
@@ -184,14 +178,13 @@ track vote_{name}/count on-marked-down shutdown-sessions
 """
 
 
-def proxy_state(cache: Cache) -> str:
+def render_initial_proxy_state(cache: CacheTopology) -> str:
     """Render a state in which no Sentinel names anybody.  HAProxy would start with all checks up.
 
     Source: HAProxy's management guide, "show servers state".
     """
     rows = (
-        f"0 named_{server.name} 0 {each.name} {each.host} 0 0 1 1 0 8 2 0 6 0 0 0 - "
-        f"{cache.sentinel_port} -\n"
+        f"0 named_{server.name} 0 {each.name} {each.host} 0 0 1 1 0 8 2 0 6 0 0 0 - {cache.sentinel_port} -\n"
         for server in cache.servers
         for each in cache.nodes
     )

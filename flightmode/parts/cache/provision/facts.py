@@ -2,12 +2,12 @@
 
 from dataclasses import dataclass
 
-from flightmode.model import cache as names
+from flightmode.model import cache
 from flightmode.model.cache import DIRECTORY, STATE_DIR
 from flightmode.model.processes import CURRENT
 from flightmode.parts.cache.provision.units import TABLE
-from flightmode.parts.entry.provision.facts import Holder, holders_script
-from flightmode.provision.desired import UNITS, Wanted
+from flightmode.parts.entry.provision.host_facts import PortHolder, port_holders_script
+from flightmode.provision.desired_state import UNITS, DesiredHost
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,13 +26,13 @@ class CacheFacts:
     lacks_eviction: bool = False
     """Whether the installed release would leave a full cache as it is."""
     memory_mb: int | None = None
-    holders: tuple[Holder, ...] = ()
+    holders: tuple[PortHolder, ...] = ()
 
 
-def script(wanted: Wanted) -> str:
+def render_facts_script(wanted: DesiredHost) -> str:
     """Every host is asked whether it has a cache, because flightmode.toml may no longer say so."""
     of_all = f"""[ ! -e {DIRECTORY} ] || echo "cache installed"
-for unit in {" ".join(names.UNITS)}; do [ ! -e {UNITS}/$unit ] || echo "cache unit $unit"; done
+for unit in {" ".join(cache.UNITS)}; do [ ! -e {UNITS}/$unit ] || echo "cache unit $unit"; done
 """
     if not wanted.cache_ports:
         return of_all
@@ -42,26 +42,26 @@ for unit in {" ".join(names.UNITS)}; do [ ! -e {UNITS}/$unit ] || echo "cache un
 nft list table {TABLE} >/dev/null 2>&1 || echo "cache open"
 awk '$1 == "MemTotal:" {{ print "cache memory", int($2 / 1024) }}' /proc/meminfo
 sed -n 's|.*/usr/bin/\\([a-z]*\\)-server.*|cache program \\1\\n|p' \
-{DIRECTORY}/{names.SETTINGS} 2>/dev/null
-awk '$2 ~ /^known-/ {{ print "cache peer", $4 }}' {STATE_DIR}/{names.SENTINEL_CONF} 2>/dev/null
-{_render_last_reload(names.SERVER, names.RUN_DIR)}
-{_render_last_reload(names.PROXY, names.PROXY_RUN_DIR)}
-{holders_script("cache", wanted.cache_ports)}"""
+{DIRECTORY}/{cache.SETTINGS} 2>/dev/null
+awk '$2 ~ /^known-/ {{ print "cache peer", $4 }}' {STATE_DIR}/{cache.SENTINEL_CONF} 2>/dev/null
+{_render_last_reload(cache.SERVER, cache.RUN_DIR)}
+{_render_last_reload(cache.PROXY, cache.PROXY_RUN_DIR)}
+{port_holders_script("cache", wanted.cache_ports)}"""
 
 
 def _render_last_reload(unit: str, run_dir: str) -> str:
     """A reload counts as a start.  This line replaces the earlier one of `facts.py`."""
-    path = f"{run_dir}/{names.STARTED}"
+    path = f"{run_dir}/{cache.STARTED}"
     return f'! at=$(stat -c %.Y {path} 2>/dev/null) || echo "began $at {unit}"'
 
 
-def read(answer: str) -> CacheFacts:
-    """Parse the output of `script`.  Other lines are ignored."""
-    found, holders = dict[str, list[str]](), list[Holder]()
+def parse_cache_facts(answer: str) -> CacheFacts:
+    """Parse the output of `render_facts_script`.  Other lines are ignored."""
+    found, holders = dict[str, list[str]](), list[PortHolder]()
     for line in answer.splitlines():
         match line.split():
             case ["cache", "holder", port, unit, *program]:
-                holders.append(Holder(int(port), unit.removeprefix("-"), " ".join(program)))
+                holders.append(PortHolder(int(port), unit.removeprefix("-"), " ".join(program)))
             case ["cache", kind, *values]:
                 found.setdefault(kind, []).extend(values)
     return CacheFacts(

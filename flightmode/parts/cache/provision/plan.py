@@ -5,24 +5,17 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.derive import cache_of
+from flightmode.config.derived_values import cache_of
 from flightmode.model import cache as names
 from flightmode.model.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER
 from flightmode.parts.cache.provision.conf import NO_EVICTION
-from flightmode.parts.cache.provision.units import (
-    LOAD_RULES,
-    RELOAD_PROXY,
-    RELOAD_SERVER,
-    RULES,
-    TABLE,
-    control,
-)
-from flightmode.provision.desired import UNITS, Wanted
-from flightmode.provision.facts import Facts
-from flightmode.provision.step import Step
+from flightmode.parts.cache.provision.units import LOAD_RULES, RELOAD_PROXY, RELOAD_SERVER, RULES, TABLE, daemon_command
+from flightmode.provision.desired_state import UNITS, DesiredHost
+from flightmode.provision.host_facts import HostFacts
+from flightmode.provision.step import ProvisionStep
 
 RULES_GONE: Final = f"! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}"
-RENEW_PROXY: Final = Step(
+RENEW_PROXY: Final = ProvisionStep(
     f"reload or restart {PROXY}", f"{RELOAD_PROXY} || systemctl restart {PROXY}", in_turn=True
 )
 _SHARE: Final = 6
@@ -30,7 +23,7 @@ _SHARE: Final = 6
 _KEYS: Final = {PROXY: "port", SERVER: "server_port", SENTINEL: "sentinel_port"}
 
 
-def reasons_against(config: Config, wanted: Wanted, facts: Facts, release: str) -> Iterator[str]:
+def list_host_obstacles(config: Config, wanted: DesiredHost, facts: HostFacts, release: str) -> Iterator[str]:
     """List why the cache can't run on this host.  Each sentence continues after its name."""
     table, found = config.cache, facts.cache
     if found.release_predates and facts.release == release != "":
@@ -58,7 +51,7 @@ def reasons_against(config: Config, wanted: Wanted, facts: Facts, release: str) 
             )
 
 
-def keep_server_eviction(config: Config, wanted: Wanted, facts: Facts, release: str) -> Wanted:
+def keep_server_eviction(config: Config, wanted: DesiredHost, facts: HostFacts, release: str) -> DesiredHost:
     """Let the server itself evict, on a host that keeps a release without our eviction.
 
     A refusal would block `node replace`, and a cluster that has lost a node can't upgrade first.
@@ -75,21 +68,21 @@ def keep_server_eviction(config: Config, wanted: Wanted, facts: Facts, release: 
     return replace(wanted, files=tuple(files))
 
 
-def masks(config: Config, wanted: Wanted, facts: Facts) -> list[str]:
+def list_units_to_mask(config: Config, wanted: DesiredHost, facts: HostFacts) -> list[str]:
     """Return Debian's units of the packages that we bring.  An installed one is the user's."""
     ours = {SENTINEL: f"{config.cache.server}-server", PROXY: "haproxy"}
     new = (name for unit, name in ours.items() if unit in wanted.units)
     return [f"{name}.service" for name in new if name not in facts.packages]
 
 
-def firewall(wanted: Wanted, facts: Facts, changed: Collection[str]) -> list[Step]:
+def plan_firewall(wanted: DesiredHost, facts: HostFacts, changed: Collection[str]) -> list[ProvisionStep]:
     """Load the rules on all nodes at once, before a new node's Sentinel needs them."""
     is_due = RULES in changed or facts.cache.lacks_rules
     is_node = SENTINEL in wanted.units
-    return [Step("load the cache's firewall rules", LOAD_RULES)] if is_node and is_due else []
+    return [ProvisionStep("load the cache's firewall rules", LOAD_RULES)] if is_node and is_due else []
 
 
-def restarts(config: Config, wanted: Wanted, facts: Facts, due: Collection[str]) -> list[Step]:
+def plan_restarts(config: Config, wanted: DesiredHost, facts: HostFacts, due: Collection[str]) -> list[ProvisionStep]:
     """Restart those of the cache's units that are `due`, on one host at a time.
 
     Clients would notice a restart of a server or a proxy, so these only reload new secrets.
@@ -99,25 +92,25 @@ def restarts(config: Config, wanted: Wanted, facts: Facts, due: Collection[str])
     if cache is None:
         return []
     knows_strangers = not {*facts.cache.peers} <= {each.host for each in cache.nodes}
-    if SENTINEL in due or (knows_strangers and facts.runs(SENTINEL)):
-        steps.append(Step(f"restart {SENTINEL}", control("restart-sentinel"), in_turn=True))
+    if SENTINEL in due or (knows_strangers and facts.is_unit_active(SENTINEL)):
+        steps.append(ProvisionStep(f"restart {SENTINEL}", daemon_command("restart-sentinel"), in_turn=True))
     if SERVER in due:
         # Hosts take turns in the order of the database, whose primary may be the cache's replica.
         # So a single replica restarts before the turns, and skips its own.
         if len(cache.servers) == 2:
-            command = f"{RELOAD_SERVER} || {control('restart-replica')}"
-            steps.insert(0, Step(f"reload {SERVER}, or restart it if it is the replica", command))
+            command = f"{RELOAD_SERVER} || {daemon_command('restart-replica')}"
+            steps.insert(0, ProvisionStep(f"reload {SERVER}, or restart it if it is the replica", command))
         started = f"{RUN_DIR}/{names.STARTED}"
         files = " ".join(each.path for each in wanted.files if SERVER in each.restarts)
         is_new = f'[ -e {started} ] && [ -z "$(find {files} -newer {started})" ]'
-        command = f"{is_new} || {RELOAD_SERVER} || {control('restart-server')}"
-        steps.append(Step(f"reload or restart {SERVER}", command, in_turn=True))
+        command = f"{is_new} || {RELOAD_SERVER} || {daemon_command('restart-server')}"
+        steps.append(ProvisionStep(f"reload or restart {SERVER}", command, in_turn=True))
     if PROXY in due:
         steps.append(RENEW_PROXY)
     return steps
 
 
-def removal(wanted: Wanted, facts: Facts) -> list[Step]:
+def plan_removal(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
     """Remove the units that flightmode.toml no longer asks for.  The data stays."""
     gone = [unit for unit in reversed(facts.cache.units) if unit not in wanted.units]
     commands = [f"systemctl disable --quiet --now {unit}; rm {UNITS}/{unit}" for unit in gone]
@@ -125,4 +118,4 @@ def removal(wanted: Wanted, facts: Facts) -> list[Step]:
     is_over = facts.cache.is_installed and not wanted.cache_ports
     commands += [RULES_GONE, f"rm -rf {DIRECTORY}"] if is_over else []
     title = "remove the cache, and keep its data" if is_over else f"remove {', '.join(gone)}"
-    return [Step(title, "\n".join(("set -e", *commands)))] if commands else []
+    return [ProvisionStep(title, "\n".join(("set -e", *commands)))] if commands else []

@@ -6,8 +6,8 @@ from flightmode.config import Config
 from flightmode.model.cache import DIRECTORY, PROXY_CONF, PROXY_RUN_DIR, SENTINEL, USER
 from flightmode.model.processes import CURRENT
 from flightmode.parts.cache.provision.conf import replica_buffer_mb
-from flightmode.provision.firewall import admit
-from flightmode.provision.units import hardened, quoted
+from flightmode.provision.nftables import render_allow_rules
+from flightmode.provision.systemd_units import quote_argument, render_sandbox_options
 
 RULES: Final = f"{DIRECTORY}/rules.nft"
 TABLE: Final = "inet flightmode_cache"
@@ -19,16 +19,16 @@ RELOAD_PROXY: Final = f"{_AS_USER}.cache_proxy {DIRECTORY} {PROXY_RUN_DIR}"
 """Both fail if more than secrets have changed, or if the host's release can't reload."""
 
 
-def control(verb: str) -> str:
+def daemon_command(verb: str) -> str:
     """Return the shell command for a verb of `daemon/cache.py`."""
     return f"{_RUN_MODULE}.cache {verb} {DIRECTORY}"
 
 
-def _runs(verb: str) -> str:
-    return f"/bin/sh -c {quoted(f'exec {control(verb)}')}"
+def _render_exec_line(verb: str) -> str:
+    return f"/bin/sh -c {quote_argument(f'exec {daemon_command(verb)}')}"
 
 
-def _unit(description: str, service: str, after: str = "") -> str:
+def _render_unit(description: str, service: str, after: str = "") -> str:
     return f"""[Unit]
 Description=Flightmode: {description}
 After=network.target network-online.target nftables.service{after}
@@ -46,7 +46,7 @@ CapabilityBoundingSet=
 PrivateDevices=yes
 RestrictNamespaces=yes
 RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK
-{hardened()}
+{render_sandbox_options()}
 [Install]
 WantedBy=multi-user.target
 """
@@ -61,7 +61,7 @@ StateDirectory={USER}
 StateDirectoryMode=0700"""
 
 
-def server_unit(memory_mb: int) -> str:
+def render_server_unit(memory_mb: int) -> str:
     """Render the server's unit.  PostgreSQL and etcd come first for memory, CPU and disk.
 
     The memory cap has room for a fork that copies every page, and for the buffers.
@@ -69,8 +69,8 @@ def server_unit(memory_mb: int) -> str:
     service = f"""{_OF_A_NODE}
 RuntimeDirectory={USER}
 RuntimeDirectoryMode=0700
-ExecStart={_runs("server")}
-ExecStop=-{_runs("hand-over")}
+ExecStart={_render_exec_line("server")}
+ExecStop=-{_render_exec_line("hand-over")}
 TimeoutStopSec=30
 MemoryMax={2 * memory_mb + 2 * replica_buffer_mb(memory_mb) + 128}M
 OOMScoreAdjust=500
@@ -78,16 +78,16 @@ CPUWeight=50
 IOWeight=10
 IOSchedulingClass=best-effort
 IOSchedulingPriority=7"""
-    return _unit("the cache's server", service, after=f" {SENTINEL}")
+    return _render_unit("the cache's server", service, after=f" {SENTINEL}")
 
 
-def sentinel_unit() -> str:
+def render_sentinel_unit() -> str:
     """Render the Sentinel's unit."""
-    service = f"{_OF_A_NODE}\nExecStart={_runs('sentinel')}\nTimeoutStopSec=10\nMemoryMax=128M"
-    return _unit("the cache's Sentinel", service)
+    service = f"{_OF_A_NODE}\nExecStart={_render_exec_line('sentinel')}\nTimeoutStopSec=10\nMemoryMax=128M"
+    return _render_unit("the cache's Sentinel", service)
 
 
-def proxy_unit() -> str:
+def render_proxy_unit() -> str:
     """Render the proxy's unit.  It has no reload: an old process would stop asking Sentinels."""
     service = f"""Type=notify
 RuntimeDirectory={USER}-proxy
@@ -96,17 +96,17 @@ ExecStart=/usr/sbin/haproxy -Ws -f {DIRECTORY}/{PROXY_CONF}
 KillMode=mixed
 SuccessExitStatus=143
 MemoryMax=512M"""
-    return _unit("the cache's local address", service)
+    return _render_unit("the cache's local address", service)
 
 
-def rules(config: Config) -> str:
+def render_firewall_rules(config: Config) -> str:
     """Render the rules that open the cache's ports only to the machines of flightmode.toml.
 
     They also end a removed node's connections, so that its Sentinel is not learned again.
     """
     ports = (config.cache.server_port, config.cache.sentinel_port)
     hosts = [each.host for each in (config.nodes | config.provision.apps).values()]
-    admitted = "".join(f"    {rule}\n" for rule in admit(ports, hosts))
+    admitted = "".join(f"    {rule}\n" for rule in render_allow_rules(ports, hosts))
     return f"""# Made by `flightmode provision`.
 table {TABLE}
 delete table {TABLE}

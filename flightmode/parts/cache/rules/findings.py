@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from typing import Final
 
-from flightmode.model.cache import FULL_ABOVE, CacheSeen
-from flightmode.preflight.facts import Facts
-from flightmode.preflight.finding import Finding
-from flightmode.preflight.shortfalls import Shortfall
+from flightmode.health.facts import HealthFacts
+from flightmode.health.finding import Finding
+from flightmode.health.finding_codes import Shortfall
+from flightmode.model.cache import FULL_ABOVE, CacheObservation
 
 FRESH_S: Final = 120.0
 """By then, another steward has taken over from a dead one."""
@@ -47,7 +47,7 @@ class CacheFull(Shortfall):
     hint = "flightmode explain FM857"
 
 
-def the_cache_can_fail_over(facts: Facts) -> Iterator[Finding]:
+def check_cache_failover(facts: HealthFacts) -> Iterator[Finding]:
     """Judge the steward's report, if flightmode.toml has a cache."""
     evidence, report = facts.evidence, facts.evidence.cache
     if not evidence.expected.has_cache:
@@ -55,36 +55,38 @@ def the_cache_can_fail_over(facts: Facts) -> Iterator[Finding]:
     if report is not None and facts.wall_s - report.wall_s <= FRESH_S:
         yield from cache_findings(report.seen)
     elif evidence.listened_s > FRESH_S:
-        yield CacheUnseen.found("No steward has reported on the cache for two minutes.")
+        yield CacheUnseen.build_finding("No steward has reported on the cache for two minutes.")
 
 
-def cache_findings(seen: CacheSeen) -> Iterator[Finding]:
+def cache_findings(seen: CacheObservation) -> Iterator[Finding]:
     """Yield what the cache lacks."""
     if seen.primary is None:
-        yield CacheDown.found(f"The cache has no primary: {_why_none(seen)}.")
-    elif (primary := seen.server(seen.primary)) is not None and primary.is_full:
+        yield CacheDown.build_finding(f"The cache has no primary: {_explain_no_primary(seen)}.")
+    elif (primary := seen.find_server(seen.primary)) is not None and primary.is_full:
         what = f"The cache uses more than {FULL_ABOVE:.0%} of cache.memory_mb, and can't make room."
-        yield CacheFull.found(what)
+        yield CacheFull.build_finding(what)
     for node in seen.cache.servers if seen.primary else ():
         if node.host not in (seen.primary, *seen.replicas):
-            what = f"The cache has no replica on {node.name}: {_why_no_replica(seen, node.host)}."
-            yield CacheAlone.found(what, node.name)
+            what = f"The cache has no replica on {node.name}: {_explain_no_replica(seen, node.host)}."
+            yield CacheAlone.build_finding(what, node.name)
     answering = {each.host for each in seen.sentinels}
     for node in seen.cache.nodes:
         if node.host not in answering:
             what = f"The cache's Sentinel on {node.name} does not answer."
-            yield SentinelSilent.found(what, node.name)
+            yield SentinelSilent.build_finding(what, node.name)
 
 
-def _why_none(seen: CacheSeen) -> str:
-    if seen.named is None:
+def _explain_no_primary(seen: CacheObservation) -> str:
+    if seen.elected_primary_host is None:
         return "no majority of its Sentinels names one"
-    name = next((each.name for each in seen.cache.nodes if each.host == seen.named), seen.named)
+    name = next(
+        (each.name for each in seen.cache.nodes if each.host == seen.elected_primary_host), seen.elected_primary_host
+    )
     return f"its Sentinels name {name}, which does not serve"
 
 
-def _why_no_replica(seen: CacheSeen, host: str) -> str:
-    server = seen.server(host)
+def _explain_no_replica(seen: CacheObservation, host: str) -> str:
+    server = seen.find_server(host)
     if server is None:
         return "its server does not answer"
     if server.follows != seen.primary:

@@ -10,23 +10,18 @@ from starlette.responses import HTMLResponse, JSONResponse, Response
 
 from flightmode.api.routes import bodies
 from flightmode.api.server.auth import caller_of
-from flightmode.api.server.headers import FOR_DASHBOARD
+from flightmode.api.server.security_headers import FOR_DASHBOARD
 from flightmode.errors import FlightmodeError, RequestUnknown, RequestWrong
-from flightmode.model.record import KEPT_DAYS
-from flightmode.parts.dashboard.api import incidents, plots, queries
-from flightmode.parts.dashboard.api.means import Means
-from flightmode.parts.dashboard.api.present import Present, Rights
-from flightmode.parts.dashboard.api.render import aside, render
-from flightmode.parts.history.api.routes import LAST_S, number_in
+from flightmode.model.history_record import KEPT_DAYS
+from flightmode.parts.dashboard.api import incidents, plots, slow_queries
+from flightmode.parts.dashboard.api.live_view import LiveView, ViewerRights
+from flightmode.parts.dashboard.api.render import render_template, run_in_render_thread
+from flightmode.parts.dashboard.api.sources import DashboardSources
+from flightmode.parts.history.api.routes import LAST_S, parse_query_number
 from flightmode.store import codec
 
 _LONGEST_S: Final = (KEPT_DAYS + 1) * 86400
-_TYPES: Final = {
-    ".css": "text/css",
-    ".js": "text/javascript",
-    ".svg": "image/svg+xml",
-    ".txt": "text/plain",
-}
+_TYPES: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml", ".txt": "text/plain"}
 _FILES: Final = {
     each.name: (each.read_bytes(), _TYPES[each.suffix])
     for each in Path(__file__).with_name("static").iterdir()
@@ -34,16 +29,18 @@ _FILES: Final = {
 }
 
 
-class Handlers:
+class DashboardHandlers:
     """One method for each of `DASHBOARD_ENDPOINTS`."""
 
-    def __init__(self, means: Means) -> None:
-        self._means, self._present = means, Present(means)
+    def __init__(self, means: DashboardSources) -> None:
+        self._means, self._present = means, LiveView(means)
 
     async def dashboard(self, request: Request) -> Response:
-        rights, cluster = Rights.of(caller_of(request).kind), self._means.sources.cluster
-        now = await self._present.shown(rights)
-        html = await aside(lambda: render("page", parts=now.parts, rights=rights, cluster=cluster))
+        rights, cluster = (ViewerRights.for_caller_kind(caller_of(request).kind), self._means.sources.cluster)
+        now = await self._present.render_cached(rights)
+        html = await run_in_render_thread(
+            lambda: render_template("page", parts=now.parts, rights=rights, cluster=cluster)
+        )
         return HTMLResponse(html, headers=FOR_DASHBOARD)
 
     desk = dashboard
@@ -59,36 +56,36 @@ class Handlers:
         return Response(content, media_type=kind, headers=headers)
 
     async def dashboard_now(self, request: Request) -> Response:
-        now = await self._present.shown(Rights.of(caller_of(request).kind))
+        now = await self._present.render_cached(ViewerRights.for_caller_kind(caller_of(request).kind))
         return JSONResponse({"fresh": now.is_fresh, "state": now.state, "parts": now.parts})
 
     async def dashboard_series(self, request: Request) -> Response:
-        period, readings = self._period(request), await self._present.readings()
-        found = await plots.series_of(self._means, *period)
-        body = await aside(lambda: json.dumps(plots.plots_of(found, *period, readings)))
+        period, readings = self._parse_period(request), await self._present.leader_readings()
+        found = await plots.read_series(self._means, *period)
+        body = await run_in_render_thread(lambda: json.dumps(plots.build_plot_data(found, *period, readings)))
         return Response(body, media_type="application/json")
 
     async def dashboard_incidents(self, request: Request) -> Response:
-        return JSONResponse(await incidents.listed(self._means, *self._period(request)))
+        return JSONResponse(await incidents.render_incident_list(self._means, *self._parse_period(request)))
 
     async def dashboard_timeline(self, request: Request) -> Response:
-        return JSONResponse(await incidents.told(self._means, *self._period(request)))
+        return JSONResponse(await incidents.render_timeline(self._means, *self._parse_period(request)))
 
     async def dashboard_queries(self, _: Request) -> Response:
-        return JSONResponse({"parts": {"queries": await queries.table(self._means)}})
+        return JSONResponse({"parts": {"queries": await slow_queries.render_query_table(self._means)}})
 
     async def statements(self, _: Request) -> Response:
         try:
-            found = await queries.of_this_node(self._means)
+            found = await slow_queries.read_local_statements(self._means)
         except FlightmodeError as failure:
-            return JSONResponse(bodies.error_of(failure).model_dump(), 503)
+            return JSONResponse(bodies.build_error_body(failure).model_dump(), 503)
         return JSONResponse(codec.to_data(found))
 
-    def _period(self, request: Request) -> tuple[float, float]:
+    def _parse_period(self, request: Request) -> tuple[float, float]:
         """Return the period that is asked for.  A span ends now, by this node's clock."""
-        to_s = number_in(request, "to", self._means.face.wall_s(), 0, LAST_S)
-        span_s = number_in(request, "span", 3600, 1, _LONGEST_S)
-        from_s = number_in(request, "from", max(to_s - span_s, 0.0), 0, LAST_S)
+        to_s = parse_query_number(request, "to", self._means.face.wall_s(), 0, LAST_S)
+        span_s = parse_query_number(request, "span", 3600, 1, _LONGEST_S)
+        from_s = parse_query_number(request, "from", max(to_s - span_s, 0.0), 0, LAST_S)
         if not 0 <= to_s - from_s <= _LONGEST_S:
             raise RequestWrong(f"from must be before to, by at most {KEPT_DAYS + 1} days")
         return from_s, to_s

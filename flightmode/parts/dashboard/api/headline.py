@@ -7,20 +7,20 @@ from typing import Final
 from flightmode.api.routes.alerts import Alerts, AlertStatus
 from flightmode.api.routes.status import ClusterStatus
 from flightmode.errors import ReachTested
-from flightmode.model.customers import Verdict
+from flightmode.model.customer_verdict import CustomerVerdict
 
 STALE_S: Final = 5.0
 _ELSEWHERE: Final = "Open this page at the address of another node."
 _CUSTOMERS: Final[dict[str, str]] = {
-    Verdict.SERVED: "Customers are served",
-    Verdict.HURT: "Customers are affected",
-    Verdict.STOPPED: "Customers can't save anything",
-    Verdict.MAINTENANCE: "Customers see the maintenance page",
-    Verdict.UNKNOWN: "It is unknown whether customers are served",
+    CustomerVerdict.SERVED: "Customers are served",
+    CustomerVerdict.HURT: "Customers are affected",
+    CustomerVerdict.STOPPED: "Customers can't save anything",
+    CustomerVerdict.MAINTENANCE: "Customers see the maintenance page",
+    CustomerVerdict.UNKNOWN: "It is unknown whether customers are served",
 }
 
 
-class Tone(StrEnum):
+class DashboardTone(StrEnum):
     """How good something is.  Each has a colour and a shape of its own."""
 
     GREEN = "green"
@@ -31,18 +31,18 @@ class Tone(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Headline:
-    tone: Tone
+    tone: DashboardTone
     title: str
     detail: str
     advice: str = ""
 
 
-def is_fresh(status: ClusterStatus | None) -> bool:
+def is_status_fresh(status: ClusterStatus | None) -> bool:
     """Whether the agent has observed the cluster just now."""
     return status is not None and status.age_s <= STALE_S
 
 
-def open_alerts(alerts: Alerts | None) -> list[AlertStatus]:
+def list_open_alerts(alerts: Alerts | None) -> list[AlertStatus]:
     """Return the open alarms, then the warnings.  A test is answered on the phone that got it."""
     found = (
         each
@@ -52,39 +52,35 @@ def open_alerts(alerts: Alerts | None) -> list[AlertStatus]:
     return sorted(found, key=lambda each: each.level != "alarm")
 
 
-def headline_of(status: ClusterStatus | None, alerts: Alerts | None, why_unseen: str) -> Headline:
+def build_headline(status: ClusterStatus | None, alerts: Alerts | None, why_unseen: str) -> Headline:
     """Judge the whole cluster.  `why_unseen` explains why `alerts` is None."""
     if status is None:
-        return Headline(Tone.RED, "This node has not seen the cluster yet", _ELSEWHERE)
-    if not is_fresh(status):
-        return Headline(Tone.RED, "This node's information is out of date", _ELSEWHERE)
-    title, detail = _CUSTOMERS[status.customers], sentence(status.headline)
+        return Headline(DashboardTone.RED, "This node has not seen the cluster yet", _ELSEWHERE)
+    if not is_status_fresh(status):
+        return Headline(DashboardTone.RED, "This node's information is out of date", _ELSEWHERE)
+    title, detail = _CUSTOMERS[status.customers], add_full_stop(status.headline)
     unseen = "" if alerts else f"The alerts can't be shown: {why_unseen}."
-    levels = {each.level for each in open_alerts(alerts)}
-    if status.customers in (Verdict.HURT, Verdict.STOPPED):
-        return Headline(Tone.RED, title, detail, unseen or "Act now, or call somebody who can.")
+    levels = {each.level for each in list_open_alerts(alerts)}
+    if status.customers in (CustomerVerdict.HURT, CustomerVerdict.STOPPED):
+        return Headline(DashboardTone.RED, title, detail, unseen or "Act now, or call somebody who can.")
     if "alarm" in levels:
-        return Headline(Tone.RED, "An alarm is open", f"{title}. {detail}")
+        return Headline(DashboardTone.RED, "An alarm is open", f"{title}. {detail}")
     if alerts is None:
-        return Headline(
-            Tone.YELLOW, title, detail, f"It is unknown whether an alarm is open. {unseen}"
-        )
+        return Headline(DashboardTone.YELLOW, title, detail, f"It is unknown whether an alarm is open. {unseen}")
     if alerts.people and not alerts.heard:
         advice = "Nothing is checking for alerts, so no phone may ring. Tell the owner."
-        return Headline(Tone.YELLOW, title, detail, advice)
-    if not status.green or status.customers != Verdict.SERVED:
-        return Headline(Tone.YELLOW, title, detail)
+        return Headline(DashboardTone.YELLOW, title, detail, advice)
+    if not status.green or status.customers != CustomerVerdict.SERVED:
+        return Headline(DashboardTone.YELLOW, title, detail)
     if levels:
-        return Headline(Tone.YELLOW, title, detail, "A warning is open.")
-    return Headline(Tone.GREEN, title, detail)
+        return Headline(DashboardTone.YELLOW, title, detail, "A warning is open.")
+    return Headline(DashboardTone.GREEN, title, detail)
 
 
-def sentence(text: str) -> str:
+def add_full_stop(text: str) -> str:
     """End a text with a full stop.  It is not capitalized, because it may begin with a name."""
     begun = text.capitalize()[:1] + text[1:] if text.startswith(_WORDS) else text
     return begun if begun.endswith((".", "?", "!")) else f"{begun}."
 
 
-_WORDS: Final = tuple(
-    f"{each} " for each in ("a", "an", "the", "your", "no", "nobody", "it", "there", "some")
-)
+_WORDS: Final = tuple(f"{each} " for each in ("a", "an", "the", "your", "no", "nobody", "it", "there", "some"))

@@ -5,15 +5,15 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.customers import Verdict
-from flightmode.model.record import PATH, Record
-from flightmode.parts.dashboard.api.means import Means
-from flightmode.parts.dashboard.api.render import aside, render
-from flightmode.parts.history.rules.impact import impact
-from flightmode.parts.history.rules.incidents import incidents
-from flightmode.parts.history.rules.merge import merge
-from flightmode.parts.history.rules.periods import seconds_of
-from flightmode.parts.history.rules.timeline import gaps, timeline
+from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.history_record import PATH, HistoryPage
+from flightmode.parts.dashboard.api.render import render_template, run_in_render_thread
+from flightmode.parts.dashboard.api.sources import DashboardSources
+from flightmode.parts.history.rules.customer_impact import measure_impact
+from flightmode.parts.history.rules.incidents import find_incidents
+from flightmode.parts.history.rules.merge_records import merge_records
+from flightmode.parts.history.rules.service_periods import seconds_by_verdict
+from flightmode.parts.history.rules.timeline import build_timeline, describe_record_gaps
 from flightmode.store import codec
 
 _WITHIN_S: Final = 3.0
@@ -25,17 +25,17 @@ _MOST_LISTED: Final = 50
 _MOST_LINES: Final = 300
 
 
-async def listed(means: Means, from_s: float, to_s: float) -> dict[str, Any]:
+async def render_incident_list(means: DashboardSources, from_s: float, to_s: float) -> dict[str, Any]:
     """Render the newest incidents of a period.  `bands` has their times, for the plots."""
-    records, absent = await _records(means, from_s, to_s)
+    records, absent = await _fetch_records(means, from_s, to_s)
 
     def answer() -> dict[str, Any]:
-        merged = merge(records, from_s, to_s, absent=absent)
-        found = incidents(merged)[::-1]
-        rows = [(each, impact(merged, each)) for each in found[:_MOST_LISTED]]
+        merged = merge_records(records, from_s, to_s, absent=absent)
+        found = find_incidents(merged)[::-1]
+        rows = [(each, measure_impact(merged, each)) for each in found[:_MOST_LISTED]]
         more = len(found) - len(rows)
-        unknown_s = seconds_of(merged.periods, from_s, to_s)[Verdict.UNKNOWN]
-        html = render(
+        unknown_s = seconds_by_verdict(merged.periods, from_s, to_s)[CustomerVerdict.UNKNOWN]
+        html = render_template(
             "incidents",
             rows=rows,
             more=more,
@@ -46,49 +46,49 @@ async def listed(means: Means, from_s: float, to_s: float) -> dict[str, Any]:
         bands = [[each.from_s, each.to_s, each.planned] for each in found]
         return {"parts": {"incidents": html}, "bands": bands}
 
-    return await aside(answer)
+    return await run_in_render_thread(answer)
 
 
-async def told(means: Means, from_s: float, to_s: float) -> dict[str, Any]:
+async def render_timeline(means: DashboardSources, from_s: float, to_s: float) -> dict[str, Any]:
     """Render the timeline of the incident that began nearest to the start of a period."""
     period = max(from_s - _AROUND_S, 0.0), min(to_s + _AROUND_S, means.face.wall_s())
-    records, absent = await _records(means, min(period), period[1], all_counts=True)
+    records, absent = await _fetch_records(means, min(period), period[1], all_counts=True)
 
     def answer() -> dict[str, Any]:
-        merged = merge(records, *period, absent=absent)
-        near = (e for e in incidents(merged) if e.from_s <= to_s + 60 and e.to_s >= from_s - 60)
+        merged = merge_records(records, *period, absent=absent)
+        near = (e for e in find_incidents(merged) if e.from_s <= to_s + 60 and e.to_s >= from_s - 60)
         one = min(near, key=lambda each: abs(each.from_s - from_s), default=None)
-        lines = () if one is None else timeline(merged, one)
-        html = render(
+        lines = () if one is None else build_timeline(merged, one)
+        html = render_template(
             "timeline",
             incident=one,
-            impact=one and impact(merged, one),
+            impact=one and measure_impact(merged, one),
             lines=lines[:_MOST_LINES],
             more=len(lines[_MOST_LINES:]),
-            gaps=gaps(merged, from_s, min(to_s, period[1])),
+            gaps=describe_record_gaps(merged, from_s, min(to_s, period[1])),
         )
         return {"parts": {"timeline": html}}
 
-    return await aside(answer)
+    return await run_in_render_thread(answer)
 
 
-async def _records(
-    means: Means, from_s: float, to_s: float, *, all_counts: bool = False
-) -> tuple[list[Record], dict[str, str]]:
+async def _fetch_records(
+    means: DashboardSources, from_s: float, to_s: float, *, all_counts: bool = False
+) -> tuple[list[HistoryPage], dict[str, str]]:
     """Return the pages of all nodes, and why the record of a node is missing."""
-    view, peers = means.face.view, means.peers()
-    records: list[Record] = []
+    view, peers = means.face.view, means.peer_reachability()
+    records: list[HistoryPage] = []
     absent = {node: "it is silent" for node, lives in peers.items() if not lives}
 
-    async def page(node: str, after: str) -> Record:
+    async def page(node: str, after: str) -> HistoryPage:
         if node not in peers:
-            return await means.record.read(
-                lambda reader: reader.record(from_s, to_s, after, all_counts=all_counts)
+            return await means.record.read_in_thread(
+                lambda reader: reader.read_record_page(from_s, to_s, after, all_counts=all_counts)
             )
         more = {"counts": "all"} if all_counts else {}
         query = urlencode({"from": from_s, "to": to_s, "after": after, **more})
-        answer = await means.ask(node, f"{PATH}?{query}")
-        return await aside(lambda: codec.from_data(Record, answer))
+        answer = await means.get_from_node(node, f"{PATH}?{query}")
+        return await run_in_render_thread(lambda: codec.from_data(HistoryPage, answer))
 
     async def read(node: str) -> None:
         try:

@@ -6,11 +6,11 @@ from typing import Any, Final
 
 from flightmode.api.routes.alerts import ReadingStatus
 from flightmode.errors import FlightmodeError
-from flightmode.model.duration import duration
-from flightmode.model.record import SERIES_PATH, Point, Series
-from flightmode.parts.dashboard.api.means import Means
-from flightmode.parts.dashboard.api.render import aside
-from flightmode.preflight.flight_facts import fresh_readings
+from flightmode.health.preflight_facts import fresh_readings
+from flightmode.model.duration import humanize_duration
+from flightmode.model.history_record import SERIES_PATH, HistorySeries, SeriesPoint
+from flightmode.parts.dashboard.api.render import run_in_render_thread
+from flightmode.parts.dashboard.api.sources import DashboardSources
 from flightmode.store import codec
 
 _POINTS: Final = 750
@@ -23,33 +23,33 @@ _COLUMNS: Final = (
 _YEARS_S: Final = 2 * 365 * 86400.0
 
 
-async def series_of(means: Means, from_s: float, to_s: float) -> Series:
+async def read_series(means: DashboardSources, from_s: float, to_s: float) -> HistorySeries:
     """Read this node's series.  The other nodes fill in the time in which it was down."""
-    own = await means.record.read(lambda reader: reader.series(from_s, to_s, _POINTS))
-    if not any(map(_is_empty, own.points[:-1])):
+    own = await means.record.read_in_thread(lambda reader: reader.read_series(from_s, to_s, _POINTS))
+    if not any(map(_is_empty_point, own.points[:-1])):
         return own
     path = f"{SERIES_PATH}?from={from_s}&to={to_s}&points={_POINTS}"
-    asking = (_of_peer(means, node, path) for node, lives in means.peers().items() if lives)
+    asking = (_fetch_peer_series(means, node, path) for node, lives in means.peer_reachability().items() if lives)
     for other in filter(None, await asyncio.gather(*asking)):
-        own = filled(own, other)
+        own = fill_gaps(own, other)
     return own
 
 
-async def _of_peer(means: Means, node: str, path: str) -> Series | None:
+async def _fetch_peer_series(means: DashboardSources, node: str, path: str) -> HistorySeries | None:
     """Return None if the node is slow or keeps no record.  Then the gap stays."""
     try:
         async with asyncio.timeout(_PEER_S):
-            answer = await means.ask(node, path)
-        return await aside(lambda: codec.from_data(Series, answer))
+            answer = await means.get_from_node(node, path)
+        return await run_in_render_thread(lambda: codec.from_data(HistorySeries, answer))
     except (FlightmodeError, TimeoutError):
         return None
 
 
-def filled(own: Series, other: Series) -> Series:
+def fill_gaps(own: HistorySeries, other: HistorySeries) -> HistorySeries:
     """Take the steps that `own` lacks from `other`, unless their clocks are a step apart."""
     if other.step_s != own.step_s or abs(other.wall_s - own.wall_s) >= own.step_s:
         return own
-    lacking = {each.wall_s for each in own.points if _is_empty(each)}
+    lacking = {each.wall_s for each in own.points if _is_empty_point(each)}
     theirs = {each.wall_s: each for each in other.points if each.wall_s in lacking}
     lacking -= {each.wall_s - each.wall_s % own.step_s for each in own.pauses}
     pauses = (each for each in other.pauses if each.wall_s - each.wall_s % own.step_s in lacking)
@@ -57,12 +57,12 @@ def filled(own: Series, other: Series) -> Series:
     return replace(own, points=points, pauses=(*own.pauses, *pauses))
 
 
-def _is_empty(point: Point) -> bool:
-    return point == Point(point.wall_s)
+def _is_empty_point(point: SeriesPoint) -> bool:
+    return point == SeriesPoint(point.wall_s)
 
 
-def plots_of(
-    series: Series, from_s: float, to_s: float, readings: ReadingStatus | None
+def build_plot_data(
+    series: HistorySeries, from_s: float, to_s: float, readings: ReadingStatus | None
 ) -> dict[str, Any]:
     """Return what the script draws."""
     return {
@@ -72,11 +72,11 @@ def plots_of(
         "step_s": series.step_s,
         "columns": {name: [getattr(each, name) for each in series.points] for name in _COLUMNS},
         "pauses": [[each.wall_s, each.lasted_s] for each in series.pauses],
-        "forecast": _forecast(readings, series.wall_s),
+        "forecast": _forecast_disk_full(readings, series.wall_s),
     }
 
 
-def _forecast(told: ReadingStatus | None, wall_s: float) -> dict[str, Any]:
+def _forecast_disk_full(told: ReadingStatus | None, wall_s: float) -> dict[str, Any]:
     """Say when the primary's disk will be full, by the rule of `flightmode preflight`."""
     readings = None if told is None else fresh_readings([told.model_dump()], wall_s).get(told.node)
     if readings is None or not readings.has_trend:
@@ -84,5 +84,5 @@ def _forecast(told: ReadingStatus | None, wall_s: float) -> dict[str, Any]:
     full_s = readings.disk_full_wall_s()
     if full_s is None:
         return {"text": "not filling up", "full_s": None}
-    left = "more than 2 years" if full_s - wall_s > _YEARS_S else duration(full_s - wall_s)
+    left = "more than 2 years" if full_s - wall_s > _YEARS_S else humanize_duration(full_s - wall_s)
     return {"text": f"full in {left}", "full_s": full_s}

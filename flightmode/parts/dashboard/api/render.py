@@ -10,30 +10,30 @@ from typing import Final, TypeVar
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup
 
-from flightmode.model.duration import duration
-from flightmode.model.plural import counted
-from flightmode.model.printable import printable
-from flightmode.parts.dashboard.api.headline import sentence
-from flightmode.parts.dashboard.api.units import short_time, size
+from flightmode.model.duration import humanize_duration
+from flightmode.model.plural import format_count
+from flightmode.model.printable import escape_unprintable
+from flightmode.parts.dashboard.api.format_units import format_short_time, format_size
+from flightmode.parts.dashboard.api.headline import add_full_stop
 
 T = TypeVar("T")
 
 _THREAD: Final = ThreadPoolExecutor(1, "dashboard")
 
 
-def _as_text(value: object) -> object:
+def _escape_control_chars(value: object) -> object:
     """Show control characters, because a direction mark in a name reverses the words around it."""
-    return printable(value, keep="\n\t") if type(value) is str else value
+    return escape_unprintable(value, keep="\n\t") if type(value) is str else value
 
 
-def _moment(wall_s: float, form: str = "full") -> Markup:
+def _render_time_tag(wall_s: float, form: str = "full") -> Markup:
     """Return a time in UTC.  The script rewrites it in the reader's time zone."""
     at = datetime.fromtimestamp(wall_s, UTC)
     element = Markup('<time datetime="{}" data-form="{}">{}</time>')
     return element.format(at.isoformat(timespec="milliseconds"), form, f"{at:%d %b %H:%M:%S} UTC")
 
 
-def _cut(text: str, letters: int) -> str:
+def _truncate(text: str, letters: int) -> str:
     return text if len(text) <= letters else f"{text[: letters - 1]}…"
 
 
@@ -41,27 +41,27 @@ _TEMPLATES: Final = Environment(
     loader=FileSystemLoader(Path(__file__).with_name("templates")),
     autoescape=True,
     undefined=StrictUndefined,
-    finalize=_as_text,
+    finalize=_escape_control_chars,
     trim_blocks=True,
     lstrip_blocks=True,
     auto_reload=False,
 )
 _TEMPLATES.filters.update(
-    counted=counted,
-    cut=_cut,
-    duration=duration,
-    moment=_moment,
-    sentence=sentence,
-    short_time=short_time,
-    size=size,
+    counted=format_count,
+    cut=_truncate,
+    duration=humanize_duration,
+    moment=_render_time_tag,
+    sentence=add_full_stop,
+    short_time=format_short_time,
+    size=format_size,
 )
 
 
-def render(name: str, **values: object) -> Markup:
+def render_template(name: str, **values: object) -> Markup:
     """Fill one template.  Every value is escaped, unless it came from here."""
     return Markup(_TEMPLATES.get_template(f"{name}.html").render(values))
 
 
-async def aside(work: Callable[[], T]) -> T:
+async def run_in_render_thread(work: Callable[[], T]) -> T:
     """Run work that takes the processor for a while."""
     return await asyncio.get_running_loop().run_in_executor(_THREAD, work)

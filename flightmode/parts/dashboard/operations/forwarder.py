@@ -12,26 +12,16 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import HTMLResponse, JSONResponse, Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from flightmode.api.server.headers import secured
-from flightmode.errors import (
-    FlightmodeError,
-    NodeUnreachable,
-    NotAllowed,
-    RequestUnfinished,
-    RequestWrong,
-)
-from flightmode.parts.dashboard.operations.nodes import Forwarded, Nodes
-from flightmode.parts.dashboard.operations.session import COOKIE, Session
+from flightmode.api.server.security_headers import add_security_headers
+from flightmode.errors import FlightmodeError, NodeUnreachable, NotAllowed, RequestUnfinished, RequestWrong
+from flightmode.parts.dashboard.operations.browser_session import COOKIE, BrowserSession
+from flightmode.parts.dashboard.operations.node_pool import DashboardNodePool, ForwardedRequest
 
 PAGE: Final = "/dashboard"
-BUTTONS: Final = frozenset(
-    ("/alerts/acknowledge", "/first-aid", "/switchover", "/restart", "/pause", "/resume")
-)
+BUTTONS: Final = frozenset(("/alerts/acknowledge", "/first-aid", "/switchover", "/restart", "/pause", "/resume"))
 _READS: Final = re.compile(rf"{PAGE}(/\w[\w.-]*)*|/requests/[\w-]+|/first-aid", re.ASCII)
 _TO_NODE: Final = ("accept", "accept-encoding", "if-none-match")
-_NOT_TO_BROWSER: Final = frozenset(
-    ("connection", "content-length", "location", "set-cookie", "transfer-encoding")
-)
+_NOT_TO_BROWSER: Final = frozenset(("connection", "content-length", "location", "set-cookie", "transfer-encoding"))
 _BODY_BYTES: Final = 65536
 _STATUS: Final[dict[type[FlightmodeError], int]] = {
     NotAllowed: 403,
@@ -42,43 +32,43 @@ _STATUS: Final[dict[type[FlightmodeError], int]] = {
 _AGAIN: Final = "flightmode dashboard"
 
 
-def forwarder(session: Session, nodes: Nodes) -> ASGIApp:
+def build_forwarder_app(session: BrowserSession, nodes: DashboardNodePool) -> ASGIApp:
     """Build the application."""
-    return secured(_Forwarder(session, nodes))
+    return add_security_headers(_Forwarder(session, nodes))
 
 
 @dataclass(frozen=True, slots=True)
 class _Forwarder:
-    session: Session
-    nodes: Nodes
+    session: BrowserSession
+    nodes: DashboardNodePool
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         request = Request(scope, receive)
         try:
-            response = await self._answer(request)
+            response = await self._handle_request(request)
         except FlightmodeError as failure:
-            response = _refusal(request, failure)
+            response = _error_response(request, failure)
         await response(scope, receive, send)
 
-    async def _answer(self, request: Request) -> Response:
+    async def _handle_request(self, request: Request) -> Response:
         session, method = self.session, request.method
-        if not session.is_addressed(request.headers):
+        if not session.has_expected_host(request.headers):
             raise NotAllowed(f"this port answers only as {session.host}", hint=_AGAIN)
         if (method, request.scope["path"]) == ("GET", "/"):
             return self._log_in(request.query_params.get("token", ""))
         prefix, _, rest = request.scope["path"][1:].partition("/")
-        if not session.admits(prefix, request.cookies):
+        if not session.is_authenticated(prefix, request.cookies):
             raise NotAllowed("this browser needs a new link", hint=_AGAIN)
-        if not session.is_from_page(method, request.headers):
+        if not session.is_same_origin(method, request.headers):
             raise NotAllowed("refused a request from another website", hint=_AGAIN)
         path = f"/{rest}"
         if method == "GET" and _READS.fullmatch(path):
             query = request.scope["query_string"].decode("latin-1")
             headers = {name: request.headers[name] for name in _TO_NODE if name in request.headers}
             target = f"{path}?{query}" if query else path
-            reply = await self.nodes.get(Forwarded("GET", target, headers))
+            reply = await self.nodes.forward_get(ForwardedRequest("GET", target, headers))
         elif method == "POST" and path in BUTTONS:
-            reply = await self.nodes.post(Forwarded("POST", path, body=await _body(request)))
+            reply = await self.nodes.forward_post(ForwardedRequest("POST", path, body=await _read_body(request)))
         else:
             raise NotAllowed("this port forwards only the dashboard's own requests", hint=_AGAIN)
         kept = {name: value for name, value in reply.headers.items() if name not in _NOT_TO_BROWSER}
@@ -91,16 +81,16 @@ class _Forwarder:
         or terminal that opened the link, and the browser would hold back the cookie.
         """
         session = self.session
-        if not session.redeem(token):
+        if not session.redeem_token(token):
             text = "this link has been used, or is too old. Press Enter in the terminal for another"
             raise NotAllowed(text, hint=_AGAIN)
-        response = HTMLResponse(leading_to(f"/{session.prefix}{PAGE}"))
+        response = HTMLResponse(render_redirect_page(f"/{session.prefix}{PAGE}"))
         path = f"/{session.prefix}/"
         response.set_cookie(COOKIE, session.cookie, path=path, httponly=True, samesite="strict")
         return response
 
 
-async def _body(request: Request) -> bytes:
+async def _read_body(request: Request) -> bytes:
     """Return the whole body.  Raises RequestWrong."""
     if request.headers.get("content-type", "").partition(";")[0].strip() != "application/json":
         raise RequestWrong("the request must be application/json")
@@ -115,14 +105,14 @@ async def _body(request: Request) -> bytes:
     return body
 
 
-def leading_to(url: str) -> str:
+def render_redirect_page(url: str) -> str:
     """Return a page that sends the browser on to the URL."""
     link = html.escape(url)
     refresh = f'<meta http-equiv="refresh" content="0;url={link}">'
-    return _page(f'<a href="{link}">Open the dashboard</a>', refresh)
+    return _render_html_page(f'<a href="{link}">Open the dashboard</a>', refresh)
 
 
-def _page(body: str, head: str = "") -> str:
+def _render_html_page(body: str, head: str = "") -> str:
     return (
         '<!doctype html><html lang="en"><meta charset="utf-8"><title>Flightmode</title>'
         f'<meta name="color-scheme" content="light dark">{head}'
@@ -131,10 +121,10 @@ def _page(body: str, head: str = "") -> str:
     )
 
 
-def _refusal(request: Request, failure: FlightmodeError) -> Response:
+def _error_response(request: Request, failure: FlightmodeError) -> Response:
     status = _STATUS[type(failure)]
     if "text/html" in request.headers.get("accept", ""):
         text, hint = html.escape(failure.message), html.escape(failure.hint_text)
-        return HTMLResponse(_page(f"<p>{text}.<p>Or run <code>{hint}</code>."), status)
+        return HTMLResponse(_render_html_page(f"<p>{text}.<p>Or run <code>{hint}</code>."), status)
     told = {"code": failure.code, "message": failure.message, "hint": failure.hint_text}
     return JSONResponse({"error": told}, status)

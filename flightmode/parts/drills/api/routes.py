@@ -12,24 +12,33 @@ from starlette.responses import JSONResponse, Response
 
 from flightmode.api.routes import bodies
 from flightmode.api.server.auth import caller_of
-from flightmode.api.state.agent import AgentFace
-from flightmode.api.state.evidence import Inbox
-from flightmode.errors import AgentUnseen, DrillRefused, RequestUnknown, RequestWrong, StoreUnknown
+from flightmode.api.state.agent_state import AgentStateReader
+from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.errors import AgentUnavailable, DrillRefused, RequestUnknown, RequestWrong, StoreUnknown
 from flightmode.model import drill as model
-from flightmode.model.deeds import Deed
-from flightmode.model.drill import ALL, Drills, Kind, Plan, Reason, Request, Result, WriterOrders
-from flightmode.model.printable import printable
-from flightmode.parts.drills.api.look import look_of, with_reports
-from flightmode.parts.drills.rules.holds import apply_hold
-from flightmode.parts.drills.rules.look import Look
-from flightmode.parts.drills.rules.plan import plan_of
-from flightmode.parts.drills.rules.results import with_recent
-from flightmode.parts.drills.rules.steps import Step, accepted, orders_for
+from flightmode.model.audit_log import AuditEntry
+from flightmode.model.drill import (
+    ALL,
+    DrillKind,
+    DrillPlan,
+    DrillRefusal,
+    DrillRequest,
+    DrillResultRecord,
+    DrillsRecord,
+    WriterOrders,
+)
+from flightmode.model.printable import escape_unprintable
+from flightmode.parts.drills.api.cluster_snapshot import add_steward_reports, build_snapshot
+from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot
+from flightmode.parts.drills.rules.command_holds import apply_hold
+from flightmode.parts.drills.rules.plan import plan_drill
+from flightmode.parts.drills.rules.result_retention import add_recent_result
+from flightmode.parts.drills.rules.state_machine import DrillStep, begin_next_drill, writer_orders_for
 from flightmode.parts.drills.store.records import DrillRecords
 from flightmode.store import codec, keys
 
 if TYPE_CHECKING:
-    from flightmode.parts.drills.rules.schedule import Schedule
+    from flightmode.parts.drills.rules.schedule import DrillSchedule
 
 _TRIES: Final = 10
 _ID: Final = re.compile(r"[a-z0-9]{1,32}")
@@ -44,27 +53,27 @@ class DrillsNow(RootModel[model.DrillsAnswer]):
     """The running drill, its writers, and the last result of each kind."""
 
 
-class DrillPlans(RootModel[model.Plans]):
+class DrillPlans(RootModel[model.DrillPlanList]):
     """What each drill would do now, or why it may not."""
 
 
-class DrillHistory(RootModel[model.History]):
+class DrillHistory(RootModel[model.DrillResultHistory]):
     """The last results of each kind."""
 
 
-class DrillStart(RootModel[model.Start]):
+class DrillStart(RootModel[model.DrillStartRequest]):
     """The drills to run, and the cluster's name as the confirmation."""
 
 
-class DrillStarted(RootModel[model.Started]):
+class DrillStarted(RootModel[model.DrillStartReply]):
     """The id of the request."""
 
 
-class DrillResult(RootModel[Result]):
+class DrillResult(RootModel[DrillResultRecord]):
     """The result of a disaster drill."""
 
 
-class HoldBody(RootModel[model.HoldRequest]):
+class HoldBody(RootModel[model.DrillHoldRequest]):
     """A command that runs, or has ended."""
 
 
@@ -77,178 +86,172 @@ class WriterAnswer(RootModel[WriterOrders]):
 
 
 @dataclass(frozen=True, slots=True)
-class DrillSettings:
+class DrillApiSettings:
     """What the routes need of flightmode.toml."""
 
     archive_every_s: float = 60.0
-    schedule: "Schedule | None" = None
+    schedule: "DrillSchedule | None" = None
 
 
 @dataclass(frozen=True, slots=True)
 class DrillRoutes:
     """Handles /drills and the paths below it."""
 
-    face: AgentFace
+    face: AgentStateReader
     records: DrillRecords
-    inbox: Inbox
-    settings: DrillSettings
+    inbox: ReportInbox
+    settings: DrillApiSettings
 
     async def drills(self, _: HttpRequest) -> Response:
         drills, wall_s = (await self.records.read()).value, self.face.wall_s()
-        writers = () if drills.running is None else await self.records.writers(drills.running.id)
+        writers = () if drills.running is None else await self.records.read_writer_reports(drills.running.id)
         answer = model.DrillsAnswer(wall_s, drills, writers)
         if (schedule := self.settings.schedule) is not None:
-            from flightmode.parts.drills.rules.schedule import stopped
+            from flightmode.parts.drills.rules.schedule import explain_stopped_schedule
 
-            next_s = None if stopped(drills) else schedule.after(wall_s)
-            answer = replace(answer, next_wall_s=next_s, schedule_stopped=stopped(drills))
-        return _json(answer)
+            next_s = None if explain_stopped_schedule(drills) else schedule.next_due_after(wall_s)
+            answer = replace(answer, next_wall_s=next_s, schedule_stopped=explain_stopped_schedule(drills))
+        return _json_response(answer)
 
     async def drill_history(self, _: HttpRequest) -> Response:
-        return _json(await self.records.history())
+        return _json_response(await self.records.read_history())
 
     async def drill_look(self, _: HttpRequest) -> Response:
-        return _json(await self._look((await self.records.read()).value))
+        return _json_response(await self._read_cluster_snapshot((await self.records.read()).value))
 
     async def drill_plans(self, request: HttpRequest) -> Response:
         asked = request.query_params.get("kinds")
-        kinds = ALL if asked is None else _kinds(asked.split(","))
-        plans = await self._plans(kinds, (await self.records.read()).value)
-        return _json(model.Plans(self.records.cluster, plans))
+        kinds = ALL if asked is None else _parse_drill_kinds(asked.split(","))
+        plans = await self._build_plans(kinds, (await self.records.read()).value)
+        return _json_response(model.DrillPlanList(self.records.cluster, plans))
 
     async def start_drills(self, request: HttpRequest) -> Response:
-        body, caller = (await bodies.read(request, DrillStart)).root, caller_of(request).name
-        kinds, name = _kinds(list(body.kinds)), body.id or uuid.uuid4().hex[:12]
+        body, caller = (await bodies.parse_body(request, DrillStart)).root, caller_of(request).name
+        kinds, name = _parse_drill_kinds(list(body.kinds)), body.id or uuid.uuid4().hex[:12]
         if body.cluster != self.records.cluster:
             raise RequestWrong(f"this cluster is {self.records.cluster}, not {body.cluster[:80]!r}")
         if _ID.fullmatch(name) is None:
             raise RequestWrong("id: must be up to 32 lower-case letters and digits")
 
-        async def start(drills: Drills) -> Step | None:
-            known = {each.request for each in (await self.records.history()).results}
+        async def start(drills: DrillsRecord) -> DrillStep | None:
+            known = {each.request for each in (await self.records.read_history()).results}
             if name in known or (drills.request is not None and drills.request.id == name):
                 return None
-            _check(await self._plans(kinds, drills), drills)
+            _require_may_begin(await self._build_plans(kinds, drills), drills)
             wall_s = self.face.wall_s()
-            asked = Request(name, kinds, caller, wall_s, wall_s + _REQUEST_S)
-            return Step(accepted(drills, asked, wall_s))
+            asked = DrillRequest(name, kinds, caller, wall_s, wall_s + _REQUEST_S)
+            return DrillStep(begin_next_drill(drills, asked, wall_s))
 
-        await self._change(start, caller, f"drill {' '.join(kinds)}")
-        return _json(model.Started(name), 202)
+        await self._update_with_audit(start, caller, f"drill {' '.join(kinds)}")
+        return _json_response(model.DrillStartReply(name), 202)
 
     async def abort_drills(self, request: HttpRequest) -> Response:
         caller, names = caller_of(request).name, []
 
-        async def abort(drills: Drills) -> Step | None:
+        async def abort(drills: DrillsRecord) -> DrillStep | None:
             if drills.request is None:
                 raise RequestUnknown("no drill is running", hint="flightmode drill --help")
             names.append(drills.request.id)
             aborted = replace(drills, request=replace(drills.request, aborted_by=caller))
-            return None if drills.request.aborted_by else Step(aborted)
+            return None if drills.request.aborted_by else DrillStep(aborted)
 
-        await self._change(abort, caller, "abort the drill")
-        return _json(model.Started(names[-1]), 202)
+        await self._update_with_audit(abort, caller, "abort the drill")
+        return _json_response(model.DrillStartReply(names[-1]), 202)
 
     async def store_disaster(self, request: HttpRequest) -> Response:
-        result, caller = (await bodies.read(request, DrillResult)).root, caller_of(request).name
-        if result.kind is not Kind.DISASTER:
+        result, caller = ((await bodies.parse_body(request, DrillResult)).root, caller_of(request).name)
+        if result.kind is not DrillKind.DISASTER:
             raise RequestWrong("kind: must be disaster. The cluster runs the other drills itself")
         result = replace(result, asked_by=caller, reason=result.reason[: 3 * _TEXT])
         if not result.id or len(codec.dump(result)) > _RESULT_BYTES:
             raise RequestWrong(f"the result needs an id, and at most {_RESULT_BYTES} bytes")
 
-        async def add(drills: Drills) -> Step | None:
-            past = (await self.records.history()).results
+        async def add(drills: DrillsRecord) -> DrillStep | None:
+            past = (await self.records.read_history()).results
             if any(each.id == result.id for each in past):
                 return None
-            return Step(with_recent(drills, result), result=result)
+            return DrillStep(add_recent_result(drills, result), result=result)
 
-        await self._change(add, caller, "drill disaster")
-        return _json(model.Started(result.id), 202)
+        await self._update_with_audit(add, caller, "drill disaster")
+        return _json_response(model.DrillStartReply(result.id), 202)
 
     async def hold_drills(self, request: HttpRequest) -> Response:
-        asked = (await bodies.read(request, HoldBody)).root
+        asked = (await bodies.parse_body(request, HoldBody)).root
         if _ID.fullmatch(asked.id) is None or _COMMAND.fullmatch(asked.command) is None:
             raise RequestWrong("a hold needs an id and a command, both short and in lower case")
         wall_s = self.face.wall_s()
         for _ in range(_TRIES):
             before = await self.records.read()
             after = apply_hold(before.value, asked, wall_s)
-            if after == before.value or await self.records.take(before, Step(after)):
-                return _json(model.DrillsAnswer(wall_s, after), 202)
+            if after == before.value or await self.records.store_step(before, DrillStep(after)):
+                return _json_response(model.DrillsAnswer(wall_s, after), 202)
         raise StoreUnknown("others keep changing the drills: nothing was changed")
 
     async def hear_writer(self, request: HttpRequest) -> Response:
         """Keep a report only while its proxy has orders, so that no proxy can fill etcd."""
-        report, proxy = (await bodies.read(request, WriterBody)).root, caller_of(request).name
-        counts = (
-            report.writes,
-            report.errors,
-            report.pause_s,
-            report.rows_lost,
-            report.web_pause_s,
-        )
+        report, proxy = (await bodies.parse_body(request, WriterBody)).root, caller_of(request).name
+        counts = (report.writes, report.errors, report.pause_s, report.rows_lost, report.web_pause_s)
         if any((each or 0) < 0 for each in (*counts, report.web_requests, report.web_failed)):
             raise RequestWrong("a writer's figures can't be negative")
-        orders = orders_for((await self.records.read()).value, proxy, self.face.wall_s())
+        orders = writer_orders_for((await self.records.read()).value, proxy, self.face.wall_s())
         if orders.drill and orders.drill == report.drill:
-            problem, process = printable(report.problem)[:_TEXT], report.process[:64]
+            problem, process = escape_unprintable(report.problem)[:_TEXT], report.process[:64]
             report = replace(report, proxy=proxy, problem=problem, process=process)
-            if not await self.records.hear(report):
+            if not await self.records.store_writer_report(report):
                 orders = WriterOrders()
-        return _json(orders)
+        return _json_response(orders)
 
-    async def _change(
-        self, change: Callable[[Drills], Awaitable[Step | None]], who: str, what: str
+    async def _update_with_audit(
+        self, change: Callable[[DrillsRecord], Awaitable[DrillStep | None]], who: str, what: str
     ) -> None:
         """Change the record and extend the audit log, in one transaction."""
         for _ in range(_TRIES):
             before = await self.records.read()
             step = await change(before.value)
-            deed = Deed(who, what, self.face.wall_s())
-            if step is None or await self.records.take(before, step, deed):
+            deed = AuditEntry(who, what, self.face.wall_s())
+            if step is None or await self.records.store_step(before, step, deed):
                 return
         raise StoreUnknown("others keep changing the drills or the audit log: nothing was changed")
 
-    async def _plans(self, kinds: tuple[Kind, ...], drills: Drills) -> tuple[Plan, ...]:
-        look = await self._look(drills)
-        plans = (plan_of(kind, look, drills) for kind in kinds)
-        return tuple(replace(each, refusals=(*_busy(drills), *each.refusals)) for each in plans)
+    async def _build_plans(self, kinds: tuple[DrillKind, ...], drills: DrillsRecord) -> tuple[DrillPlan, ...]:
+        look = await self._read_cluster_snapshot(drills)
+        plans = (plan_drill(kind, look, drills) for kind in kinds)
+        return tuple(replace(each, refusals=(*_running_drill_refusals(drills), *each.refusals)) for each in plans)
 
-    async def _look(self, drills: Drills) -> Look:
+    async def _read_cluster_snapshot(self, drills: DrillsRecord) -> DrillSnapshot:
         drill, cluster = "" if drills.running is None else drills.running.id, self.records.cluster
-        taken = await self.records.store.read(keys.steward(cluster))
-        writers = await self.records.writers(drill) if drill else ()
+        taken = await self.records.store.read(keys.steward_prefix(cluster))
+        writers = await self.records.read_writer_reports(drill) if drill else ()
         if (view := self.face.view) is None:
-            raise AgentUnseen("the agent has just started and has not observed the cluster yet")
-        look = look_of(view, self.face.now_s(), self.face.wall_s(), self.inbox.evidence())
+            raise AgentUnavailable("the agent has just started and has not observed the cluster yet")
+        look = build_snapshot(view, self.face.now_s(), self.face.wall_s(), self.inbox.current_evidence())
         deploys = ("deploy",) if self.inbox.is_deploying() else ()
         look = replace(look, writers=writers, requests=(*look.requests, *deploys))
-        return with_reports(look, taken, cluster, drill, self.settings.archive_every_s)
+        return add_steward_reports(look, taken, cluster, drill, self.settings.archive_every_s)
 
 
-def _kinds(names: list[str]) -> tuple[Kind, ...]:
+def _parse_drill_kinds(names: list[str]) -> tuple[DrillKind, ...]:
     wrong = [name for name in names if name not in ALL]
     if wrong or not names:
         found = f"{str(wrong[0])[:40]!r} is no drill that the cluster runs" if wrong else "no drill"
         raise RequestWrong(f"kinds: {found}; choose from: {', '.join(ALL)}")
-    return tuple(dict.fromkeys(map(Kind, names)))
+    return tuple(dict.fromkeys(map(DrillKind, names)))
 
 
-def _busy(drills: Drills) -> tuple[Reason, ...]:
+def _running_drill_refusals(drills: DrillsRecord) -> tuple[DrillRefusal, ...]:
     if drills.running is None:
         return ()
-    return (Reason(f"the drill `{drills.running.plan.kind}` runs", "flightmode drill --abort"),)
+    return (DrillRefusal(f"the drill `{drills.running.plan.kind}` runs", "flightmode drill --abort"),)
 
 
-def _check(plans: tuple[Plan, ...], drills: Drills) -> None:
+def _require_may_begin(plans: tuple[DrillPlan, ...], drills: DrillsRecord) -> None:
     """Raise DrillRefused unless the first drill may begin, now or after a known wait."""
-    reasons = next((each.refusals for each in plans if not each.not_applicable), _busy(drills))
+    reasons = next((each.refusals for each in plans if not each.not_applicable), _running_drill_refusals(drills))
     lasting = [each for each in reasons if each.wait_s is None]
     if lasting:
         text = "; ".join(each.what for each in reasons)
         raise DrillRefused(f"no drill now: {text}", hint=lasting[0].remedy)
 
 
-def _json(value: object, status: int = 200) -> Response:
+def _json_response(value: object, status: int = 200) -> Response:
     return JSONResponse(codec.to_data(value), status)

@@ -16,20 +16,12 @@ from flightmode.config.api import OF_NEW_CLUSTERS
 from flightmode.config.schema import Parameter
 from flightmode.errors import RequestWrong
 from flightmode.model.member import NodeKind
-from flightmode.parts.staging.postgres.settings import is_kept
+from flightmode.parts.staging.postgres.settings import is_safe_to_keep
 
 KEPT: Final[Mapping[str, tuple[str, ...]]] = {
     "cluster": ("postgres_major",),
     "postgres": ("data_dir", "bin_dir", "user", "tls", "copy_mb_per_s", "extensions"),
-    "provision": (
-        "ssh_user",
-        "ssh_port",
-        "ssh_key",
-        "fsync_max_ms",
-        "tune_kernel",
-        "watchdog",
-        "api_clients",
-    ),
+    "provision": ("ssh_user", "ssh_port", "ssh_key", "fsync_max_ms", "tune_kernel", "watchdog", "api_clients"),
 }
 """The keys that the copy takes from production.  They describe machines, and reach nothing."""
 
@@ -89,21 +81,21 @@ _NAME: Final = re.compile(r"drill-\d{8}-\d{4}-[0-9a-f]{4}")
 _AMOUNT: Final = re.compile(r"-?\d+(\.\d+)? ?([kMGT]?B|us|ms|s|min|h|d)?")
 
 
-def name_of_copy(wall_s: float, salt: str) -> str:
+def make_copy_name(wall_s: float, salt: str) -> str:
     """Return the copy's cluster name.  `salt` is four hex digits."""
     return f"drill-{datetime.fromtimestamp(wall_s, UTC):%Y%m%d-%H%M}-{salt}"
 
 
-def is_name_of_copy(name: str) -> bool:
+def is_copy_name(name: str) -> bool:
     return _NAME.fullmatch(name) is not None
 
 
-def copy_toml(production: Config, name: str, hosts: Sequence[str]) -> str:
+def render_copy_toml(production: Config, name: str, hosts: Sequence[str]) -> str:
     """Render the copy's flightmode.toml.  Raises RequestWrong unless each node has one host."""
-    return tomlkit.dumps(_settings(production, name, hosts))
+    return tomlkit.dumps(_derive_settings(production, name, hosts))
 
 
-def restore_toml(production: Config, copy: Config, room: Path) -> str:
+def render_restore_toml(production: Config, copy: Config, room: Path) -> str:
     """Render the settings of the restore alone.  No service of the copy ever reads them.
 
     The restore finds the backups by production's name.  Its secrets stay in `room`.
@@ -115,22 +107,20 @@ def restore_toml(production: Config, copy: Config, room: Path) -> str:
         "secrets": {"directory": str(room / "secrets")},
         "paths": {"state_dir": str(room / "state")},
     }
-    return tomlkit.dumps(_settings(production, production.cluster.name, hosts) | only_here)
+    return tomlkit.dumps(_derive_settings(production, production.cluster.name, hosts) | only_here)
 
 
-def _settings(production: Config, name: str, hosts: Sequence[str]) -> dict[str, Any]:
+def _derive_settings(production: Config, name: str, hosts: Sequence[str]) -> dict[str, Any]:
     found: dict[str, Any] = {
-        section: getattr(production, section).model_dump(
-            mode="json", include=set(keys), exclude_defaults=True
-        )
+        section: getattr(production, section).model_dump(mode="json", include=set(keys), exclude_defaults=True)
         for section, keys in KEPT.items()
     }
     found["cluster"]["name"] = name
-    found["postgres"]["parameters"] = _parameters(production.postgres.parameters)
-    return found | {"api": dict(OF_NEW_CLUSTERS), "nodes": _nodes(production, hosts)}
+    found["postgres"]["parameters"] = _filter_safe_parameters(production.postgres.parameters)
+    return found | {"api": dict(OF_NEW_CLUSTERS), "nodes": _rename_nodes(production, hosts)}
 
 
-def _nodes(production: Config, hosts: Sequence[str]) -> dict[str, dict[str, str]]:
+def _rename_nodes(production: Config, hosts: Sequence[str]) -> dict[str, dict[str, str]]:
     """Rename the nodes, so that no line of output seems to be about production."""
     kinds = sorted((each.kind for each in production.nodes.values()), key=NodeKind.WITNESS.__eq__)
     if len(hosts) != len(kinds):
@@ -143,11 +133,11 @@ def _nodes(production: Config, hosts: Sequence[str]) -> dict[str, dict[str, str]
     }
 
 
-def _parameters(theirs: Mapping[str, Parameter]) -> dict[str, Parameter]:
+def _filter_safe_parameters(theirs: Mapping[str, Parameter]) -> dict[str, Parameter]:
     """Keep numbers and switches.  Other text may be a command or an address, unless it is known."""
     kept = {
         name.lower(): value
         for name, value in theirs.items()
-        if not isinstance(value, str) or _AMOUNT.fullmatch(value) or is_kept(name, value, None)
+        if not isinstance(value, str) or _AMOUNT.fullmatch(value) or is_safe_to_keep(name, value, None)
     }
     return {**kept, **SILENCED}

@@ -12,37 +12,37 @@ from pathlib import Path
 from secrets import token_hex
 from typing import Final
 
-from flightmode.config import Config, parse
-from flightmode.config.derive import bootstrap_of
+from flightmode.config import Config, parse_config
+from flightmode.config.derived_values import bootstrap_node_name
 from flightmode.errors import (
     ClusterUnclear,
     ConfigInvalid,
-    CopyLeft,
     DisasterDrillFailed,
+    DrillCopyNotRemoved,
     FlightmodeError,
     RequestUnfinished,
     RequestWrong,
     StepFailed,
-    typed,
+    shell_quote,
 )
-from flightmode.model.drill import Figures, Kind, Result, Verdict
-from flightmode.model.duration import duration
-from flightmode.model.named_file import FileReader, NamedFile
-from flightmode.model.progress import Progress
-from flightmode.operations.backups.backup import check_configured
+from flightmode.model.configured_file import FileReader, NamedFile
+from flightmode.model.drill import DrillKind, DrillMeasurements, DrillResultRecord, DrillVerdict
+from flightmode.model.duration import humanize_duration
+from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.operations.backups.backup import require_backups_configured
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News, Provisioned, Report
-from flightmode.parts.drills.disaster import copy_dir, machines
-from flightmode.parts.drills.disaster.copy_config import copy_toml, name_of_copy
-from flightmode.parts.drills.disaster.port import Access, OwnBackups
-from flightmode.parts.drills.disaster.spares import named_wrongly
-from flightmode.parts.drills.disaster.steps import RESTORE, with_drill
-from flightmode.parts.drills.disaster.verify import Verified, verify
-from flightmode.pki import private_text
-from flightmode.provision.from_backup import FromBackup
-from flightmode.provision.named_files import read_named_files
+from flightmode.parts.drills.disaster import copy_dir, spare_machines
+from flightmode.parts.drills.disaster.cluster_access import DisasterDrillAccess, ProductionBackups
+from flightmode.parts.drills.disaster.copy_config import make_copy_name, render_copy_toml
+from flightmode.parts.drills.disaster.provision_steps import RESTORE, add_drill_steps
+from flightmode.parts.drills.disaster.spare_checks import find_address_conflicts
+from flightmode.parts.drills.disaster.verify_copy import CopyVerification, verify_copy
+from flightmode.pki import read_private_text
+from flightmode.provision.from_backup import BackupStartPoint
+from flightmode.provision.referenced_files import read_named_files
 from flightmode.repository import ancestry_file
-from flightmode.repository.settings import PASSPHRASE, all_secrets
+from flightmode.repository.settings import PASSPHRASE, all_secret_names
 
 _REASON_MAX: Final = 300
 _CLOCKS_S: Final = 60.0
@@ -51,7 +51,7 @@ _AGAIN: Final = "; run the command again to continue"
 
 
 @dataclass(frozen=True, slots=True)
-class Planned:
+class DisasterDrillPlan:
     """A drill that has touched nothing yet."""
 
     production: ClusterDir
@@ -62,7 +62,7 @@ class Planned:
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class DisasterDrillOutcome:
     """What a drill that passed has measured."""
 
     backups_of: str
@@ -71,104 +71,108 @@ class Outcome:
     lost_s: float
     """From that commit to the start of the restore.  An idle database loses nothing in it."""
     phases_s: Mapping[str, float]
-    verified: Verified
+    verified: CopyVerification
 
     @property
     def took_s(self) -> float:
         return sum(self.phases_s.values())
 
 
-def plan(production: ClusterDir, hosts: Sequence[str], passphrase: Path | None = None) -> Planned:
+def plan_disaster_drill(
+    production: ClusterDir, hosts: Sequence[str], passphrase: Path | None = None
+) -> DisasterDrillPlan:
     """Check all that needs no network.
 
     Raises NoBackups, RequestWrong, NotASpare, FileMissing, FileUnsafe.
     """
-    check_configured(production)
+    require_backups_configured(production)
     config = production.config
-    toml = copy_toml(config, name_of_copy(time.time(), token_hex(2)), hosts)
+    toml = render_copy_toml(config, make_copy_name(time.time(), token_hex(2)), hosts)
     try:
-        copy = parse(toml)
+        copy = parse_config(toml)
     except ConfigInvalid:
         text = f"--on needs a different IP address for each machine; found {' '.join(hosts)}"
         raise RequestWrong(text, hint="flightmode drill disaster --help") from None
-    machines.refuse(named_wrongly(config, copy))
+    spare_machines.raise_if_problems(find_address_conflicts(config, copy))
     assert config.backup.kind is not None
     home = production.path.absolute().parent / "secrets"
-    paths = {name: home / name for name in all_secrets(config.backup.kind)}
+    paths = {name: home / name for name in all_secret_names(config.backup.kind)}
     paths |= {} if passphrase is None else {PASSPHRASE: passphrase}
-    secrets = {name: private_text(at) for name, at in paths.items()}
-    named = read_named_files(config, production.path.absolute(), bootstrap_of(config))
+    secrets = {name: read_private_text(at) for name, at in paths.items()}
+    named = read_named_files(config, production.path.absolute(), bootstrap_node_name(config))
     ca_file = next((each for each in named if each.reader is FileReader.BACKUPS), None)
-    return Planned(production, toml, copy, secrets, ca_file)
+    return DisasterDrillPlan(production, toml, copy, secrets, ca_file)
 
 
 @dataclass
-class Drill:
+class DisasterDrill:
     """One run.  Its fields say how far it got, also if it ends with an error."""
 
-    planned: Planned
-    backup: FromBackup
+    planned: DisasterDrillPlan
+    backup: BackupStartPoint
     keep: bool
     wait_s: float
-    access: Access
+    access: DisasterDrillAccess
     report: Report
-    outcome: Outcome | None = None
+    outcome: DisasterDrillOutcome | None = None
     is_recorded: bool = False
     left: ClusterDir | None = None
     """The copy, for as long as the machines may have a part of it."""
-    _restore: Progress | None = None
+    _restore: ProvisionProgress | None = None
 
     async def run(self) -> None:
-        """Raises NotASpare, DisasterDrillFailed, CopyLeft, and what `provision` raises.
+        """Raises NotASpare, DisasterDrillFailed, CopyLeft, and what `provision_copy` raises.
 
         A cancelled run removes nothing: the user who interrupts it wants it to stop.
         """
         planned, began_s, began_wall_s = self.planned, time.monotonic(), time.time()
-        own = await self._own_backups()
+        own = await self._fetch_production_backups()
         copy = copy_dir.make_directory(planned.copy.cluster.name, planned.toml)
         try:
-            await machines.check_spares(planned.production, copy, self.access)
-            await machines.check_ca_file(planned.ca_file, copy, self.access)
+            await spare_machines.check_spares(planned.production, copy, self.access)
+            await spare_machines.check_ca_file(planned.ca_file, copy, self.access)
         except BaseException as failure:
             copy_dir.delete_directory(copy)
             if isinstance(failure, FlightmodeError):
-                failure.hint_text = _own_hint(failure)
+                failure.hint_text = _production_safe_hint(failure)
             raise
         self.left = copy
         try:
-            self.outcome = await self._build(copy, began_s, own)
+            self.outcome = await self._build_and_verify_copy(copy, began_s, own)
         except FlightmodeError as failure:
             failure.message = failure.message.replace(_AGAIN, "")
             # An unsuitable spare says nothing about production, and must not raise its alarm.
             if isinstance(failure, DisasterDrillFailed):
-                await self._record(began_wall_s, Verdict.FAILED, failure.message)
+                await self._store_result(began_wall_s, DrillVerdict.FAILED, failure.message)
             else:
-                failure.hint_text = _own_hint(failure)
+                failure.hint_text = _production_safe_hint(failure)
             try:
-                await self._remove(copy)
-            except CopyLeft as left:
+                await self._remove_copy(copy)
+            except DrillCopyNotRemoved as left:
                 self.report(Caution(left.message))
             raise
         words = f"restored {self.outcome.backups_of} with at most {self.outcome.lost_s:.0f} s lost"
-        await self._record(began_wall_s, Verdict.PASSED, words)
-        await self._remove(copy)
+        await self._store_result(began_wall_s, DrillVerdict.PASSED, words)
+        await self._remove_copy(copy)
 
-    async def _own_backups(self) -> OwnBackups:
+    async def _fetch_production_backups(self) -> ProductionBackups:
         """Ask about production's backups.  Raises RequestWrong if others are named."""
-        own, named = await self.access.backups(self.planned.production), self.backup.backups_of
+        own, named = (await self.access.fetch_backup_info(self.planned.production), self.backup.backups_of)
         if own.stanza is not None and named not in (None, own.stanza):
             text = f"production's backups are {own.stanza}, so those of {named} would prove nothing"
             raise RequestWrong(f"{text}. Nothing was changed", hint="flightmode backup list")
         return own
 
-    async def _build(self, copy: ClusterDir, began_s: float, own: OwnBackups) -> Outcome:
+    async def _build_and_verify_copy(
+        self, copy: ClusterDir, began_s: float, own: ProductionBackups
+    ) -> DisasterDrillOutcome:
         production = self.planned.production.config
-        await machines.claim(copy, self.access)
+        await spare_machines.claim_machines(copy, self.access)
         checked_s = time.monotonic()
         secrets, ca_file = self.planned.secrets, self.planned.ca_file
-        amend = partial(with_drill, production, copy.config, secrets, self.backup, ca_file=ca_file)
+        amend = partial(add_drill_steps, production, copy.config, secrets, self.backup, ca_file=ca_file)
         try:
-            await self.access.provision(copy, amend, self.wait_s, self._hear)
+            await self.access.provision_copy(copy, amend, self.wait_s, self._forward_progress)
         except (StepFailed, RequestUnfinished) as failure:
             is_of_data = RESTORE in failure.message or isinstance(failure, RequestUnfinished)
             if is_of_data and ClusterUnclear.code not in failure.message:
@@ -180,8 +184,8 @@ class Drill:
         restored_wall_s = ancestry[-1].restored_wall_s if len(ancestry) > 1 else None
         if restore is None or restored_wall_s is None:
             raise DisasterDrillFailed("the copy runs, but nothing shows that it has the backups")
-        _check_source(own, stanza := ancestry[-2].stanza, restored_wall_s)
-        verified = await verify(copy, production.databases, self.access)
+        _check_restored_backup(own, stanza := ancestry[-2].stanza, restored_wall_s)
+        verified = await verify_copy(copy, production.databases, self.access)
         phases_s = {
             "check": checked_s - began_s,
             "install": restore.ended_s - restore.took_s - checked_s,
@@ -190,55 +194,55 @@ class Drill:
             "commit": time.monotonic() - whole_s,
         }
         lost_s = max(float(began) - restored_wall_s, 0.0)
-        return Outcome(stanza, restored_wall_s, lost_s, phases_s, verified)
+        return DisasterDrillOutcome(stanza, restored_wall_s, lost_s, phases_s, verified)
 
-    def _hear(self, news: News) -> None:
+    def _forward_progress(self, news: News) -> None:
         """Pass on the steps.  The copy's status would only say that it has no backups."""
-        if isinstance(news, Progress) and news.title == RESTORE and news.ended:
+        if isinstance(news, ProvisionProgress) and news.title == RESTORE and news.ended:
             self._restore = news
             self.report(replace(news, said=""))
             if self.left is not None:
-                watch = f"flightmode status --config {typed(self.left.path)}"
+                watch = f"flightmode status --config {shell_quote(self.left.path)}"
                 self.report(f"the standby copies the data next. To watch it: {watch}")
         elif not isinstance(news, Provisioned):
             self.report(news)
 
-    async def _record(self, began_wall_s: float, verdict: Verdict, reason: str) -> None:
-        result = Result(
+    async def _store_result(self, began_wall_s: float, verdict: DrillVerdict, reason: str) -> None:
+        result = DrillResultRecord(
             id=self.planned.copy.cluster.name.replace("-", ""),
-            kind=Kind.DISASTER,
+            kind=DrillKind.DISASTER,
             verdict=verdict,
             reason=" ".join(reason.split())[-_REASON_MAX:],
             began_wall_s=began_wall_s,
             ended_wall_s=time.time(),
-            figures=Figures(whole_after_s=None if self.outcome is None else self.outcome.took_s),
+            figures=DrillMeasurements(whole_after_s=None if self.outcome is None else self.outcome.took_s),
         )
         try:
-            await self.access.store(self.planned.production, result)
+            await self.access.store_result(self.planned.production, result)
         except (FlightmodeError, TimeoutError) as failure:
             why = failure.message if isinstance(failure, FlightmodeError) else "no answer in time"
             self.report(Caution(f"Production did not confirm that it has stored the result: {why}"))
         else:
             self.is_recorded = True
 
-    async def _remove(self, copy: ClusterDir) -> None:
+    async def _remove_copy(self, copy: ClusterDir) -> None:
         if not self.keep:
             self.report("removing the copy and its data")
-            await machines.remove(copy, self.access, self.report)
+            await spare_machines.remove_copy(copy, self.access, self.report)
             self.left = None
 
 
-def _check_source(own: OwnBackups, stanza: str, restored_wall_s: float) -> None:
+def _check_restored_backup(own: ProductionBackups, stanza: str, restored_wall_s: float) -> None:
     """Raise DisasterDrillFailed if the copy has other data than production has stored."""
     if own.stanza not in (None, stanza):
         text = f"the restore chose the backups of {stanza}, but production's are {own.stanza}"
         raise DisasterDrillFailed(f"{text}: name them with --backups-of")
     if (behind_s := (own.newest_wall_s or 0.0) - restored_wall_s) > _CLOCKS_S:
-        text = f"the copy's data is {duration(behind_s)} older than production's newest backup"
+        text = f"the copy's data is {humanize_duration(behind_s)} older than production's newest backup"
         raise DisasterDrillFailed(f"{text}: does [backup] name the storage that production uses?")
 
 
-def _own_hint(failure: FlightmodeError) -> str:
+def _production_safe_hint(failure: FlightmodeError) -> str:
     """Replace a hint such as `flightmode provision`, which would act on production."""
     is_ours = failure.hint_text.startswith("flightmode ")
     return "flightmode drill disaster --help" if is_ours else failure.hint_text

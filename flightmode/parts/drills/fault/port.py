@@ -2,19 +2,19 @@
 
 from typing import Protocol
 
-from flightmode.model.fault import FaultOrder, Obstacles
+from flightmode.model.drill_fault import FaultOrder, Obstacles
 
 
-class Faults(Protocol):
+class FaultInjector(Protocol):
     """`fault.client.own_faults()` returns the one of this process."""
 
-    async def obstacles(self) -> Obstacles:
+    async def find_obstacles(self) -> Obstacles:
         """Say which faults can't be made now, and why.  Changes nothing, and raises nothing.
 
         Without a runner, that is all of them.
         """
 
-    async def make(self, order: FaultOrder) -> bool:
+    async def inject_fault(self, order: FaultOrder) -> bool:
         """Return once the fault is on.  False: this id was used before, and nothing happens.
 
         `host`, `standby` and `witness` kill the caller, and `link` cuts it off from etcd.  So it
@@ -23,7 +23,7 @@ class Faults(Protocol):
         Raises FaultRefused (no fault was made) and FaultUnknown (it may have been).
         """
 
-    async def end(self, drill_id: str) -> None:
+    async def end_fault(self, drill_id: str) -> None:
         """Undo that drill's fault now, and never begin it afterwards.  May be repeated.
 
         Raises FaultUnknown.  The fault then still ends at its time.

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from flightmode.errors import FaultRefused, FaultUnknown
-from flightmode.model.fault import DRILL_ID, LONGEST_S, Fault, FaultOrder, Obstacles
-from flightmode.parts.drills.fault.ledger import Ledger
+from flightmode.model.drill_fault import DRILL_ID, LONGEST_S, DrillFaultKind, FaultOrder, Obstacles
+from flightmode.parts.drills.fault.ledger import FaultLedger
 
 LONGEST_LINE: Final = 512
 _HEARS_WITHIN_S: Final = 10.0
@@ -23,21 +23,21 @@ _UNREADABLE: Final = "its fault runner can't read the request"
 Answer = dict[str, object]
 
 
-class Target(Protocol):
+class FaultTarget(Protocol):
     """The machine that suffers the faults."""
 
-    async def obstacles(self) -> Obstacles:
+    async def find_obstacles(self) -> Obstacles:
         """The faults that it can't make now, and why."""
 
-    async def begin(self, order: FaultOrder) -> None:
+    async def begin_fault(self, order: FaultOrder) -> None:
         """Make the fault.  Raises FaultRefused if nothing was touched, or else FaultUnknown."""
 
-    async def undo(self, order: FaultOrder) -> None:
-        """Undo whatever `begin` has done, even if that has failed halfway."""
+    async def undo_fault(self, order: FaultOrder) -> None:
+        """Undo whatever `begin_fault` has done, even if that has failed halfway."""
 
 
-async def serve(
-    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, target: Target, ledger: Ledger
+async def serve_request(
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, target: FaultTarget, ledger: FaultLedger
 ) -> None:
     """Answer one line.  If it orders a fault, return when that is over.
 
@@ -55,64 +55,64 @@ async def serve(
     except (ValueError, OSError, RecursionError):
         asked = None
     try:
-        await _obey(asked, target, ledger, tell)
+        await _dispatch_request(asked, target, ledger, tell)
     except FaultRefused as refusal:
-        _log("refused a request", why=refusal.message)
+        _log_event("refused a request", why=refusal.message)
         tell({"refused": refusal.message})
     except (FaultUnknown, OSError) as failure:
         why = failure.message if isinstance(failure, FaultUnknown) else str(failure)
-        _log("has failed", why=why)
+        _log_event("has failed", why=why)
         tell({"failed": f"its fault runner has failed: {why}"})
 
 
-async def _obey(
-    asked: object, target: Target, ledger: Ledger, tell: Callable[[Answer], None]
+async def _dispatch_request(
+    asked: object, target: FaultTarget, ledger: FaultLedger, tell: Callable[[Answer], None]
 ) -> None:
     match asked:
         case {"do": "look"}:
-            of_all = dict.fromkeys(Fault, why) if (why := ledger.obstacle()) else {}
-            tell({"obstacles": {**of_all, **await target.obstacles()}})
+            of_all = dict.fromkeys(DrillFaultKind, why) if (why := ledger.find_obstacle()) else {}
+            tell({"obstacles": {**of_all, **await target.find_obstacles()}})
         case {"do": "end", "id": str(drill_id)} if DRILL_ID.fullmatch(drill_id):
-            ledger.end(drill_id)
+            ledger.mark_ended(drill_id)
             tell({})
         case {"do": "make", "fault": str(name), "id": str(drill_id), "seconds": seconds}:
-            await _make(_checked(name, drill_id, seconds), target, ledger, tell)
+            await _run_fault(_parse_fault_order(name, drill_id, seconds), target, ledger, tell)
         case _:
             raise FaultRefused(_UNREADABLE)
 
 
-def _checked(name: str, drill_id: str, seconds: object) -> FaultOrder:
-    if name not in set(Fault):
-        raise FaultRefused(f"its fault runner knows only these faults: {', '.join(Fault)}")
+def _parse_fault_order(name: str, drill_id: str, seconds: object) -> FaultOrder:
+    if name not in set(DrillFaultKind):
+        raise FaultRefused(f"its fault runner knows only these faults: {', '.join(DrillFaultKind)}")
     if not DRILL_ID.fullmatch(drill_id):
         raise FaultRefused(_UNREADABLE)
     if type(seconds) is not int or not 1 <= seconds <= LONGEST_S:
         raise FaultRefused(f"a fault lasts from 1 to {LONGEST_S} whole seconds")
-    return FaultOrder(Fault(name), drill_id, seconds)
+    return FaultOrder(DrillFaultKind(name), drill_id, seconds)
 
 
-async def _make(
-    order: FaultOrder, target: Target, ledger: Ledger, tell: Callable[[Answer], None]
+async def _run_fault(
+    order: FaultOrder, target: FaultTarget, ledger: FaultLedger, tell: Callable[[Answer], None]
 ) -> None:
-    if not ledger.knows(order.drill_id) and (why := (await target.obstacles()).get(order.fault)):
+    if not ledger.has_drill(order.drill_id) and (why := (await target.find_obstacles()).get(order.fault)):
         raise FaultRefused(why)
-    with ledger.fault(order.drill_id) as is_new:
+    with ledger.claim_fault(order.drill_id) as is_new:
         if not is_new:
             tell({"made": False})
             return
-        _log("begins a fault", fault=order.fault, drill=order.drill_id, seconds=order.seconds)
-        ends_s = time.monotonic() + (0 if order.fault is Fault.PRIMARY else order.seconds)
+        _log_event("begins a fault", fault=order.fault, drill=order.drill_id, seconds=order.seconds)
+        ends_s = time.monotonic() + (0 if order.fault is DrillFaultKind.PRIMARY else order.seconds)
         try:
-            await target.begin(order)
+            await target.begin_fault(order)
             tell({"made": True})
             while (left_s := ends_s - time.monotonic()) > 0:
                 if ledger.has_ended(order.drill_id):
                     break
                 await asyncio.sleep(min(left_s, _LOOKS_EVERY_S))
         finally:
-            _log("ends a fault", fault=order.fault, drill=order.drill_id)
-            await target.undo(order)
+            _log_event("ends a fault", fault=order.fault, drill=order.drill_id)
+            await target.undo_fault(order)
 
 
-def _log(what: str, **facts: object) -> None:
+def _log_event(what: str, **facts: object) -> None:
     print(json.dumps({"event": f"the fault runner {what}", **facts}), file=sys.stderr, flush=True)

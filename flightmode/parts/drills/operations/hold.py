@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.drill import HOLD_PATH, DrillsAnswer, HoldRequest
-from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.local.cluster_dir import place
-from flightmode.parts.drills.operations.requests import is_fault_on, refuse_during
+from flightmode.model.drill import HOLD_PATH, DrillHoldRequest, DrillsAnswer
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.parts.drills.operations.drill_client import is_fault_on, refuse_during_drill
 from flightmode.store import codec
 
 RENEW_S: Final = 15.0
@@ -27,7 +27,7 @@ def hold_drills(config: Path, command: str, *, is_urgent: bool = False) -> Itera
 
     Raises DrillInTheWay if a drill's fault is on already, unless the command `is_urgent`.
     """
-    asked, ended = HoldRequest(secrets.token_hex(8), command), threading.Event()
+    asked, ended = DrillHoldRequest(secrets.token_hex(8), command), threading.Event()
 
     def renew_hold() -> None:
         while not ended.wait(RENEW_S):
@@ -36,7 +36,7 @@ def hold_drills(config: Path, command: str, *, is_urgent: bool = False) -> Itera
     try:
         answer = send_hold(config, asked)
         if answer is not None and is_fault_on(answer) and not is_urgent:
-            refuse_during(answer.drills, "nothing was changed")
+            refuse_during_drill(answer.drills, "nothing was changed")
         # A thread, because a command may run several event loops, or wait for a person.
         threading.Thread(target=renew_hold, name="drill hold", daemon=True).start()
         yield
@@ -45,17 +45,17 @@ def hold_drills(config: Path, command: str, *, is_urgent: bool = False) -> Itera
         send_hold(config, replace(asked, has_ended=True))
 
 
-def send_hold(config: Path, asked: HoldRequest) -> DrillsAnswer | None:
+def send_hold(config: Path, asked: DrillHoldRequest) -> DrillsAnswer | None:
     """Return the first node's answer.  None if no node takes the hold, as in a new cluster."""
     with suppress(FlightmodeError, TimeoutError):
-        return asyncio.run(asyncio.wait_for(_ask_all_nodes(config, asked), _WITHIN_S))
+        return asyncio.run(asyncio.wait_for(_post_hold_to_nodes(config, asked), _WITHIN_S))
     return None
 
 
-async def _ask_all_nodes(config: Path, asked: HoldRequest) -> DrillsAnswer | None:
+async def _post_hold_to_nodes(config: Path, asked: DrillHoldRequest) -> DrillsAnswer | None:
     # The command may have changed the nodes or the certificates, so they are read each time.
-    here, body = place(config), codec.to_data(asked)
-    async with by_operator(here, here.tls(None, None)) as cluster:
+    here, body = load_cluster_dir(config), codec.to_data(asked)
+    async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
         posts = [asyncio.create_task(cluster.post_to(e, HOLD_PATH, body)) for e in cluster.nodes]
         try:
             for each in asyncio.as_completed(posts):

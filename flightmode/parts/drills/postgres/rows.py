@@ -10,12 +10,12 @@ from typing import Any, Final, LiteralString
 import psycopg
 from psycopg import sql
 
-from flightmode.errors import ServerSilent, ServerUnwilling
+from flightmode.errors import ServerRefusedConnection, ServerSilent
 from flightmode.model.drill_rows import DATABASE
-from flightmode.postgres.origins import Origins
-from flightmode.postgres.own_database import create_own_database, open_own_database
+from flightmode.postgres.internal_databases import create_own_database, open_own_database
+from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.sql.connection import Connection, fetch
+from flightmode.postgres.sql.connection import Connection, fetch_rows
 from flightmode.postgres.sql.login import connect
 
 _ANSWER_S: Final = 60.0
@@ -46,16 +46,16 @@ DELETE FROM flightmode.drill_rows WHERE writer = %s OR written < now() - interva
 """
 
 
-async def create(config: PostgresConfig, role: str, *, for_replay: bool) -> None:
+async def create_drill_table(config: PostgresConfig, role: str, *, for_replay: bool) -> None:
     """Create what is missing, and let `role` write.  May be repeated.  Raises PostgresError."""
     await create_own_database(config, DATABASE)
     if for_replay:
         # These come before the table, so that the first write is marked like a customer's.
-        await Origins(config).create_functions(DATABASE)
+        await ReplicationOrigins(config).create_functions(DATABASE)
     names = {"database": sql.Identifier(DATABASE), "role": sql.Identifier(role)}
     async with await open_own_database(config, DATABASE) as link:
         statements = sql.SQL(_SCHEMA).format(**names)
-        await fetch(link, statements, within_s=_ANSWER_S)
+        await fetch_rows(link, statements, within_s=_ANSWER_S)
 
 
 class DrillRows:
@@ -69,16 +69,16 @@ class DrillRows:
 
     async def insert(self, number: int) -> None:
         """Commit one row.  If this returns, the row was acknowledged."""
-        await self._ask(_INSERT, self._writer, number)
+        await self._run_query(_INSERT, self._writer, number)
 
-    async def stored(self) -> set[int]:
+    async def read_row_numbers(self) -> set[int]:
         """Return the numbers of the rows that are there."""
-        ((numbers,),) = await self._ask(_STORED, self._writer)
+        ((numbers,),) = await self._run_query(_STORED, self._writer)
         return set(numbers or ())
 
     async def delete(self) -> None:
         """Delete this writer's rows, and what a killed writer has left on an earlier day."""
-        await self._ask(_DELETE, self._writer)
+        await self._run_query(_DELETE, self._writer)
 
     async def close(self) -> None:
         """Close the connection.  May be repeated."""
@@ -86,17 +86,17 @@ class DrillRows:
         if link is not None:
             await link.close()
 
-    async def _ask(self, query: LiteralString, *values: Any) -> list[tuple[Any, ...]]:
+    async def _run_query(self, query: LiteralString, *values: Any) -> list[tuple[Any, ...]]:
         self._link = self._link or await self._connect()
         self._warning = ""
         try:
-            rows = await fetch(self._link, query, values, within_s=_ANSWER_S)
+            rows = await fetch_rows(self._link, query, values, within_s=_ANSWER_S)
         except BaseException:
             await self.close()
             raise
         if self._warning:
             # After a cancelled wait for the standby, PostgreSQL reports success with a warning.
-            raise ServerUnwilling(self._warning)
+            raise ServerRefusedConnection(self._warning)
         return rows
 
     async def _connect(self) -> Connection:
@@ -107,10 +107,10 @@ class DrillRows:
         except TimeoutError:
             raise ServerSilent(f"the proxy did not answer within {_ANSWER_S:g} s") from None
         except psycopg.Error as error:
-            raise ServerUnwilling(str(error).strip()) from None
-        link.add_notice_handler(self._note)
+            raise ServerRefusedConnection(str(error).strip()) from None
+        link.add_notice_handler(self._record_warning)
         return link
 
-    def _note(self, notice: psycopg.errors.Diagnostic) -> None:
+    def _record_warning(self, notice: psycopg.errors.Diagnostic) -> None:
         if notice.severity_nonlocalized == "WARNING" and notice.sqlstate not in _FAREWELLS:
             self._warning = notice.message_primary or "a warning"

@@ -10,12 +10,12 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.model import entry_settings
-from flightmode.model.fault import ENTRY_RUNNER, LONGEST_S, NODE_RUNNER, Fault, socket_of
+from flightmode.model.drill_fault import ENTRY_RUNNER, LONGEST_S, NODE_RUNNER, DrillFaultKind, fault_runner_socket
 from flightmode.model.node_users import NODE_GROUP
 from flightmode.model.processes import CURRENT
-from flightmode.parts.drills.fault.rules import REMOVE, cut_rules
+from flightmode.parts.drills.fault.nftables_rules import REMOVE, render_isolation_rules
 from flightmode.parts.entry.provision.units import CONTROLLER, HAPROXY
-from flightmode.provision.desired import (
+from flightmode.provision.desired_state import (
     AGENT,
     ETC,
     ETCD,
@@ -25,13 +25,13 @@ from flightmode.provision.desired import (
     STAND_IN,
     STEWARD,
     UNITS,
-    Bundle,
-    File,
-    Role,
-    Wanted,
+    DesiredFile,
+    DesiredHost,
+    HostBundle,
+    HostRole,
     unit_files,
 )
-from flightmode.provision.units import hardened, literal, quoted
+from flightmode.provision.systemd_units import escape_specifiers, quote_argument, render_sandbox_options
 
 RULES: Final = f"{ETC}/fault.nft"
 
@@ -47,53 +47,53 @@ class _Runner:
     """The unit that gives the orders."""
     group: str
     """The group that only the caller has."""
-    faults: tuple[Fault, ...]
+    faults: tuple[DrillFaultKind, ...]
     units: tuple[str, ...]
     """The units that die, in this order.  The agent must not see the fence die."""
     cuts: bool = True
 
 
-def with_faults(config: Config, host: Wanted, _: Bundle) -> Wanted:
+def add_fault_runners(config: Config, host: DesiredHost, _: HostBundle) -> DesiredHost:
     """Add the runners.  Each socket starts before its caller."""
-    for runner in _runners(host):
+    for runner in _runners_for_host(host):
         socket, at = f"{runner.name}.socket", host.units.index(runner.caller)
         files = [
-            *unit_files({socket: _socket_unit(runner)}),
-            File(f"{UNITS}/{runner.name}@.service", _service_unit(runner).encode(), PUBLIC),
-            *([File(RULES, cut_rules(config, host.name).encode(), PUBLIC)] if runner.cuts else []),
+            *unit_files({socket: _render_socket_unit(runner)}),
+            DesiredFile(f"{UNITS}/{runner.name}@.service", _render_service_unit(runner).encode(), PUBLIC),
+            *([DesiredFile(RULES, render_isolation_rules(config, host.name).encode(), PUBLIC)] if runner.cuts else []),
         ]
         units = (*host.units[:at], socket, *host.units[at:])
         host = replace(host, files=(*host.files, *files), units=units)
     return host
 
 
-def leftovers(runner: str) -> tuple[str, ...]:
+def runner_paths_to_delete(runner: str) -> tuple[str, ...]:
     """The paths to delete with a runner's socket unit.  Stopping that ends a running fault."""
     return f"{UNITS}/{runner}@.service", f"/var/lib/{runner}"
 
 
-def _runners(host: Wanted) -> list[_Runner]:
+def _runners_for_host(host: DesiredHost) -> list[_Runner]:
     found = []
-    if host.role is Role.DATABASE:
-        faults = (Fault.PRIMARY, Fault.HOST, Fault.LINK, Fault.STANDBY)
+    if host.role is HostRole.DATABASE:
+        faults = (DrillFaultKind.PRIMARY, DrillFaultKind.HOST, DrillFaultKind.LINK, DrillFaultKind.STANDBY)
         units = (STEWARD, STAND_IN, AGENT, FENCE, ETCD)
         found.append(_Runner(NODE_RUNNER, STEWARD, NODE_GROUP, faults, units))
-    elif host.role is Role.WITNESS:
+    elif host.role is HostRole.WITNESS:
         dying = (STEWARD, STAND_IN, AGENT, ETCD)
-        found.append(_Runner(NODE_RUNNER, STEWARD, OWN_USER, (Fault.WITNESS,), dying))
+        found.append(_Runner(NODE_RUNNER, STEWARD, OWN_USER, (DrillFaultKind.WITNESS,), dying))
     if host.has_entry:
         user = entry_settings.USER
-        found.append(_Runner(ENTRY_RUNNER, CONTROLLER, user, (Fault.ENTRY,), (HAPROXY,), False))
+        found.append(_Runner(ENTRY_RUNNER, CONTROLLER, user, (DrillFaultKind.ENTRY,), (HAPROXY,), False))
     return found
 
 
-def _socket_unit(runner: _Runner) -> str:
+def _render_socket_unit(runner: _Runner) -> str:
     return f"""[Unit]
 Description=Flightmode: takes the orders for a drill's fault
 
 [Socket]
-ListenStream={socket_of(runner.name)}
-SocketGroup={literal(runner.group)}
+ListenStream={fault_runner_socket(runner.name)}
+SocketGroup={escape_specifiers(runner.group)}
 SocketMode=0660
 Accept=yes
 MaxConnections=8
@@ -104,7 +104,7 @@ WantedBy=sockets.target
 """
 
 
-def _service_unit(runner: _Runner) -> str:
+def _render_service_unit(runner: _Runner) -> str:
     """Render the runner's unit.  The way back is a shell command, and needs nothing of ours.
 
     systemd runs it however the runner ends, and ends a runner that hangs.  After a reboot the rules
@@ -124,7 +124,7 @@ CollectMode=inactive-or-failed
 
 [Service]
 ExecStart={CURRENT}/bin/python3 -I -m flightmode.daemon.fault_runner {" ".join(words)}
-ExecStopPost=/bin/sh -c {quoted(undo)} {_MARKER}
+ExecStopPost=/bin/sh -c {quote_argument(undo)} {_MARKER}
 RuntimeMaxSec={_HUNG_AFTER_S}
 TimeoutStopSec=20
 StandardInput=socket
@@ -137,4 +137,4 @@ Slice=system.slice
 CapabilityBoundingSet={"CAP_KILL CAP_NET_ADMIN" if runner.cuts else ""}
 PrivateDevices=yes
 RestrictNamespaces=yes
-{hardened()}"""
+{render_sandbox_options()}"""

@@ -8,7 +8,7 @@ import structlog
 
 from flightmode.errors import FlightmodeError
 from flightmode.model.drill import WriterReport
-from flightmode.model.printable import printable
+from flightmode.model.printable import escape_unprintable
 
 _log = structlog.get_logger("proxy.drill")
 
@@ -26,19 +26,19 @@ Visit = Callable[[], Awaitable[str]]
 """Requests the website once.  Returns why that failed, or an empty string."""
 
 
-class Rows(Protocol):
+class WriterRows(Protocol):
     """The writer's rows.  `parts/drills/postgres/rows.py` describes the methods."""
 
     async def insert(self, number: int) -> None: ...
-    async def stored(self) -> set[int]: ...
+    async def read_row_numbers(self) -> set[int]: ...
     async def delete(self) -> None: ...
     async def close(self) -> None: ...
 
 
-class Writer:
+class DrillWriter:
     """Writes until it is told to count.  Then it looks for each row that was acknowledged."""
 
-    def __init__(self, rows: Rows, visit: Visit | None, now_s: Callable[[], float]) -> None:
+    def __init__(self, rows: WriterRows, visit: Visit | None, now_s: Callable[[], float]) -> None:
         self._rows, self._visit, self._now_s = rows, visit, now_s
         self._acknowledged: set[int] = set()
         self._acknowledged_s: float | None = None
@@ -52,44 +52,44 @@ class Writer:
         self._problem = ""
         self._counts = asyncio.Event()
 
-    def count(self) -> None:
+    def stop_and_count_rows(self) -> None:
         """Stop after the write that is under way.  Count the rows once the website works."""
         self._counts.set()
 
-    def report(self) -> WriterReport:
+    def build_report(self) -> WriterReport:
         """Return the figures so far.  A wait that still lasts is a pause too."""
         has_site = self._visit is not None
         return WriterReport(
             writes=len(self._acknowledged),
             errors=self._errors,
-            pause_s=round(self._longest_s(), 3),
+            pause_s=round(self._longest_write_pause_s(), 3),
             rows_lost=self._rows_lost,
             web_requests=self._visits if has_site else None,
             web_failed=self._failed_visits if has_site else None,
-            problem=printable(self._problem.partition("\n")[0])[:_LONGEST],
-            web_pause_s=round(self._longest_web_s(), 3),
+            problem=escape_unprintable(self._problem.partition("\n")[0])[:_LONGEST],
+            web_pause_s=round(self._longest_web_pause_s(), 3),
         )
 
     async def run(self) -> None:
         """Write, count and clean up.  It also cleans up when it is cancelled."""
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._write())
+                group.create_task(self._insert_rows_loop())
                 if self._visit is not None:
-                    group.create_task(self._browse(self._visit))
-            await self._read_back()
+                    group.create_task(self._visit_site_loop(self._visit))
+            await self._count_lost_rows()
         finally:
-            await self._clean_up()
+            await self._delete_rows()
 
-    def _longest_s(self) -> float:
+    def _longest_write_pause_s(self) -> float:
         last_s = self._acknowledged_s
         return self._pause_s if last_s is None else max(self._pause_s, self._now_s() - last_s)
 
-    def _longest_web_s(self) -> float:
+    def _longest_web_pause_s(self) -> float:
         last_s, longest_s = self._served_s, self._web_pause_s
         return longest_s if last_s is None else max(longest_s, self._now_s() - last_s)
 
-    async def _write(self) -> None:
+    async def _insert_rows_loop(self) -> None:
         number = 0
         while not self._counts.is_set():
             number += 1
@@ -101,18 +101,18 @@ class Writer:
                 self._problem = failure.message
             else:
                 self._problem = self._problem if self._acknowledged else ""
-                self._pause_s, self._acknowledged_s = self._longest_s(), self._now_s()
+                self._pause_s, self._acknowledged_s = self._longest_write_pause_s(), self._now_s()
                 self._acknowledged.add(number)
             await asyncio.sleep(EVERY_S if self._acknowledged else AGAIN_S)
-        self._pause_s, self._acknowledged_s = self._longest_s(), None
+        self._pause_s, self._acknowledged_s = self._longest_write_pause_s(), None
 
-    async def _browse(self, visit: Visit) -> None:
+    async def _visit_site_loop(self, visit: Visit) -> None:
         missing, self._served_s = 0, self._now_s()
         while missing or not self._counts.is_set():
             why = await visit()
             missing = IN_A_ROW if why else max(missing - 1, 0)
             if not missing:
-                self._web_pause_s, self._served_s = self._longest_web_s(), self._now_s()
+                self._web_pause_s, self._served_s = self._longest_web_pause_s(), self._now_s()
             self._visits += 1
             if why:
                 self._failed_visits += 1
@@ -120,16 +120,16 @@ class Writer:
             await asyncio.sleep(WEB_EVERY_S)
         self._served_s = None
 
-    async def _read_back(self) -> None:
+    async def _count_lost_rows(self) -> None:
         """Try until it works.  Until then, the number of lost rows is unknown."""
         while self._rows_lost is None:
             try:
-                self._rows_lost = len(self._acknowledged - await self._rows.stored())
+                self._rows_lost = len(self._acknowledged - await self._rows.read_row_numbers())
             except FlightmodeError as failure:
                 self._problem = f"the rows can't be read back: {failure.message}"
                 await asyncio.sleep(AGAIN_S)
 
-    async def _clean_up(self) -> None:
+    async def _delete_rows(self) -> None:
         try:
             # The rest of the rows show which ones were lost, so they stay for a day.
             if self._acknowledged and not self._rows_lost:

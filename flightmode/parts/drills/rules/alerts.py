@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from typing import Final
 
-from flightmode.alert.signal import ATTENTION, Level, Signal
-from flightmode.errors import DrillLeftOut, DrillProvedNothing, DrillWentWrong
-from flightmode.model.drill import WITH_FAULT, Drills, Kind, Result, Verdict
+from flightmode.alert.signal import ATTENTION, AlertLevel, AlertSignal
+from flightmode.errors import DrillProvedNothing, DrillSkipped, DrillWentWrong
+from flightmode.model.drill import WITH_FAULT, DrillKind, DrillResultRecord, DrillsRecord, DrillVerdict
 
 WARNS_FOR_S: Final = 86400.0
 OVERDUE_S: Final = 60.0
@@ -13,40 +13,38 @@ OVERDUE_S: Final = 60.0
 _LOOK: Final = "flightmode drill"
 
 
-def drill_signals(drills: Drills, wall_s: float) -> Iterator[Signal]:
+def drill_signals(drills: DrillsRecord, wall_s: float) -> Iterator[AlertSignal]:
     """Yield a signal for each kind that went wrong, and for a drill that hangs.
 
     A failure alerts until its kind passes, because the schedule stands still until then.
     """
-    reasons = {each.kind: each.reason for each in drills.recent if each.verdict is Verdict.FAILED}
-    yield from (
-        _failed(kind, reasons.get(kind, "it has not passed since")) for kind in drills.failed
-    )
+    reasons = {each.kind: each.reason for each in drills.recent if each.verdict is DrillVerdict.FAILED}
+    yield from (_failed_drill_signal(kind, reasons.get(kind, "it has not passed since")) for kind in drills.failed)
     for each in {each.kind: each for each in drills.recent}.values():
         is_current = each.is_unhealed or wall_s - each.ended_wall_s < WARNS_FOR_S
         if each.kind not in drills.failed and is_current:
-            yield from _of_result(each)
+            yield from _signals_for_result(each)
     running = drills.running
     if running is not None and wall_s - running.deadline_wall_s >= OVERDUE_S:
         kind = running.plan.kind
         cause = f"The drill `{kind}` has not ended in time, and no steward continues it."
-        yield Signal(DrillProvedNothing.code, kind, Level.WARNING, ATTENTION, cause, _LOOK)
+        yield AlertSignal(DrillProvedNothing.code, kind, AlertLevel.WARNING, ATTENTION, cause, _LOOK)
 
 
-def _failed(kind: Kind, reason: str) -> Signal:
+def _failed_drill_signal(kind: DrillKind, reason: str) -> AlertSignal:
     # The other kinds have not touched the cluster, so they can wait until the morning.
-    level = Level.ALARM if kind in WITH_FAULT else Level.WARNING
+    level = AlertLevel.ALARM if kind in WITH_FAULT else AlertLevel.WARNING
     cause = f"The drill `{kind}` has failed: {reason.rstrip('.')}."
-    return Signal(DrillWentWrong.code, kind, level, ATTENTION, cause, DrillWentWrong.hint)
+    return AlertSignal(DrillWentWrong.code, kind, level, ATTENTION, cause, DrillWentWrong.hint)
 
 
-def _of_result(result: Result) -> Iterator[Signal]:
+def _signals_for_result(result: DrillResultRecord) -> Iterator[AlertSignal]:
     kind, reason = result.kind, result.reason.rstrip(".")
-    if result.verdict is Verdict.FAILED:
-        yield _failed(kind, reason)
-    elif result.verdict is Verdict.UNKNOWN:
+    if result.verdict is DrillVerdict.FAILED:
+        yield _failed_drill_signal(kind, reason)
+    elif result.verdict is DrillVerdict.UNKNOWN:
         cause = f"The drill `{kind}` has proved nothing: {reason}."
-        yield Signal(DrillProvedNothing.code, kind, Level.WARNING, ATTENTION, cause, _LOOK)
-    elif result.verdict is Verdict.REFUSED and result.scheduled:
+        yield AlertSignal(DrillProvedNothing.code, kind, AlertLevel.WARNING, ATTENTION, cause, _LOOK)
+    elif result.verdict is DrillVerdict.REFUSED and result.scheduled:
         cause = f"The scheduled drill `{kind}` did not run: {reason}."
-        yield Signal(DrillLeftOut.code, kind, Level.WARNING, ATTENTION, cause, _LOOK)
+        yield AlertSignal(DrillSkipped.code, kind, AlertLevel.WARNING, ATTENTION, cause, _LOOK)

@@ -4,13 +4,13 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.alert.trial_alarm import LASTS_S as ANSWER_S
-from flightmode.model.drill import Drills, Kind, Plan
-from flightmode.model.duration import duration
-from flightmode.model.fault import LONGEST_S
+from flightmode.model.drill import DrillKind, DrillPlan, DrillsRecord
+from flightmode.model.drill_fault import LONGEST_S
+from flightmode.model.duration import humanize_duration
 from flightmode.model.member import NodeKind
 from flightmode.model.policy import Policy
-from flightmode.parts.drills.rules.guard import refusals
-from flightmode.parts.drills.rules.look import Look
+from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot
+from flightmode.parts.drills.rules.preconditions import list_refusals
 
 _SLACK_S: Final = 3.0
 """For an election in etcd, and for the proxy to connect again."""
@@ -22,116 +22,116 @@ _LEAVES_S: Final = 30.0
 _RESTORE_S: Final = 1800.0
 _FIRST_RESTORE_S: Final = 4 * 3600.0
 _FAULTS: Final = {
-    Kind.PRIMARY: "PostgreSQL on the primary {target} is killed.",
-    Kind.HOST: "The primary's node {target} dies for {time}.",
-    Kind.LINK: "The primary's node {target} is cut off from the others for {time}.",
-    Kind.STANDBY: "The standby's node {target} dies for {time}.",
-    Kind.WITNESS: "The witness {target} dies for {time}.",
-    Kind.ENTRY: "The web entry on {target} refuses every connection for {time}.",
+    DrillKind.PRIMARY: "PostgreSQL on the primary {target} is killed.",
+    DrillKind.HOST: "The primary's node {target} dies for {time}.",
+    DrillKind.LINK: "The primary's node {target} is cut off from the others for {time}.",
+    DrillKind.STANDBY: "The standby's node {target} dies for {time}.",
+    DrillKind.WITNESS: "The witness {target} dies for {time}.",
+    DrillKind.ENTRY: "The web entry on {target} refuses every connection for {time}.",
 }
 _EXPECTED: Final = {
-    Kind.STANDBY: "The primary continues alone.",
-    Kind.WITNESS: "The primary stays.",
-    Kind.ENTRY: "Another entry serves the website. Some web requests may fail meanwhile.",
+    DrillKind.STANDBY: "The primary continues alone.",
+    DrillKind.WITNESS: "The primary stays.",
+    DrillKind.ENTRY: "Another entry serves the website. Some web requests may fail meanwhile.",
 }
 
 
-def plan_of(kind: Kind, look: Look, drills: Drills, *, scheduled: bool = False) -> Plan:
+def plan_drill(kind: DrillKind, look: DrillSnapshot, drills: DrillsRecord, *, scheduled: bool = False) -> DrillPlan:
     """Return what that drill would do now, and why it may not."""
-    if why := _not_applicable(kind, look, scheduled=scheduled):
-        return Plan(kind, not_applicable=why)
-    if kind is Kind.RESTORE:
-        plan = _restore(look)
-    elif kind is Kind.ALERT:
-        plan = _alert(look)
+    if why := _explain_not_applicable(kind, look, scheduled=scheduled):
+        return DrillPlan(kind, not_applicable=why)
+    if kind is DrillKind.RESTORE:
+        plan = _plan_restore_drill(look)
+    elif kind is DrillKind.ALERT:
+        plan = _plan_alert_drill(look)
     else:
-        plan = _with_fault(kind, look)
-    return replace(plan, refusals=refusals(kind, look, drills))
+        plan = _plan_fault_drill(kind, look)
+    return replace(plan, refusals=list_refusals(kind, look, drills))
 
 
-def pause_limit_s(kind: Kind, policy: Policy) -> float:
+def pause_limit_s(kind: DrillKind, policy: Policy) -> float:
     """Return the longest pause of writes that the timing settings explain."""
-    if kind is Kind.PRIMARY:
+    if kind is DrillKind.PRIMARY:
         return policy.handover_patience_s + policy.promote_patience_s + _SLACK_S
-    if kind in (Kind.HOST, Kind.LINK):
+    if kind in (DrillKind.HOST, DrillKind.LINK):
         return policy.ttl_s + policy.promote_patience_s + _SLACK_S
-    if kind is Kind.STANDBY:
+    if kind is DrillKind.STANDBY:
         return policy.standby_silent_s + policy.renew_every_s + _SLACK_S
     return _SLACK_S
 
 
-def _not_applicable(kind: Kind, look: Look, *, scheduled: bool) -> str:
+def _explain_not_applicable(kind: DrillKind, look: DrillSnapshot, *, scheduled: bool) -> str:
     policy = look.policy
-    if kind is Kind.WITNESS and not _witness(policy):
+    if kind is DrillKind.WITNESS and not _witness_name(policy):
         return "the cluster has no witness"
-    if kind is Kind.ENTRY and not look.entries:
+    if kind is DrillKind.ENTRY and not look.entries:
         return "flightmode.toml has no [entry]"
-    if kind is Kind.ENTRY and len(look.entries) == 1:
+    if kind is DrillKind.ENTRY and len(look.entries) == 1:
         return "the cluster has only one web entry, so the drill would take your site down"
-    if kind is Kind.RESTORE and look.backups is None:
+    if kind is DrillKind.RESTORE and look.backups is None:
         return "flightmode.toml has no [backup]"
-    if kind is Kind.ALERT and not policy.people:
+    if kind is DrillKind.ALERT and not policy.people:
         return "flightmode.toml has no [people]"
-    if kind is Kind.ALERT and scheduled:
+    if kind is DrillKind.ALERT and scheduled:
         return "a test alarm would wake people in the quiet hour"
     return ""
 
 
-def _witness(policy: Policy) -> str:
+def _witness_name(policy: Policy) -> str:
     return next((each.name for each in policy.nodes if each.kind is NodeKind.WITNESS), "")
 
 
-def _target(kind: Kind, look: Look) -> str:
-    if kind is Kind.WITNESS:
-        return _witness(look.policy)
-    if kind is Kind.ENTRY:
+def _choose_target(kind: DrillKind, look: DrillSnapshot) -> str:
+    if kind is DrillKind.WITNESS:
+        return _witness_name(look.policy)
+    if kind is DrillKind.ENTRY:
         return max(look.entries, key=lambda each: each.holds_address).name
     if look.state is None:
         return ""
-    return next(iter(look.state.sync), "") if kind is Kind.STANDBY else look.state.leader
+    return next(iter(look.state.sync), "") if kind is DrillKind.STANDBY else look.state.leader
 
 
-def _with_fault(kind: Kind, look: Look) -> Plan:
-    target, limit_s = _target(kind, look), pause_limit_s(kind, look.policy)
+def _plan_fault_drill(kind: DrillKind, look: DrillSnapshot) -> DrillPlan:
+    target, limit_s = _choose_target(kind, look), pause_limit_s(kind, look.policy)
     named = target or "(unknown)"
     # A leader that returns within the limit would hide a failover that does not work.
-    fault_s = 1.0 if kind is Kind.PRIMARY else max(_AWAY_S, limit_s + 5.0)
-    if kind is Kind.ENTRY:
+    fault_s = 1.0 if kind is DrillKind.PRIMARY else max(_AWAY_S, limit_s + 5.0)
+    if kind is DrillKind.ENTRY:
         fault_s = max(_ENTRY_S, look.entries[0].leaves_after_s + _LEAVES_S)
     fault_s = float(min(round(fault_s), LONGEST_S))
-    way_back = f"{named} ends the fault by itself after {duration(fault_s)}, and rejoins."
-    if kind is Kind.PRIMARY:
+    way_back = f"{named} ends the fault by itself after {humanize_duration(fault_s)}, and rejoins."
+    if kind is DrillKind.PRIMARY:
         way_back = f"The agent of {named} starts PostgreSQL again, as a standby."
     expected = _EXPECTED.get(kind, "The standby takes over, and stays the primary.")
-    return Plan(
+    return DrillPlan(
         kind,
         target,
-        _FAULTS[kind].format(target=named, time=duration(fault_s)),
-        f"{expected} Writes pause for at most {duration(limit_s)}, and no row is lost.",
+        _FAULTS[kind].format(target=named, time=humanize_duration(fault_s)),
+        f"{expected} Writes pause for at most {humanize_duration(limit_s)}, and no row is lost.",
         way_back,
         fault_s,
         limit_s,
     )
 
 
-def _restore(look: Look) -> Plan:
+def _plan_restore_drill(look: DrillSnapshot) -> DrillPlan:
     last = None if look.backups is None else look.backups.rehearsal
     took_s = 0.0 if last is None else last.took_s
     limit_s = max(_RESTORE_S, 3 * took_s) if took_s else _FIRST_RESTORE_S
-    return Plan(
-        Kind.RESTORE,
+    return DrillPlan(
+        DrillKind.RESTORE,
         fault="The standby restores the newest backup into a scratch directory.",
-        expected=f"All data can be read within {duration(limit_s)}. Writes don't pause.",
+        expected=f"All data can be read within {humanize_duration(limit_s)}. Writes don't pause.",
         way_back="The standby deletes the copy.",
         limit_s=limit_s,
     )
 
 
-def _alert(look: Look) -> Plan:
-    return Plan(
-        Kind.ALERT,
+def _plan_alert_drill(look: DrillSnapshot) -> DrillPlan:
+    return DrillPlan(
+        DrillKind.ALERT,
         fault=f"A test alarm goes to {', '.join(look.policy.people)}.",
-        expected=f"Everyone presses its button within {duration(ANSWER_S)}.",
+        expected=f"Everyone presses its button within {humanize_duration(ANSWER_S)}.",
         way_back="The test alarm ends by itself.",
         limit_s=ANSWER_S,
     )

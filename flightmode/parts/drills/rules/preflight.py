@@ -4,13 +4,20 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.model.drill import Drills, History, Kind, Result, Verdict, Window
-from flightmode.model.duration import duration
-from flightmode.preflight.flight import DAY_S, Check
+from flightmode.health.preflight import DAY_S, FlightCheck
+from flightmode.model.drill import (
+    DrillKind,
+    DrillResultHistory,
+    DrillResultRecord,
+    DrillsRecord,
+    DrillVerdict,
+    DrillWindow,
+)
+from flightmode.model.duration import humanize_duration
 
 OLD_S: Final = 90 * DAY_S
 _NAME: Final = "drills"
-_DECIDING: Final = (Verdict.PASSED, Verdict.FAILED, Verdict.NOT_APPLICABLE)
+_DECIDING: Final = (DrillVerdict.PASSED, DrillVerdict.FAILED, DrillVerdict.NOT_APPLICABLE)
 """An aborted or refused drill does not make up for a failed one."""
 
 
@@ -18,47 +25,47 @@ _DECIDING: Final = (Verdict.PASSED, Verdict.FAILED, Verdict.NOT_APPLICABLE)
 class DrillFacts:
     """What the nodes say about drills."""
 
-    drills: Drills
-    history: History
+    drills: DrillsRecord
+    history: DrillResultHistory
 
     @property
-    def results(self) -> list[Result]:
+    def results(self) -> list[DrillResultRecord]:
         """Each known result once, oldest first."""
         found = {each.id: each for each in (*self.history.results, *self.drills.recent)}
         return sorted(found.values(), key=lambda each: each.ended_wall_s)
 
     @property
-    def windows(self) -> tuple[Window, ...]:
+    def windows(self) -> tuple[DrillWindow, ...]:
         return (*self.history.windows, *self.drills.windows)
 
 
-def drill_checks(facts: DrillFacts | None, wall_s: float, *, has_entry: bool) -> Iterator[Check]:
+def run_drill_checks(facts: DrillFacts | None, wall_s: float, *, has_entry: bool) -> Iterator[FlightCheck]:
     """Yield the age of each kind.  `facts` is None if no node could tell, as in older releases."""
     if facts is None:
-        yield Check(_NAME, True, "it is unknown when drills ran: no node could say", advice=True)
+        yield FlightCheck(_NAME, True, "it is unknown when drills ran: no node could say", advice=True)
         return
     running = facts.drills.running
     if running is not None or facts.drills.request is not None:
         what = "a drill" if running is None else f"the drill `{running.plan.kind}`"
-        yield Check(_NAME, False, f"{what} is running", "flightmode drill")
+        yield FlightCheck(_NAME, False, f"{what} is running", "flightmode drill")
     last = {each.kind: each for each in facts.results if each.verdict in _DECIDING}
-    kinds = [each for each in Kind if has_entry or each is not Kind.ENTRY]
+    kinds = [each for each in DrillKind if has_entry or each is not DrillKind.ENTRY]
     for kind in kinds:
-        if kind in last and last[kind].verdict is not Verdict.NOT_APPLICABLE:
-            yield _aged(last[kind], wall_s)
+        if kind in last and last[kind].verdict is not DrillVerdict.NOT_APPLICABLE:
+            yield _check_last_result(last[kind], wall_s)
     if never := [each for each in kinds if each not in last]:
-        remedy = _command(never[0]) if len(never) == 1 else "flightmode drill --all"
-        yield Check(_NAME, True, f"never passed: {', '.join(never)}", remedy, advice=True)
+        remedy = _drill_command(never[0]) if len(never) == 1 else "flightmode drill --all"
+        yield FlightCheck(_NAME, True, f"never passed: {', '.join(never)}", remedy, advice=True)
 
 
-def _aged(result: Result, wall_s: float) -> Check:
+def _check_last_result(result: DrillResultRecord, wall_s: float) -> FlightCheck:
     age_s = max(wall_s - result.ended_wall_s, 0.0)
-    text = f"`{result.kind}` {result.verdict} {duration(age_s)} ago"
-    if result.verdict is Verdict.FAILED:
-        return Check(_NAME, False, f"{text}: {result.reason}", "flightmode explain FM687")
+    text = f"`{result.kind}` {result.verdict} {humanize_duration(age_s)} ago"
+    if result.verdict is DrillVerdict.FAILED:
+        return FlightCheck(_NAME, False, f"{text}: {result.reason}", "flightmode explain FM687")
     is_old = age_s > OLD_S
-    return Check(_NAME, True, text, _command(result.kind) if is_old else "", advice=is_old)
+    return FlightCheck(_NAME, True, text, _drill_command(result.kind) if is_old else "", advice=is_old)
 
 
-def _command(kind: Kind) -> str:
-    return f"flightmode drill {kind}{' --help' if kind is Kind.DISASTER else ''}"
+def _drill_command(kind: DrillKind) -> str:
+    return f"flightmode drill {kind}{' --help' if kind is DrillKind.DISASTER else ''}"

@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.config.schedule import next_due
-from flightmode.model.drill import Drills, Kind, Request
-from flightmode.model.jobs import Job
+from flightmode.config.cron_schedule import next_due_time
+from flightmode.model.drill import DrillKind, DrillRequest, DrillsRecord
+from flightmode.model.jobs import ScheduledJob
 
 ASKED_BY: Final = "the schedule"
 _LATE_S: Final = 600.0
@@ -13,20 +13,20 @@ _LATE_S: Final = 600.0
 
 
 @dataclass(frozen=True, slots=True)
-class Schedule:
+class DrillSchedule:
     """[drills] of flightmode.toml."""
 
     cron: str
     time_zone: str
-    kinds: tuple[Kind, ...]
+    kinds: tuple[DrillKind, ...]
     quiet_s: float
 
-    def after(self, wall_s: float) -> float:
+    def next_due_after(self, wall_s: float) -> float:
         """Return the first due time after this one."""
-        return float(next_due(Job("drills", self.cron, "", self.time_zone), wall_s))
+        return float(next_due_time(ScheduledJob("drills", self.cron, "", self.time_zone), wall_s))
 
 
-def stopped(drills: Drills) -> str:
+def explain_stopped_schedule(drills: DrillsRecord) -> str:
     """Return why the schedule does not run, or nothing."""
     found = [(kind, "has failed") for kind in drills.failed]
     last = {each.kind: each for each in drills.recent if each.fault_wall_s is not None}
@@ -37,13 +37,13 @@ def stopped(drills: Drills) -> str:
     return f"the drill `{kind}` {what}. It runs again once `flightmode drill {kind}` passes"
 
 
-def due(schedule: Schedule, drills: Drills, wall_s: float) -> Request | None:
+def find_due_request(schedule: DrillSchedule, drills: DrillsRecord, wall_s: float) -> DrillRequest | None:
     """Return the request that is due now.  Each time is taken up once, and none is caught up."""
-    if drills.request is not None or stopped(drills):
+    if drills.request is not None or explain_stopped_schedule(drills):
         return None
     late_s = min(_LATE_S, schedule.quiet_s)
-    due_s = schedule.after(max(drills.scheduled_wall_s, wall_s - late_s))
+    due_s = schedule.next_due_after(max(drills.scheduled_wall_s, wall_s - late_s))
     if due_s > wall_s:
         return None
     until_s = due_s + schedule.quiet_s
-    return Request(f"s{due_s:.0f}", schedule.kinds, ASKED_BY, wall_s, until_s, scheduled=True)
+    return DrillRequest(f"s{due_s:.0f}", schedule.kinds, ASKED_BY, wall_s, until_s, scheduled=True)

@@ -26,9 +26,9 @@ from josepy.jwk import JWK
 
 from flightmode.errors import AcmeError, OrderFailed, SiteCertificateInvalid
 from flightmode.model.entry import is_wildcard, strip_wildcard
-from flightmode.parts.entry.acme.network import Network
-from flightmode.parts.entry.acme.problems import problem_of, refusal_of
-from flightmode.pki.site_certificate import checked, facts_of
+from flightmode.parts.entry.acme.error_messages import describe_failure, describe_refusal
+from flightmode.parts.entry.acme.network import AcmeNetwork
+from flightmode.pki.site_certificate import describe_certificate, validate_and_order_pem
 from flightmode.signals import reset_signals
 
 _FAILURES: Final = (errors.Error, JoseError, OSError, ValueError, LookupError, TypeError)
@@ -38,10 +38,10 @@ _LONGEST_PAUSE_S: Final = 5.0
 _UNKNOWN_ORDER: Final = (403, 404)
 
 
-class Client:
+class AcmeClient:
     """The calls of `Authority` in `parts/entry/acme/port.py`, with results that fit into JSON."""
 
-    def __init__(self, directory: str, domains: Sequence[str], email: str, net: Network) -> None:
+    def __init__(self, directory: str, domains: Sequence[str], email: str, net: AcmeNetwork) -> None:
         self._domains, self._email, self._net = list(domains), email, net
         self._uses_dns = any(map(is_wildcard, domains))
         self._acme = ClientV2(ClientV2.get_directory(directory, net), net)
@@ -54,15 +54,15 @@ class Client:
         except (*_FAILURES, x509.ExtensionNotFound):
             # Not every authority has ARI, and the renewal does not depend on it.
             window = None
-        return self._net.wall_s(), window, self._net.retry_after_s() or None
+        return self._net.server_time_s(), window, self._net.retry_after_s() or None
 
     def place(self, account_key: str) -> tuple[str, str, float]:
         self._log_in(account_key)
-        key = _new_pem()
+        key = _generate_key_pem()
         order = self._acme.new_order(crypto_util.make_csr(key.encode(), self._domains))
         if not order.uri:
             raise ValueError("an order without a URL")
-        return order.uri, key, self._net.wall_s()
+        return order.uri, key, self._net.server_time_s()
 
     def list_challenges(self, account_key: str, url: str) -> list[tuple[str, str]]:
         self._log_in(account_key)
@@ -81,17 +81,15 @@ class Client:
         self._log_in(account_key)
         chain = self._fetch(self._certificate_url(url, key)).text
         try:
-            pem = checked(f"{chain}\n{key}".encode(), self._domains, self._net.wall_s())
+            pem = validate_and_order_pem(f"{chain}\n{key}".encode(), self._domains, self._net.server_time_s())
         except SiteCertificateInvalid as wrong:
             why = wrong.message.partition(". ")[0]
-            raise AcmeError(
-                f"the authority has sent a useless certificate: {why}. Ask its operator"
-            ) from None
-        return pem.decode(), astuple(facts_of(pem))
+            raise AcmeError(f"the authority has sent a useless certificate: {why}. Ask its operator") from None
+        return pem.decode(), astuple(describe_certificate(pem))
 
     def _window(self, pem: str) -> tuple[float, float] | None:
         leaf = x509.load_pem_x509_certificate(pem.encode())
-        if leaf.not_valid_after_utc.timestamp() < self._net.wall_s():
+        if leaf.not_valid_after_utc.timestamp() < self._net.server_time_s():
             return None
         issuer = leaf.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
         serial = leaf.serial_number.to_bytes(leaf.serial_number.bit_length() // 8 + 1)
@@ -99,17 +97,11 @@ class Client:
         name = ".".join(each.decode().rstrip("=") for each in parts)
         reply = self._net.get(f"{self._acme.directory['renewalInfo'].rstrip('/')}/{name}")
         window = messages.RenewalInfo.from_json(reply.json()).suggested_window
-        return (
-            (window.start.timestamp(), window.end.timestamp())
-            if window.start < window.end
-            else None
-        )
+        return (window.start.timestamp(), window.end.timestamp()) if window.start < window.end else None
 
     def _log_in(self, account_key: str) -> None:
         self._net.key = JWK.load(account_key.encode())
-        wanted = messages.NewRegistration.from_data(
-            email=self._email.strip() or None, terms_of_service_agreed=True
-        )
+        wanted = messages.NewRegistration.from_data(email=self._email.strip() or None, terms_of_service_agreed=True)
         try:
             self._acme.new_account(wanted)
         except errors.ConflictError as known:
@@ -175,45 +167,45 @@ class Client:
         for each in found:
             for offer in each.challenges:
                 if offer.error is not None:
-                    return refusal_of(offer.error, each.identifier.value, by_dns=self._uses_dns)
-        return refusal_of(order.error) if order.error else "the order has expired"
+                    return describe_refusal(offer.error, each.identifier.value, by_dns=self._uses_dns)
+        return describe_refusal(order.error) if order.error else "the order has expired"
 
     def _fetch(self, url: str) -> requests.Response:
         return self._net.post(url, None, new_nonce_url=self._nonces)
 
 
-def _new_pem() -> str:
+def _generate_key_pem() -> str:
     key, plain = ec.generate_private_key(ec.SECP256R1()), serialization.NoEncryption()
     pem = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, plain)
     return pem.decode()
 
 
-def _new_key() -> tuple[str, str]:
-    pem = _new_pem()
+def _generate_account_key() -> tuple[str, str]:
+    pem = _generate_key_pem()
     return pem, encode_b64jose(JWK.load(pem.encode()).thumbprint())
 
 
-def answer(verb: str, arguments: Sequence[str], settings: Sequence[Any]) -> dict[str, Any]:
+def handle_call(verb: str, arguments: Sequence[str], settings: Sequence[Any]) -> dict[str, Any]:
     """Make one call.  Return its result, or its problem."""
     if verb == "new_key":
-        return {"result": _new_key()}
+        return {"result": _generate_account_key()}
     directory, domains, email, roots = settings
     try:
-        net = Network(roots)
+        net = AcmeNetwork(roots)
     except (ssl.SSLError, ValueError):
-        return _failed("the secret entry-ca is not in PEM. Save the authority's roots there again")
+        return _failure_reply("the secret entry-ca is not in PEM. Save the authority's roots there again")
     try:
-        call: Callable[..., object] = getattr(Client(directory, domains, email, net), verb)
+        call: Callable[..., object] = getattr(AcmeClient(directory, domains, email, net), verb)
         return {"result": call(*arguments)}
     except AcmeError as failure:
-        return _failed(failure.message, has_ended=isinstance(failure, OrderFailed))
+        return _failure_reply(failure.message, has_ended=isinstance(failure, OrderFailed))
     except _FAILURES as failure:
-        return _failed(problem_of(failure, directory, net.status), net.retry_after_s())
+        return _failure_reply(describe_failure(failure, directory, net.status), net.retry_after_s())
     finally:
         net.session.close()
 
 
-def _failed(problem: str, retry_after_s: float = 0.0, *, has_ended: bool = False) -> dict[str, Any]:
+def _failure_reply(problem: str, retry_after_s: float = 0.0, *, has_ended: bool = False) -> dict[str, Any]:
     return {"problem": problem, "retry_after_s": retry_after_s, "has_ended": has_ended}
 
 
@@ -222,7 +214,7 @@ def main() -> None:
     request = json.load(sys.stdin)
     # The parent kills this process at the deadline, unless the parent itself was killed.
     signal.alarm(math.ceil(request["within_s"]) + 5)
-    json.dump(answer(request["verb"], request["arguments"], request["settings"]), sys.stdout)
+    json.dump(handle_call(request["verb"], request["arguments"], request["settings"]), sys.stdout)
 
 
 if __name__ == "__main__":

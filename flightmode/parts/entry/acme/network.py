@@ -17,7 +17,7 @@ TIMEOUT_S: Final = 30
 _NONCE_TRIES: Final = 15
 
 
-class Network(ClientNetwork):
+class AcmeNetwork(ClientNetwork):
     """Signs requests, and remembers the status and the headers of the last answer.
 
     It trusts the system's roots, and `roots`.
@@ -30,20 +30,20 @@ class Network(ClientNetwork):
         if roots:
             # Comments between the roots may have any characters.
             trust.load_verify_locations(cadata=roots.encode("ascii", "ignore").decode())
-        self.session.mount("https://", _Trusting(trust))
-        self.session.hooks["response"].append(self._note)
+        self.session.mount("https://", _SslContextAdapter(trust))
+        self.session.hooks["response"].append(self._remember_reply)
         self.status = 0
         self._date = self._retry_after = ""
 
-    def wall_s(self) -> float:
+    def server_time_s(self) -> float:
         """Return the authority's time at its last answer, or ours if it did not say."""
-        return _wall_s_of(self._date) or time.time()
+        return _parse_http_date(self._date) or time.time()
 
     def retry_after_s(self) -> float:
         """Return the pause that the last answer asks for, or 0."""
         if self._retry_after.isdecimal():
             return float(self._retry_after)
-        return max(_wall_s_of(self._retry_after) - self.wall_s(), 0.0)
+        return max(_parse_http_date(self._retry_after) - self.server_time_s(), 0.0)
 
     def post(self, *args: Any, **kwargs: Any) -> requests.Response:
         """Post a signed request.  The library alone would give up after two refused nonces."""
@@ -55,13 +55,13 @@ class Network(ClientNetwork):
                     raise
         return super().post(*args, **kwargs)
 
-    def _note(self, reply: requests.Response, **_: Any) -> None:
+    def _remember_reply(self, reply: requests.Response, **_: Any) -> None:
         self.status = reply.status_code
         self._date = reply.headers.get("Date", "")
         self._retry_after = reply.headers.get("Retry-After", "").strip()
 
 
-class _Trusting(HTTPAdapter):
+class _SslContextAdapter(HTTPAdapter):
     """Verifies servers with a given context."""
 
     def __init__(self, trust: ssl.SSLContext) -> None:
@@ -73,7 +73,7 @@ class _Trusting(HTTPAdapter):
         return host, {**pool, "ssl_context": self._trust}
 
 
-def _wall_s_of(date: str) -> float:
+def _parse_http_date(date: str) -> float:
     """Return the time of an HTTP date, or 0 if it is none."""
     parts = parsedate_tz(date)
     return 0.0 if parts is None else float(mktime_tz(parts))

@@ -6,7 +6,7 @@ from typing import Final
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from flightmode.parts.entry.api.status import entry_status
-from flightmode.parts.entry.rules.facts import SiteFacts
+from flightmode.parts.entry.rules.site_facts import SiteFacts
 
 _SERVING: Final = "flightmode_entry_serving"
 _IN_DNS: Final = "flightmode_entry_in_dns"

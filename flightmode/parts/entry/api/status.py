@@ -2,7 +2,7 @@
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from flightmode.parts.entry.rules.facts import Machine, SiteFacts
+from flightmode.parts.entry.rules.site_facts import EntryMachineFacts, SiteFacts
 
 
 class EntryMachineStatus(BaseModel):
@@ -15,9 +15,7 @@ class EntryMachineStatus(BaseModel):
         description="`serving`; `drained`; `down`: two nodes can't get through; `no application`: "
         "its own fails the health check; `unknown`: a report or a probe is missing."
     )
-    in_dns: bool | None = Field(
-        description="Whether DNS has one of its addresses; null: unknown, or not managed."
-    )
+    in_dns: bool | None = Field(description="Whether DNS has one of its addresses; null: unknown, or not managed.")
 
 
 class EntryStatus(BaseModel):
@@ -39,7 +37,7 @@ def entry_status(entry: SiteFacts) -> EntryStatus:
     return EntryStatus(
         domains=entry.seen.site.domains,
         machines=tuple(
-            EntryMachineStatus(name=each.name, state=_state(each), in_dns=each.in_dns)
+            EntryMachineStatus(name=each.name, state=_machine_state_label(each), in_dns=each.in_dns)
             for each in entry.machines
         ),
         maintenance=entry.in_maintenance,
@@ -47,11 +45,11 @@ def entry_status(entry: SiteFacts) -> EntryStatus:
     )
 
 
-def _state(machine: Machine) -> str:
+def _machine_state_label(machine: EntryMachineFacts) -> str:
     if machine.drain is not None:
         return "drained"
     if machine.report is not None and machine.app_is_up is False:
         return "no application"
-    if machine.dead(0.0):
+    if machine.dead_addresses(0.0):
         return "down"
     return "serving" if machine.works and machine.report and machine.app_is_up else "unknown"

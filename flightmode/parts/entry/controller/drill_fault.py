@@ -9,9 +9,9 @@ from typing import Final
 import structlog
 
 from flightmode.errors import FaultRefused, FaultUnknown
-from flightmode.model.entry import EntryReport, Orders
-from flightmode.model.fault import Fault, FaultOrder
-from flightmode.parts.drills.fault.port import Faults
+from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
+from flightmode.model.entry import EntryOrders, EntryReport
+from flightmode.parts.drills.fault.port import FaultInjector
 
 _log = structlog.get_logger("entry.drill")
 
@@ -21,55 +21,53 @@ LOOKS_AGAIN_S: Final = 30.0
 """After an obstacle, which may have ended since."""
 
 
-class DrillFault:
+class DrillFaultRelay:
     """Talks to the runner in the background, one request at a time."""
 
-    def __init__(
-        self, faults: Faults, now_s: Callable[[], float], wake: Callable[[], None]
-    ) -> None:
+    def __init__(self, faults: FaultInjector, now_s: Callable[[], float], wake: Callable[[], None]) -> None:
         self._faults, self._now_s, self._wake = faults, now_s, wake
         self._task: asyncio.Task[None] | None = None
         self._obstacle = "its fault runner has not answered yet"
         self._looked_s = -math.inf
         self._tried = self._made = self._ended = ""
 
-    def observe(self, report: EntryReport, orders: Orders | None) -> EntryReport:
+    def relay_and_report(self, report: EntryReport, orders: EntryOrders | None) -> EntryReport:
         """Start what is due, and add the outcome so far to the report."""
         if self._task is None or self._task.done():
-            self._start(orders or Orders(0))
+            self._start_due_request(orders or EntryOrders(0))
         return replace(report, fault_obstacle=self._obstacle, fault_made=self._made)
 
-    def _start(self, orders: Orders) -> None:
+    def _start_due_request(self, orders: EntryOrders) -> None:
         order = orders.fault
         every_s = LOOKS_AGAIN_S if self._obstacle else LOOKS_EVERY_S
         if orders.fault_ended not in ("", self._ended):
             self._ended = orders.fault_ended
-            self._task = asyncio.create_task(self._end(orders.fault_ended))
+            self._task = asyncio.create_task(self._end_fault(orders.fault_ended))
         elif order is not None and order.drill_id not in (self._tried, self._ended):
             self._tried = order.drill_id
-            self._task = asyncio.create_task(self._make(order))
+            self._task = asyncio.create_task(self._inject_fault(order))
         elif self._now_s() - self._looked_s >= every_s:
-            self._task = asyncio.create_task(self._look())
+            self._task = asyncio.create_task(self._check_obstacles())
 
-    async def _look(self) -> None:
-        self._note((await self._faults.obstacles()).get(Fault.ENTRY, ""))
+    async def _check_obstacles(self) -> None:
+        self._set_obstacle((await self._faults.find_obstacles()).get(DrillFaultKind.ENTRY, ""))
 
-    async def _make(self, order: FaultOrder) -> None:
+    async def _inject_fault(self, order: FaultOrder) -> None:
         try:
-            if await self._faults.make(order):
+            if await self._faults.inject_fault(order):
                 self._made = order.drill_id
         except (FaultRefused, FaultUnknown) as failure:
             _log.warning("a drill's fault has failed", drill=order.drill_id, why=failure.message)
-            self._note(failure.message)
+            self._set_obstacle(failure.message)
         else:
-            self._note("")
+            self._set_obstacle("")
 
-    async def _end(self, drill_id: str) -> None:
+    async def _end_fault(self, drill_id: str) -> None:
         try:
-            await self._faults.end(drill_id)
+            await self._faults.end_fault(drill_id)
         except FaultUnknown as failure:
             _log.warning("a drill's fault ends only at its time", why=failure.message)
 
-    def _note(self, obstacle: str) -> None:
+    def _set_obstacle(self, obstacle: str) -> None:
         self._obstacle, self._looked_s = obstacle, self._now_s()
         self._wake()

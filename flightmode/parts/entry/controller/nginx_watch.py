@@ -23,7 +23,7 @@ class NginxWatch:
 
     async def find_problems(self, run_dir: str) -> list[str]:
         """Ask nginx once.  Return the problem, if it has been silent for too long."""
-        if await _ask_nginx(f"{run_dir}/{nginx.BODIES_SOCKET}"):
+        if await _is_nginx_answering(f"{run_dir}/{nginx.BODIES_SOCKET}"):
             self._silent_since_s = None
             return []
         if self._silent_since_s is None:
@@ -33,7 +33,7 @@ class NginxWatch:
         return [f"{nginx.UNIT} does not answer, so chunked uploads and static files fail"]
 
 
-async def _ask_nginx(socket_path: str) -> bool:
+async def _is_nginx_answering(socket_path: str) -> bool:
     """Return whether nginx answers.  A connection alone succeeds also while it hangs."""
     try:
         async with asyncio.timeout(_ANSWERS_S):

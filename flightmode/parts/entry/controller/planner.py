@@ -11,13 +11,17 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import EntryError, HaproxyRefuses
-from flightmode.model.entry import Orders
+from flightmode.model.entry import EntryOrders
 from flightmode.model.entry_settings import EntrySettings
-from flightmode.model.haproxy import Plan
-from flightmode.parts.entry.controller.shipped import name_of, read_certificate, read_shipped
-from flightmode.parts.entry.controller.state_dir import StateDir
+from flightmode.model.haproxy import HaproxyPlan
+from flightmode.parts.entry.controller.provisioned_files import (
+    hashed_file_name,
+    read_certificate,
+    read_provisioned_files,
+)
+from flightmode.parts.entry.controller.state_dir import EntryStateDir
 from flightmode.pki import site_certificate
-from flightmode.pki.authority import Authority
+from flightmode.pki.authority import CertificateAuthority
 
 PLACEHOLDER: Final = "placeholder"
 SITE: Final = "site"
@@ -25,29 +29,25 @@ SITE: Final = "site"
 _JUDGES_AGAIN_S: Final = 60.0
 
 
-class Planner:
+class HaproxyPlanner:
     """Updates the plan in a state directory, whose lock the caller holds."""
 
     def __init__(
-        self,
-        directory: Path,
-        state: StateDir,
-        now_s: Callable[[], float],
-        wall_s: Callable[[], float],
+        self, directory: Path, state: EntryStateDir, now_s: Callable[[], float], wall_s: Callable[[], float]
     ) -> None:
         self._directory, self._state = directory, state
         self._now_s, self._wall_s = now_s, wall_s
-        self._refused: dict[Plan, tuple[float, str]] = {}
+        self._refused: dict[HaproxyPlan, tuple[float, str]] = {}
 
-    async def update(self, orders: Orders | None) -> tuple[Plan | None, list[str]]:
+    async def update_plan(self, orders: EntryOrders | None) -> tuple[HaproxyPlan | None, list[str]]:
         """Return the stored plan after the update, and what was left out of it, and why."""
         try:
-            plan = self._state.plan()
+            plan = self._state.load_plan()
         except EntryError as wrong:
             return None, [f"{wrong.message}. Type: {wrong.hint_text}"]
         problems: list[str] = []
 
-        async def attempt(what: str, change: Awaitable[Plan]) -> Plan | None:
+        async def attempt(what: str, change: Awaitable[HaproxyPlan]) -> HaproxyPlan | None:
             try:
                 return await change
             except EntryError as wrong:
@@ -56,39 +56,39 @@ class Planner:
                 problems.append(f"{what} can't be stored: {wrong}")
             return plan
 
-        plan = await attempt("the new settings", self._with_settings(plan))
+        plan = await attempt("the new settings", self._apply_settings(plan))
         if plan is not None and orders is not None:
-            plan = await attempt("the new orders", self._with_orders(plan, orders))
+            plan = await attempt("the new orders", self._apply_orders(plan, orders))
         if plan is not None:
-            plan = await attempt("the new certificate", self._with_certificate(plan, orders))
+            plan = await attempt("the new certificate", self._apply_certificate(plan, orders))
         return plan, problems
 
-    async def _with_settings(self, before: Plan | None) -> Plan:
-        shipped = read_shipped(self._directory)
+    async def _apply_settings(self, before: HaproxyPlan | None) -> HaproxyPlan:
+        shipped = read_provisioned_files(self._directory)
         settings, files = shipped.setup.settings, dict(shipped.files)
         if before is None:
-            plan = Plan(shipped.setup, "")
+            plan = HaproxyPlan(shipped.setup, "")
         else:
-            closed = _list_closed_names(before, settings)
+            closed = _list_old_staging_names(before, settings)
             plan = replace(before, setup=shipped.setup, closed_names=closed)
-            if plan == before and self._state.holds(plan):
+            if plan == before and self._state.is_config_current(plan):
                 return plan
             _check_new_ports(before.setup.settings, settings)
-        if before is None or not self._state.has(before.certificate):
-            plan = replace(plan, certificate=name_of(PLACEHOLDER, b""))
-            files[plan.certificate] = _placeholder(settings)
-        return await self._accept(plan, lambda: files)
+        if before is None or not self._state.has_file(before.certificate):
+            plan = replace(plan, certificate=hashed_file_name(PLACEHOLDER, b""))
+            files[plan.certificate] = _make_placeholder_cert(settings)
+        return await self._validate_and_store(plan, lambda: files)
 
-    async def _with_orders(self, before: Plan, orders: Orders) -> Plan:
+    async def _apply_orders(self, before: HaproxyPlan, orders: EntryOrders) -> HaproxyPlan:
         plan = replace(
             before,
             wishes=orders.wishes,
             wishes_revision=orders.wishes_revision,
             thumbprint=orders.thumbprint or before.thumbprint,
         )
-        return plan if plan == before else await self._accept(plan, dict)
+        return plan if plan == before else await self._validate_and_store(plan, dict)
 
-    async def _with_certificate(self, before: Plan, orders: Orders | None) -> Plan:
+    async def _apply_certificate(self, before: HaproxyPlan, orders: EntryOrders | None) -> HaproxyPlan:
         site = before.setup.settings.site
         if site.has_own_certificate:
             pem, domains = read_certificate(self._directory), site.domains
@@ -97,37 +97,37 @@ class Planner:
             pem, domains = orders.pem.encode(), ()
         else:
             return before
-        plan = replace(before, certificate=name_of(SITE, pem))
+        plan = replace(before, certificate=hashed_file_name(SITE, pem))
         if plan == before:
             return plan
-        return await self._accept(
-            plan, lambda: {plan.certificate: site_certificate.checked(pem, domains, self._wall_s())}
+        return await self._validate_and_store(
+            plan, lambda: {plan.certificate: site_certificate.validate_and_order_pem(pem, domains, self._wall_s())}
         )
 
-    async def _accept(self, plan: Plan, files: Callable[[], Mapping[str, bytes]]) -> Plan:
+    async def _validate_and_store(self, plan: HaproxyPlan, files: Callable[[], Mapping[str, bytes]]) -> HaproxyPlan:
         """Store the plan.  One that was refused is judged again only once a minute."""
         now_s = self._now_s()
         self._refused = {p: r for p, r in self._refused.items() if now_s - r[0] < _JUDGES_AGAIN_S}
         if plan in self._refused:
             raise HaproxyRefuses(self._refused[plan][1])
         try:
-            await self._state.accept(plan, files())
+            await self._state.validate_and_store(plan, files())
         except EntryError as wrong:
             self._refused[plan] = now_s, wrong.message
             raise
         return plan
 
 
-def _list_closed_names(before: Plan, settings: EntrySettings) -> tuple[str, ...]:
+def _list_old_staging_names(before: HaproxyPlan, settings: EntrySettings) -> tuple[str, ...]:
     """A staging site's name outlives it in DNS and in browsers.  Only listing it opens it again."""
     staging = before.setup.settings.staging
     former = {*before.closed_names, *([staging.domain] if staging else [])}
     return tuple(sorted(former - {*settings.site.domains}))
 
 
-def _placeholder(settings: EntrySettings) -> bytes:
+def _make_placeholder_cert(settings: EntrySettings) -> bytes:
     """Make a certificate that nobody trusts, so that HAProxy can start and answer challenges."""
-    leaf = Authority.create(PLACEHOLDER).issue_peer(PLACEHOLDER, settings.site.domains)
+    leaf = CertificateAuthority.create(PLACEHOLDER).issue_peer(PLACEHOLDER, settings.site.domains)
     return leaf.certificate + leaf.key
 
 
@@ -137,7 +137,7 @@ def _check_new_ports(before: EntrySettings, settings: EntrySettings) -> None:
     `haproxy -c` does not see that.  A reload would then refuse customers for seconds and fail,
     and the next start would fail too.
     """
-    for port in sorted(_ports(settings) - _ports(before)):
+    for port in sorted(_listen_ports(settings) - _listen_ports(before)):
         try:
             socket.create_connection((settings.listen or "127.0.0.1", port), timeout=1).close()
         except OSError:
@@ -145,5 +145,5 @@ def _check_new_ports(before: EntrySettings, settings: EntrySettings) -> None:
         raise HaproxyRefuses(f"another program listens on port {port}")
 
 
-def _ports(settings: EntrySettings) -> set[int]:
+def _listen_ports(settings: EntrySettings) -> set[int]:
     return {settings.site.http_port, settings.site.https_port, settings.site.peer_port}

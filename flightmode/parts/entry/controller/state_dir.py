@@ -8,15 +8,15 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import EntryFilesUnusable, RecordUnreadable, typed
-from flightmode.model.haproxy import Plan
-from flightmode.parts.entry.haproxy.judge import PROGRAM, judge
-from flightmode.parts.entry.rules.haproxy_config import render
-from flightmode.pki.files import make_directory, write_private
+from flightmode.errors import EntryFilesUnusable, RecordUnreadable, shell_quote
+from flightmode.model.haproxy import HaproxyPlan
+from flightmode.parts.entry.haproxy.validate import PROGRAM, validate_config
+from flightmode.parts.entry.rules.haproxy_config import render_haproxy_config
+from flightmode.pki.private_files import make_private_directory, write_private
 from flightmode.store import codec
 
 
-class StateDir:
+class EntryStateDir:
     """The state directory.  Its methods raise OSError."""
 
     def __init__(self, path: Path, program: str = PROGRAM) -> None:
@@ -25,76 +25,76 @@ class StateDir:
         self._plan, self._problem = path / "plan.json", path / "problem"
 
     @asynccontextmanager
-    async def locked(self) -> AsyncIterator[None]:
+    async def hold_lock(self) -> AsyncIterator[None]:
         """Keep the controller and `--prepare` from writing at the same time."""
-        make_directory(self._path)
+        make_private_directory(self._path)
         handle = os.open(self._path, os.O_RDONLY)
         try:
-            while not _has_locked(handle):  # noqa: ASYNC110 - another process holds it
+            while not _try_lock(handle):  # noqa: ASYNC110 - another process holds it
                 await asyncio.sleep(0.05)
             yield
         finally:
             os.close(handle)
 
-    def plan(self) -> Plan | None:
+    def load_plan(self) -> HaproxyPlan | None:
         """Return the stored plan, if there is one.  Raises EntryFilesUnusable."""
         try:
-            return codec.load(Plan, self._plan.read_bytes())
+            return codec.load(HaproxyPlan, self._plan.read_bytes())
         except FileNotFoundError:
             return None
         except RecordUnreadable:
-            hint = f"sudo rm {typed(self._plan)}"
+            hint = f"sudo rm {shell_quote(self._plan)}"
             raise EntryFilesUnusable(f"{self._plan} is damaged", hint=hint) from None
 
-    def read(self, name: str) -> bytes:
+    def read_file(self, name: str) -> bytes:
         """Return the content of one of a plan's files."""
         return (self._path / name).read_bytes()
 
-    def has(self, name: str) -> bool:
+    def has_file(self, name: str) -> bool:
         """Whether one of a plan's files is there."""
         return (self._path / name).exists()
 
-    def holds(self, plan: Plan) -> bool:
+    def is_config_current(self, plan: HaproxyPlan) -> bool:
         """Whether haproxy.cfg is what this release renders from the plan, and has its files."""
-        is_complete = self.config.exists() and all(map(self.has, plan.files))
-        return is_complete and self.config.read_bytes() == render(plan).encode()
+        is_complete = self.config.exists() and all(map(self.has_file, plan.referenced_files))
+        return is_complete and self.config.read_bytes() == render_haproxy_config(plan).encode()
 
-    async def accept(self, plan: Plan, files: Mapping[str, bytes]) -> None:
+    async def validate_and_store(self, plan: HaproxyPlan, files: Mapping[str, bytes]) -> None:
         """Store the plan with its new files, if `haproxy -c` accepts it.  Raises HaproxyRefuses."""
         for name, content in files.items():
-            if not self.has(name):
+            if not self.has_file(name):
                 write_private(self._path / name, content)
-        if not self.holds(plan):
+        if not self.is_config_current(plan):
             candidate = self._path / "candidate.cfg"
-            write_private(candidate, render(plan))
-            await judge(candidate, self._program)
+            write_private(candidate, render_haproxy_config(plan))
+            await validate_config(candidate, self._program)
             # The plan comes first.  After a crash in between, it is rendered again.
             write_private(self._plan, codec.dump(plan))
             candidate.replace(self.config)
         else:
             write_private(self._plan, codec.dump(plan))
-        self._sync()
+        self._fsync_directory()
 
-    async def judge(self) -> None:
+    async def validate_config(self) -> None:
         """Have HAProxy judge haproxy.cfg as it is.  Raises HaproxyRefuses."""
-        await judge(self.config, self._program)
+        await validate_config(self.config, self._program)
 
-    def prune(self, plan: Plan) -> None:
+    def prune_old_files(self, plan: HaproxyPlan) -> None:
         """Delete the files of earlier and of refused plans.  Some hold private keys."""
         for path in self._path.glob(f"*-{'[0-9a-f]' * 16}"):
-            if path.name not in plan.files:
+            if path.name not in plan.referenced_files:
                 path.unlink()
 
-    def problem(self) -> str:
+    def read_problem(self) -> str:
         """Return the controller's last problem."""
         return self._problem.read_text() if self._problem.exists() else ""
 
-    def note(self, problem: str) -> None:
+    def write_problem(self, problem: str) -> None:
         """Leave the controller's problem for `--check`."""
-        if problem != self.problem():
+        if problem != self.read_problem():
             write_private(self._problem, problem)
 
-    def _sync(self) -> None:
+    def _fsync_directory(self) -> None:
         """Make the renames survive a loss of power."""
         handle = os.open(self._path, os.O_RDONLY)
         try:
@@ -103,7 +103,7 @@ class StateDir:
             os.close(handle)
 
 
-def _has_locked(handle: int) -> bool:
+def _try_lock(handle: int) -> bool:
     try:
         fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

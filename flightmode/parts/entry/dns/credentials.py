@@ -17,22 +17,11 @@ TESTED: Final = (*OWN, "hetzner", "digitalocean", "route53", "vultr", "scaleway"
 """The providers that the contract suite holds.  The library's others get a warning."""
 _UNFIT: Final = ("auto", "localzone", "ddns", "duckdns")
 """They guess the provider, edit a local file, are `rfc2136`, or hold one address."""
-_SWEEPING: Final = (
-    "flexibleengine",
-    "godaddy",
-    "joker",
-    "namecheap",
-    "online",
-    "sakuracloud",
-    "valuedomain",
-)
+_SWEEPING: Final = ("flexibleengine", "godaddy", "joker", "namecheap", "online", "sakuracloud", "valuedomain")
 """For one change, the library deletes all values of the name, or writes other names again."""
 _BEARERS: Final = ("cloudflare", "linode", "hetzner", "digitalocean")
 _ALGORITHMS: Final = tuple(f"hmac-sha{each}" for each in (1, 224, 256, 384, 512))
-_AWS: Final = {
-    "aws_access_key_id": "auth_access_key",
-    "aws_secret_access_key": "auth_access_secret",
-}
+_AWS: Final = {"aws_access_key_id": "auth_access_key", "aws_secret_access_key": "auth_access_secret"}
 _OPTION: Final = re.compile(r"(?:export\s+|--)?([A-Za-z][\w-]*)\s*=\s*([^=].*)")
 _LABELS: Final = r"[\w-]{1,63}(\.[\w-]{1,63})*\.?"
 
@@ -49,12 +38,12 @@ class TsigKey:
 def check_credentials(provider: str, text: str) -> None:
     """Check the provider's name and the text of its secret.  Raises DnsSettingsInvalid."""
     if provider == "rfc2136":
-        tsig_key_of(text)
+        parse_tsig_key(text)
     elif provider in OWN:
-        token_of(provider, text)
+        parse_token(provider, text)
     else:
         known = _lexicon_options(provider)
-        _check_names(provider, options_of(provider, text), known)
+        _check_option_names(provider, parse_options(provider, text), known)
 
 
 def check_provider(provider: str) -> None:
@@ -63,63 +52,63 @@ def check_provider(provider: str) -> None:
         _lexicon_options(provider)
 
 
-def token_of(provider: str, text: str) -> str:
+def parse_token(provider: str, text: str) -> str:
     """Return the API token of a provider that needs nothing else."""
-    options = options_of(provider, text)
-    _check_names(provider, options, (TOKEN,))
+    options = parse_options(provider, text)
+    _check_option_names(provider, options, (TOKEN,))
     return options[TOKEN]
 
 
-def options_of(provider: str, text: str) -> dict[str, str]:
+def parse_options(provider: str, text: str) -> dict[str, str]:
     """Read a bare token, or `key=value` lines with the option names of dns-lexicon."""
-    lines = [(n, line) for n, line in _lines(text) if not re.fullmatch(r"#.*|\[.*\]", line)]
+    lines = [(n, line) for n, line in _numbered_lines(text) if not re.fullmatch(r"#.*|\[.*\]", line)]
     if not lines:
-        raise _wrong("is empty")
+        raise _invalid_secret_error("is empty")
     options: dict[str, str] = {}
     for number, line in lines:
         # A token in base64 may end with "=", like an option that has lost its value.
         if match := _OPTION.fullmatch(f"{line} " if line.startswith("auth_") else line):
             key = match[1].lower().replace("-", "_").removeprefix(f"lexicon_{provider}_")
-            key, value = _AWS.get(key, key), _unquoted(match[2].strip())
+            key, value = _AWS.get(key, key), _strip_quotes(match[2].strip())
         elif len(lines) == 1:
-            key, value = TOKEN, _unquoted(line).removeprefix("Bearer ")
+            key, value = TOKEN, _strip_quotes(line).removeprefix("Bearer ")
         else:
-            raise _wrong(f"must be one token, or key=value lines, but line {number} is neither")
+            raise _invalid_secret_error(f"must be one token, or key=value lines, but line {number} is neither")
         if key in options:
-            raise _wrong(f"sets an option twice, again in line {number}")
-        if not value or (key == TOKEN and provider in _BEARERS and not _is_word(value)):
-            raise _wrong(f"has no usable value in line {number}: a token is one word in ASCII")
+            raise _invalid_secret_error(f"sets an option twice, again in line {number}")
+        if not value or (key == TOKEN and provider in _BEARERS and not _is_printable_token(value)):
+            raise _invalid_secret_error(f"has no usable value in line {number}: a token is one word in ASCII")
         options[key] = value
-    _check_needs(provider, options)
+    _check_required_options(provider, options)
     return options
 
 
-def tsig_key_of(text: str) -> TsigKey:
+def parse_tsig_key(text: str) -> TsigKey:
     """Read a key as `tsig-keygen` or `keymgr -t` prints it, or as `algorithm:name:secret`."""
-    body = "\n".join(line for _, line in _lines(text) if not line.startswith(("#", "//")))
+    body = "\n".join(line for _, line in _numbered_lines(text) if not line.startswith(("#", "//")))
     # keymgr prints the short form as a comment.  Somebody may have copied only that line.
-    short = _unquoted(body or text.strip("\ufeff# \t\r\n")).split(":")
+    short = _strip_quotes(body or text.strip("\ufeff# \t\r\n")).split(":")
     if len(short) == 3 and "\n" not in body:
         algorithm, name, secret = (each.strip() for each in short)
     else:
-        algorithm = _one(r"(?m)(?:^|[{;]\s*)algorithm[: \t]+\"?([\w.-]+)", body)
-        name = _one(r"(?m)^(?:key[ \t]+|(?:-[ \t]*)?id:[ \t]*)\"?([^\s\"{]+)", body)
-        secret = _one(r"(?m)(?:^|[{;]\s*)secret[: \t]+\"?([^\s\";]+)", body)
+        algorithm = _find_single_match(r"(?m)(?:^|[{;]\s*)algorithm[: \t]+\"?([\w.-]+)", body)
+        name = _find_single_match(r"(?m)^(?:key[ \t]+|(?:-[ \t]*)?id:[ \t]*)\"?([^\s\"{]+)", body)
+        secret = _find_single_match(r"(?m)(?:^|[{;]\s*)secret[: \t]+\"?([^\s\";]+)", body)
     algorithm = algorithm.lower().removesuffix(".")
     if algorithm not in _ALGORITHMS:
-        raise _wrong(f"must name one of the algorithms {', '.join(_ALGORITHMS)}")
+        raise _invalid_secret_error(f"must name one of the algorithms {', '.join(_ALGORITHMS)}")
     if not re.fullmatch(_LABELS, name, re.ASCII) or len(name) > 253:
-        raise _wrong("has a key name that is not a DNS name")
+        raise _invalid_secret_error("has a key name that is not a DNS name")
     try:
         decoded = base64.b64decode(secret, validate=True)
     except ValueError:
         decoded = b""
     if not decoded:
-        raise _wrong("has a key that is not valid base64: copy it again")
+        raise _invalid_secret_error("has a key that is not valid base64: copy it again")
     return TsigKey(algorithm, name, decoded)
 
 
-def masked(text: str, secrets: Iterable[str]) -> str:
+def mask_secrets(text: str, secrets: Iterable[str]) -> str:
     """Make a provider's own words fit for a message: one short line without the credentials."""
     for each in sorted(secrets, key=len, reverse=True):
         # Short values, like "true", are options.  A URL may have escaped any other character.
@@ -129,22 +118,22 @@ def masked(text: str, secrets: Iterable[str]) -> str:
     return " ".join("".join(c if c.isprintable() else " " for c in text).split())[:200]
 
 
-def _check_needs(provider: str, options: Mapping[str, str]) -> None:
+def _check_required_options(provider: str, options: Mapping[str, str]) -> None:
     if provider == "route53" and not {*_AWS.values()} <= options.keys():
         # Without them, boto3 would use whatever other credentials the machine has.
-        raise _wrong("needs two lines for route53: auth_access_key=... and auth_access_secret=...")
+        raise _invalid_secret_error("needs two lines for route53: auth_access_key=... and auth_access_secret=...")
     if provider in _BEARERS and TOKEN not in options:
-        raise _wrong(f"must hold the API token for {provider}, alone or as {TOKEN}=...")
+        raise _invalid_secret_error(f"must hold the API token for {provider}, alone or as {TOKEN}=...")
     if provider == "scaleway" and "auth_secret_key" not in options:
-        raise _wrong("needs this line for scaleway: auth_secret_key=...")
+        raise _invalid_secret_error("needs this line for scaleway: auth_secret_key=...")
     if provider == "hetzner" and len(options[TOKEN]) == 32:
-        raise _wrong("holds a token of Hetzner's old DNS API: create one in the Hetzner Console")
+        raise _invalid_secret_error("holds a token of Hetzner's old DNS API: create one in the Hetzner Console")
 
 
-def _check_names(provider: str, options: Collection[str], known: Collection[str]) -> None:
+def _check_option_names(provider: str, options: Collection[str], known: Collection[str]) -> None:
     if not {*options} <= {*known}:
         names = ", ".join(sorted(known))
-        raise _wrong(f"may only have key=value lines with these keys for {provider}: {names}")
+        raise _invalid_secret_error(f"may only have key=value lines with these keys for {provider}: {names}")
 
 
 def _lexicon_options(provider: str) -> Collection[str]:
@@ -173,29 +162,28 @@ def _lexicon_options(provider: str) -> Collection[str]:
     return [action.dest for action in parser._actions]
 
 
-def _lines(text: str) -> list[tuple[int, str]]:
+def _numbered_lines(text: str) -> list[tuple[int, str]]:
     lines = enumerate(text.replace("\ufeff", "").replace("\u200b", "").splitlines(), 1)
     return [(number, line.strip()) for number, line in lines if line.strip()]
 
 
-def _unquoted(value: str) -> str:
+def _strip_quotes(value: str) -> str:
     has_quotes = len(value) > 1 and value[0] + value[-1] in ('""', "''", "\u201c\u201d")
     return value[1:-1].strip() if has_quotes else value
 
 
-def _is_word(value: str) -> bool:
+def _is_printable_token(value: str) -> bool:
     return re.fullmatch(r"[!#-&(-~]+", value) is not None
 
 
-def _one(pattern: str, text: str) -> str:
+def _find_single_match(pattern: str, text: str) -> str:
     found = re.findall(pattern, text)
     if len(found) != 1:
-        raise _wrong(
-            "must hold one TSIG key, as `tsig-keygen` or `keymgr -t` prints it, "
-            "or as algorithm:name:secret"
+        raise _invalid_secret_error(
+            "must hold one TSIG key, as `tsig-keygen` or `keymgr -t` prints it, or as algorithm:name:secret"
         )
     return str(found[0])
 
 
-def _wrong(what: str) -> DnsSettingsInvalid:
+def _invalid_secret_error(what: str) -> DnsSettingsInvalid:
     return DnsSettingsInvalid(f"the secret `dns` {what}")

@@ -4,13 +4,13 @@ import re
 from collections.abc import Iterable
 
 from flightmode.errors import DnsError, DnsRefused
-from flightmode.parts.entry.dns.credentials import masked
+from flightmode.parts.entry.dns.credentials import mask_secrets
 
 
-def http_failure(who: str, status: int, body: str, secrets: Iterable[str]) -> DnsError:
+def error_for_http_status(who: str, status: int, body: str, secrets: Iterable[str]) -> DnsError:
     """Return DnsRefused if a person must act, and DnsError if another try may work."""
     reasons = re.findall(r'"(?:message|reason)"\s*:\s*"((?:[^"\\]|\\.)+)"', body)
-    said = f" ({masked('; '.join(reasons), secrets)})" if reasons else ""
+    said = f" ({mask_secrets('; '.join(reasons), secrets)})" if reasons else ""
     text = f"{who} answers HTTP {status}{said}"
     if status in (401, 403):
         return DnsRefused(f"{text}: check the secret `dns` and its permissions")

@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from flightmode import process
 from flightmode.errors import DnsChanged, DnsError, DnsRefused, DnsSettingsInvalid
-from flightmode.model.entry import RecordSet
-from flightmode.parts.entry.dns.checked import too_late
+from flightmode.model.entry import DnsRecordSet
+from flightmode.parts.entry.dns.checked_provider import deadline_error
 from flightmode.parts.entry.dns.port import DEADLINE_S
 
 _PROGRAM: Final = "flightmode.parts.entry.dns.lexicon_child"
@@ -22,7 +22,7 @@ _ERRORS: Final = {each.code: each for each in (DnsRefused, DnsChanged, DnsSettin
 
 
 @dataclass(frozen=True, slots=True)
-class Lexicon:
+class LexiconProvider:
     """A `Provider` of dns-lexicon."""
 
     provider: str
@@ -33,30 +33,30 @@ class Lexicon:
     url: str | None = None
     deadline_s: float = DEADLINE_S
 
-    async def read(self, name: str, kind: str) -> RecordSet:
-        found = await self._call("read", RecordSet(name, kind))
-        return RecordSet(name, kind, tuple(found["values"]), found["ttl_s"])
+    async def read_records(self, name: str, kind: str) -> DnsRecordSet:
+        found = await self._call_child("read", DnsRecordSet(name, kind))
+        return DnsRecordSet(name, kind, tuple(found["values"]), found["ttl_s"])
 
-    async def add(self, before: RecordSet, value: str, ttl_s: int) -> None:
-        await self._call("add", before, value=value, ttl_s=ttl_s)
+    async def add_record(self, before: DnsRecordSet, value: str, ttl_s: int) -> None:
+        await self._call_child("add", before, value=value, ttl_s=ttl_s)
 
-    async def remove(self, before: RecordSet, value: str) -> None:
-        await self._call("remove", before, value=value)
+    async def remove_record(self, before: DnsRecordSet, value: str) -> None:
+        await self._call_child("remove", before, value=value)
 
-    async def _call(self, verb: str, before: RecordSet, **more: object) -> Mapping[str, Any]:
+    async def _call_child(self, verb: str, before: DnsRecordSet, **more: object) -> Mapping[str, Any]:
         ends_s = time.monotonic() + self.deadline_s
         call = asdict(before) | asdict(self) | more | {"verb": verb, "ends_s": ends_s}
         # The credentials go to its standard input: all users can read a command line.
         argv, given = (sys.executable, "-m", _PROGRAM), json.dumps(call).encode()
         try:
-            ended = await process.run(argv, os.environ, within_s=self.deadline_s, given=given)
+            ended = await process.run_program(argv, os.environ, within_s=self.deadline_s, given=given)
         except TimeoutError:
-            raise too_late(self.deadline_s) from None
+            raise deadline_error(self.deadline_s) from None
         except OSError as failure:
             raise DnsError(f"dns-lexicon can't be started: {failure.strerror}") from None
         if ended.status != 0:
             if time.monotonic() >= ends_s:
-                raise too_late(self.deadline_s)
+                raise deadline_error(self.deadline_s)
             # Its standard error may quote the credentials.
             raise DnsError(f"dns-lexicon has crashed with exit status {ended.status}")
         answer: dict[str, Any] = json.loads(ended.output)

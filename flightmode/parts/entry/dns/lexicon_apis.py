@@ -14,10 +14,10 @@ from lexicon.config import ConfigResolver
 from lexicon.exceptions import AuthenticationError
 
 from flightmode.errors import DnsError, DnsRefused, DnsSettingsInvalid
-from flightmode.parts.entry.dns.checked import Steps
-from flightmode.parts.entry.dns.credentials import masked
-from flightmode.parts.entry.dns.http_failure import http_failure
-from flightmode.parts.entry.dns.records import Place, Record, record_set
+from flightmode.parts.entry.dns.checked_provider import Steps
+from flightmode.parts.entry.dns.credentials import mask_secrets
+from flightmode.parts.entry.dns.http_failure import error_for_http_status
+from flightmode.parts.entry.dns.records import DnsRecord, RecordLocation, build_record_set
 
 _HETZNER_LOWEST_S: Final = 60
 
@@ -29,49 +29,47 @@ class LexiconApi:
     changes the TTL of a record that exists, and reports none.
     """
 
-    def __init__(
-        self, name: str, options: Mapping[str, str], zone: str, url: str | None, ttl_s: int
-    ) -> None:
+    def __init__(self, name: str, options: Mapping[str, str], zone: str, url: str | None, ttl_s: int) -> None:
         self._name, self._secrets = name, tuple(options.values())
         self._settings: dict[str, Any] = {"provider_name": name, "domain": zone, name: {**options}}
         # Some providers write the remaining values again when one is removed.
         self._settings["ttl"] = ttl_s
-        with self._translated():
-            self._provider = self._open(url.rstrip("/") if url else None)
+        with self._translate_errors():
+            self._provider = self._open_provider(url.rstrip("/") if url else None)
             self._provider.authenticate()
 
-    async def find(self, place: Place) -> Sequence[Record]:
+    async def find_records(self, place: RecordLocation) -> Sequence[DnsRecord]:
         # The providers spell the apex in many ways, and their filters often miss it.
         kinds, name = ((place.kind, "CNAME"), place.name) if place.label else ((place.kind,), None)
         return [
-            Record(each["type"], each["content"], None)
+            DnsRecord(each["type"], each["content"], None)
             for kind in kinds
-            for each in await self._do(self._provider.list_records, kind, name)
-            if _is_at(place, each["name"])
+            for each in await self._call_library(self._provider.list_records, kind, name)
+            if _is_same_name(place, each["name"])
         ]
 
-    def add(self, place: Place, found: Sequence[Record], value: str | None, ttl_s: int) -> Steps:
+    def add_value(self, place: RecordLocation, found: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
         if value is not None:
             self._settings["ttl"] = ttl_s
-            wanted = {*record_set(place, found).values, value}
-            yield self._change(self._create, place, [value], wanted)
+            wanted = {*build_record_set(place, found).values, value}
+            yield self._change_and_verify(self._create_record, place, [value], wanted)
 
-    def remove(self, place: Place, found: Sequence[Record], doomed: Sequence[Record]) -> Steps:
-        wanted = set(record_set(place, found).values) - {doomed[0].value}
-        yield self._change(self._delete, place, sorted({each.content for each in doomed}), wanted)
+    def remove_records(self, place: RecordLocation, found: Sequence[DnsRecord], doomed: Sequence[DnsRecord]) -> Steps:
+        wanted = set(build_record_set(place, found).values) - {doomed[0].value}
+        yield self._change_and_verify(self._delete_record, place, sorted({each.content for each in doomed}), wanted)
 
-    def _create(self, place: Place, content: str) -> None:
+    def _create_record(self, place: RecordLocation, content: str) -> None:
         # For the apex, the library sends an empty label.  A provider that lists "@" wants that.
         listed = () if place.label else (e["name"] for e in self._provider.list_records())
-        wants_at = any(each.startswith("@.") and _is_at(place, each) for each in listed)
+        wants_at = any(each.startswith("@.") and _is_same_name(place, each) for each in listed)
         name = f"@.{place.name}" if wants_at else place.name
         self._provider.create_record(place.kind, name, content)
 
-    def _delete(self, place: Place, content: str) -> None:
+    def _delete_record(self, place: RecordLocation, content: str) -> None:
         """Delete by an exact filter, or by an ID that nothing else has.  Never at another name."""
 
         def is_own(each: Mapping[str, Any]) -> bool:
-            return each["type"] == place.kind and _is_at(place, each["name"])
+            return each["type"] == place.kind and _is_same_name(place, each["name"])
 
         def is_doomed(each: Mapping[str, Any]) -> bool:
             return is_own(each) and each["content"] == content
@@ -79,9 +77,7 @@ class LexiconApi:
         # A filter may find the apex only in the library's own spelling.  It may also match longer
         # names, or any name for the apex.
         fitting = None
-        for name in (
-            (place.name,) if place.label else (place.name, f".{place.name}", f"@.{place.name}")
-        ):
+        for name in (place.name,) if place.label else (place.name, f".{place.name}", f"@.{place.name}"):
             hit = self._provider.list_records(place.kind, name, content)
             if hit and all(map(is_doomed, hit)):
                 self._provider.delete_record(None, place.kind, name, content)
@@ -94,20 +90,16 @@ class LexiconApi:
         for id in ids or ([None] if fitting else []):
             self._provider.delete_record(id, place.kind, fitting or place.name, content)
 
-    async def _change(
-        self,
-        call: Callable[[Place, str], None],
-        place: Place,
-        contents: list[str],
-        wanted: set[str],
+    async def _change_and_verify(
+        self, call: Callable[[RecordLocation, str], None], place: RecordLocation, contents: list[str], wanted: set[str]
     ) -> None:
         """Make a change, and check it.  Restore other values if the provider has dropped them."""
         try:
             for content in contents:
-                await self._do(call, place, content)
-            now = set(record_set(place, await self.find(place)).values)
+                await self._call_library(call, place, content)
+            now = set(build_record_set(place, await self.find_records(place)).values)
             for value in sorted(wanted - now - set(contents)):
-                await self._do(self._create, place, value)
+                await self._call_library(self._create_record, place, value)
         except DnsRefused as refusal:
             # One call of the library may make several requests, so the outcome is unknown.
             raise DnsError(refusal.message) from None
@@ -117,8 +109,8 @@ class LexiconApi:
                 "check the records at the provider"
             )
 
-    def _open(self, url: str | None) -> Any:
-        provider = self._build(load_provider_module(self._name).Provider)
+    def _open_provider(self, url: str | None) -> Any:
+        provider = self._build_provider(load_provider_module(self._name).Provider)
         if url is not None:
             key = next((e for e in ("api_endpoint", "endpoint") if hasattr(provider, e)), None)
             if key is None:
@@ -126,111 +118,108 @@ class LexiconApi:
             setattr(provider, key, f"{url}/" if getattr(provider, key).endswith("/") else url)
         return provider
 
-    def _build(self, kind: Callable[[ConfigResolver], Any]) -> Any:
+    def _build_provider(self, kind: Callable[[ConfigResolver], Any]) -> Any:
         return kind(ConfigResolver().with_dict(self._settings))  # type: ignore[no-untyped-call]
 
-    async def _do(self, call: Callable[..., Any], *arguments: object) -> Any:
-        with self._translated():
+    async def _call_library(self, call: Callable[..., Any], *arguments: object) -> Any:
+        with self._translate_errors():
             return call(*arguments)
 
     @contextmanager
-    def _translated(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
             yield
         except DnsError:
             raise
         except Exception as failure:
-            raise self._error_of(failure) from None
+            raise self._to_dns_error(failure) from None
 
-    def _error_of(self, failure: BaseException) -> DnsError:
+    def _to_dns_error(self, failure: BaseException) -> DnsError:
         for each in (failure, failure.__cause__):
             if isinstance(each, requests.HTTPError) and each.response is not None:
                 reply = each.response
-                return http_failure(self._name, reply.status_code, reply.text, self._secrets)
+                return error_for_http_status(self._name, reply.status_code, reply.text, self._secrets)
         if isinstance(failure, requests.RequestException):
             # Its text has the URL, and some providers put the credentials there.
             return DnsError(f"the request to {self._name} has failed ({type(failure).__name__})")
-        said = masked(str(failure), self._secrets) or type(failure).__name__
+        said = mask_secrets(str(failure), self._secrets) or type(failure).__name__
         if isinstance(failure, AuthenticationError):
             zone = self._settings["domain"]
             return DnsRefused(f"{self._name} refuses the secret `dns`, or lacks {zone}: {said}")
         return DnsError(f"{self._name} has failed: {said}")
 
 
-class DigitalOcean(LexiconApi):
+class DigitalOceanApi(LexiconApi):
     """The `Api` of DigitalOcean."""
 
-    def _open(self, url: str | None) -> Any:
-        provider = super()._open(url)
+    def _open_provider(self, url: str | None) -> Any:
+        provider = super()._open_provider(url)
         get = provider._get
         # The library lists the whole zone, 20 records a request.  The API allows 250 a minute.
         provider._get = lambda at: get(at, {"per_page": 200} if at.endswith("/records") else None)
         return provider
 
-    async def find(self, place: Place) -> Sequence[Record]:
+    async def find_records(self, place: RecordLocation) -> Sequence[DnsRecord]:
         return [
-            Record(each["type"], each["content"], each["ttl"], each["id"])
-            for each in await self._do(self._provider.list_records)
-            if _is_at(place, each["name"])
+            DnsRecord(each["type"], each["content"], each["ttl"], each["id"])
+            for each in await self._call_library(self._provider.list_records)
+            if _is_same_name(place, each["name"])
         ]
 
-    def add(self, place: Place, found: Sequence[Record], value: str | None, ttl_s: int) -> Steps:
+    def add_value(self, place: RecordLocation, found: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
         self._settings["ttl"] = ttl_s
         if value is not None:
-            yield self._do(self._provider.create_record, place.kind, place.label or "@", value)
+            yield self._call_library(self._provider.create_record, place.kind, place.label or "@", value)
         for each in found:
             if each.kind == place.kind and each.ttl_s != ttl_s:
-                yield self._do(self._provider.update_record, each.handle, place.kind)
+                yield self._call_library(self._provider.update_record, each.handle, place.kind)
 
-    def remove(self, place: Place, found: Sequence[Record], doomed: Sequence[Record]) -> Steps:
-        return (self._do(self._provider.delete_record, each.handle) for each in doomed)
+    def remove_records(self, place: RecordLocation, found: Sequence[DnsRecord], doomed: Sequence[DnsRecord]) -> Steps:
+        return (self._call_library(self._provider.delete_record, each.handle) for each in doomed)
 
 
-class Hetzner(LexiconApi):
+class HetznerApi(LexiconApi):
     """The `Api` of Hetzner's cloud.  A name and type has one TTL, and a change is an action."""
 
-    def _open(self, url: str | None) -> Any:
-        provider = self._build(load_provider_module("hetzner").HetznerCloud)
+    def _open_provider(self, url: str | None) -> Any:
+        provider = self._build_provider(load_provider_module("hetzner").HetznerCloud)
         if url is not None:
             provider.API_ENDPOINT = f"{url}/zones"
         return provider
 
-    async def find(self, place: Place) -> Sequence[Record]:
-        listed = await self._do(self._provider.list_records, None, place.label or "@")
+    async def find_records(self, place: RecordLocation) -> Sequence[DnsRecord]:
+        listed = await self._call_library(self._provider.list_records, None, place.label or "@")
         default_s = None
         if any(each["ttl"] is None for each in listed):
-            default_s = (await self._do(self._provider._fetch_zone, place.zone))["ttl"]
-        return [
-            Record(each["type"], each["content"], each["ttl"] or default_s, each["ttl"])
-            for each in listed
-        ]
+            default_s = (await self._call_library(self._provider._fetch_zone, place.zone))["ttl"]
+        return [DnsRecord(each["type"], each["content"], each["ttl"] or default_s, each["ttl"]) for each in listed]
 
-    def add(self, place: Place, found: Sequence[Record], value: str | None, ttl_s: int) -> Steps:
+    def add_value(self, place: RecordLocation, found: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
         if ttl_s < _HETZNER_LOWEST_S:
             raise DnsRefused("Hetzner's lowest TTL is 60 s: set entry.dns.ttl_s = 60")
         # The API refuses a new value with another TTL, and the library can't change that of two.
         if any(each.kind == place.kind and each.handle != ttl_s for each in found):
-            yield self._act(place, "change_ttl", {"ttl": ttl_s})
+            yield self._run_action(place, "change_ttl", {"ttl": ttl_s})
         if value is not None:
             records = self._provider._records_from(place.kind, value)
-            yield self._act(place, "add_records", {"ttl": ttl_s, "records": records})
+            yield self._run_action(place, "add_records", {"ttl": ttl_s, "records": records})
 
-    def remove(self, place: Place, found: Sequence[Record], doomed: Sequence[Record]) -> Steps:
+    def remove_records(self, place: RecordLocation, found: Sequence[DnsRecord], doomed: Sequence[DnsRecord]) -> Steps:
         for each in doomed:
             records = self._provider._records_from(place.kind, each.content)
-            yield self._act(place, "remove_records", {"records": records})
+            yield self._run_action(place, "remove_records", {"records": records})
 
-    async def _act(self, place: Place, action: str, body: object) -> None:
+    async def _run_action(self, place: RecordLocation, action: str, body: object) -> None:
         path = f"{self._provider._rrset_url(place.label or '@', place.kind)}/actions/{action}"
-        begun = await self._do(self._provider._post, path, body)
+        begun = await self._call_library(self._provider._post, path, body)
         try:
-            has_worked = await self._do(self._provider._wait_for_action, begun["action"])
+            has_worked = await self._call_library(self._provider._wait_for_action, begun["action"])
         except DnsRefused as refusal:
             raise DnsError(f"the change has begun, but {refusal.message}") from None
         if not has_worked:
             raise DnsError(f"hetzner reports that its action {action} has failed")
 
 
-def _is_at(place: Place, listed: str) -> bool:
+def _is_same_name(place: RecordLocation, listed: str) -> bool:
     """Whether a name of the library is the place's.  The apex may be "@.zone" or ".zone"."""
     return listed.lower().removeprefix("@").strip(".") in (place.name, place.label)

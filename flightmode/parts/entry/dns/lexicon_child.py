@@ -12,20 +12,20 @@ from dataclasses import asdict
 from typing import Any
 
 from flightmode.errors import DnsError
-from flightmode.model.entry import RecordSet
-from flightmode.parts.entry.dns.checked import Checked
-from flightmode.parts.entry.dns.credentials import check_credentials, options_of
-from flightmode.parts.entry.dns.lexicon_apis import DigitalOcean, Hetzner, LexiconApi
-from flightmode.parts.entry.dns.records import place_of
-from flightmode.parts.entry.dns.route53 import Route53
-from flightmode.parts.entry.dns.scaleway import Scaleway
+from flightmode.model.entry import DnsRecordSet
+from flightmode.parts.entry.dns.checked_provider import CheckedDnsProvider
+from flightmode.parts.entry.dns.credentials import check_credentials, parse_options
+from flightmode.parts.entry.dns.lexicon_apis import DigitalOceanApi, HetznerApi, LexiconApi
+from flightmode.parts.entry.dns.records import locate_in_zone
+from flightmode.parts.entry.dns.route53 import Route53Api
+from flightmode.parts.entry.dns.scaleway import ScalewayApi
 from flightmode.signals import reset_signals
 
 APIS: Mapping[str, type[LexiconApi]] = {
-    "digitalocean": DigitalOcean,
-    "hetzner": Hetzner,
-    "route53": Route53,
-    "scaleway": Scaleway,
+    "digitalocean": DigitalOceanApi,
+    "hetzner": HetznerApi,
+    "route53": Route53Api,
+    "scaleway": ScalewayApi,
 }
 
 
@@ -39,26 +39,26 @@ def main() -> None:
         del os.environ[name]
     try:
         with redirect_stdout(sys.stderr):
-            answer = asyncio.run(_answer(call))
+            answer = asyncio.run(_handle_call(call))
     except DnsError as failure:
         answer = {"code": failure.code, "message": failure.message}
     json.dump(answer, sys.stdout)
 
 
-async def _answer(call: Mapping[str, Any]) -> dict[str, Any]:
+async def _handle_call(call: Mapping[str, Any]) -> dict[str, Any]:
     name, zones = call["provider"], tuple(call["zones"])
-    before = RecordSet(call["name"], call["kind"], tuple(call["values"]))
-    zone = place_of(zones, before.name, before.kind).zone
+    before = DnsRecordSet(call["name"], call["kind"], tuple(call["values"]))
+    zone = locate_in_zone(zones, before.name, before.kind).zone
     check_credentials(name, call["secret"])
-    options = options_of(name, call["secret"])
+    options = parse_options(name, call["secret"])
     api = APIS.get(name, LexiconApi)(name, options, zone, call["url"], call["ttl_s"])
-    provider = Checked(api, zones, call["deadline_s"])
+    provider = CheckedDnsProvider(api, zones, call["deadline_s"])
     if call["verb"] == "read":
-        return asdict(await provider.read(before.name, before.kind))
+        return asdict(await provider.read_records(before.name, before.kind))
     if call["verb"] == "add":
-        await provider.add(before, call["value"], call["ttl_s"])
+        await provider.add_record(before, call["value"], call["ttl_s"])
     else:
-        await provider.remove(before, call["value"])
+        await provider.remove_record(before, call["value"])
     return {}
 
 

@@ -3,13 +3,13 @@
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-from flightmode.model.entry import RecordSet
+from flightmode.model.entry import DnsRecordSet
 
 DEADLINE_S: Final = 20.0
 """No call takes longer, and none sends anything after this time."""
 
 
-class Provider(Protocol):
+class DnsProvider(Protocol):
     """The records at a provider.  `kind` is A, AAAA or TXT.
 
     A call touches only the one value of that name and type.  It raises `DnsRefused` or `DnsChanged`
@@ -20,17 +20,17 @@ class Provider(Protocol):
     Only a provider with compare-and-swap makes that comparison and the change in one step.
     """
 
-    async def read(self, name: str, kind: str) -> RecordSet:
+    async def read_records(self, name: str, kind: str) -> DnsRecordSet:
         """Return all records of that name and type.  A failed or partial look is an error."""
 
-    async def add(self, before: RecordSet, value: str, ttl_s: int) -> None:
+    async def add_record(self, before: DnsRecordSet, value: str, ttl_s: int) -> None:
         """Add a value to the records that `read` has returned, and give them all this TTL.
 
         It may be repeated: a value that is there only gets the TTL.  A provider that has only
         certain TTLs takes the next shorter one.
         """
 
-    async def remove(self, before: RecordSet, value: str) -> None:
+    async def remove_record(self, before: DnsRecordSet, value: str) -> None:
         """Remove a value, and check that it is gone.  It may be repeated."""
 
 
@@ -45,8 +45,8 @@ class NameServer:
 class NameServers(Protocol):
     """The authoritative servers, which resolvers ask.  Each call has a deadline."""
 
-    async def of(self, zone: str) -> tuple[NameServer, ...]:
+    async def find_for_zone(self, zone: str) -> tuple[NameServer, ...]:
         """Return a zone's servers.  Raises DnsError."""
 
-    async def read(self, server: NameServer, name: str, kind: str) -> RecordSet:
+    async def query_records(self, server: NameServer, name: str, kind: str) -> DnsRecordSet:
         """Return what a server publishes.  Raises DnsError unless it answers with authority."""

@@ -7,13 +7,13 @@ from ipaddress import ip_address
 from typing import Any, Final
 
 from flightmode.errors import DnsRefused
-from flightmode.model.entry import RecordSet, zone_in
+from flightmode.model.entry import DnsRecordSet, longest_matching_zone
 
 _STRING: Final = r'"((?:[^"\\]|\\.)*)"'
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class RecordLocation:
     """A name and a type in a zone."""
 
     zone: str
@@ -27,7 +27,7 @@ class Place:
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class DnsRecord:
     """One record at a provider."""
 
     kind: str
@@ -41,7 +41,7 @@ class Record:
 
     @property
     def value(self) -> str:
-        """The content in the spelling of `RecordSet`.  Raises ValueError for a bad address."""
+        """The content in the spelling of `DnsRecordSet`.  Raises ValueError for a bad address."""
         if self.kind in ("A", "AAAA"):
             return str(ip_address(self.content))
         if re.fullmatch(rf"(?:{_STRING}\s*)+", self.content):
@@ -49,23 +49,23 @@ class Record:
         return self.content
 
 
-def place_of(zones: Iterable[str], name: str, kind: str) -> Place:
+def locate_in_zone(zones: Iterable[str], name: str, kind: str) -> RecordLocation:
     """Put a name into the longest zone that holds it.  Raises DnsRefused if none does."""
-    zone = zone_in(zones, name)
+    zone = longest_matching_zone(zones, name)
     if zone is None:
         raise DnsRefused(f"{name} is in none of the zones of entry.dns.zones")
-    return Place(zone, name, kind)
+    return RecordLocation(zone, name, kind)
 
 
-def quoted(kind: str, value: str) -> str:
+def to_zone_file_value(kind: str, value: str) -> str:
     """Return a value as a zone file has it.  A text must not be longer than 255 bytes."""
     return '"' + re.sub(r'(["\\])', r"\\\1", value) + '"' if kind == "TXT" else value
 
 
-def record_set(place: Place, found: Iterable[Record]) -> RecordSet:
+def build_record_set(place: RecordLocation, found: Iterable[DnsRecord]) -> DnsRecordSet:
     """Sum up those records of a name that have the place's type."""
     own = [each for each in found if each.kind == place.kind]
-    return RecordSet(
+    return DnsRecordSet(
         place.name,
         place.kind,
         tuple(sorted({each.value for each in own})),

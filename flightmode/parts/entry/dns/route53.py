@@ -10,10 +10,10 @@ from functools import partial
 from typing import Any, Final
 
 from flightmode.errors import DnsError, DnsRefused
-from flightmode.parts.entry.dns.checked import Steps, changed
-from flightmode.parts.entry.dns.credentials import masked
+from flightmode.parts.entry.dns.checked_provider import Steps, records_changed_error
+from flightmode.parts.entry.dns.credentials import mask_secrets
 from flightmode.parts.entry.dns.lexicon_apis import LexiconApi
-from flightmode.parts.entry.dns.records import Place, Record, quoted
+from flightmode.parts.entry.dns.records import DnsRecord, RecordLocation, to_zone_file_value
 
 _PLAIN: Final = {"Name", "Type", "TTL", "ResourceRecords"}
 _STAR: Final = r"\052"
@@ -29,18 +29,18 @@ _ENVIRONMENT: Final = {
 }
 
 
-class Route53(LexiconApi):
+class Route53Api(LexiconApi):
     """The `Api` of Route 53.  The handle of a record is its whole record set."""
 
-    def _open(self, url: str | None) -> Any:
+    def _open_provider(self, url: str | None) -> Any:
         os.environ.update(_ENVIRONMENT | ({"AWS_ENDPOINT_URL": url} if url else {}))
         # A private zone of the same name may be listed first.
         self._settings[self._name].setdefault("private_zone", "false")
-        return super()._open(None)
+        return super()._open_provider(None)
 
-    async def find(self, place: Place) -> Sequence[Record]:
+    async def find_records(self, place: RecordLocation) -> Sequence[DnsRecord]:
         found = []
-        for each in await self._do(self._sets_at, place):
+        for each in await self._call_library(self._list_record_sets, place):
             if each["Type"] == place.kind and not each.keys() <= _PLAIN:
                 raise DnsRefused(
                     f"{place.name} has an alias, a routing policy or a health check at Route 53: "
@@ -48,34 +48,34 @@ class Route53(LexiconApi):
                 )
             # An alias has no values, but one of the type CNAME must still be seen.
             values = [one["Value"] for one in each.get("ResourceRecords", ())] or [""]
-            found += [Record(each["Type"], value, each.get("TTL"), each) for value in values]
+            found += [DnsRecord(each["Type"], value, each.get("TTL"), each) for value in values]
         return found
 
-    def add(self, place: Place, found: Sequence[Record], value: str | None, ttl_s: int) -> Steps:
+    def add_value(self, place: RecordLocation, found: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
         own = [each for each in found if each.kind == place.kind]
-        new = [] if value is None else [quoted(place.kind, value)]
+        new = [] if value is None else [to_zone_file_value(place.kind, value)]
         if new or own[0].ttl_s != ttl_s:
-            yield self._swap(place, own, [*(each.content for each in own), *new], ttl_s)
+            yield self._replace_record_set(place, own, [*(each.content for each in own), *new], ttl_s)
 
-    def remove(self, place: Place, found: Sequence[Record], doomed: Sequence[Record]) -> Steps:
+    def remove_records(self, place: RecordLocation, found: Sequence[DnsRecord], doomed: Sequence[DnsRecord]) -> Steps:
         own = [each for each in found if each.kind == place.kind]
         kept = [each.content for each in own if each not in doomed]
-        yield self._swap(place, own, kept, own[0].ttl_s)
+        yield self._replace_record_set(place, own, kept, own[0].ttl_s)
 
-    def _sets_at(self, place: Place) -> list[Any]:
+    def _list_record_sets(self, place: RecordLocation) -> list[Any]:
         """List from the name on, until another name comes."""
         found, start = [], {"StartRecordName": f"{place.name}.".replace("*", _STAR)}
         client, zone = self._provider.r53_client, self._provider.domain_id
         while True:
             page = client.list_resource_record_sets(HostedZoneId=zone, MaxItems="20", **start)
-            found += [each for each in page["ResourceRecordSets"] if _is_at(place, each["Name"])]
-            if not page["IsTruncated"] or not _is_at(place, page["NextRecordName"]):
+            found += [each for each in page["ResourceRecordSets"] if _is_same_name(place, each["Name"])]
+            if not page["IsTruncated"] or not _is_same_name(place, page["NextRecordName"]):
                 return found
             keys = ("RecordName", "RecordType", "RecordIdentifier")
             start = {f"Start{key}": page[f"Next{key}"] for key in keys if f"Next{key}" in page}
 
-    async def _swap(
-        self, place: Place, own: Sequence[Record], values: list[str], ttl_s: int | None
+    async def _replace_record_set(
+        self, place: RecordLocation, own: Sequence[DnsRecord], values: list[str], ttl_s: int | None
     ) -> None:
         new = {"Name": f"{place.name}.", "Type": place.kind, "TTL": ttl_s}
         new_set = {**new, "ResourceRecords": [{"Value": each} for each in values]}
@@ -84,24 +84,24 @@ class Route53(LexiconApi):
         change = self._provider.r53_client.change_resource_record_sets
         zone = self._provider.domain_id
         try:
-            await self._do(partial(change, HostedZoneId=zone, ChangeBatch={"Changes": changes}))
+            await self._call_library(partial(change, HostedZoneId=zone, ChangeBatch={"Changes": changes}))
         except DnsRefused:
             # Route 53 has one error code for a failed comparison and for a bad record.
-            if [each for each in await self.find(place) if each.kind == place.kind] != list(own):
-                raise changed(place.name, place.kind) from None
+            if [each for each in await self.find_records(place) if each.kind == place.kind] != list(own):
+                raise records_changed_error(place.name, place.kind) from None
             raise
 
-    def _error_of(self, failure: BaseException) -> DnsError:
+    def _to_dns_error(self, failure: BaseException) -> DnsError:
         reply = getattr(failure, "response", None)
         if not isinstance(reply, dict) or "Error" not in reply:
-            return super()._error_of(failure)
+            return super()._to_dns_error(failure)
         status, code = reply["ResponseMetadata"]["HTTPStatusCode"], reply["Error"].get("Code", "")
-        said = masked(f"{code}: {reply['Error'].get('Message', '')}", self._secrets)
+        said = mask_secrets(f"{code}: {reply['Error'].get('Message', '')}", self._secrets)
         text = f"route53 answers HTTP {status} ({said})"
         if status in (401, 403):
             return DnsRefused(f"{text}: check the secret `dns` and its permissions")
         return DnsRefused(text) if status in (400, 404) and code not in _BUSY else DnsError(text)
 
 
-def _is_at(place: Place, listed: str) -> bool:
+def _is_same_name(place: RecordLocation, listed: str) -> bool:
     return listed.lower().replace(_STAR, "*").removesuffix(".") == place.name

@@ -9,32 +9,32 @@ from itertools import count
 from typing import Any
 
 from flightmode.errors import DnsError
-from flightmode.parts.entry.dns.checked import Steps
+from flightmode.parts.entry.dns.checked_provider import Steps
 from flightmode.parts.entry.dns.lexicon_apis import LexiconApi
-from flightmode.parts.entry.dns.records import Place, Record
+from flightmode.parts.entry.dns.records import DnsRecord, RecordLocation
 
 
-class Scaleway(LexiconApi):
+class ScalewayApi(LexiconApi):
     """The `Api` of Scaleway.  It names a record by its label, which is empty at the apex."""
 
-    async def find(self, place: Place) -> Sequence[Record]:
+    async def find_records(self, place: RecordLocation) -> Sequence[DnsRecord]:
         listed: dict[str, Any] = {}
         for page in count(1):
             query = {"page": page, "page_size": 100}
-            answer = await self._do(self._provider._get, self._provider._records_url(), query)
+            answer = await self._call_library(self._provider._get, self._provider._records_url(), query)
             listed |= {each["id"]: each for each in answer["records"]}
             if len(listed) >= answer["total_count"]:
                 break
             if not answer["records"]:
                 raise DnsError("scaleway has listed only a part of the zone")
         own = (each for each in listed.values() if each["name"].lower() == place.label)
-        return [Record(each["type"], each["data"], None, each["id"]) for each in own]
+        return [DnsRecord(each["type"], each["data"], None, each["id"]) for each in own]
 
-    def add(self, place: Place, found: Sequence[Record], value: str | None, ttl_s: int) -> Steps:
+    def add_value(self, place: RecordLocation, found: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
         if value is not None:
             record = {"name": place.label, "data": value, "type": place.kind, "ttl": ttl_s}
             patch = {"changes": [{"add": {"records": [record]}}]}
-            yield self._do(self._provider._patch, self._provider._records_url(), patch)
+            yield self._call_library(self._provider._patch, self._provider._records_url(), patch)
 
-    def remove(self, place: Place, found: Sequence[Record], doomed: Sequence[Record]) -> Steps:
-        return (self._do(self._provider.delete_record, each.handle) for each in doomed)
+    def remove_records(self, place: RecordLocation, found: Sequence[DnsRecord], doomed: Sequence[DnsRecord]) -> Steps:
+        return (self._call_library(self._provider.delete_record, each.handle) for each in doomed)

@@ -7,43 +7,43 @@ from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import Any
 
-from flightmode.parts.entry.floating.cloud import Api, NotYet, Refused, main
+from flightmode.parts.entry.floating.cloud_api import CloudApi, FatalCloudError, RetryableCloudError, main
 from flightmode.signals import reset_signals
 
 
-def assign(api: Api, address: str, own: Sequence[str]) -> None:
+def assign_address(api: CloudApi, address: str, own: Sequence[str]) -> None:
     """Assign the address to the Droplet that has one of the addresses `own`.
 
     It watches the address and not the action, which the API can't find for some addresses.
     """
     path = f"/reserved_ips/{address}"
-    found = api.ask(path)["reserved_ip"]
+    found = api.request_json(path)["reserved_ip"]
     if found["locked"]:
-        raise NotYet(f"{address} is locked by an action that is still running")
-    if found["droplet"] and _has(found["droplet"], own):
+        raise RetryableCloudError(f"{address} is locked by an action that is still running")
+    if found["droplet"] and _droplet_has_address(found["droplet"], own):
         return
-    droplet = next((each["id"] for each in api.listed("droplets") if _has(each, own)), None)
+    droplet = next((each["id"] for each in api.list_all_pages("droplets") if _droplet_has_address(each, own)), None)
     if droplet is None:
-        raise Refused(f"the token's team has no Droplet with the address {own[0]}")
+        raise FatalCloudError(f"the token's team has no Droplet with the address {own[0]}")
     try:
-        api.ask(f"{path}/actions", {"type": "assign", "droplet_id": droplet})
-    except Refused as refusal:
+        api.request_json(f"{path}/actions", {"type": "assign", "droplet_id": droplet})
+    except FatalCloudError as refusal:
         if "pending event" in str(refusal):
-            raise NotYet(str(refusal)) from None
+            raise RetryableCloudError(str(refusal)) from None
         raise
-    raise NotYet(f"{address} has not arrived at its Droplet")
+    raise RetryableCloudError(f"{address} has not arrived at its Droplet")
 
 
-def look(api: Api, address: str, _: Sequence[str]) -> None:
+def check_address_access(api: CloudApi, address: str, _: Sequence[str]) -> None:
     """Read the address, and change nothing."""
-    api.ask(f"/reserved_ips/{address}")
+    api.request_json(f"/reserved_ips/{address}")
 
 
-def _has(droplet: Any, addresses: Sequence[str]) -> bool:
+def _droplet_has_address(droplet: Any, addresses: Sequence[str]) -> bool:
     networks = (each for kind in droplet["networks"].values() for each in kind)
     return any(str(ip_address(each["ip_address"])) in addresses for each in networks)
 
 
 if __name__ == "__main__":
     reset_signals()
-    main("DigitalOcean", "https://api.digitalocean.com/v2", assign, look)
+    main("DigitalOcean", "https://api.digitalocean.com/v2", assign_address, check_address_access)

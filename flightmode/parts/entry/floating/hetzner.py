@@ -4,70 +4,72 @@ from collections.abc import Iterable, Sequence
 from ipaddress import ip_address, ip_network
 from typing import Any
 
-from flightmode.parts.entry.floating.cloud import Api, NotYet, Refused, main
+from flightmode.parts.entry.floating.cloud_api import CloudApi, FatalCloudError, RetryableCloudError, main
 from flightmode.signals import reset_signals
 
 
-def assign(api: Api, address: str, own: Sequence[str]) -> None:
+def assign_address(api: CloudApi, address: str, own: Sequence[str]) -> None:
     """Assign the address to the server that has one of the addresses `own`."""
-    servers = {each["id"] for each in api.listed("servers") if _has(_networks(each), own)}
+    servers = {
+        each["id"] for each in api.list_all_pages("servers") if _contains_any_address(_server_networks(each), own)
+    }
     if not servers:
-        raise Refused(f"the token's project has no server with the address {own[0]}")
+        raise FatalCloudError(f"the token's project has no server with the address {own[0]}")
     if len(servers) > 1:
         # Two private networks may use the same addresses.
         text = "put the public address into [entry.addresses]"
-        raise Refused(f"several servers have the address {' or '.join(own)}: {text}")
+        raise FatalCloudError(f"several servers have the address {' or '.join(own)}: {text}")
     (server,) = servers
     found = _find_address(api, address)
     if found["blocked"]:
-        raise Refused(f"{address} is blocked: ask Hetzner's support")
+        raise FatalCloudError(f"{address} is blocked: ask Hetzner's support")
     if found["server"] == server:
         return
     path = f"/floating_ips/{found['id']}"
     try:
-        _act(api, f"{path}/actions/assign", {"server": server})
-    except Refused as refusal:
+        _run_action(api, f"{path}/actions/assign", {"server": server})
+    except FatalCloudError as refusal:
         if refusal.code != "floating_ip_assigned":
             raise
         # Only on demand: between the two actions nobody has the address.
-        if api.ask(path)["floating_ip"]["server"] not in (None, server):
-            _act(api, f"{path}/actions/unassign", {})
-    if api.ask(path)["floating_ip"]["server"] != server:
-        raise NotYet(f"{address} has not arrived at its server")
+        if api.request_json(path)["floating_ip"]["server"] not in (None, server):
+            _run_action(api, f"{path}/actions/unassign", {})
+    if api.request_json(path)["floating_ip"]["server"] != server:
+        raise RetryableCloudError(f"{address} has not arrived at its server")
 
 
-def look(api: Api, address: str, _: Sequence[str]) -> None:
+def check_address_access(api: CloudApi, address: str, _: Sequence[str]) -> None:
     """Read the address, and change nothing."""
     _find_address(api, address)
 
 
-def _find_address(api: Api, address: str) -> Any:
-    found = next((e for e in api.listed("floating_ips") if _has([e["ip"]], [address])), None)
+def _find_address(api: CloudApi, address: str) -> Any:
+    found = next((e for e in api.list_all_pages("floating_ips") if _contains_any_address([e["ip"]], [address])), None)
     if found is None:
-        raise Refused(f"the token's project has no Floating IP {address}")
+        raise FatalCloudError(f"the token's project has no Floating IP {address}")
     return found
 
 
-def _act(api: Api, path: str, body: object) -> None:
+def _run_action(api: CloudApi, path: str, body: object) -> None:
     """Start an action, and wait for its end."""
-    action = api.ask(path, body)["action"]
+    action = api.request_json(path, body)["action"]
     while action["status"] == "running":
-        api.pause(f"its action {action['id']} is still running")
-        action = api.ask(f"/actions/{action['id']}")["action"]
+        api.back_off(f"its action {action['id']} is still running")
+        action = api.request_json(f"/actions/{action['id']}")["action"]
     if action["status"] != "success":
-        raise NotYet(f"its action {action['id']} failed: {action['error']['message']}")
+        raise RetryableCloudError(f"its action {action['id']} failed: {action['error']['message']}")
 
 
-def _networks(server: Any) -> list[str]:
+def _server_networks(server: Any) -> list[str]:
     public = (server["public_net"].get(kind) for kind in ("ipv4", "ipv6"))
     return [each["ip"] for each in (*public, *server.get("private_net", ())) if each]
 
 
-def _has(networks: Iterable[str], addresses: Sequence[str]) -> bool:
+def _contains_any_address(networks: Iterable[str], addresses: Sequence[str]) -> bool:
     """For IPv6, Hetzner lists a whole /64."""
     return any(ip_address(a) in ip_network(n, strict=False) for n in networks for a in addresses)
 
 
 if __name__ == "__main__":
     reset_signals()
-    main("Hetzner", "https://api.hetzner.cloud/v1", assign, look)
+    main("Hetzner", "https://api.hetzner.cloud/v1", assign_address, check_address_access)

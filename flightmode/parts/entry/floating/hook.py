@@ -13,49 +13,49 @@ from typing import Final, Literal, Protocol
 from flightmode import process
 from flightmode.errors import HookFailed
 from flightmode.model.entry import EntryMachine
-from flightmode.model.floating import CLOUDS, Floating
-from flightmode.model.printable import printable
-from flightmode.model.text_file import decoded
+from flightmode.model.floating_address import CLOUDS, FloatingSettings
+from flightmode.model.printable import escape_unprintable
+from flightmode.model.text_file import decode_text_file
 
 Verb = Literal["assign", "announce", "withdraw"]
 _MOST_CHARACTERS: Final = 300
 
 
-class Hook(Protocol):
+class AddressHook(Protocol):
     async def __call__(self, verb: Verb, machine: EntryMachine) -> None:
         """Return once the hook has seen the wanted state.  May be repeated.  Raises HookFailed."""
 
 
 @dataclass(frozen=True, slots=True)
-class Program:
+class HookProgram:
     """A recipe, or the user's own program at `own`.  The secret is read at each call."""
 
-    floating: Floating
+    floating: FloatingSettings
     own: Path
     secret: Path
 
     async def __call__(self, verb: Verb, machine: EntryMachine) -> None:
         await self._run(verb, machine.name, *machine.addresses)
 
-    async def probe(self) -> None:
+    async def check_access(self) -> None:
         """Have a cloud's recipe read the address.  Raises HookFailed.
 
         The user's own hook has no verb that changes nothing, so it is only looked for.
         """
         if self.floating.hook in CLOUDS:
             await self._run("look", "-")
-        elif self._command() == [str(self.own)] and not os.access(self.own, os.X_OK):
+        elif self._build_command() == [str(self.own)] and not os.access(self.own, os.X_OK):
             raise HookFailed(f"{self.own} is missing, or is not executable")
 
     async def _run(self, verb: str, *machine: str) -> None:
-        floating, secret = self.floating, self._secret()
-        argv = [*self._command(), verb, floating.address, *machine]
+        floating, secret = self.floating, self._read_secret()
+        argv = [*self._build_command(), verb, floating.address, *machine]
         environment = os.environ | {
             "FLIGHTMODE_WITHIN_S": f"{floating.within_s:g}",
             "FLIGHTMODE_API_URL": floating.api_url or "",
         }
         try:
-            ended = await process.run(
+            ended = await process.run_program(
                 argv, environment, within_s=floating.within_s, given=f"{secret}\n".encode()
             )
         except TimeoutError:
@@ -63,19 +63,19 @@ class Program:
         except OSError as failure:
             raise HookFailed(f"{argv[0]} can't be run: {failure.strerror}") from None
         if ended.status != 0:
-            said = _last_line(ended.complaint.strip() or ended.output.strip(), secret)
+            said = _redacted_last_line(ended.complaint.strip() or ended.output.strip(), secret)
             raise HookFailed(said or f"the hook ended with status {ended.status}, and no message")
 
-    def _command(self) -> list[str]:
+    def _build_command(self) -> list[str]:
         if self.floating.hook in CLOUDS:
             return [sys.executable, "-m", f"flightmode.parts.entry.floating.{self.floating.hook}"]
         if self.floating.hook == "bird":
             return ["/bin/sh", str(Path(__file__).with_name("bird.sh"))]
         return [str(self.own)]
 
-    def _secret(self) -> str:
+    def _read_secret(self) -> str:
         try:
-            return decoded(self.secret.read_bytes()).strip()
+            return decode_text_file(self.secret.read_bytes()).strip()
         except FileNotFoundError:
             if self.floating.hook in CLOUDS:
                 raise HookFailed(f"{self.secret} is missing: it holds the API token") from None
@@ -84,9 +84,9 @@ class Program:
             raise HookFailed(f"{self.secret} can't be read: {failure}") from None
 
 
-def _last_line(text: str, secret: str) -> str:
+def _redacted_last_line(text: str, secret: str) -> str:
     """Return the last line without the secret's words, because it goes into alerts and logs."""
     words = secret.translate(str.maketrans("=\"':,", "     ")).split()
     for each in sorted((secret, *(w for w in words if len(w) >= 8)), key=len, reverse=True):
         text = text.replace(each, "***") if each else text
-    return printable(text.rpartition("\n")[2].strip())[:_MOST_CHARACTERS]
+    return escape_unprintable(text.rpartition("\n")[2].strip())[:_MOST_CHARACTERS]

@@ -1,4 +1,4 @@
-"""`flightmode drain`, `undrain` and `maintenance`: record the wish, and see the entries follow."""
+"""`flightmode drain`, `undrain_machine` and `set_maintenance`: record the wish, and see the entries follow."""
 
 import time
 from collections.abc import Sequence
@@ -6,27 +6,22 @@ from dataclasses import dataclass
 from difflib import get_close_matches
 from typing import Final
 
-from flightmode.errors import EntryUnfinished, RequestWrong, WishChanged, typed
-from flightmode.model.entry import Drain
-from flightmode.model.entry_overview import (
-    DRAIN_PATH,
-    MAINTENANCE_PATH,
-    UNDRAIN_PATH,
-    EntryOverview,
-)
-from flightmode.operations.clients.api import Cluster
-from flightmode.operations.local.progress import Report, ignore
-from flightmode.parts.entry.operations.nodes import overview, wait_for, wish_for
-from flightmode.parts.entry.rules import drain as rules
-from flightmode.parts.entry.rules.drain import Wait
-from flightmode.parts.entry.rules.overview import remembered_s
+from flightmode.errors import EntryRequestChanged, EntryUnfinished, RequestWrong, shell_quote
+from flightmode.model.entry import MachineDrain
+from flightmode.model.entry_overview import DRAIN_PATH, MAINTENANCE_PATH, UNDRAIN_PATH, EntryOverview
+from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.local.progress import Report, ignore_progress
+from flightmode.parts.entry.operations.node_requests import fetch_overview, post_request, wait_for_rule
+from flightmode.parts.entry.rules import drain_progress
+from flightmode.parts.entry.rules.drain_progress import PendingCondition
+from flightmode.parts.entry.rules.overview import client_cache_time_s
 
 USUAL_S: Final = 180
 """The default time limit.  A drain that waits for the TTL gets that on top."""
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
+class EntryChangeResult:
     """A wish that all living entries were seen to follow."""
 
     took_s: float
@@ -34,125 +29,125 @@ class Done:
     """What the user should know besides, as sentences."""
 
 
-async def drain(
-    cluster: Cluster,
+async def drain_machine(
+    cluster: ClusterClient,
     machine: str,
     *,
     app_only: bool = False,
     within_s: float | None = None,
-    report: Report = ignore,
-) -> Done:
+    report: Report = ignore_progress,
+) -> EntryChangeResult:
     """Drain a machine, and return when it was seen quiet.  May be repeated.
 
     Raises DrainRefused, with nothing changed, if no other application would serve customers.
     Raises EntryUnfinished at the time limit; the drain then stays.  Raises WishChanged, NoEntry,
     RequestWrong.
     """
-    before = await overview(cluster)
-    _refuse_unknown(before, machine, "drain")
-    wish = Drain(machine, app_only=app_only)
-    accepted = await wish_for(cluster, DRAIN_PATH, {"machine": machine, "app_only": app_only})
+    before = await fetch_overview(cluster)
+    _refuse_unknown_machine(before, machine, "drain")
+    wish = MachineDrain(machine, app_only=app_only)
+    accepted = await post_request(cluster, DRAIN_PATH, {"machine": machine, "app_only": app_only})
     if within_s is None:
-        within_s = USUAL_S + (0 if app_only else remembered_s(before))
-    waited = await wait_for(cluster, before, _Quiet(wish, accepted["revision"]), within_s, report)
+        within_s = USUAL_S + (0 if app_only else client_cache_time_s(before))
+    waited = await wait_for_rule(cluster, before, _DrainWaitRule(wish, accepted["revision"]), within_s, report)
     if waited.left:
-        same = f"{typed(machine)}{' --app-only' if app_only else ''}"
+        same = f"{shell_quote(machine)}{' --app-only' if app_only else ''}"
         raise EntryUnfinished(
-            f"{machine} is not quiet after {within_s:g} s:{waited.listed}\n"
-            f"The drain stays. Wait again, or end it with `flightmode undrain {typed(machine)}`.",
+            f"{machine} is not quiet after {within_s:g} s:{waited.pending_text}\n"
+            f"The drain stays. Wait again, or end it with `flightmode undrain {shell_quote(machine)}`.",
             hint=f"flightmode drain {same} --within {max(600, round(2 * within_s))}",
         )
-    return Done(waited.took_s, tuple(rules.caveats_of_drain(waited.seen, wish)))
+    return EntryChangeResult(waited.took_s, tuple(drain_progress.list_drain_caveats(waited.seen, wish)))
 
 
-async def undrain(
-    cluster: Cluster, machine: str, *, within_s: float | None = None, report: Report = ignore
-) -> Done:
+async def undrain_machine(
+    cluster: ClusterClient, machine: str, *, within_s: float | None = None, report: Report = ignore_progress
+) -> EntryChangeResult:
     """End a drain, and return when the machine was seen to get customers.  May be repeated.
 
     Raises EntryUnfinished at the time limit; the drain has ended all the same.  Raises WishChanged,
     NoEntry, RequestWrong.
     """
-    before = await overview(cluster)
+    before = await fetch_overview(cluster)
     try:
-        revision = (await wish_for(cluster, UNDRAIN_PATH, {"machine": machine}))["revision"]
+        revision = (await post_request(cluster, UNDRAIN_PATH, {"machine": machine}))["revision"]
     except RequestWrong:
         # Only the node knows whether a machine that has left flightmode.toml is still drained.
-        _refuse_unknown(before, machine, "undrain")
+        _refuse_unknown_machine(before, machine, "undrain")
         raise
-    if machine not in before.site.addresses.values():
-        return Done(0.0, (f"{machine} has no entry any more.",))
+    if machine not in before.site.machine_by_address.values():
+        return EntryChangeResult(0.0, (f"{machine} has no entry any more.",))
 
-    def rule(seen: EntryOverview) -> Sequence[Wait]:
-        if rules.has_arrived(seen, revision) and (other := rules.drain_of(seen, machine)):
-            raise WishChanged(f"{other.by or 'somebody'} has drained {machine} again meanwhile")
-        return rules.until_back(seen, machine, revision)
+    def rule(seen: EntryOverview) -> Sequence[PendingCondition]:
+        if drain_progress.has_revision(seen, revision) and (other := drain_progress.find_drain(seen, machine)):
+            raise EntryRequestChanged(f"{other.by or 'somebody'} has drained {machine} again meanwhile")
+        return drain_progress.list_undrain_waits(seen, machine, revision)
 
     within_s = USUAL_S if within_s is None else within_s
-    waited = await wait_for(cluster, before, rule, within_s, report)
+    waited = await wait_for_rule(cluster, before, rule, within_s, report)
     if waited.left:
         raise EntryUnfinished(
-            f"{machine} is not back after {within_s:g} s:{waited.listed}\n"
+            f"{machine} is not back after {within_s:g} s:{waited.pending_text}\n"
             "The drain has ended, so the machine returns by itself when this is repaired."
         )
-    notes = rules.caveats(waited.seen)
+    notes = drain_progress.list_general_caveats(waited.seen)
     if waited.seen.wishes.maintenance is not None:
         notes.append("Maintenance is on. End it with `flightmode maintenance off`.")
-    return Done(waited.took_s, tuple(notes))
+    return EntryChangeResult(waited.took_s, tuple(notes))
 
 
-async def maintenance(
-    cluster: Cluster, *, on: bool, within_s: float = 60.0, report: Report = ignore
-) -> Done:
+async def set_maintenance(
+    cluster: ClusterClient, *, on: bool, within_s: float = 60.0, report: Report = ignore_progress
+) -> EntryChangeResult:
     """Turn maintenance on or off, and return when all living entries were seen to follow.
 
     Raises EntryUnfinished at the time limit; the wish then stays.  Raises WishChanged, NoEntry.
     """
-    before = await overview(cluster)
-    revision = (await wish_for(cluster, MAINTENANCE_PATH, {"on": on}))["revision"]
+    before = await fetch_overview(cluster)
+    revision = (await post_request(cluster, MAINTENANCE_PATH, {"on": on}))["revision"]
     wanted, other = ("on", "off") if on else ("off", "on")
 
-    def rule(seen: EntryOverview) -> Sequence[Wait]:
-        if rules.has_arrived(seen, revision) and (seen.wishes.maintenance is not None) != on:
-            raise WishChanged(f"somebody has turned maintenance {other} meanwhile")
-        return rules.until_maintenance(seen, revision, on=on)
+    def rule(seen: EntryOverview) -> Sequence[PendingCondition]:
+        if drain_progress.has_revision(seen, revision) and (seen.wishes.maintenance is not None) != on:
+            raise EntryRequestChanged(f"somebody has turned maintenance {other} meanwhile")
+        return drain_progress.list_maintenance_waits(seen, revision, on=on)
 
-    waited = await wait_for(cluster, before, rule, within_s, report)
+    waited = await wait_for_rule(cluster, before, rule, within_s, report)
     if waited.left:
         raise EntryUnfinished(
-            f"not every entry was seen to follow within {within_s:g} s:{waited.listed}\n"
+            f"not every entry was seen to follow within {within_s:g} s:{waited.pending_text}\n"
             f"Maintenance stays {wanted}. Each entry follows as soon as it can."
         )
-    return Done(waited.took_s, tuple(rules.caveats(waited.seen)))
+    return EntryChangeResult(waited.took_s, tuple(drain_progress.list_general_caveats(waited.seen)))
 
 
-class _Quiet:
+class _DrainWaitRule:
     """The rule of one drain, with the memory of when its addresses were first seen out of DNS."""
 
-    def __init__(self, wish: Drain, revision: int) -> None:
+    def __init__(self, wish: MachineDrain, revision: int) -> None:
         self._wish, self._revision = wish, revision
         self._out_since_s: float | None = None
 
-    def __call__(self, seen: EntryOverview) -> Sequence[Wait]:
+    def __call__(self, seen: EntryOverview) -> Sequence[PendingCondition]:
         machine, now_s = self._wish.machine, time.monotonic()
-        if machine not in seen.site.addresses.values():
-            raise WishChanged(f"{machine} was removed from [entry] meanwhile")
-        if rules.has_arrived(seen, self._revision):
-            stored = rules.drain_of(seen, machine)
+        if machine not in seen.site.machine_by_address.values():
+            raise EntryRequestChanged(f"{machine} was removed from [entry] meanwhile")
+        if drain_progress.has_revision(seen, self._revision):
+            stored = drain_progress.find_drain(seen, machine)
             if stored is None:
-                raise WishChanged(f"somebody has undrained {machine} meanwhile: it gets requests")
+                raise EntryRequestChanged(f"somebody has undrained {machine} meanwhile: it gets requests")
             if stored.app_only and not self._wish.app_only:
                 text = f"{stored.by or 'somebody'} has changed the drain of {machine} to --app-only"
-                raise WishChanged(text)
-        if not rules.is_out_of_dns(seen, machine):
+                raise EntryRequestChanged(text)
+        if not drain_progress.is_out_of_dns(seen, machine):
             self._out_since_s = None
         elif self._out_since_s is None:
             self._out_since_s = now_s
         out_s = 0.0 if self._out_since_s is None else now_s - self._out_since_s
-        return rules.until_quiet(seen, self._wish, self._revision, out_s)
+        return drain_progress.list_drain_waits(seen, self._wish, self._revision, out_s)
 
 
-def _refuse_unknown(seen: EntryOverview, machine: str, verb: str) -> None:
+def _refuse_unknown_machine(seen: EntryOverview, machine: str, verb: str) -> None:
     names = [each.name for each in seen.site.machines]
     if machine in names:
         return

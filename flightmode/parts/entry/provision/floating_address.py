@@ -5,43 +5,43 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.site import floating_of
-from flightmode.errors import EntryFileWrong, typed
+from flightmode.config.entry_site import floating_address_of
+from flightmode.errors import EntryFileWrong, shell_quote
 from flightmode.model.entry_settings import USER
-from flightmode.model.floating import CLOUDS, OWN_HOOK, SECRET, Floating
-from flightmode.model.text_file import decoded
-from flightmode.pki import private_text
-from flightmode.provision.units import quoted
+from flightmode.model.floating_address import CLOUDS, OWN_HOOK, SECRET, FloatingSettings
+from flightmode.model.text_file import decode_text_file
+from flightmode.pki import read_private_text
+from flightmode.provision.systemd_units import quote_argument
 
 _ELF: Final = b"\x7fELF"
 
 
-def hook_files(config: Config, home: Path, *, of_entry: bool) -> dict[str, bytes]:
+def read_hook_files(config: Config, home: Path, *, of_entry: bool) -> dict[str, bytes]:
     """Return the hook and its secret for a node, or for an entry, if that calls the hook.
 
     Raises EntryFileWrong, FileUnsafe.
     """
-    floating, secret = floating_of(config), home / "secrets" / SECRET
+    floating, secret = floating_address_of(config), home / "secrets" / SECRET
     if floating is None or floating.is_anycast != of_entry:
         return {}
-    files = {OWN_HOOK: _program(home / OWN_HOOK)} if floating.hook == "own" else {}
-    text = private_text(secret) if floating.hook != "bird" and secret.exists() else ""
+    files = {OWN_HOOK: _read_hook_program(home / OWN_HOOK)} if floating.hook == "own" else {}
+    text = read_private_text(secret) if floating.hook != "bird" and secret.exists() else ""
     if text:
         files[SECRET if of_entry else f"secrets/{SECRET}"] = f"{text}\n".encode()
     elif floating.hook in CLOUDS:
         raise EntryFileWrong(
             f"{secret} is missing or empty: entry.floating needs the API token for {floating.hook}",
-            hint=f"sensible-editor {typed(secret)}",
+            hint=f"sensible-editor {shell_quote(secret)}",
         )
     return files
 
 
-def _program(path: Path) -> bytes:
+def _read_hook_program(path: Path) -> bytes:
     """Read the user's hook.  The kernel would not run a script with a BOM or with CRLF."""
     try:
         content = path.read_bytes()
         if not content.startswith(_ELF):
-            content = decoded(content).lstrip().encode()
+            content = decode_text_file(content).lstrip().encode()
         if content.startswith((_ELF, b"#!")):
             return content
         why = "its first line must name its interpreter, like #!/bin/sh"
@@ -50,17 +50,17 @@ def _program(path: Path) -> bytes:
     except ValueError as wrong:
         why = str(wrong)
     text = f'entry.floating.hook = "own" needs the program {path}: {why}'
-    raise EntryFileWrong(text, hint=f"sensible-editor {typed(path)}")
+    raise EntryFileWrong(text, hint=f"sensible-editor {shell_quote(path)}")
 
 
-def hook_packages(floating: Floating | None) -> tuple[str, ...]:
+def hook_packages(floating: FloatingSettings | None) -> tuple[str, ...]:
     """Return the Debian packages that an entry machine needs."""
     if floating is None:
         return ()
     return ("iproute2", "bird2") if floating.hook == "bird" else ("iproute2",)
 
 
-def controller_lines(floating: Floating | None) -> str:
+def controller_unit_lines(floating: FloatingSettings | None) -> str:
     """Render the additions to the controller's unit.
 
     Every entry has the address all the time, so a move needs nothing from the machine.  The group
@@ -72,7 +72,7 @@ def controller_lines(floating: Floating | None) -> str:
     return f"ExecStartPre=-+ip address replace {ip_network(floating.address)} dev lo\n{group}"
 
 
-def haproxy_lines(floating: Floating | None, withdraw: str) -> str:
+def haproxy_unit_lines(floating: FloatingSettings | None, withdraw: str) -> str:
     """Render the additions to HAProxy's unit, which run the shell command `withdraw`.
 
     The route must go with HAProxy, also while no controller runs.  `ExecStop` comes before a
@@ -82,5 +82,5 @@ def haproxy_lines(floating: Floating | None, withdraw: str) -> str:
         return ""
     groups = "--groups=bird" if floating.hook == "bird" else "--clear-groups"
     drop = f"setpriv --reuid={USER} --regid={USER} {groups} --inh-caps=-all --no-new-privs"
-    command = f"-+{drop} /bin/sh -c {quoted(f'exec {withdraw}')}"
+    command = f"-+{drop} /bin/sh -c {quote_argument(f'exec {withdraw}')}"
     return f"ExecStop={command}\nExecStopPost={command}\n"

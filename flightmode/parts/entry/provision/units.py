@@ -4,14 +4,14 @@ from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_network
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model.entry import Site
+from flightmode.model.drill_fault import ENTRY_RUNNER, SOCKET_VARIABLE, fault_runner_socket
+from flightmode.model.entry import EntrySite
 from flightmode.model.entry_settings import DIRECTORY, USER
-from flightmode.model.fault import ENTRY_RUNNER, SOCKET_VARIABLE, socket_of
-from flightmode.model.floating import Floating
+from flightmode.model.floating_address import FloatingSettings
 from flightmode.model.processes import CURRENT
-from flightmode.parts.entry.provision.floating_address import controller_lines, haproxy_lines
-from flightmode.provision.firewall import admit
-from flightmode.provision.units import hardened, quoted
+from flightmode.parts.entry.provision.floating_address import controller_unit_lines, haproxy_unit_lines
+from flightmode.provision.nftables import render_allow_rules
+from flightmode.provision.systemd_units import quote_argument, render_sandbox_options
 
 HAPROXY: Final = "flightmode-haproxy.service"
 CONTROLLER: Final = "flightmode-entry.service"
@@ -44,10 +44,10 @@ LimitNOFILE=262144
 PrivateDevices=yes
 RestrictNamespaces=yes
 RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK
-{hardened()}"""
+{render_sandbox_options()}"""
 
 
-def haproxy_unit(floating: Floating | None = None) -> str:
+def render_haproxy_unit(floating: FloatingSettings | None = None) -> str:
     """Render HAProxy's unit.  It starts without the controller, and without any node.
 
     If `--prepare` can't run, as after an upgrade of Python, the stored configuration serves.
@@ -63,9 +63,9 @@ StartLimitIntervalSec=0
 [Service]
 Type=notify
 {_LOADS_RULES}
-ExecStartPre=-/bin/sh -c {quoted(f"exec {CONTROL} --prepare")}
+ExecStartPre=-/bin/sh -c {quote_argument(f"exec {CONTROL} --prepare")}
 ExecStart=/usr/sbin/haproxy -Ws -f {STATE_DIR}/haproxy.cfg -S {RUN_DIR}/master.sock,mode,600
-{haproxy_lines(floating, _WITHDRAW)}KillMode=mixed
+{haproxy_unit_lines(floating, _WITHDRAW)}KillMode=mixed
 KillSignal=SIGUSR1
 TimeoutStopSec={SOFT_STOP_S}
 SuccessExitStatus=143
@@ -79,7 +79,7 @@ WantedBy=multi-user.target
 """
 
 
-def controller_unit(floating: Floating | None = None) -> str:
+def render_controller_unit(floating: FloatingSettings | None = None) -> str:
     """Render the controller's unit.  Its restart applies changed files, and disturbs no request."""
     return f"""[Unit]
 Description=Flightmode: the controller of HAProxy
@@ -88,9 +88,9 @@ StartLimitIntervalSec=0
 
 [Service]
 Type=simple
-Environment={SOCKET_VARIABLE}={socket_of(ENTRY_RUNNER)}
+Environment={SOCKET_VARIABLE}={fault_runner_socket(ENTRY_RUNNER)}
 {_LOADS_RULES}
-{controller_lines(floating)}ExecStart=/bin/sh -c {quoted(f"exec {CONTROL}")}
+{controller_unit_lines(floating)}ExecStart=/bin/sh -c {quote_argument(f"exec {CONTROL}")}
 TimeoutStopSec=20
 CapabilityBoundingSet=
 {_SHARED}
@@ -113,7 +113,7 @@ def list_own_proxies(config: Config) -> list[IPv4Network | IPv6Network]:
     ]
 
 
-def entry_rules(config: Config, site: Site) -> str:
+def render_firewall_rules(config: Config, site: EntrySite) -> str:
     """Render the rules that open the peer port only to the entries.
 
     Nothing is dropped.  After a refusal a client tries the next address at once, but after silence
@@ -123,8 +123,8 @@ def entry_rules(config: Config, site: Site) -> str:
     on all addresses, and would believe a stranger's X-Forwarded-For.
     """
     peers = [host for each in site.machines for host in (each.host, *each.addresses)]
-    admitted = "".join(f"    {rule}\n" for rule in admit((site.peer_port,), peers))
-    own = admit((site.port,), list(map(str, list_own_proxies(config))))
+    admitted = "".join(f"    {rule}\n" for rule in render_allow_rules((site.peer_port,), peers))
+    own = render_allow_rules((site.port,), list(map(str, list_own_proxies(config))))
     closing = (*own, f"tcp dport {site.port} reject with tcp reset") if config.app.command else ()
     app = "".join(f"    {rule}\n" for rule in closing)
     return f"""# Made by `flightmode provision`.

@@ -45,6 +45,6 @@ if new != old and (why := fault(*new)) and not fault(*old):
 """
 
 
-def judge(path: str) -> str:
+def build_validation_command(path: str) -> str:
     """Return a shell command that compares the settings on its input with those at `path`."""
     return join(["python3", "-I", "-c", _PROGRAM, path])

@@ -22,10 +22,10 @@ from ipaddress import ip_network
 from typing import Final
 
 from flightmode.errors import HaproxyRefuses
-from flightmode.model.entry import EntryMachine, Wishes, name_of_entry
+from flightmode.model.entry import EntryMachine, EntryRequests, entry_common_name
 from flightmode.model.entry_settings import EntrySettings
-from flightmode.model.haproxy import ROUTER_SOCKET, Plan
-from flightmode.parts.entry.rules.haproxy_client_cap import (
+from flightmode.model.haproxy import ROUTER_SOCKET, HaproxyPlan
+from flightmode.parts.entry.rules.haproxy_client_limits import (
     REQUESTS_SECTION,
     render_connection_cap,
     render_request_cap,
@@ -38,7 +38,7 @@ from flightmode.parts.entry.rules.haproxy_nginx import (
     render_nginx_sections,
     render_staging_routes,
 )
-from flightmode.parts.entry.rules.haproxy_quoting import quote_socket, quoted
+from flightmode.parts.entry.rules.haproxy_quoting import quote_socket, quote_word
 from flightmode.parts.entry.rules.haproxy_staging import (
     STAGING_BACKEND,
     STAGING_HERE,
@@ -76,10 +76,7 @@ _FORWARDED: Final = (
 _OF_CDNS: Final = ("CF-Connecting-IP", "True-Client-IP", "Fastly-Client-IP")
 """Each CDN sets its own header, and passes on the others as its client has sent them."""
 _CHALLENGE: Final = r"^/\.well-known/acme-challenge/[A-Za-z0-9_-]{1,128}$"
-_CHECKED: Final = (
-    "check fastinter 500ms downinter 1s fall 2 rise 2"
-    " observe layer4 error-limit 1 on-error mark-down"
-)
+_CHECKED: Final = "check fastinter 500ms downinter 1s fall 2 rise 2 observe layer4 error-limit 1 on-error mark-down"
 """A failed connection marks the server down at once.  Only then does a retry go to a backup."""
 _ANSWERS_PROBES: Final = f"""
     http-request return status 200 if health !staging {{ nbsrv({APPS}) gt 0 }}
@@ -91,61 +88,61 @@ _RUNS: Final = "200-599"
 
 
 @lru_cache(maxsize=4)
-def render(plan: Plan) -> str:
+def render_haproxy_config(plan: HaproxyPlan) -> str:
     """Return the content of haproxy.cfg.  Raises HaproxyRefuses for a value that can't be in it."""
-    return f"{_sections(plan, plan.wishes)}\nbackend {stamp_of(plan)}\n"
+    return f"{_render_sections(plan, plan.wishes)}\nbackend {plan_marker_backend(plan)}\n"
 
 
 @lru_cache(maxsize=4)
-def stamp_of(plan: Plan) -> str:
+def plan_marker_backend(plan: HaproxyPlan) -> str:
     """Return the name of an empty backend, which shows that a worker has loaded this plan.
 
     It does not depend on the switches.
     """
-    return f"loaded-{hashlib.sha256(_sections(plan, Wishes()).encode()).hexdigest()[:16]}"
+    return f"loaded-{hashlib.sha256(_render_sections(plan, EntryRequests()).encode()).hexdigest()[:16]}"
 
 
-def server_of(machine: str) -> str:
+def server_name(machine: str) -> str:
     """Return the name of that machine's application in HAProxy's statistics and commands."""
     return f"{APPS}/on.{machine}"
 
 
-def weights(settings: EntrySettings, wishes: Wishes) -> dict[str, int]:
+def server_weights(settings: EntrySettings, wishes: EntryRequests) -> dict[str, int]:
     """Return each server's weight.  With 0 it gets no new requests, and is still checked."""
     drained = {each.machine for each in wishes.drains}
-    machines = {server_of(each.name): each.name for each in settings.site.machines}
+    machines = {server_name(each.name): each.name for each in settings.site.machines}
     machines[LAST_RESORT] = settings.machine
     return {server: int(machine not in drained) for server, machine in machines.items()}
 
 
-def _word(text: str) -> str:
+def _require_safe_word(text: str) -> str:
     """Return a name or an address.  HAProxy expands `$` in addresses, even within quotes."""
     if not re.fullmatch(r"[A-Za-z0-9_.:-]+", text):
         raise HaproxyRefuses(f"{text!r} is not a name or an address")
     return text
 
 
-def _address(host: str, port: int) -> str:
-    return f"[{_word(host)}]:{port}" if ":" in host else f"{_word(host)}:{port}"
+def _format_host_port(host: str, port: int) -> str:
+    return f"[{_require_safe_word(host)}]:{port}" if ":" in host else f"{_require_safe_word(host)}:{port}"
 
 
-def _file(plan: Plan, name: str) -> str:
-    return quoted(f"{plan.setup.settings.state_dir}/{name}")
+def _quote_state_file(plan: HaproxyPlan, name: str) -> str:
+    return quote_word(f"{plan.setup.settings.state_dir}/{name}")
 
 
-def _router(settings: EntrySettings) -> str:
+def _router_socket(settings: EntrySettings) -> str:
     return quote_socket(settings, ROUTER_SOCKET)
 
 
-def _binds(plan: Plan, port: int, options: str = "") -> str:
+def _render_binds(plan: HaproxyPlan, port: int, options: str = "") -> str:
     listen = plan.setup.settings.listen
-    places = [_address(listen or "0.0.0.0", port)]
+    places = [_format_host_port(listen or "0.0.0.0", port)]
     if not listen and plan.setup.has_ipv6:
         places.append(f"[::]:{port} v6only")
     return "\n    ".join(f"bind {place} {options}".rstrip() for place in places)
 
 
-def _sections(plan: Plan, switches: Wishes) -> str:
+def _render_sections(plan: HaproxyPlan, switches: EntryRequests) -> str:
     settings = plan.setup.settings
     if settings.machine not in (each.name for each in settings.site.machines):
         raise HaproxyRefuses(f"{settings.machine!r} is not one of the entry's machines")
@@ -153,25 +150,23 @@ def _sections(plan: Plan, switches: Wishes) -> str:
         raise HaproxyRefuses("the entry has no domain")
     return "\n".join(
         (
-            _defaults(plan),
-            _http(plan),
-            _https(plan),
+            _render_defaults(plan),
+            _render_http_frontend(plan),
+            _render_https_frontend(plan),
             REQUESTS_SECTION,
-            _to_router(plan, switches),
-            _apps(plan, switches),
-            _peers(plan),
+            _render_router_backends(plan, switches),
+            _render_app_backends(plan, switches),
+            _render_peer_frontend(plan),
             _render_staging(plan),
-            render_nginx_sections(
-                settings, _TO_CUSTOMER, APPS, "local", STAGING_HERE, STAGING_THERE
-            ),
+            render_nginx_sections(settings, _TO_CUSTOMER, APPS, "local", STAGING_HERE, STAGING_THERE),
         )
     )
 
 
-def _defaults(plan: Plan) -> str:
+def _render_defaults(plan: HaproxyPlan) -> str:
     site = plan.setup.settings.site
     page = (
-        f"content-type 'text/html; charset=utf-8' file {_file(plan, plan.setup.page)}"
+        f"content-type 'text/html; charset=utf-8' file {_quote_state_file(plan, plan.setup.page)}"
         " hdr Cache-Control no-store"
     )
     return f"""# Made by flightmode-entry.service, which overwrites changes.
@@ -213,56 +208,56 @@ defaults
 """
 
 
-def _challenge(plan: Plan) -> str:
+def _render_acme_challenge(plan: HaproxyPlan) -> str:
     if not plan.thumbprint or plan.setup.settings.site.has_own_certificate:
         return "# There is no ACME account."
     return (
         "http-request return status 200 content-type text/plain"
-        f" lf-string '%[path,field(4,/)].{_word(plan.thumbprint)}'"
-        f" if {{ path_reg {quoted(_CHALLENGE)} }}"
+        f" lf-string '%[path,field(4,/)].{_require_safe_word(plan.thumbprint)}'"
+        f" if {{ path_reg {quote_word(_CHALLENGE)} }}"
     )
 
 
-def _http(plan: Plan) -> str:
+def _render_http_frontend(plan: HaproxyPlan) -> str:
     site = plan.setup.settings.site
     port = "" if site.https_port == 443 else f":{site.https_port}"
     return f"""frontend http
-    {_binds(plan, site.http_port)}
+    {_render_binds(plan, site.http_port)}
     maxconn {_HTTP_CONNECTIONS}
-    {_render_trusted(plan)}
+    {_render_trusted_acl(plan)}
     {render_connection_cap(plan.setup.settings, _HTTP_CONNECTIONS / _HTTPS_CONNECTIONS)}
     option httpclose
-    {_challenge(plan)}
+    {_render_acme_challenge(plan)}
     http-request replace-header Host '^(.*?)(:[0-9]*)?$' '\\1{port}'
     http-request redirect scheme https code 301 if METH_GET
     http-request redirect scheme https code 308
 """
 
 
-def _https(plan: Plan) -> str:
+def _render_https_frontend(plan: HaproxyPlan) -> str:
     settings, site = plan.setup.settings, plan.setup.settings.site
     # Only a reload makes HAProxy ask its HTTP/2 clients to leave, so this is not a switch.
-    is_withdrawn = settings.machine in plan.wishes.withdrawn
+    is_withdrawn = settings.machine in plan.wishes.withdrawn_machines
     alpn = "http/1.1" if is_withdrawn else "h2,http/1.1"
     # During maintenance, customers must not get through to a health path that is the home page.
     only_probes = " probe" if site.probe_path == "/" else ""
     answers_probes = "" if site.has_health_page else _ANSWERS_PROBES
     return f"""frontend https
-    {_binds(plan, site.https_port, f"ssl crt {_file(plan, plan.certificate)} alpn {alpn}")}
+    {_render_binds(plan, site.https_port, f"ssl crt {_quote_state_file(plan, plan.certificate)} alpn {alpn}")}
     maxconn {_HTTPS_CONNECTIONS}
     option {"httpclose" if is_withdrawn else "http-keep-alive"}
     option clitcpka
     clitcpka-idle 60s
-    {_render_trusted(plan)}
+    {_render_trusted_acl(plan)}
     {render_connection_cap(settings)}
     {render_request_cap(settings)}
     # A slow client must not occupy one of the application's workers.
     http-request wait-for-body time 15s
-    {_challenge(plan)}
-    {_headers(plan)}
+    {_render_acme_challenge(plan)}
+    {_render_header_rules(plan)}
     {render_staging_acl(settings.staging, plan.closed_names, site.domains)}
     acl probe req.fhdr(user-agent) -m beg Flightmode-probe
-    acl health pathq -m str -- {quoted(site.probe_path)}{answers_probes}
+    acl health pathq -m str -- {quote_word(site.probe_path)}{answers_probes}
     use_backend {STAGING_BACKEND} if staging
     {UNSIZED_ACLS}
     use_backend {BODIES} if has_body !sized !{{ srv_is_up({MAINTENANCE_SWITCH}) }}
@@ -273,7 +268,7 @@ def _https(plan: Plan) -> str:
 """
 
 
-def _render_trusted(plan: Plan) -> str:
+def _render_trusted_acl(plan: HaproxyPlan) -> str:
     site = plan.setup.settings.site
     try:
         networks = [str(ip_network(each, strict=False)) for each in site.trusted_proxies]
@@ -284,11 +279,10 @@ def _render_trusted(plan: Plan) -> str:
     return trusted or "acl trusted always_false"
 
 
-def _headers(plan: Plan) -> str:
+def _render_header_rules(plan: HaproxyPlan) -> str:
     site = plan.setup.settings.site
     of_cdns = "\n    ".join(
-        f"http-request del-header {each} unless trusted\n"
-        f"    http-request replace-header {each} .* %[var(txn.client)]"
+        f"http-request del-header {each} unless trusted\n    http-request replace-header {each} .* %[var(txn.client)]"
         for each in _OF_CDNS
     )
     return f"""acl websocket req.hdr(upgrade) -i websocket
@@ -297,7 +291,7 @@ def _headers(plan: Plan) -> str:
     http-request set-var(txn.client) req.hdr_ip(x-forwarded-for,-1) if trusted
     # WSGI servers read X_Forwarded_For as X-Forwarded-For.
     option http-restrict-req-hdr-names delete
-    http-request del-header {quoted(_FORWARDED)} -m reg
+    http-request del-header {quote_word(_FORWARDED)} -m reg
     {of_cdns}
     # A later proxy removes the headers that Connection names.  An upgrade to HTTP/2 would carry
     # requests past these rules.
@@ -312,7 +306,7 @@ def _headers(plan: Plan) -> str:
     http-request set-header X-Forwarded-Port {site.https_port}"""
 
 
-def _to_router(plan: Plan, switches: Wishes) -> str:
+def _render_router_backends(plan: HaproxyPlan, switches: EntryRequests) -> str:
     settings = plan.setup.settings
     route = f"""timeout server {round(settings.site.timeout_s * 1000) + 15000}ms
     # This is the only place that repeats a request which an application may have seen.
@@ -323,7 +317,7 @@ def _to_router(plan: Plan, switches: Wishes) -> str:
     # Only a stopping HAProxy has no router.  Close without an answer, so that the client
     # sends the request to another entry.
     errorfile 503 /dev/null
-    server router {_router(settings)} pool-max-conn 0"""
+    server router {_router_socket(settings)} pool-max-conn 0"""
     return f"""backend {CUSTOMERS}
     {route}
 
@@ -339,52 +333,52 @@ backend switches
     server maintenance 127.0.0.1:1{" disabled" if switches.maintenance is None else ""}
 
 frontend router
-    bind {_router(settings)} mode 600
+    bind {_router_socket(settings)} mode 600
     # Static files come from the machine whose application would get the request.
-    acl own_up srv_is_up({server_of(settings.machine)})
+    acl own_up srv_is_up({server_name(settings.machine)})
     acl own_up srv_is_up({LOCAL})
-    acl own_drained srv_uweight({server_of(settings.machine)}) eq 0
+    acl own_drained srv_uweight({server_name(settings.machine)}) eq 0
     {render_files_route(settings, " own_up !own_drained")}
     default_backend {APPS}
 """
 
 
-def _check(settings: EntrySettings, of_ordinary_page: str) -> str:
+def _render_health_check(settings: EntrySettings, of_ordinary_page: str) -> str:
     site = settings.site
-    host = quoted(site.host.replace("%", "%%"))
+    host = quote_word(site.host.replace("%", "%%"))
     return f"""option httpchk
-    http-check send meth GET uri {quoted(site.health_path)} ver HTTP/1.1 hdr Host {host} \
+    http-check send meth GET uri {quote_word(site.health_path)} ver HTTP/1.1 hdr Host {host} \
 hdr X-Forwarded-Proto https hdr User-Agent Flightmode-probe hdr {_CHECK_HEADER} 1
     http-check expect status {site.health_status if site.has_health_page else of_ordinary_page}"""
 
 
-def _others(settings: EntrySettings) -> tuple[EntryMachine, ...]:
+def _other_machines(settings: EntrySettings) -> tuple[EntryMachine, ...]:
     """Return the other machines, beginning after this one, so that each has another backup."""
     machines = settings.site.machines
     at = [each.name for each in machines].index(settings.machine)
     return (*machines[at + 1 :], *machines[:at])
 
 
-def _apps(plan: Plan, switches: Wishes) -> str:
-    settings, weight = plan.setup.settings, weights(plan.setup.settings, switches)
-    app = _address(settings.app_host, settings.site.port)
+def _render_app_backends(plan: HaproxyPlan, switches: EntryRequests) -> str:
+    settings, weight = plan.setup.settings, server_weights(plan.setup.settings, switches)
+    app = _format_host_port(settings.app_host, settings.site.port)
 
     def server(name: str, address: str, options: str) -> str:
-        return f"server {_word(name.partition('/')[2])} {address} weight {weight[name]} {options}"
+        return f"server {_require_safe_word(name.partition('/')[2])} {address} weight {weight[name]} {options}"
 
     # The checks' handshakes are most of an idle entry's work.  TLS 1.2 halves their cost.
     servers = [
         server(
-            server_of(each.name),
-            _address(each.host, settings.site.peer_port),
+            server_name(each.name),
+            _format_host_port(each.host, settings.site.peer_port),
             f"backup {_CHECKED} inter 10s init-addr libc,none tcp-ut 8s ssl-max-ver TLSv1.2"
-            f" {_render_tls_to(plan, each.name)}",
+            f" {_render_peer_tls_options(plan, each.name)}",
         )
-        for each in _others(settings)
+        for each in _other_machines(settings)
     ]
     lines = "\n    ".join(
         (
-            server(server_of(settings.machine), app, f"{_CHECKED} inter 3s pool-max-conn 0"),
+            server(server_name(settings.machine), app, f"{_CHECKED} inter 3s pool-max-conn 0"),
             *servers,
             server(LAST_RESORT, app, f"backup track {LOCAL} pool-max-conn 0"),
         )
@@ -401,48 +395,47 @@ def _apps(plan: Plan, switches: Wishes) -> str:
     srvtcpka-idle 4s
     srvtcpka-intvl 2s
     timeout check 5s
-    {_check(settings, _WORKS)}
+    {_render_health_check(settings, _WORKS)}
     {lines}
 """
 
 
-def _render_tls_to(plan: Plan, machine: str) -> str:
+def _render_peer_tls_options(plan: HaproxyPlan, machine: str) -> str:
     """HAProxy also accepts the common name for `verifyhost`, and that names the machine."""
     return (
-        f"ssl crt {_file(plan, plan.setup.peer_certificate)} verify required"
-        f" ca-file {_file(plan, plan.setup.peer_authority)}"
-        f" verifyhost {_word(name_of_entry(machine))} alpn http/1.1"
+        f"ssl crt {_quote_state_file(plan, plan.setup.peer_certificate)} verify required"
+        f" ca-file {_quote_state_file(plan, plan.setup.peer_authority)}"
+        f" verifyhost {_require_safe_word(entry_common_name(machine))} alpn http/1.1"
     )
 
 
-def _render_staging(plan: Plan) -> str:
+def _render_staging(plan: HaproxyPlan) -> str:
     settings, local, peer = plan.setup.settings, "", ""
     staging = settings.staging
     if staging is not None:
-        _word(staging.domain + staging.digest)
-        for each in (each for each in _others(settings) if each.name == staging.machine):
-            address = _address(each.host, settings.site.peer_port)
-            peer = f"{address} init-addr libc,none {_render_tls_to(plan, each.name)}"
-        local = "" if peer else _address(settings.app_host, staging.port)
+        _require_safe_word(staging.domain + staging.digest)
+        for each in (each for each in _other_machines(settings) if each.name == staging.machine):
+            address = _format_host_port(each.host, settings.site.peer_port)
+            peer = f"{address} init-addr libc,none {_render_peer_tls_options(plan, each.name)}"
+        local = "" if peer else _format_host_port(settings.app_host, staging.port)
     returns_to = STAGING_THERE if peer else STAGING_HERE
     to_nginx = render_staging_routes(settings, returns_to, has_files=not peer)
     return render_staging_backends(staging, local, peer, _CHECK_HEADER, to_nginx)
 
 
-def _peers(plan: Plan) -> str:
+def _render_peer_frontend(plan: HaproxyPlan) -> str:
     settings, site = plan.setup.settings, plan.setup.settings.site
     tls = (
-        f"ssl crt {_file(plan, plan.setup.peer_certificate)} verify required"
-        f" ca-file {_file(plan, plan.setup.peer_authority)} alpn http/1.1"
+        f"ssl crt {_quote_state_file(plan, plan.setup.peer_certificate)} verify required"
+        f" ca-file {_quote_state_file(plan, plan.setup.peer_authority)} alpn http/1.1"
     )
     listed = "\n    ".join(
-        f"acl listed ssl_c_s_dn(cn) -m str {_word(name_of_entry(each.name))}"
-        for each in site.machines
+        f"acl listed ssl_c_s_dn(cn) -m str {_require_safe_word(entry_common_name(each.name))}" for each in site.machines
     )
-    app = _address(settings.app_host, site.port)
+    app = _format_host_port(settings.app_host, site.port)
     return f"""# The other entries reach only this machine's application, so no request can loop.
 frontend peers
-    {_binds(plan, site.peer_port, tls)}
+    {_render_binds(plan, site.peer_port, tls)}
     maxconn 5000
     # The sender closes idle connections first, so none closes under a request.
     timeout http-keep-alive 120s
@@ -464,6 +457,6 @@ if listed check !staging {{ srv_is_up({LOCAL}) }}
 backend local
     http-request del-header {RETURN_HEADER}
     timeout check {round(site.timeout_s * 1000)}ms
-    {_check(settings, _RUNS)}
+    {_render_health_check(settings, _RUNS)}
     server app {app} {_CHECKED} inter 5s pool-max-conn 0
 """

@@ -11,7 +11,7 @@ from typing import Final
 
 from flightmode.model.entry_settings import EntrySettings
 from flightmode.model.nginx import BODIES_SOCKET, FILES_SOCKET, RETURN_SOCKET, STAGING_FILES_SOCKET
-from flightmode.parts.entry.rules.haproxy_quoting import quote_socket, quoted
+from flightmode.parts.entry.rules.haproxy_quoting import quote_socket, quote_word
 
 BODIES: Final = "bodies"
 """The backend of the customers whose body nginx collects.  Its server is `nginx`.
@@ -54,19 +54,17 @@ def render_staging_routes(settings: EntrySettings, backend: str, *, has_files: b
 
 
 def _render_acls(settings: EntrySettings) -> str:
-    prefixes = [f"acl static path_beg -- {quoted(each)}" for each in settings.site.static]
+    prefixes = [f"acl static path_beg -- {quote_word(each)}" for each in settings.site.static]
     return "\n    ".join(
         (
             *(prefixes or ["acl static always_false"]),
-            f"acl health pathq -m str -- {quoted(settings.site.health_path)}",
+            f"acl health pathq -m str -- {quote_word(settings.site.health_path)}",
             "acl upgrade req.hdr(upgrade) -m found",
         )
     )
 
 
-def render_nginx_sections(
-    settings: EntrySettings, to_customer: str, default: str, *others: str
-) -> str:
+def render_nginx_sections(settings: EntrySettings, to_customer: str, default: str, *others: str) -> str:
     """Render nginx's backends, and the frontend that leads on to one of these backends.
 
     `to_customer` are the rules for a response that leaves the entry.
@@ -74,9 +72,7 @@ def render_nginx_sections(
     patience = f"""timeout server {round(settings.site.timeout_s * 1000) + 12000}ms
     # Each try waits a second, so a request outlasts a restart of nginx.
     retries 12"""
-    returns = "\n    ".join(
-        f"use_backend {each} if {{ var(txn.return) -m str {each} }}" for each in others
-    )
+    returns = "\n    ".join(f"use_backend {each} if {{ var(txn.return) -m str {each} }}" for each in others)
     return f"""backend files
     {patience}
     server nginx {quote_socket(settings, FILES_SOCKET)} pool-max-conn 0

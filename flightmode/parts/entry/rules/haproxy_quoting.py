@@ -6,7 +6,7 @@ from flightmode.errors import HaproxyRefuses
 from flightmode.model.entry_settings import EntrySettings
 
 
-def quoted(text: str) -> str:
+def quote_word(text: str) -> str:
     """Return text as one word of the configuration, in which no character is special."""
     if re.search(r"[\x00-\x1f\x7f]", text):
         raise HaproxyRefuses(f"{text!r} has a control character")
@@ -15,4 +15,4 @@ def quoted(text: str) -> str:
 
 def quote_socket(settings: EntrySettings, name: str) -> str:
     """Return the address of a socket in the entry's run directory."""
-    return quoted(f"unix@{settings.run_dir}/{name}")
+    return quote_word(f"unix@{settings.run_dir}/{name}")

@@ -4,18 +4,18 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.model.entry import AppState, Wishes
+from flightmode.model.entry import AppState, EntryRequests
 from flightmode.model.entry_settings import EntrySettings
-from flightmode.model.haproxy import Row, Worker, Workers
-from flightmode.model.totals import Totals
+from flightmode.model.haproxy import HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
+from flightmode.model.traffic_totals import TrafficTotals
 from flightmode.parts.entry.rules.haproxy_config import (
     CUSTOMERS,
     LAST_RESORT,
     LOCAL,
     MAINTENANCE,
     MAINTENANCE_SWITCH,
-    server_of,
-    weights,
+    server_name,
+    server_weights,
 )
 from flightmode.parts.entry.rules.haproxy_nginx import BODIES
 from flightmode.parts.entry.rules.haproxy_staging import STAGING_BACKEND, STAGING_HERE
@@ -39,66 +39,66 @@ _EVIDENCE: Final = {
 }
 
 
-def in_maintenance(worker: Worker) -> bool:
+def is_in_maintenance(worker: HaproxyWorker) -> bool:
     """Whether the worker shows the maintenance page."""
-    return not worker.rows.get(MAINTENANCE_SWITCH, Row("MAINT")).status.startswith("MAINT")
+    return not worker.rows.get(MAINTENANCE_SWITCH, HaproxyStatsRow("MAINT")).status.startswith("MAINT")
 
 
-def commands(settings: EntrySettings, wishes: Wishes, worker: Worker) -> list[str]:
+def plan_runtime_commands(settings: EntrySettings, wishes: EntryRequests, worker: HaproxyWorker) -> list[str]:
     """Return the commands that make the worker follow the wishes.  Empty if it does.
 
     Servers come back before others leave, so that no request finds none.
     """
-    wanted = sorted(weights(settings, wishes).items(), key=lambda each: -each[1])
+    wanted = sorted(server_weights(settings, wishes).items(), key=lambda each: -each[1])
     found = [
         f"set weight {server} {weight}"
         for server, weight in wanted
         if server in worker.rows and worker.rows[server].weight != weight
     ]
     is_on = wishes.maintenance is not None
-    if in_maintenance(worker) == is_on:
+    if is_in_maintenance(worker) == is_on:
         return found
     switch = f"set server {MAINTENANCE_SWITCH} state {'ready' if is_on else 'maint'}"
     return [switch, *found] if is_on else [*found, switch]
 
 
-def choose_upload_stops(workers: Workers, free_bytes: int) -> list[tuple[int, str]]:
+def choose_upload_stops(workers: HaproxyWorkers, free_bytes: int) -> list[tuple[int, str]]:
     """Return the commands that end the uploads which would fill the disk, each with its pid."""
     return [
         (each.pid, f"shutdown sessions server {server}")
         for each in (workers.current, *workers.old)
         for server in _COLLECTORS
-        if free_bytes < SPARE_BYTES and each.rows.get(server, Row()).under_way
+        if free_bytes < SPARE_BYTES and each.rows.get(server, HaproxyStatsRow()).under_way
     ]
 
 
-def under_way(workers: Workers, *names: str) -> int:
+def count_active_requests(workers: HaproxyWorkers, *names: str) -> int:
     """Count the requests at these servers or backends.  A silent worker counts as one."""
     everyone = (workers.current, *workers.old)
     counts = (each.rows[name].under_way for each in everyone for name in names if name in each.rows)
     return sum(counts) + workers.silent
 
 
-def apps_of(
-    settings: EntrySettings, workers: Workers, before: tuple[AppState, ...]
+def read_app_states(
+    settings: EntrySettings, workers: HaproxyWorkers, before: tuple[AppState, ...]
 ) -> tuple[AppState, ...]:
     """Describe each application.  Until a new worker has checked one, its state `before` holds."""
     known = {each.machine: each for each in before}
     apps = []
     for machine in (each.name for each in settings.site.machines):
-        row = workers.current.rows.get(server_of(machine))
+        row = workers.current.rows.get(server_name(machine))
         if row is None:
             continue
-        evidence = _evidence(row)
+        evidence = _describe_down_reason(row)
         if row.check == _UNCHECKED and machine in known:
             evidence = known[machine].evidence
         others = (LAST_RESORT, LOCAL) if machine == settings.machine else ()
-        count = under_way(workers, server_of(machine), *others)
+        count = count_active_requests(workers, server_name(machine), *others)
         apps.append(AppState(machine, not evidence, row.weight == 0, count, evidence))
     return tuple(apps)
 
 
-def _evidence(row: Row) -> str:
+def _describe_down_reason(row: HaproxyStatsRow) -> str:
     """Return why the server is not up, or "" if it is."""
     if row.status == "MAINT (resolution)":
         return "its host name was not found when HAProxy started"
@@ -112,7 +112,7 @@ def _evidence(row: Row) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Interval:
+class RequestInterval:
     """The customers' requests that ended between two looks."""
 
     began_s: float
@@ -121,23 +121,23 @@ class Interval:
 
 
 @dataclass(frozen=True, slots=True)
-class Counts:
+class RequestCounts:
     """The customers' requests of the last minute."""
 
     looked_s: float | None = None
     totals: Mapping[int, tuple[int, int]] = field(default_factory=dict)
     """Each worker's requests and failures at the last look, by pid."""
-    intervals: tuple[Interval, ...] = ()
+    intervals: tuple[RequestInterval, ...] = ()
     failing_since_s: float | None = None
     failed_s: float = 0.0
     """When a look last found a new failure."""
-    ever: Interval = Interval(0.0, 0, 0)
+    ever: RequestInterval = RequestInterval(0.0, 0, 0)
     """All requests since the first look."""
 
-    def totals_of(self, process: str) -> Totals:
+    def lifetime_totals(self, process: str) -> TrafficTotals:
         """Return `ever` for the nodes' records."""
         ever, running_s = self.ever, round((self.looked_s or 0.0) - self.ever.began_s, 3)
-        return Totals(process, running_s, max(ever.requests - ever.failed, 0), ever.failed)
+        return TrafficTotals(process, running_s, max(ever.requests - ever.failed, 0), ever.failed)
 
     @property
     def window_s(self) -> float:
@@ -155,11 +155,11 @@ class Counts:
         return 0.0 if self.failing_since_s is None else self.failed_s - self.failing_since_s
 
 
-def counted(before: Counts, workers: Workers, now_s: float) -> Counts:
+def update_request_counts(before: RequestCounts, workers: HaproxyWorkers, now_s: float) -> RequestCounts:
     """Add one look.  Each worker counts from zero, and the first look is only the baseline."""
-    totals = {each.pid: _totals(each) for each in (workers.current, *workers.old)}
+    totals = {each.pid: _worker_request_totals(each) for each in (workers.current, *workers.old)}
     if before.looked_s is None:
-        return Counts(now_s, totals, ever=Interval(now_s, 0, 0))
+        return RequestCounts(now_s, totals, ever=RequestInterval(now_s, 0, 0))
     requests = failed = 0
     for pid, (all_requests, all_failed) in totals.items():
         earlier = before.totals.get(pid, (0, 0))
@@ -168,7 +168,7 @@ def counted(before: Counts, workers: Workers, now_s: float) -> Counts:
             earlier = 0, 0
         requests += all_requests - earlier[0]
         failed += max(all_failed - earlier[1], 0)
-    intervals = (*before.intervals, Interval(before.looked_s, requests, failed))
+    intervals = (*before.intervals, RequestInterval(before.looked_s, requests, failed))
     intervals = tuple(each for each in intervals if now_s - each.began_s <= WINDOW_S)
     since_s = before.failing_since_s
     if failed and since_s is None:
@@ -177,13 +177,11 @@ def counted(before: Counts, workers: Workers, now_s: float) -> Counts:
         since_s = None
     # A silent worker may answer again, and must not count twice then.
     totals = {**before.totals, **totals} if workers.silent else totals
-    ever = Interval(
-        before.ever.began_s, before.ever.requests + requests, before.ever.failed + failed
-    )
-    return Counts(now_s, totals, intervals, since_s, now_s if failed else before.failed_s, ever)
+    ever = RequestInterval(before.ever.began_s, before.ever.requests + requests, before.ever.failed + failed)
+    return RequestCounts(now_s, totals, intervals, since_s, now_s if failed else before.failed_s, ever)
 
 
-def _totals(worker: Worker) -> tuple[int, int]:
-    rows = [worker.rows.get(name, Row()) for name in (CUSTOMERS, BODIES)]
-    answered = sum(each.answered for each in (*rows, worker.rows.get(MAINTENANCE, Row())))
+def _worker_request_totals(worker: HaproxyWorker) -> tuple[int, int]:
+    rows = [worker.rows.get(name, HaproxyStatsRow()) for name in (CUSTOMERS, BODIES)]
+    answered = sum(each.answered for each in (*rows, worker.rows.get(MAINTENANCE, HaproxyStatsRow())))
     return answered, sum(each.failed for each in rows)

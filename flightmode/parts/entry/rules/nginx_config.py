@@ -9,14 +9,7 @@ No setting of the user is in it, so it needs no reload.
 
 from typing import Final
 
-from flightmode.model.nginx import (
-    BODIES_SOCKET,
-    FILES_SOCKET,
-    RETURN_SOCKET,
-    SERVED,
-    STAGING_FILES_SOCKET,
-    STATIC,
-)
+from flightmode.model.nginx import BODIES_SOCKET, FILES_SOCKET, RETURN_SOCKET, SERVED, STAGING_FILES_SOCKET, STATIC
 
 _HASHED: Final = r"[.-](?=[0-9]*[a-f])[0-9a-f]{12,}(\.[A-Za-z0-9]+)+$"
 """A name with a hash of the content, as Django makes them.  A date or a word does not match."""
@@ -25,9 +18,7 @@ _TEXTS: Final = "text/css text/plain text/javascript application/javascript"
 
 def render_nginx_config(run_dir: str, bodies_dir: str, app_root: str, staging_root: str) -> str:
     """Return the content of nginx.conf.  The paths must have no spaces or quotes."""
-    unused = "\n    ".join(
-        f"{each}_temp_path {bodies_dir}/{each};" for each in ("proxy", "fastcgi", "uwsgi", "scgi")
-    )
+    unused = "\n    ".join(f"{each}_temp_path {bodies_dir}/{each};" for each in ("proxy", "fastcgi", "uwsgi", "scgi"))
     return f"""# Made by `flightmode provision`.
 daemon off;
 pid {run_dir}/nginx.pid;
@@ -62,8 +53,8 @@ http {{
         listen unix:{run_dir}/{BODIES_SOCKET} backlog=4096;
         location / {{ proxy_pass http://unix:{run_dir}/{RETURN_SOCKET}; }}
     }}
-    {_render_files(run_dir, STAGING_FILES_SOCKET, staging_root)}
-    {_render_files(run_dir, FILES_SOCKET, app_root)}
+    {_render_static_server(run_dir, STAGING_FILES_SOCKET, staging_root)}
+    {_render_static_server(run_dir, FILES_SOCKET, app_root)}
 }}
 """
 
@@ -91,7 +82,7 @@ def _render_forwarding() -> str:
     proxy_ignore_headers X-Accel-Redirect X-Accel-Limit-Rate X-Accel-Buffering X-Accel-Charset;"""
 
 
-def _render_files(run_dir: str, socket: str, app_root: str) -> str:
+def _render_static_server(run_dir: str, socket: str, app_root: str) -> str:
     return f"""server {{
         listen unix:{run_dir}/{socket} backlog=4096;
         location / {{

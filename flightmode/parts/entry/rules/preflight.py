@@ -5,20 +5,15 @@ from dataclasses import dataclass
 from math import ceil
 from typing import Final
 
-from flightmode.errors import typed
-from flightmode.model.duration import duration
-from flightmode.model.entry import FailoverTrial, Trial
+from flightmode.errors import shell_quote
+from flightmode.health.preflight import FlightCheck
+from flightmode.model.duration import humanize_duration
+from flightmode.model.entry import DnsProviderTrial, FailoverTrial
 from flightmode.model.entry_overview import EntryOverview
+from flightmode.parts.entry.rules.dns_failover_trial import list_results
 from flightmode.parts.entry.rules.dns_findings import LONGEST_TTL_S
-from flightmode.parts.entry.rules.drain import until_ready
-from flightmode.parts.entry.rules.failover_trial import list_results
-from flightmode.parts.entry.rules.overview import (
-    entries_of,
-    knows_records,
-    longest_ttl_s,
-    old_ttl_left_s,
-)
-from flightmode.preflight.flight import Check
+from flightmode.parts.entry.rules.drain_progress import list_readiness_waits
+from flightmode.parts.entry.rules.overview import classify_entries, has_fresh_records, longest_ttl_s, old_ttl_left_s
 
 UPLOADS: Final = (
     "Not checked: where do your uploads go? A file on one machine is missing on the others, and "
@@ -29,7 +24,7 @@ _PAGE: Final = "flightmode explain entry-preflight"
 
 
 @dataclass(frozen=True, slots=True)
-class EntryFacts:
+class EntryPreflightFacts:
     """What could be learnt about the web entry."""
 
     seen: EntryOverview | None
@@ -40,41 +35,41 @@ class EntryFacts:
     """The tests that began after this look did.  None: no test was wanted."""
 
 
-def entry_checks(facts: EntryFacts, nodes: Sequence[str], until_wall_s: float) -> list[Check]:
+def run_entry_checks(facts: EntryPreflightFacts, nodes: Sequence[str], until_wall_s: float) -> list[FlightCheck]:
     """Return the lines `entry`, `dns` and `https`.  `nodes` are the database nodes."""
     seen = facts.seen
-    if seen is None or not knows_records(seen):
+    if seen is None or not has_fresh_records(seen):
         why = facts.problem if seen is None else "no node can read its records from etcd"
-        return [Check("entry", False, f"the web entry can't be checked: {why}", facts.remedy)]
+        return [FlightCheck("entry", False, f"the web entry can't be checked: {why}", facts.remedy)]
     well = f"the entries on {', '.join(each.name for each in seen.site.machines)} all serve"
     return [
-        *(list(_machines(seen)) or [Check("entry", True, well)]),
-        *_dns(facts, seen, nodes),
-        *_certificates(seen, until_wall_s),
+        *(list(_check_machines(seen)) or [FlightCheck("entry", True, well)]),
+        *_check_dns(facts, seen, nodes),
+        *_check_certificates(seen, until_wall_s),
     ]
 
 
-def _machines(seen: EntryOverview) -> Iterator[Check]:
+def _check_machines(seen: EntryOverview) -> Iterator[FlightCheck]:
     if len(seen.site.machines) < 2:
         text = f"only {seen.site.machines[0].name} has an entry: your site is lost with it"
-        yield Check("entry", False, text, _PAGE)
+        yield FlightCheck("entry", False, text, _PAGE)
     told = set[str]()
-    for each in until_ready(seen):
+    for each in list_readiness_waits(seen):
         if each.topic == "wish":
-            verb = f"undrain {typed(each.machine)}" if each.machine else "maintenance off"
-            yield Check("entry", False, each.text, f"flightmode {verb}")
+            verb = f"undrain {shell_quote(each.machine)}" if each.machine else "maintenance off"
+            yield FlightCheck("entry", False, each.text, f"flightmode {verb}")
         elif each.topic != "certificate" and each.machine not in told:
             told.add(each.machine)
-            yield Check("entry", False, each.text, _LOOK)
+            yield FlightCheck("entry", False, each.text, _LOOK)
 
 
-def _dns(facts: EntryFacts, seen: EntryOverview, nodes: Sequence[str]) -> Iterator[Check]:
+def _check_dns(facts: EntryPreflightFacts, seen: EntryOverview, nodes: Sequence[str]) -> Iterator[FlightCheck]:
     site = seen.site
     if site.floating is not None:
         return
     if site.ttl_s is None:
         text = "Flightmode does not manage your DNS: customers would keep going to a dead machine"
-        yield Check("dns", False, text, _PAGE)
+        yield FlightCheck("dns", False, text, _PAGE)
         return
     trials = {each.node: each for each in seen.trials if each.id in (facts.trial_ids or ())}
     ttl_s = max([longest_ttl_s(seen), *(each.ttl_s or 0 for each in trials.values())])
@@ -83,67 +78,65 @@ def _dns(facts: EntryFacts, seen: EntryOverview, nodes: Sequence[str]) -> Iterat
         what = "an earlier, longer TTL lasts another"
     text = f"{what} {ttl_s} s: customers may use a dead address for that long"
     if ttl_s > LONGEST_TTL_S:
-        yield Check("dns", False, f"{text}. The limit is {LONGEST_TTL_S} s", _PAGE)
+        yield FlightCheck("dns", False, f"{text}. The limit is {LONGEST_TTL_S} s", _PAGE)
     else:
-        yield Check("dns", True, text)
+        yield FlightCheck("dns", True, text)
     if seen.dns.problem:
-        yield Check("dns", False, f"the DNS provider fails: {seen.dns.problem}", _PAGE)
+        yield FlightCheck("dns", False, f"the DNS provider fails: {seen.dns.problem}", _PAGE)
     if facts.trial_ids is None:
         return
     if not facts.trial_ids:
-        yield Check("dns", False, f"no test record was written: {facts.problem}", facts.remedy)
+        yield FlightCheck("dns", False, f"no test record was written: {facts.problem}", facts.remedy)
         return
-    yield from (_trial(node, trials.get(node)) for node in nodes)
-    yield from map(_judge_failover, list_results(seen.dns, trials.values()))
+    yield from (_check_dns_trial(node, trials.get(node)) for node in nodes)
+    yield from map(_check_failover_trial, list_results(seen.dns, trials.values()))
 
 
-def _judge_failover(trial: FailoverTrial) -> Check:
+def _check_failover_trial(trial: FailoverTrial) -> FlightCheck:
     if trial.has_passed:
-        return Check("dns", True, f"{trial.address} was removed from {trial.name}, and added again")
+        return FlightCheck("dns", True, f"{trial.address} was removed from {trial.name}, and added again")
     if not trial.address:
         why = trial.problem or "no steward has begun it"
-        return Check("dns", False, f"a failover at {trial.name} was not tried: {why}", _LOOK)
+        return FlightCheck("dns", False, f"a failover at {trial.name} was not tried: {why}", _LOOK)
     what = "added again to" if trial.was_removed else "removed from"
     why = trial.problem or "the steward has not finished in time"
-    return Check("dns", False, f"{trial.address} was not {what} {trial.name}: {why}", _PAGE)
+    return FlightCheck("dns", False, f"{trial.address} was not {what} {trial.name}: {why}", _PAGE)
 
 
-def _trial(node: str, trial: Trial | None) -> Check:
+def _check_dns_trial(node: str, trial: DnsProviderTrial | None) -> FlightCheck:
     """Judge one node's test.  Any database node may have to change the records."""
     if trial is None:
         text = f"{node} has not answered the request to write a test record"
-        return Check("dns", False, text, "systemctl status flightmode-steward")
+        return FlightCheck("dns", False, text, "systemctl status flightmode-steward")
     times = ", ".join(
-        f"{server} {'never' if took_s is None else f'after {duration(took_s)}'}"
+        f"{server} {'never' if took_s is None else f'after {humanize_duration(took_s)}'}"
         for server, took_s in trial.servers
     )
     if trial.problem:
         text = f"the test record of {node} failed: {trial.problem}"
-        return Check("dns", False, f"{text} ({times})" if times else text, _PAGE)
+        return FlightCheck("dns", False, f"{text} ({times})" if times else text, _PAGE)
     has_arrived = bool(times) and all(took_s is not None for _, took_s in trial.servers)
     text = f"the test record of {node} reached {times or 'no name server'}"
     if has_arrived and trial.has_tried_addresses:
         text += ". A test address was added and removed too"
-    return Check("dns", has_arrived, text, "" if has_arrived else _PAGE)
+    return FlightCheck("dns", has_arrived, text, "" if has_arrived else _PAGE)
 
 
-def _certificates(seen: EntryOverview, until_wall_s: float) -> Iterator[Check]:
-    living, stored = entries_of(seen).living, seen.certificate
+def _check_certificates(seen: EntryOverview, until_wall_s: float) -> Iterator[FlightCheck]:
+    living, stored = classify_entries(seen).living, seen.certificate
     if stored.problem and not seen.site.has_own_certificate:
-        yield Check(
-            "https", False, f"the site's certificate is not renewed: {stored.problem}", _LOOK
-        )
+        yield FlightCheck("https", False, f"the site's certificate is not renewed: {stored.problem}", _LOOK)
     ends = {name: (e.ends_wall_s or 0.0) if e.fingerprint else 0.0 for name, e in living.items()}
     first = min(ends, key=ends.__getitem__, default=None)
     if first is None:
-        yield Check("https", False, "no entry reports its certificate", _LOOK)
+        yield FlightCheck("https", False, "no entry reports its certificate", _LOOK)
     elif ends[first] <= seen.wall_s:
-        yield Check("https", False, f"{first} has no valid certificate for your site", _LOOK)
+        yield FlightCheck("https", False, f"{first} has no valid certificate for your site", _LOOK)
     else:
         lasts = ends[first] > until_wall_s
-        text = f"the site's certificate expires in {duration(ends[first] - seen.wall_s)}"
-        yield Check("https", lasts, text, "" if lasts else _PAGE)
+        text = f"the site's certificate expires in {humanize_duration(ends[first] - seen.wall_s)}"
+        yield FlightCheck("https", lasts, text, "" if lasts else _PAGE)
     for name, each in living.items():
         if each.peer_ends_wall_s is not None and each.peer_ends_wall_s <= until_wall_s:
             text = f"the internal certificate of the entry on {name} ends before your landing"
-            yield Check("https", False, text, "flightmode certs renew")
+            yield FlightCheck("https", False, text, "flightmode certs renew")

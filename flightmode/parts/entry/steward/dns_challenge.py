@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.errors import DnsError
-from flightmode.model.entry import ChallengeRecord, DnsLedger, Site, strip_wildcard, zone_in
-from flightmode.parts.entry.dns.port import NameServer, NameServers, Provider
-from flightmode.parts.entry.dns.records import place_of
-from flightmode.steward.loop import Clocks
+from flightmode.model.entry import ChallengeRecord, DnsDutyState, EntrySite, longest_matching_zone, strip_wildcard
+from flightmode.parts.entry.dns.port import DnsProvider, NameServer, NameServers
+from flightmode.parts.entry.dns.records import locate_in_zone
+from flightmode.steward.loop import StewardClocks
 
 WITHIN_S: Final = 300.0
 _PAUSE_S: Final = 2.0
@@ -24,17 +24,17 @@ _PREFIX: Final = "_acme-challenge."
 class DnsChallenge:
     """Adds and removes the authority's TXT records."""
 
-    site: Site
+    site: EntrySite
     domains: tuple[str, ...]
     """Those of the order."""
     zones: tuple[str, ...]
-    provider: Provider
+    provider: DnsProvider
     name_servers: Callable[[], NameServers]
     """Called for each order, so that an idle steward does not load dnspython."""
-    clocks: Clocks
+    clocks: StewardClocks
     sleep: Callable[[float], Awaitable[None]] = asyncio.sleep
 
-    async def find_obstacle(self, _thumbprint: str, ledger: DnsLedger, _wall_s: float) -> str:
+    async def find_obstacle(self, _thumbprint: str, ledger: DnsDutyState, _wall_s: float) -> str:
         """Return why a validation could fail or do harm, or ""."""
         for domain in self.domains:
             # A wildcard no longer answers for a name that has a record below it.
@@ -45,37 +45,37 @@ class DnsChallenge:
                 )
         try:
             for domain in dict.fromkeys(map(strip_wildcard, self.domains)):
-                await self.provider.read(f"{_PREFIX}{domain}", "TXT")
+                await self.provider.read_records(f"{_PREFIX}{domain}", "TXT")
         except DnsError as failure:
             return f"the authority's TXT record can't be written: {failure.message}"
         return ""
 
-    async def publish(self, records: Sequence[ChallengeRecord]) -> None:
+    async def publish_records(self, records: Sequence[ChallengeRecord]) -> None:
         """Add the records, and wait until the authority would find them.  Raises DnsError."""
         if not records:
             return
         assert self.site.ttl_s is not None
         for each in records:
-            before = await self.provider.read(each.name, "TXT")
+            before = await self.provider.read_records(each.name, "TXT")
             if each.value not in before.values:
-                await self.provider.add(before, each.value, self.site.ttl_s)
+                await self.provider.add_record(before, each.value, self.site.ttl_s)
         added_s, asked = self.clocks.now_s(), self.name_servers()
         for each in records:
-            for server in await asked.of(place_of(self.zones, each.name, "TXT").zone):
+            for server in await asked.find_for_zone(locate_in_zone(self.zones, each.name, "TXT").zone):
                 await self._await_record(asked, server, each, added_s + WITHIN_S)
         # A provider's server is many machines behind one address, and we have asked only one.
         await self.sleep(max(added_s + self.site.publish_s - self.clocks.now_s(), 0.0))
 
-    async def remove(self, records: Sequence[ChallengeRecord]) -> None:
+    async def remove_records(self, records: Sequence[ChallengeRecord]) -> None:
         """Remove the records.  Raises DnsError."""
         for each in records:
             # Nothing can be done in a zone that flightmode.toml no longer lists.  And the witness
             # can write this list in etcd, but must not get at other records, such as SPF.
-            if zone_in(self.zones, each.name) is None or not each.name.startswith(_PREFIX):
+            if longest_matching_zone(self.zones, each.name) is None or not each.name.startswith(_PREFIX):
                 continue
-            before = await self.provider.read(each.name, "TXT")
+            before = await self.provider.read_records(each.name, "TXT")
             if each.value in before.values:
-                await self.provider.remove(before, each.value)
+                await self.provider.remove_record(before, each.value)
 
     async def _await_record(
         self, asked: NameServers, server: NameServer, record: ChallengeRecord, until_s: float
@@ -83,7 +83,7 @@ class DnsChallenge:
         """Wait for the value itself: a wildcard or an earlier order may answer with others."""
         while True:
             try:
-                if record.value in (await asked.read(server, record.name, "TXT")).values:
+                if record.value in (await asked.query_records(server, record.name, "TXT")).values:
                     return
                 why = (
                     f"{server.name} lacks the TXT record {record.name} after {WITHIN_S:g} s. Check "

@@ -15,9 +15,9 @@ from typing import Final
 
 import h11
 
-from flightmode.model.entry import Site
-from flightmode.parts.entry.rules.streaks import EVERY_S, Result
-from flightmode.steward.web_request import reason_of
+from flightmode.model.entry import EntrySite
+from flightmode.parts.entry.rules.probe_streaks import EVERY_S, ProbeResult
+from flightmode.steward.website_probe import describe_request_error
 
 PROBES_A_CONNECTION: Final = 10
 """So the certificate is verified every 30 seconds."""
@@ -37,10 +37,10 @@ class _Connection:
     probes: int = 0
     http: h11.Connection = field(default_factory=lambda: h11.Connection(h11.CLIENT, _HEADER_BYTES))
 
-    async def status(self, request: h11.Request) -> int:
+    async def fetch_status(self, request: h11.Request) -> int:
         self.probes += 1
         self.writer.write(self.http.send(request) + (self.http.send(h11.EndOfMessage()) or b""))
-        while not isinstance(event := await self._event(), h11.Response):
+        while not isinstance(event := await self._read_next_event(), h11.Response):
             continue
         return event.status_code
 
@@ -48,14 +48,14 @@ class _Connection:
         """Read the rest of the response, unless that takes long."""
         try:
             async with asyncio.timeout(_BODY_WITHIN_S):
-                while not isinstance(await self._event(), h11.EndOfMessage):
+                while not isinstance(await self._read_next_event(), h11.EndOfMessage):
                     continue
             self.http.start_next_cycle()
         except _FAILURES:
             return False
         return self.probes < PROBES_A_CONNECTION
 
-    async def _event(self) -> object:
+    async def _read_next_event(self) -> object:
         while (event := self.http.next_event()) is h11.NEED_DATA:
             self.http.receive_data(await self.reader.read(1 << 16))
         if isinstance(event, h11.ConnectionClosed):
@@ -66,62 +66,60 @@ class _Connection:
 class HttpsProbe:
     """Probes the addresses of one site, at most once at a time each."""
 
-    def __init__(
-        self, site: Site, roots: Callable[[], str | None], within_s: float = EVERY_S
-    ) -> None:
+    def __init__(self, site: EntrySite, roots: Callable[[], str | None], within_s: float = EVERY_S) -> None:
         """`roots` returns certificates in PEM, trusted besides the system's.  They may change."""
         self._site, self._within_s = site, within_s
-        self._roots, self._build_strict = roots, lru_cache(maxsize=1)(_build_strict)
+        self._roots, self._build_strict = roots, lru_cache(maxsize=1)(_build_strict_context)
         self._lax = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._lax.check_hostname, self._lax.verify_mode = False, ssl.CERT_NONE
         headers = [("Host", site.host), ("User-Agent", "Flightmode-probe")]
         self._request = h11.Request(method="GET", target=site.probe_path, headers=headers)
         self._open: dict[str, _Connection] = {}
 
-    async def __call__(self, address: str, verifies: bool) -> Result | None:
+    async def __call__(self, address: str, verifies: bool) -> ProbeResult | None:
         """Return the result, or None if this machine has no route to that kind of address."""
         is_reached = keeps = False
         try:
             if not _has_route(address):
                 return None
             async with asyncio.timeout(self._within_s):
-                status = await self._ask_again(address, verifies)
+                status = await self._probe_open_connection(address, verifies)
                 if status is None:
                     connection = await self._connect(address, verifies)
                     is_reached = True
-                    status = await connection.status(self._request)
+                    status = await connection.fetch_status(self._request)
             if status != self._site.health_status:
-                return Result(False, f"HTTP {status}", True)
+                return ProbeResult(False, f"HTTP {status}", True)
             keeps = await self._open[address].is_reusable()
-            return Result(True)
+            return ProbeResult(True)
         except h11.ProtocolError:
-            return Result(False, "it sent no HTTP answer", True)
+            return ProbeResult(False, "it sent no HTTP answer", True)
         except _FAILURES as failure:
-            return Result(False, reason_of(failure, self._within_s), is_reached)
+            return ProbeResult(False, describe_request_error(failure, self._within_s), is_reached)
         finally:
             if not keeps:
-                self._close(address)
+                self._close_connection(address)
 
     def close(self) -> None:
         """Close the connections.  A later probe opens a new one."""
         for address in tuple(self._open):
-            self._close(address)
+            self._close_connection(address)
 
-    async def _ask_again(self, address: str, verifies: bool) -> int | None:
+    async def _probe_open_connection(self, address: str, verifies: bool) -> int | None:
         """Ask on the open connection.  None: there is none, or the entry has closed it."""
         connection = self._open.get(address)
         if connection is None or connection.is_verified != verifies:
             return None
-        with socket.socket(_family(address)) as plain:
+        with socket.socket(_address_family(address)) as plain:
             plain.setblocking(False)
             await asyncio.get_running_loop().sock_connect(plain, (address, self._site.https_port))
         try:
-            return await connection.status(self._request)
+            return await connection.fetch_status(self._request)
         except _FAILURES:
             return None
 
     async def _connect(self, address: str, verifies: bool) -> _Connection:
-        self._close(address)
+        self._close_connection(address)
         streams = await asyncio.open_connection(
             address,
             self._site.https_port,
@@ -131,12 +129,12 @@ class HttpsProbe:
         self._open[address] = _Connection(*streams, verifies)
         return self._open[address]
 
-    def _close(self, address: str) -> None:
+    def _close_connection(self, address: str) -> None:
         if (connection := self._open.pop(address, None)) is not None:
             connection.writer.transport.abort()
 
 
-def _build_strict(roots: str | None) -> ssl.SSLContext:
+def _build_strict_context(roots: str | None) -> ssl.SSLContext:
     strict = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # `roots` may hold the site's certificate itself: see `pki/site_trust.py`.
     strict.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -145,14 +143,14 @@ def _build_strict(roots: str | None) -> ssl.SSLContext:
     return strict
 
 
-def _family(address: str) -> socket.AddressFamily:
+def _address_family(address: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
 def _has_route(address: str) -> bool:
     """Ask the kernel, without a packet.  A router's "unreachable" is a failure of the entry."""
     try:
-        with socket.socket(_family(address), socket.SOCK_DGRAM) as asking:
+        with socket.socket(_address_family(address), socket.SOCK_DGRAM) as asking:
             asking.connect((address, 9))
     except OSError as failure:
         return failure.errno not in _NO_ROUTE

@@ -12,9 +12,9 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from flightmode.errors import RecordUnavailable, RequestWrong
-from flightmode.model.record import Latest, Record, Samples, Series, Uptime
-from flightmode.parts.history.api.news import Changes
-from flightmode.parts.history.recorder.reader import MOST_POINTS, Reader
+from flightmode.model.history_record import HistoryPage, HistorySeries, RecorderStatus, SamplesPage, UptimePage
+from flightmode.parts.history.api.change_tracker import ChangeTracker
+from flightmode.parts.history.recorder.reader import MOST_POINTS, RecordReader
 from flightmode.store import codec
 
 T = TypeVar("T")
@@ -25,35 +25,35 @@ LAST_S: Final = 1e11
 _HOUR_S: Final = 3600.0
 
 
-class RecordAnswer(RootModel[Record]):
+class RecordAnswer(RootModel[HistoryPage]):
     """The answer of GET /record."""
 
 
-class SamplesAnswer(RootModel[Samples]):
+class SamplesAnswer(RootModel[SamplesPage]):
     """The answer of GET /record/samples."""
 
 
-class SeriesAnswer(RootModel[Series]):
+class SeriesAnswer(RootModel[HistorySeries]):
     """The answer of GET /record/series."""
 
 
-class UptimeAnswer(RootModel[Uptime]):
+class UptimeAnswer(RootModel[UptimePage]):
     """The answer of GET /record/uptime."""
 
 
-class LatestAnswer(RootModel[Latest]):
+class LatestAnswer(RootModel[RecorderStatus]):
     """The answer of GET /record/latest."""
 
 
 class RecordRoutes:
     """Reads the record in one thread of its own, so that no other request waits for the disk."""
 
-    def __init__(self, reader: Reader | None = None, changes: Changes | None = None) -> None:
+    def __init__(self, reader: RecordReader | None = None, changes: ChangeTracker | None = None) -> None:
         self._reader, self.changes = reader, changes
         self._thread = ThreadPoolExecutor(1, "record")
         self._waiting = 0
 
-    async def read(self, ask: Callable[[Reader], T]) -> T:
+    async def read_in_thread(self, ask: Callable[[RecordReader], T]) -> T:
         """Return what `ask` gets from the reader.  Raises RecordUnavailable."""
         if self._reader is None:
             raise RecordUnavailable("this node keeps no record")
@@ -66,48 +66,50 @@ class RecordRoutes:
             self._waiting -= 1
 
     async def record(self, request: Request) -> Response:
-        period, after = self._period(request), request.query_params.get("after", "")
+        period, after = self._parse_period(request), request.query_params.get("after", "")
         every = request.query_params.get("counts") == "all"
-        return await self._answer(lambda reader: reader.record(*period, after, all_counts=every))
+        return await self._read_as_json_response(
+            lambda reader: reader.read_record_page(*period, after, all_counts=every)
+        )
 
     async def record_samples(self, request: Request) -> Response:
-        period, after = self._period(request), request.query_params.get("after", "")
-        return await self._answer(lambda reader: reader.samples(*period, after))
+        period, after = self._parse_period(request), request.query_params.get("after", "")
+        return await self._read_as_json_response(lambda reader: reader.read_samples(*period, after))
 
     async def record_uptime(self, request: Request) -> Response:
-        period, after = self._period(request), request.query_params.get("after", "")
-        return await self._answer(lambda reader: reader.uptime(*period, after))
+        period, after = self._parse_period(request), request.query_params.get("after", "")
+        return await self._read_as_json_response(lambda reader: reader.read_uptime(*period, after))
 
     async def record_series(self, request: Request) -> Response:
-        period, points = self._period(request), number_in(request, "points", 700, 2, MOST_POINTS)
-        return await self._answer(lambda reader: reader.series(*period, int(points)))
+        period, points = (self._parse_period(request), parse_query_number(request, "points", 700, 2, MOST_POINTS))
+        return await self._read_as_json_response(lambda reader: reader.read_series(*period, int(points)))
 
     async def record_latest(self, _: Request) -> Response:
-        problem = "" if self.changes is None else self.changes.problem()
+        problem = "" if self.changes is None else self.changes.recording_problem()
 
-        def latest(reader: Reader) -> Latest:
+        def latest(reader: RecordReader) -> RecorderStatus:
             try:
-                found = reader.latest()
+                found = reader.read_latest_sample()
             except RecordUnavailable as failure:
-                return Latest(reader.node, reader.wall_s(), None, problem or failure.message)
+                return RecorderStatus(reader.node, reader.wall_s(), None, problem or failure.message)
             return replace(found, problem=problem or found.problem)
 
-        return await self._answer(latest)
+        return await self._read_as_json_response(latest)
 
-    async def _answer(self, ask: Callable[[Reader], object]) -> Response:
-        body = await self.read(lambda reader: codec.dump(ask(reader)))
+    async def _read_as_json_response(self, ask: Callable[[RecordReader], object]) -> Response:
+        body = await self.read_in_thread(lambda reader: codec.dump(ask(reader)))
         return Response(body, media_type="application/json")
 
-    def _period(self, request: Request) -> tuple[float, float]:
+    def _parse_period(self, request: Request) -> tuple[float, float]:
         wall_s = 0.0 if self._reader is None else self._reader.wall_s()
-        to_s = number_in(request, "to", wall_s, 0, LAST_S)
-        from_s = number_in(request, "from", max(to_s - _HOUR_S, 0.0), 0, LAST_S)
+        to_s = parse_query_number(request, "to", wall_s, 0, LAST_S)
+        from_s = parse_query_number(request, "from", max(to_s - _HOUR_S, 0.0), 0, LAST_S)
         if from_s > to_s:
             raise RequestWrong("from must not be later than to")
         return from_s, to_s
 
 
-def number_in(request: Request, name: str, default: float, least: float, most: float) -> float:
+def parse_query_number(request: Request, name: str, default: float, least: float, most: float) -> float:
     """Return a number of the query.  Raises RequestWrong."""
     text = request.query_params.get(name)
     try:

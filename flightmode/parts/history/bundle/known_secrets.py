@@ -13,11 +13,11 @@ from urllib.parse import quote, quote_plus, unquote
 
 from dotenv.parser import parse_stream
 
-from flightmode.errors import BundleUnsafe, typed
-from flightmode.model.text_file import decoded
+from flightmode.errors import BundleUnsafe, shell_quote
+from flightmode.model.text_file import decode_text_file
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.provision.named_files import read_named_files
-from flightmode.provision.secret_list import ALL_SECRETS, NOT_SECRET
+from flightmode.provision.referenced_files import read_named_files
+from flightmode.provision.secret_catalog import ALL_SECRETS, NOT_SECRET
 
 SHORTEST: Final = 6
 """A shorter value, like `true` or `8000`, would match everywhere."""
@@ -29,7 +29,7 @@ _QUOTED: Final = re.compile(r'(?m)^\s*"(?:[^"]|"")*"\s+"((?:[^"]|"")*)"')
 _PEM: Final = re.compile(r"-----(?:BEGIN|END) [A-Z ]+-----")
 
 
-def local_secrets(here: ClusterDir) -> set[str]:
+def read_local_secrets(here: ClusterDir) -> set[str]:
     """Return the values in the operator's directory.  Raises BundleUnsafe if one can't be read."""
     config, home = here.config, here.path.absolute().parent
     named = (config.app.secrets_file, config.app.staging.secrets_file)
@@ -40,22 +40,22 @@ def local_secrets(here: ClusterDir) -> set[str]:
         patterns = (x for each in ALL_SECRETS for x in each.paths if not x.endswith(".p12"))
         files += [path for pattern in patterns for path in home.glob(pattern)]
         rooms = [home / "secrets", *home.glob("nodes/*/secrets")]
-        rooms += [here.locations(name).secrets_dir for name in config.nodes]
+        rooms += [here.node_locations(name).secrets_dir for name in config.nodes]
         files += [path for room in rooms if room.is_dir() for path in room.iterdir()]
         for path in filter(Path.is_file, files):
-            found |= values_in(path.name, path.read_bytes())
+            found |= extract_secrets(path.name, path.read_bytes())
         for machine in here.machines:
             for each in read_named_files(config, here.path.absolute(), machine):
                 # One with a problem, such as its mode, may be in use all the same.
                 if each.keys[-1] not in _PUBLIC and Path(each.source).is_file():
-                    found |= values_in("", Path(each.source).read_bytes())
+                    found |= extract_secrets("", Path(each.source).read_bytes())
     except OSError as wrong:
         text = f"{wrong.filename} can't be read, so its secrets can't be removed: {wrong.strerror}"
-        raise BundleUnsafe(text, hint=f"ls -ld {typed(wrong.filename)}") from None
+        raise BundleUnsafe(text, hint=f"ls -ld {shell_quote(wrong.filename)}") from None
     return found
 
 
-def values_in(name: str, content: bytes) -> set[str]:
+def extract_secrets(name: str, content: bytes) -> set[str]:
     """Return the secrets in a file of any of the formats, and each part that is one by itself."""
     if name in NOT_SECRET:
         return set()
@@ -67,18 +67,18 @@ def values_in(name: str, content: bytes) -> set[str]:
             found |= {binding.value, re.sub(r"\\([`$])", r"\1", binding.value)}
             found |= {*binding.value.splitlines()}
     found |= {value for each in found for value in _JSON_VALUE.findall(each)}
-    found |= {part for each in found for url in _URL.findall(each) for part in _parts(*url)}
+    found |= {part for each in found for url in _URL.findall(each) for part in _secret_url_parts(*url)}
     return {each.strip() for each in found if len(each.strip()) >= SHORTEST}
 
 
 def _decode_leniently(content: bytes) -> str:
     try:
-        return decoded(content)
+        return decode_text_file(content)
     except ValueError:
         return content.decode(errors="replace")
 
 
-def _parts(scheme: str, login: str, host: str, rest: str) -> Iterator[str]:
+def _secret_url_parts(scheme: str, login: str, host: str, rest: str) -> Iterator[str]:
     """Yield what may be secret in a URL.  ntfy's topic and Telegram's token stand as the host."""
     parts = [login.partition(":")[2]]
     if not scheme.startswith(_DATABASES):
@@ -88,12 +88,12 @@ def _parts(scheme: str, login: str, host: str, rest: str) -> Iterator[str]:
         yield from (part, unquote(part))
 
 
-def forms_of(values: Iterable[str]) -> frozenset[str]:
+def all_encoded_forms(values: Iterable[str]) -> frozenset[str]:
     """Return each value as it is, and in each encoding that a program may have logged."""
-    return frozenset(form for value in values for form in _forms(value) if len(form) >= SHORTEST)
+    return frozenset(form for value in values for form in _encoded_forms(value) if len(form) >= SHORTEST)
 
 
-def _forms(value: str) -> Iterator[str]:
+def _encoded_forms(value: str) -> Iterator[str]:
     raw = value.encode()
     percent = {quote(value), quote(value, safe=""), quote_plus(value)}
     written = {value, repr(value)[1:-1], repr(raw)[2:-1], html.escape(value), *percent}

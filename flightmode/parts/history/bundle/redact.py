@@ -13,9 +13,7 @@ REMOVED: Final = "[***]"
 KNOWN: Final = "known secrets"
 
 _WORD: Final = r"""[^\s"'\\]"""
-_NAME: Final = (
-    r"(?:pass(?:word|wd|phrase)|pwd|[_-]pass|secret|token|apikey|[_-]key|key[_-]id|topic|signature)"
-)
+_NAME: Final = r"(?:pass(?:word|wd|phrase)|pwd|[_-]pass|secret|token|apikey|[_-]key|key[_-]id|topic|signature)"
 _IN_STRING: Final = r'(?:[^"\\\n]|\\.)'
 _BEGIN: Final = "-----BEGIN [A-Z ]*PRIVATE KEY-----"
 _CUT_KEY: Final = r"(?:\s*[\w+/=]{16,}|\\+[nr])*"
@@ -58,13 +56,8 @@ _VALUES_IN_JSON: Final = re.compile(rf"(?:{_BEFORE_VALUES})({_IN_STRING}+)")
 _VALUES_IN_TEXT: Final = re.compile(rf"(?:{_BEFORE_VALUES})(.+(?:\n[ \t].*)*)")
 
 
-def redacted(
-    text: str,
-    forms: Collection[str],
-    removed: Counter[str],
-    *,
-    quotes_postgres: bool = True,
-    is_json: bool = False,
+def redact_secrets(
+    text: str, forms: Collection[str], removed: Counter[str], *, quotes_postgres: bool = True, is_json: bool = False
 ) -> str:
     """Return the text without `forms` and without the patterns, and count them in `removed`.
 
@@ -72,7 +65,7 @@ def redacted(
     """
     values = "values of queries", _VALUES_IN_JSON if is_json else _VALUES_IN_TEXT
     patterns = (*_PATTERNS, values) if quotes_postgres else _PATTERNS
-    spans = [*_known(text, forms)]
+    spans = [*_find_known_secrets(text, forms)]
     for kind, pattern in patterns:
         spans += [(*each.span(each.lastindex or 0), kind) for each in pattern.finditer(text)]
     parts, at = list[str](), 0
@@ -84,7 +77,7 @@ def redacted(
     return "".join((*parts, text[at:]))
 
 
-def _known(text: str, forms: Collection[str]) -> Iterator[tuple[int, int, str]]:
+def _find_known_secrets(text: str, forms: Collection[str]) -> Iterator[tuple[int, int, str]]:
     for form in forms:
         at = text.find(form)
         while at >= 0:

@@ -9,23 +9,23 @@ from pathlib import Path
 from typing import Any, Final
 
 from flightmode.errors import RecordUnavailable, RequestWrong
-from flightmode.model.customers import Verdict
-from flightmode.model.record import (
+from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.history_record import (
     EVERY_S,
-    Count,
-    Day,
-    Event,
-    Kind,
-    Latest,
-    Offset,
-    Point,
-    Record,
-    Sample,
-    Samples,
-    Series,
-    Span,
-    Uptime,
-    quantile_s,
+    ClusterSample,
+    HistoryEvent,
+    HistoryEventKind,
+    HistoryPage,
+    HistorySeries,
+    RecordedClockOffset,
+    RecorderStatus,
+    SamplesPage,
+    SeriesPoint,
+    TrafficCount,
+    UptimePage,
+    VerdictDay,
+    VerdictSpan,
+    latency_quantile_s,
 )
 from flightmode.model.record_news import NO_SAMPLES, STALE_S
 from flightmode.parts.history.recorder import schema
@@ -42,7 +42,7 @@ _FIGURES: Final = ", ".join([*(f"max({n})" for n in GAUGES), *(f"sum({n})" for n
 Row = tuple[Any, ...]
 
 
-class Reader:
+class RecordReader:
     """One node's record.  A missing file is an empty record.
 
     Every method raises RecordUnavailable, and RequestWrong for an `after` that no answer had.
@@ -51,58 +51,52 @@ class Reader:
     def __init__(self, path: Path, node: str, wall_s: Callable[[], float]) -> None:
         self.node, self.wall_s, self._path = node, wall_s, path
 
-    def record(
-        self, from_s: float, to_s: float, after: str = "", *, all_counts: bool = False
-    ) -> Record:
+    def read_record_page(self, from_s: float, to_s: float, after: str = "", *, all_counts: bool = False) -> HistoryPage:
         """Return one page of the events, spans, counts and offsets of a period."""
         counted = "to_s >= ? AND from_s <= ?" + ("" if all_counts else " AND failed > 0")
-        with self._opened() as db:
-            pages = _Pages(db, after, 4)
-            events = pages.next("events", _EVENT, "wall_s BETWEEN ? AND ?", from_s, to_s)
-            spans = pages.next("spans", _SPAN, "to_s >= ? AND from_s <= ?", from_s, to_s)
-            counts = pages.next("counts", schema.COUNT, counted, from_s, to_s)
-            offsets = _offsets(pages, from_s, to_s)
-            return Record(
+        with self._open_transaction() as db:
+            pages = _Paginator(db, after, 4)
+            events = pages.fetch_rows("events", _EVENT, "wall_s BETWEEN ? AND ?", from_s, to_s)
+            spans = pages.fetch_rows("spans", _SPAN, "to_s >= ? AND from_s <= ?", from_s, to_s)
+            counts = pages.fetch_rows("counts", schema.COUNT, counted, from_s, to_s)
+            offsets = _read_clock_offsets(pages, from_s, to_s)
+            return HistoryPage(
                 self.node,
                 self.wall_s(),
-                tuple(map(schema.event_of, events)),
-                tuple(map(_span_of, spans)),
-                tuple(Count(*each) for each in counts),
+                tuple(map(schema.row_to_event, events)),
+                tuple(map(_row_to_span, spans)),
+                tuple(TrafficCount(*each) for each in counts),
                 offsets,
-                pages.after,
+                pages.next_cursor,
             )
 
-    def samples(self, from_s: float, to_s: float, after: str = "") -> Samples:
+    def read_samples(self, from_s: float, to_s: float, after: str = "") -> SamplesPage:
         """Return one page of the samples of a period."""
-        with self._opened() as db:
-            pages = _Pages(db, after, 1)
-            rows = pages.next("samples", schema.SAMPLE, "wall_s BETWEEN ? AND ?", from_s, to_s)
-            return Samples(
-                self.node, self.wall_s(), tuple(map(schema.sample_of, rows)), pages.after
-            )
+        with self._open_transaction() as db:
+            pages = _Paginator(db, after, 1)
+            rows = pages.fetch_rows("samples", schema.SAMPLE, "wall_s BETWEEN ? AND ?", from_s, to_s)
+            return SamplesPage(self.node, self.wall_s(), tuple(map(schema.row_to_sample, rows)), pages.next_cursor)
 
-    def uptime(self, from_s: float, to_s: float, after: str = "") -> Uptime:
+    def read_uptime(self, from_s: float, to_s: float, after: str = "") -> UptimePage:
         """Return one page of the days, spans, terms and drills of a period."""
-        long_lived = f"kind IN ({LONG_LIVED}, '{Kind.CLOCK_STEP}') AND wall_s BETWEEN ? AND ?"
-        with self._opened() as db:
-            pages = _Pages(db, after, 4)
-            days = pages.next(
-                "days", schema.DAY, "from_s > ? AND from_s <= ?", from_s - DAY_S, to_s
-            )
-            spans = pages.next("spans", _SPAN, "to_s >= ? AND from_s <= ?", from_s, to_s)
-            events = pages.next("events", _EVENT, long_lived, from_s, to_s)
-            offsets = _offsets(pages, from_s, to_s)
-            return Uptime(
+        long_lived = f"kind IN ({LONG_LIVED}, '{HistoryEventKind.CLOCK_STEP}') AND wall_s BETWEEN ? AND ?"
+        with self._open_transaction() as db:
+            pages = _Paginator(db, after, 4)
+            days = pages.fetch_rows("days", schema.DAY, "from_s > ? AND from_s <= ?", from_s - DAY_S, to_s)
+            spans = pages.fetch_rows("spans", _SPAN, "to_s >= ? AND from_s <= ?", from_s, to_s)
+            events = pages.fetch_rows("events", _EVENT, long_lived, from_s, to_s)
+            offsets = _read_clock_offsets(pages, from_s, to_s)
+            return UptimePage(
                 self.node,
                 self.wall_s(),
-                tuple(Day(*each) for each in days),
-                tuple(map(_span_of, spans)),
-                tuple(map(schema.event_of, events)),
-                pages.after,
+                tuple(VerdictDay(*each) for each in days),
+                tuple(map(_row_to_span, spans)),
+                tuple(map(schema.row_to_event, events)),
+                pages.next_cursor,
                 offsets,
             )
 
-    def series(self, from_s: float, to_s: float, points: int = 700) -> Series:
+    def read_series(self, from_s: float, to_s: float, points: int = 700) -> HistorySeries:
         """Return a period in at most that many even steps.  Long steps come from the roll-ups."""
         wanted_s = (to_s - from_s) / (min(max(points, 2), MOST_POINTS) - 1)
         unit_s = max((each for each in schema.ROLLUP_STEPS_S if each <= wanted_s), default=0)
@@ -114,31 +108,29 @@ class Reader:
             source += f"step_s = {unit_s} AND"
         by_slot = f"wall_s >= ? AND wall_s < ? GROUP BY CAST(wall_s / {step_s} AS INTEGER)"
         period = slots.start * step_s, slots.stop * step_s
-        with self._opened() as db:
+        with self._open_transaction() as db:
             query = f"SELECT min(wall_s), {source.format(_FIGURES)} {by_slot}"
             found = {int(row[0] // step_s): row[1:] for row in db.execute(query, period)}
             # With max(), SQLite takes the other columns from the row that has the maximum.
             query = "SELECT wall_s, kind, key, max(lasted_s), data FROM events WHERE kind = ? AND "
-            held = map(schema.event_of, db.execute(query + by_slot, (Kind.PAUSE, *period)))
-            query = (
-                "SELECT from_s AS wall_s, max(to_s - from_s) FROM spans WHERE customers = ? AND "
-            )
-            stops = db.execute(query + by_slot, (Verdict.STOPPED, *period)).fetchall()
+            held = map(schema.row_to_event, db.execute(query + by_slot, (HistoryEventKind.PAUSE, *period)))
+            query = "SELECT from_s AS wall_s, max(to_s - from_s) FROM spans WHERE customers = ? AND "
+            stops = db.execute(query + by_slot, (CustomerVerdict.STOPPED, *period)).fetchall()
             pauses = _longest_pauses(held, stops, step_s)
-            each_step = (_point_of(slot * step_s, found.get(slot)) for slot in slots)
-            return Series(self.node, self.wall_s(), step_s, tuple(each_step), pauses)
+            each_step = (_row_to_point(slot * step_s, found.get(slot)) for slot in slots)
+            return HistorySeries(self.node, self.wall_s(), step_s, tuple(each_step), pauses)
 
-    def latest(self) -> Latest:
+    def read_latest_sample(self) -> RecorderStatus:
         """Return the last sample that was written, and complain if it is old."""
         query = f"SELECT {', '.join(schema.SAMPLE)} FROM samples ORDER BY id DESC LIMIT 1"
-        with self._opened() as db:
-            sample: Sample | None = next(map(schema.sample_of, db.execute(query)), None)
+        with self._open_transaction() as db:
+            sample: ClusterSample | None = next(map(schema.row_to_sample, db.execute(query)), None)
         wall_s = self.wall_s()
         is_stale = sample is not None and wall_s - sample.wall_s > STALE_S
-        return Latest(self.node, wall_s, sample, NO_SAMPLES if is_stale else "")
+        return RecorderStatus(self.node, wall_s, sample, NO_SAMPLES if is_stale else "")
 
     @contextmanager
-    def _opened(self) -> Iterator[sqlite3.Connection]:
+    def _open_transaction(self) -> Iterator[sqlite3.Connection]:
         """Open the file for one transaction, so that a replaced file is never read again."""
         try:
             with closing(self._connect()) as db:
@@ -167,7 +159,7 @@ class Reader:
         return empty
 
 
-class _Pages:
+class _Paginator:
     """Reads the next page of several tables.  `after` has the last row's id in each of them."""
 
     def __init__(self, db: sqlite3.Connection, after: str, tables: int) -> None:
@@ -177,7 +169,7 @@ class _Pages:
         self._before = [int(each) for each in after.split(".")] if after else [-1] * tables
         self._reached: list[int] = []
 
-    def next(self, table: str, columns: Sequence[str], where: str, *values: float) -> list[Row]:
+    def fetch_rows(self, table: str, columns: Sequence[str], where: str, *values: float) -> list[Row]:
         """Return the next rows in the order of their first column, which is a time."""
         last = self._before[len(self._reached)]
         # The plus keeps SQLite from scanning the whole table in the order of the ids.
@@ -189,47 +181,44 @@ class _Pages:
         return sorted((row[1:] for row in rows), key=lambda row: row[0])
 
     @property
-    def after(self) -> str:
+    def next_cursor(self) -> str:
         return ".".join(map(str, self._reached)) if self._has_more else ""
 
 
-def _offsets(pages: _Pages, from_s: float, to_s: float) -> tuple[Offset, ...]:
+def _read_clock_offsets(pages: _Paginator, from_s: float, to_s: float) -> tuple[RecordedClockOffset, ...]:
     since_s = from_s - _OFFSETS_BEFORE_S
-    rows = pages.next("offsets", schema.OFFSET, "wall_s BETWEEN ? AND ?", since_s, to_s)
-    return tuple(Offset(*each) for each in rows)
+    rows = pages.fetch_rows("offsets", schema.OFFSET, "wall_s BETWEEN ? AND ?", since_s, to_s)
+    return tuple(RecordedClockOffset(*each) for each in rows)
 
 
-def _span_of(row: Row) -> Span:
-    return Span(row[0], row[1], Verdict.of(row[2]))
+def _row_to_span(row: Row) -> VerdictSpan:
+    return VerdictSpan(row[0], row[1], CustomerVerdict.parse(row[2]))
 
 
 def _longest_pauses(
-    held: Iterable[Event], stops: Sequence[tuple[float, float]], step_s: int
-) -> tuple[Event, ...]:
+    held: Iterable[HistoryEvent], stops: Sequence[tuple[float, float]], step_s: int
+) -> tuple[HistoryEvent, ...]:
     """Return each step's longest pause: a hold at a proxy, or a time without writes.
 
     After a power loss, the proxy holds clients only once it knows of it.  So the hold alone would
     show a fraction of the pause.
     """
     stops = [(at_s, round(for_s, 3)) for at_s, for_s in stops]
-    found = [Event(at_s, Kind.PAUSE, "writes stopped", lasted_s=for_s) for at_s, for_s in stops]
+    found = [HistoryEvent(at_s, HistoryEventKind.PAUSE, "writes stopped", lasted_s=for_s) for at_s, for_s in stops]
     found += [
         each
         for each in held
-        if not any(
-            at_s <= each.wall_s <= at_s + for_s and (each.lasted_s or 0) <= for_s
-            for at_s, for_s in stops
-        )
+        if not any(at_s <= each.wall_s <= at_s + for_s and (each.lasted_s or 0) <= for_s for at_s, for_s in stops)
     ]
     found.sort(key=lambda each: each.lasted_s or 0)
     longest = {each.wall_s // step_s: each for each in found}
     return tuple(longest[slot] for slot in sorted(longest))
 
 
-def _point_of(wall_s: float, row: Row | None) -> Point:
+def _row_to_point(wall_s: float, row: Row | None) -> SeriesPoint:
     if row is None:
-        return Point(wall_s)
+        return SeriesPoint(wall_s)
     commits, connections, used, size, lag, succeeded, failed, requests, failed_requests = row[:9]
-    p50_s, p99_s = quantile_s(row[9:], 0.5), quantile_s(row[9:], 0.99)
+    p50_s, p99_s = latency_quantile_s(row[9:], 0.5), latency_quantile_s(row[9:], 0.99)
     counted = succeeded, failed, requests, failed_requests
-    return Point(wall_s, commits, connections, used, size, lag, p50_s, p99_s, *counted)
+    return SeriesPoint(wall_s, commits, connections, used, size, lag, p50_s, p99_s, *counted)

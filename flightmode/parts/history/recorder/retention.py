@@ -3,7 +3,7 @@
 import sqlite3
 from typing import Final
 
-from flightmode.model.record import KEPT_DAYS, UPTIME_KEPT_DAYS
+from flightmode.model.history_record import KEPT_DAYS, UPTIME_KEPT_DAYS
 from flightmode.parts.history.recorder.schema import DAY_S, LONG_LIVED
 
 _MOST_SPANS: Final = 200_000
@@ -22,7 +22,7 @@ _BYTES: Final = {
 """An estimate of one row's size, with its indexes."""
 
 
-def expire(db: sqlite3.Connection, wall_s: float) -> None:
+def delete_expired_rows(db: sqlite3.Connection, wall_s: float) -> None:
     """Delete the rows that are older than their table keeps them."""
     month_s, year_s = _cutoff_s(db, wall_s, KEPT_DAYS), _cutoff_s(db, wall_s, UPTIME_KEPT_DAYS)
     for table in ("samples", "rollups"):
@@ -54,14 +54,14 @@ def used_bytes(db: sqlite3.Connection) -> int:
     return int((pages - free) * size)
 
 
-def shrink(db: sqlite3.Connection, to_bytes: int) -> None:
+def shrink_to_size(db: sqlite3.Connection, to_bytes: int) -> None:
     """Delete the oldest rows of whatever is furthest above its share, until the rest fits.
 
     Among the events, the kind that takes the most room gives way.  So a flood only shortens its own
     history.
     """
     while used_bytes(db) > to_bytes:
-        sizes = {table: _size(db, table) for table in _SHARES}
+        sizes = {table: _table_bytes(db, table) for table in _SHARES}
         table = max(sizes, key=lambda name: sizes[name] / _SHARES[name])
         if not sizes[table]:
             return
@@ -74,5 +74,5 @@ def shrink(db: sqlite3.Connection, to_bytes: int) -> None:
         db.execute(f"DELETE FROM {table} WHERE id IN ({oldest})", (*values, rows // 20 + 1))
 
 
-def _size(db: sqlite3.Connection, table: str) -> float:
+def _table_bytes(db: sqlite3.Connection, table: str) -> float:
     return float(db.execute(f"SELECT total({_BYTES[table]}) FROM {table}").fetchone()[0])

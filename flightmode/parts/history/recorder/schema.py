@@ -4,8 +4,16 @@ import json
 from dataclasses import fields
 from typing import Any, Final
 
-from flightmode.model.customers import Verdict
-from flightmode.model.record import LATENCY_BOUNDS_S, Count, Day, Event, Kind, Offset, Sample
+from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.history_record import (
+    LATENCY_BOUNDS_S,
+    ClusterSample,
+    HistoryEvent,
+    HistoryEventKind,
+    RecordedClockOffset,
+    TrafficCount,
+    VerdictDay,
+)
 from flightmode.model.record_news import OWN_KEY
 
 VERSION: Final = 1
@@ -13,7 +21,8 @@ VERSION: Final = 1
 DAY_S: Final = 86400
 ROLLUP_STEPS_S: Final = (120, 3600)
 LONG_LIVED: Final = ", ".join(
-    f"'{each}'" for each in (Kind.TERM, Kind.PAUSE, Kind.DRILL, Kind.DRILL_ENDED)
+    f"'{each}'"
+    for each in (HistoryEventKind.TERM, HistoryEventKind.PAUSE, HistoryEventKind.DRILL, HistoryEventKind.DRILL_ENDED)
 )
 """The kinds of event that are kept as long as the spans, as a list in SQL."""
 
@@ -22,9 +31,9 @@ GAUGES: Final = ("connections", "disk_used_bytes", "disk_bytes", "lag_bytes")
 """A roll-up has the highest value of each of these."""
 SUMS: Final = ("succeeded", "failed", "requests", "failed_requests", *BUCKETS)
 SAMPLE: Final = ("wall_s", "customers", "leader", "term", "mode", "commits_per_s", *GAUGES, *SUMS)
-COUNT: Final = tuple(each.name for each in fields(Count))
-OFFSET: Final = tuple(each.name for each in fields(Offset))
-DAY: Final = tuple(each.name for each in fields(Day))
+COUNT: Final = tuple(each.name for each in fields(TrafficCount))
+OFFSET: Final = tuple(each.name for each in fields(RecordedClockOffset))
+DAY: Final = tuple(each.name for each in fields(VerdictDay))
 
 _FIGURES: Final = ", ".join(f"{name} INTEGER" for name in (*GAUGES, *SUMS))
 TABLES: Final = f"""
@@ -52,51 +61,49 @@ CREATE TABLE IF NOT EXISTS days (
 PRAGMA user_version = {VERSION};
 """
 
-_IN_DATA: Final = {
-    each.name: each.default for each in fields(Event)[2:] if each.name not in ("key", "lasted_s")
-}
+_IN_DATA: Final = {each.name: each.default for each in fields(HistoryEvent)[2:] if each.name not in ("key", "lasted_s")}
 _LONGEST_TEXT: Final = 400
 _MOST_ACTIONS: Final = 8
 
 
-def insert(table: str, columns: tuple[str, ...]) -> str:
+def insert_statement(table: str, columns: tuple[str, ...]) -> str:
     """Return the statement that adds one row."""
     return f"INSERT INTO {table} ({', '.join(columns)}) VALUES ({', '.join('?' * len(columns))})"
 
 
-def row_of_sample(sample: Sample) -> tuple[Any, ...]:
+def sample_to_row(sample: ClusterSample) -> tuple[Any, ...]:
     """Return the values of `SAMPLE`."""
     latency = (*sample.latency, *(0,) * len(BUCKETS))[: len(BUCKETS)]
     return (*(getattr(sample, name) for name in SAMPLE[: -len(BUCKETS)]), *latency)
 
 
-def sample_of(row: tuple[Any, ...]) -> Sample:
-    """The opposite of `row_of_sample`."""
+def row_to_sample(row: tuple[Any, ...]) -> ClusterSample:
+    """The opposite of `sample_to_row`."""
     named = dict(zip(SAMPLE[: -len(BUCKETS)], row, strict=False))
     latency = row[-len(BUCKETS) :]
-    named["customers"] = Verdict.of(named["customers"])
-    return Sample(**named, latency=latency if any(latency) else ())
+    named["customers"] = CustomerVerdict.parse(named["customers"])
+    return ClusterSample(**named, latency=latency if any(latency) else ())
 
 
-def row_of_event(event: Event) -> tuple[float, str, str | None, float, str]:
+def event_to_row(event: HistoryEvent) -> tuple[float, str, str | None, float, str]:
     """Return `wall_s`, `kind`, `key`, `lasted_s` and `data`, with long texts cut."""
     values = ((name, getattr(event, name)) for name in _IN_DATA)
-    data = {name: _cut(value) for name, value in values if value != _IN_DATA[name]}
+    data = {name: _truncate_value(value) for name, value in values if value != _IN_DATA[name]}
     text = json.dumps(data, separators=(",", ":"))
     return event.wall_s, event.kind, event.key[:_LONGEST_TEXT] or None, event.lasted_s, text
 
 
-def _cut(value: object) -> object:
+def _truncate_value(value: object) -> object:
     if isinstance(value, tuple):
-        return [_cut(each) for each in value[:_MOST_ACTIONS]]
+        return [_truncate_value(each) for each in value[:_MOST_ACTIONS]]
     if isinstance(value, str):
         # JSON can carry half of a surrogate pair, which no answer could encode.
         return value[:_LONGEST_TEXT].encode(errors="replace").decode()
     return value
 
 
-def event_of(row: tuple[Any, ...]) -> Event:
-    """The opposite of `row_of_event`.  It ignores the fields of a newer release.
+def row_to_event(row: tuple[Any, ...]) -> HistoryEvent:
+    """The opposite of `event_to_row`.  It ignores the fields of a newer release.
 
     SQLite does not notice damage inside a value.  Such a row must not hide all the others.
     """
@@ -104,7 +111,7 @@ def event_of(row: tuple[Any, ...]) -> Event:
     try:
         data = {name: value for name, value in json.loads(text).items() if name in _IN_DATA}
     except ValueError:
-        return Event(wall_s, Kind.RECORD, "an event of this moment is damaged", code="damaged")
+        return HistoryEvent(wall_s, HistoryEventKind.RECORD, "an event of this moment is damaged", code="damaged")
     data["did"] = tuple(data.get("did", ()))
     key = "" if key is None or key.startswith(OWN_KEY) else key
-    return Event(wall_s, kind, key=key, lasted_s=lasted_s, **data)
+    return HistoryEvent(wall_s, kind, key=key, lasted_s=lasted_s, **data)

@@ -9,7 +9,14 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import RecordUnwritable
-from flightmode.model.record import Count, Event, Kind, Offset, Sample, Span
+from flightmode.model.history_record import (
+    ClusterSample,
+    HistoryEvent,
+    HistoryEventKind,
+    RecordedClockOffset,
+    TrafficCount,
+    VerdictSpan,
+)
 from flightmode.parts.history.recorder import retention, schema
 from flightmode.parts.history.recorder.schema import DAY_S, GAUGES, SUMS
 
@@ -27,7 +34,7 @@ _DAMAGE: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 _RESCUED: Final = ("days", "spans", "events", "offsets", "rollups", "counts", "samples")
 
 _ROLLUP: Final = (
-    schema.insert("rollups", ("step_s", "wall_s", "commits_sum", "commits_count", *GAUGES, *SUMS))
+    schema.insert_statement("rollups", ("step_s", "wall_s", "commits_sum", "commits_count", *GAUGES, *SUMS))
     + " ON CONFLICT DO UPDATE SET "
     + ", ".join(
         [f"{n} = {n} + excluded.{n}" for n in ("commits_sum", "commits_count", *SUMS)]
@@ -35,29 +42,28 @@ _ROLLUP: Final = (
     )
 )
 _EVENT: Final = (
-    schema.insert("events", ("wall_s", "kind", "key", "lasted_s", "data"))
-    + " ON CONFLICT DO NOTHING"
+    schema.insert_statement("events", ("wall_s", "kind", "key", "lasted_s", "data")) + " ON CONFLICT DO NOTHING"
 )
 
 
 @dataclass(slots=True)
-class Batch:
+class RecordBatch:
     """What one transaction adds."""
 
-    samples: list[Sample] = field(default_factory=list)
-    events: list[Event] = field(default_factory=list)
+    samples: list[ClusterSample] = field(default_factory=list)
+    events: list[HistoryEvent] = field(default_factory=list)
     """One whose key the record has already is left out."""
-    spans: list[Span] = field(default_factory=list)
+    spans: list[VerdictSpan] = field(default_factory=list)
     """One that continues the last span is joined to it."""
-    counts: list[Count] = field(default_factory=list)
-    offsets: list[Offset] = field(default_factory=list)
+    counts: list[TrafficCount] = field(default_factory=list)
+    offsets: list[RecordedClockOffset] = field(default_factory=list)
 
 
-class _Damaged(sqlite3.DatabaseError):
+class _DamagedFileError(sqlite3.DatabaseError):
     sqlite_errorcode = sqlite3.SQLITE_CORRUPT
 
 
-class Writer:
+class RecordWriter:
     """Opens the file at the first write, and again after each failure."""
 
     def __init__(self, path: Path, most_bytes: int = MOST_BYTES) -> None:
@@ -66,19 +72,19 @@ class Writer:
         self._db: sqlite3.Connection | None = None
         self._expired_s = self._checked_s = float("-inf")
 
-    def write(self, batch: Batch, wall_s: float) -> None:
+    def write(self, batch: RecordBatch, wall_s: float) -> None:
         """Add the batch durably, or nothing of it.  Raises RecordUnwritable.
 
         A damaged file is set aside, and a new one gets what can still be read from it.
         """
         try:
             try:
-                self._write(batch, wall_s)
+                self._write_batch(batch, wall_s)
             except sqlite3.DatabaseError as wrong:
                 if getattr(wrong, "sqlite_errorcode", 0) & 0xFF not in _DAMAGE:
                     raise
-                self._begin_again(wall_s)
-                self._write(batch, wall_s)
+                self._replace_damaged_file(wall_s)
+                self._write_batch(batch, wall_s)
         except (sqlite3.Error, OSError) as wrong:
             self.close()
             raise RecordUnwritable(f"can't write {self._path}: {wrong}") from wrong
@@ -89,25 +95,25 @@ class Writer:
         if db is not None:
             db.close()
 
-    def _write(self, batch: Batch, wall_s: float) -> None:
+    def _write_batch(self, batch: RecordBatch, wall_s: float) -> None:
         if not self._path.exists():
             self.close()
             self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        if self._spare_bytes() < 0:
+        if self._spare_disk_bytes() < 0:
             raise OSError("the disk is almost full")
-        db = self._db = self._db or self._open()
+        db = self._db = self._db or self._open_database()
         if abs(wall_s - self._checked_s) >= DAY_S:
             if db.execute("PRAGMA quick_check(1)").fetchone() != ("ok",):
-                raise _Damaged("the file is damaged")
+                raise _DamagedFileError("the file is damaged")
             self._checked_s = wall_s
-        self._make_room(db, wall_s)
+        self._enforce_size_limit(db, wall_s)
         with db:
-            _add(db, batch)
+            _insert_batch(db, batch)
 
-    def _spare_bytes(self) -> int:
+    def _spare_disk_bytes(self) -> int:
         return shutil.disk_usage(self._path.parent).free - _LEFT_FREE_BYTES
 
-    def _open(self) -> sqlite3.Connection:
+    def _open_database(self) -> sqlite3.Connection:
         # SQLite gives its WAL the mode of the file.
         os.close(os.open(self._path, os.O_CREAT | os.O_RDWR, 0o600))
         self._path.chmod(0o600)
@@ -130,46 +136,46 @@ class Writer:
             raise
         return db
 
-    def _make_room(self, db: sqlite3.Connection, wall_s: float) -> None:
-        if _size(self._beside("-wal")) > self._most_bytes * _WAL_SHARE:
+    def _enforce_size_limit(self, db: sqlite3.Connection, wall_s: float) -> None:
+        if _file_bytes(self._path_with_suffix("-wal")) > self._most_bytes * _WAL_SHARE:
             (is_busy, _, _) = db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
             if is_busy:
                 raise OSError("another program keeps a transaction open in it")
         if abs(wall_s - self._expired_s) >= _EXPIRE_S:
             with db:
-                retention.expire(db, wall_s)
+                retention.delete_expired_rows(db, wall_s)
             self._expired_s = wall_s
         with db:
-            retention.shrink(db, int(self._most_bytes * _USED_SHARE))
-        if _size(self._aside) + _size(self._path) > self._most_bytes * _FILE_SHARE:
+            retention.shrink_to_size(db, int(self._most_bytes * _USED_SHARE))
+        if _file_bytes(self._aside) + _file_bytes(self._path) > self._most_bytes * _FILE_SHARE:
             self._aside.unlink(missing_ok=True)
 
-    def _begin_again(self, wall_s: float) -> None:
+    def _replace_damaged_file(self, wall_s: float) -> None:
         self.close()
         self._path.replace(self._aside)
         for suffix in ("-wal", "-shm"):
-            self._beside(suffix).unlink(missing_ok=True)
+            self._path_with_suffix(suffix).unlink(missing_ok=True)
         # Both files exist for a while.  Together they must fit the limit, and the disk.
-        room_bytes = self._most_bytes * _FILE_SHARE - _size(self._aside)
-        room_bytes = min(room_bytes, self._spare_bytes() / 2)
+        room_bytes = self._most_bytes * _FILE_SHARE - _file_bytes(self._aside)
+        room_bytes = min(room_bytes, self._spare_disk_bytes() / 2)
         uri = f"{self._aside.absolute().as_uri()}?immutable=1"
-        with closing(self._open()) as new, closing(sqlite3.connect(uri, uri=True)) as old:
+        with closing(self._open_database()) as new, closing(sqlite3.connect(uri, uri=True)) as old:
             new.execute(f"PRAGMA max_page_count = {max(int(room_bytes / _PAGE_BYTES), 1)}")
             for table in _RESCUED:
-                _rescue(old, new, table)
-        db = self._db = self._open()
+                _salvage_table(old, new, table)
+        db = self._db = self._open_database()
         text = "the record was damaged: a new one has what could still be read"
         with db:
-            _add(db, Batch(events=[Event(wall_s, Kind.RECORD, text, code="damaged")]))
+            _insert_batch(db, RecordBatch(events=[HistoryEvent(wall_s, HistoryEventKind.RECORD, text, code="damaged")]))
 
-    def _beside(self, suffix: str) -> Path:
+    def _path_with_suffix(self, suffix: str) -> Path:
         return self._path.with_name(self._path.name + suffix)
 
 
-def _rescue(old: sqlite3.Connection, db: sqlite3.Connection, table: str) -> None:
+def _salvage_table(old: sqlite3.Connection, db: sqlite3.Connection, table: str) -> None:
     """Copy a table from both ends, the newest rows first, up to the damage or a full file."""
     columns = tuple(row[1] for row in db.execute(f"PRAGMA table_info({table})"))
-    into = schema.insert(table, columns) + " ON CONFLICT DO NOTHING"
+    into = schema.insert_statement(table, columns) + " ON CONFLICT DO NOTHING"
     for order in ("DESC", "ASC"):
         with suppress(sqlite3.DatabaseError):
             rows = old.execute(f"SELECT {', '.join(columns)} FROM {table} ORDER BY 1 {order}")
@@ -180,37 +186,36 @@ def _rescue(old: sqlite3.Connection, db: sqlite3.Connection, table: str) -> None
             return
 
 
-def _size(path: Path) -> int:
+def _file_bytes(path: Path) -> int:
     return path.stat().st_size if path.exists() else 0
 
 
-def _add(db: sqlite3.Connection, batch: Batch) -> None:
-    rows = [schema.row_of_sample(each) for each in batch.samples]
-    db.executemany(schema.insert("samples", schema.SAMPLE), rows)
+def _insert_batch(db: sqlite3.Connection, batch: RecordBatch) -> None:
+    rows = [schema.sample_to_row(each) for each in batch.samples]
+    db.executemany(schema.insert_statement("samples", schema.SAMPLE), rows)
     for step_s in schema.ROLLUP_STEPS_S:
         rollups = (
             (step_s, wall_s // step_s * step_s, commits or 0.0, commits is not None, *figures)
             for wall_s, _, _, _, _, commits, *figures in rows
         )
         db.executemany(_ROLLUP, rollups)
-    db.executemany(_EVENT, map(schema.row_of_event, batch.events))
-    db.executemany(schema.insert("counts", schema.COUNT), map(astuple, batch.counts))
-    db.executemany(schema.insert("offsets", schema.OFFSET), map(astuple, batch.offsets))
+    db.executemany(_EVENT, map(schema.event_to_row, batch.events))
+    db.executemany(schema.insert_statement("counts", schema.COUNT), map(astuple, batch.counts))
+    db.executemany(schema.insert_statement("offsets", schema.OFFSET), map(astuple, batch.offsets))
     for span in batch.spans:
-        _add_span(db, span)
+        _insert_or_extend_span(db, span)
 
 
-def _add_span(db: sqlite3.Connection, span: Span) -> None:
+def _insert_or_extend_span(db: sqlite3.Connection, span: VerdictSpan) -> None:
     joined = db.execute(
-        "UPDATE spans SET to_s = ? WHERE id = (SELECT max(id) FROM spans) AND to_s = ?"
-        " AND customers = ?",
+        "UPDATE spans SET to_s = ? WHERE id = (SELECT max(id) FROM spans) AND to_s = ? AND customers = ?",
         (span.to_s, span.from_s, span.customers),
     )
     if not joined.rowcount:
-        db.execute(schema.insert("spans", ("from_s", "to_s", "customers")), astuple(span))
+        db.execute(schema.insert_statement("spans", ("from_s", "to_s", "customers")), astuple(span))
     name = f"{span.customers}_s"
     for day_s in range(int(span.from_s // DAY_S * DAY_S), int(span.to_s) + 1, DAY_S):
         seconds = min(span.to_s, day_s + DAY_S) - max(span.from_s, day_s)
         if seconds > 0:
             more = f" ON CONFLICT DO UPDATE SET {name} = {name} + excluded.{name}"
-            db.execute(schema.insert("days", ("from_s", name)) + more, (day_s, seconds))
+            db.execute(schema.insert_statement("days", ("from_s", name)) + more, (day_s, seconds))

@@ -5,11 +5,11 @@ from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta, tzinfo
 from typing import Literal
 
-from flightmode.model.customers import Verdict
-from flightmode.model.record import Record, Uptime
-from flightmode.parts.history.rules.merge import merge
-from flightmode.parts.history.rules.periods import seconds_of
-from flightmode.parts.history.rules.troubles import FRESH_S, installed_s
+from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.history_record import HistoryPage, UptimePage
+from flightmode.parts.history.rules.merge_records import merge_records
+from flightmode.parts.history.rules.service_periods import seconds_by_verdict
+from flightmode.parts.history.rules.troubles import FRESH_S, record_start_s
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,34 +38,34 @@ class Availability:
         known_s = self.up_s + self.down_s
         return self.up_s / known_s if known_s else None
 
-    def budget_s(self, target_percent: float) -> float:
+    def downtime_budget_s(self, target_percent: float) -> float:
         """Return the downtime that the target allows until the day or month is over."""
         return (self.ends_s - self.from_s) * (100 - target_percent) / 100
 
-    def outcome(self, target_percent: float) -> Literal["met", "missed", "unknown"]:
+    def compare_with_target(self, target_percent: float) -> Literal["met", "missed", "unknown"]:
         """Compare with the target.  It is met only if the unknown time fits the budget too."""
-        budget_s = self.budget_s(target_percent)
+        budget_s = self.downtime_budget_s(target_percent)
         if self.down_s > budget_s:
             return "missed"
         is_proven = self.up_s > 0 and self.down_s + self.unknown_s <= budget_s
         return "met" if is_proven else "unknown"
 
 
-def by_day(
-    pages: Sequence[Uptime], zone: tzinfo, from_s: float, to_s: float
+def availability_by_day(
+    pages: Sequence[UptimePage], zone: tzinfo, from_s: float, to_s: float
 ) -> tuple[Availability, ...]:
     """Return the days of that zone, oldest first.  Those before the record began are left out."""
-    return tuple(_divided(pages, zone, (from_s, to_s), "%Y-%m-%d", lambda day: day + timedelta(1)))
+    return tuple(_split_by_calendar(pages, zone, (from_s, to_s), "%Y-%m-%d", lambda day: day + timedelta(1)))
 
 
-def by_month(
-    pages: Sequence[Uptime], zone: tzinfo, from_s: float, to_s: float
+def availability_by_month(
+    pages: Sequence[UptimePage], zone: tzinfo, from_s: float, to_s: float
 ) -> tuple[Availability, ...]:
-    """Return the months of that zone, as `by_day` returns the days."""
-    return tuple(_divided(pages, zone, (from_s, to_s), "%Y-%m", _next_month))
+    """Return the months of that zone, as `availability_by_day` returns the days."""
+    return tuple(_split_by_calendar(pages, zone, (from_s, to_s), "%Y-%m", _next_month))
 
 
-def months_back_s(now_s: float, zone: tzinfo, count: int) -> float:
+def start_of_last_months_s(now_s: float, zone: tzinfo, count: int) -> float:
     """Return when the last `count` months began.  The current one is among them."""
     today = datetime.fromtimestamp(now_s, zone)
     year, month = divmod(today.year * 12 + today.month - count, 12)
@@ -76,16 +76,12 @@ def _next_month(day: date) -> date:
     return (day.replace(day=1) + timedelta(32)).replace(day=1)
 
 
-def _divided(
-    pages: Sequence[Uptime],
-    zone: tzinfo,
-    asked: tuple[float, float],
-    label: str,
-    following: Callable[[date], date],
+def _split_by_calendar(
+    pages: Sequence[UptimePage], zone: tzinfo, asked: tuple[float, float], label: str, following: Callable[[date], date]
 ) -> Iterator[Availability]:
-    records = [Record(e.node, e.wall_s, e.events, e.spans, offsets=e.offsets) for e in pages]
-    merged = merge(records, 0.0, asked[1])
-    from_s, to_s = max(installed_s(merged), asked[0]), merged.to_s
+    records = [HistoryPage(e.node, e.wall_s, e.events, e.spans, offsets=e.offsets) for e in pages]
+    merged = merge_records(records, 0.0, asked[1])
+    from_s, to_s = max(record_start_s(merged), asked[0]), merged.to_s
     if not merged.periods:
         return
     # The nodes have not yet written the last seconds.
@@ -95,8 +91,8 @@ def _divided(
         day = datetime.fromtimestamp(from_s, zone).date()
         ends_s = datetime.combine(following(day), time(), zone).timestamp()
         until_s = min(ends_s, to_s)
-        of = seconds_of(merged.periods, from_s, until_s)
-        down = of[Verdict.STOPPED], of[Verdict.HURT], of[Verdict.MAINTENANCE]
+        of = seconds_by_verdict(merged.periods, from_s, until_s)
+        down = (of[CustomerVerdict.STOPPED], of[CustomerVerdict.HURT], of[CustomerVerdict.MAINTENANCE])
         times = from_s, until_s, ends_s
-        yield Availability(f"{day:{label}}", *times, of[Verdict.SERVED], *down, of[Verdict.UNKNOWN])
+        yield Availability(f"{day:{label}}", *times, of[CustomerVerdict.SERVED], *down, of[CustomerVerdict.UNKNOWN])
         from_s = ends_s

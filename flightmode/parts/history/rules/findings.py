@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 
 from flightmode.errors import RecordUnwritable
-from flightmode.preflight.facts import Facts
-from flightmode.preflight.finding import Finding, Level
+from flightmode.health.facts import HealthFacts
+from flightmode.health.finding import Finding, Level
 
 
-def every_node_records(facts: Facts) -> Iterator[Finding]:
+def check_every_node_records(facts: HealthFacts) -> Iterator[Finding]:
     """Report the nodes that would have nothing to tell after the next incident."""
     for node, why in facts.evidence.unrecorded:
         text = f"{node} does not record what happens: {why}"

@@ -10,19 +10,19 @@ from typing import Final, TypeVar
 
 import structlog
 
-from flightmode.alert.book import Book
+from flightmode.alert.alert_book import AlertBook
 from flightmode.errors import PostgresError, RecordUnwritable, StoreError
-from flightmode.model.record import EVERY_S, Event, Kind, Sample
-from flightmode.model.record_news import Asked, News
-from flightmode.parts.history.recorder.writer import Batch, Writer
-from flightmode.parts.history.steward.counts import Counting
-from flightmode.parts.history.steward.floods import Quota, Repeats
-from flightmode.parts.history.steward.nodes import Nodes
-from flightmode.parts.history.steward.peers import Peers
-from flightmode.parts.history.steward.spans import Spans
-from flightmode.parts.history.steward.store_events import StoreEvents
-from flightmode.postgres.health.log_errors import LogErrors
-from flightmode.steward.loop import Clocks
+from flightmode.model.history_record import EVERY_S, ClusterSample, HistoryEvent, HistoryEventKind
+from flightmode.model.record_news import RecordNews, RecordNewsRequest
+from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter
+from flightmode.parts.history.steward.etcd_events import EtcdEventReader
+from flightmode.parts.history.steward.node_client import RecordNodeClient
+from flightmode.parts.history.steward.peer_poller import PeerPoller
+from flightmode.parts.history.steward.rate_limits import ErrorAggregator, EventQuota
+from flightmode.parts.history.steward.traffic_counts import TrafficCounter
+from flightmode.parts.history.steward.verdict_spans import VerdictSpans
+from flightmode.postgres.health.log_errors import LogErrorReader
+from flightmode.steward.loop import StewardClocks
 
 _log = structlog.get_logger("steward.record")
 
@@ -41,47 +41,47 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class Database:
+class DatabaseSources:
     """The sources that only a database node has."""
 
-    log: LogErrors
+    log: LogErrorReader
     commits_and_clients: Callable[[], Awaitable[tuple[int, int]]]
     disk_bytes: Callable[[], tuple[int, int]]
     """Returns the used and the whole size.  Blocks."""
 
 
 @dataclass(frozen=True, slots=True)
-class Sources:
+class CollectorSources:
     """Where the facts come from."""
 
-    nodes: Nodes
+    nodes: RecordNodeClient
     peers: Sequence[str]
-    store: StoreEvents
-    offline_book: Callable[[], Book | None]
+    store: EtcdEventReader
+    offline_book: Callable[[], AlertBook | None]
     """Reads the alerts that this node keeps while etcd is away.  Blocks."""
-    database: Database | None = None
+    database: DatabaseSources | None = None
 
 
-class Collector:
+class RecordCollector:
     """Records for one node.  Each source may fail alone."""
 
-    def __init__(self, me: str, sources: Sources, writer: Writer, clocks: Clocks) -> None:
+    def __init__(self, me: str, sources: CollectorSources, writer: RecordWriter, clocks: StewardClocks) -> None:
         self._me, self._sources, self._writer, self._clocks = me, sources, writer, clocks
         # A stalled disk must not take up the threads that the duties use.
         self._thread = ThreadPoolExecutor(1, "record")
         now_s, wall_s = clocks.now_s(), clocks.wall_s()
-        self._peers = Peers(sources.peers, sources.nodes, clocks)
-        self._spans, self._counting = Spans(now_s, wall_s), Counting()
-        self._repeats, self._quota = Repeats(), Quota(me)
-        self._batch, self._events = Batch(), list[Event]()
-        self._asked, self._is_agent_silent = Asked(), False
+        self._peers = PeerPoller(sources.peers, sources.nodes, clocks)
+        self._spans, self._counting = VerdictSpans(now_s, wall_s), TrafficCounter()
+        self._repeats, self._quota = ErrorAggregator(), EventQuota(me)
+        self._batch, self._events = RecordBatch(), list[HistoryEvent]()
+        self._asked, self._is_agent_silent = RecordNewsRequest(), False
         self._clock_s, self._sample_due_s = wall_s - now_s, now_s
         self._changed_s = self._skipped_s = -math.inf
         self._commits: tuple[float, int] | None = None
         self._problem, self._well_s, self._expected_s = "", now_s, now_s + _START_S
-        self._note(Kind.START, f"the recorder of {me} started", "recorder")
+        self._add_own_event(HistoryEventKind.START, f"the recorder of {me} started", "recorder")
 
-    def add(self, event: Event) -> None:
+    def add_event(self, event: HistoryEvent) -> None:
         """Record an event with the next round."""
         self._events.append(event)
 
@@ -90,58 +90,56 @@ class Collector:
         try:
             while True:
                 try:
-                    await self.collect()
+                    await self.collect_once()
                 except Exception:
                     _log.exception("internal error in the recorder")
-                    self._problem, self._batch = "an internal error", Batch()
+                    self._problem, self._batch = "an internal error", RecordBatch()
                 now_s = self._clocks.now_s()
                 longest_s = _BUSY_EVERY_S if now_s - self._changed_s < _BUSY_S else EVERY_S
                 await asyncio.sleep(min(max(self._sample_due_s - now_s, 0.5), longest_s))
         finally:
-            last = Batch(
-                events=list(self._repeats.due(math.inf)), counts=self._counting.unwritten()
-            )
+            last = RecordBatch(events=list(self._repeats.flush_due(math.inf)), counts=self._counting.pending_counts())
             self._thread.submit(self._writer.write, last, self._clocks.wall_s())
             self._thread.submit(self._writer.close)
             self._thread.shutdown(wait=False)
 
-    async def collect(self) -> None:
+    async def collect_once(self) -> None:
         """Run one round.  It takes a sample if one is due."""
         began_s = self._clocks.now_s()
         is_due = began_s >= self._sample_due_s
         if is_due:
             self._sample_due_s += EVERY_S * (1 + (began_s - self._sample_due_s) // EVERY_S)
-        news = await self._news()
+        news = await self._fetch_changes()
         now_s, wall_s = self._clocks.now_s(), self._clocks.wall_s()
-        self._follow_clock(wall_s - now_s)
-        self._batch.spans += self._spans.until(now_s, wall_s, news.verdicts if news else ())
-        found = self._counting.hear(news.totals if news else (), now_s, wall_s)
+        self._handle_clock_jump(wall_s - now_s)
+        self._batch.spans += self._spans.take_spans_until(now_s, wall_s, news.verdicts if news else ())
+        found = self._counting.add_reports(news.totals if news else (), now_s, wall_s)
         self._batch.counts += found.counts
         self._events += found.pauses
-        for error in (*found.errors, *await self._logged_errors()):
+        for error in (*found.errors, *await self._read_logged_errors()):
             self._repeats.add(error, now_s)
-        self._events += self._repeats.due(now_s)
+        self._events += self._repeats.flush_due(now_s)
         if is_due:
-            sample = self._counting.into(
-                replace(news.sample, wall_s=wall_s) if news else Sample(wall_s)
+            sample = self._counting.flush_into_sample(
+                replace(news.sample, wall_s=wall_s) if news else ClusterSample(wall_s)
             )
-            self._batch.samples.append(await self._measured(sample))
-            await self._read_store(sample.term)
+            self._batch.samples.append(await self._add_primary_metrics(sample))
+            await self._read_etcd_events(sample.term)
         events, self._events = self._events, []
-        self._batch.events += self._quota.admitted(events, now_s, wall_s)
-        await self._write()
+        self._batch.events += self._quota.filter_events(events, now_s, wall_s)
+        await self._write_batch()
 
-    def _note(self, kind: Kind, text: str, code: str = "", ago_s: float = 0.0) -> None:
-        self.add(Event(self._clocks.wall_s() - ago_s, kind, text, self._me, code))
+    def _add_own_event(self, kind: HistoryEventKind, text: str, code: str = "", ago_s: float = 0.0) -> None:
+        self.add_event(HistoryEvent(self._clocks.wall_s() - ago_s, kind, text, self._me, code))
 
-    async def _news(self) -> News | None:
+    async def _fetch_changes(self) -> RecordNews | None:
         """Ask this node's API.  If its agent is silent, take what another node sees."""
         nodes, problems = self._sources.nodes, dict(self._peers.problems)
         if self._problem and self._clocks.now_s() - self._well_s >= _COMPLAIN_S:
             problems[self._me] = self._problem
-        news = await nodes.news(self._me, replace(self._asked, unrecorded=tuple(problems.items())))
+        news = await nodes.fetch_changes(self._me, replace(self._asked, unrecorded=tuple(problems.items())))
         if news is not None:
-            self._asked = Asked(news.process, news.after)
+            self._asked = RecordNewsRequest(news.process, news.after)
             self._events += news.events
         is_starting = not self._asked.process and self._clocks.now_s() < self._expected_s
         is_silent = not is_starting and (news is None or news.agent_silent_s > 0)
@@ -149,44 +147,44 @@ class Collector:
             self._changed_s = self._clocks.now_s()
         if is_silent and not self._is_agent_silent:
             text = f"the agent of {self._me} {'hangs' if news else 'does not answer'}"
-            self._note(Kind.AGENT_SILENT, text, ago_s=news.agent_silent_s if news else 0.0)
+            self._add_own_event(HistoryEventKind.AGENT_SILENT, text, ago_s=news.agent_silent_s if news else 0.0)
         elif self._is_agent_silent and not is_silent:
-            self._note(Kind.AGENT_BACK, f"the agent of {self._me} answers again")
+            self._add_own_event(HistoryEventKind.AGENT_BACK, f"the agent of {self._me} answers again")
         self._is_agent_silent = is_silent
         for name in self._peers.names if is_silent else ():
-            other = await nodes.news(name, Asked())
+            other = await nodes.fetch_changes(name, RecordNewsRequest())
             if other is not None and not other.agent_silent_s:
                 return other
         return news
 
-    def _follow_clock(self, clock_s: float) -> None:
+    def _handle_clock_jump(self, clock_s: float) -> None:
         jump_s, self._clock_s = clock_s - self._clock_s, clock_s
         if abs(jump_s) >= _JUMP_S:
-            self._spans.shift(jump_s)
-            self._peers.forget()
+            self._spans.shift_for_clock_jump(jump_s)
+            self._peers.reset_clock_offsets()
             text = f"the clock of {self._me} jumped by {jump_s:+.1f} s"
-            self.add(Event(self._clocks.wall_s(), Kind.CLOCK_STEP, text, self._me, lasted_s=jump_s))
+            self.add_event(
+                HistoryEvent(self._clocks.wall_s(), HistoryEventKind.CLOCK_STEP, text, self._me, lasted_s=jump_s)
+            )
 
-    async def _logged_errors(self) -> list[Event]:
+    async def _read_logged_errors(self) -> list[HistoryEvent]:
         if self._sources.database is None:
             return []
         try:
             read = partial(self._sources.database.log.read, self._clocks.wall_s())
-            errors, skipped = await self._on_disk(read)
+            errors, skipped = await self._run_in_disk_thread(read)
         except OSError as failure:
             _log.warning("can't read PostgreSQL's log", why=str(failure))
             return []
         if skipped and self._clocks.now_s() - self._skipped_s >= 3600:
             self._skipped_s = self._clocks.now_s()
-            self._note(Kind.RECORD, "PostgreSQL's log grows too fast to count all errors", "log")
-        kind, me = Kind.POSTGRES_ERROR, self._me
-        return [
-            Event(e.wall_s, kind, "", me, e.sqlstate, level=e.severity, count=1) for e in errors
-        ]
+            self._add_own_event(HistoryEventKind.RECORD, "PostgreSQL's log grows too fast to count all errors", "log")
+        kind, me = HistoryEventKind.POSTGRES_ERROR, self._me
+        return [HistoryEvent(e.wall_s, kind, "", me, e.sqlstate, level=e.severity, count=1) for e in errors]
 
-    async def _measured(self, sample: Sample) -> Sample:
+    async def _add_primary_metrics(self, sample: ClusterSample) -> ClusterSample:
         """Add the primary's figures.  The other nodes copy them from its last sample."""
-        theirs, offsets = await self._peers.ask(sample.leader)
+        theirs, offsets = await self._peers.poll_peers(sample.leader)
         self._batch.offsets += offsets
         before, self._commits, database = self._commits, None, self._sources.database
         if theirs is not None:
@@ -195,7 +193,7 @@ class Collector:
         if database is None or sample.leader != self._me:
             return sample
         try:
-            used, size = await self._on_disk(database.disk_bytes)
+            used, size = await self._run_in_disk_thread(database.disk_bytes)
             sample = replace(sample, disk_used_bytes=used, disk_bytes=size)
             commits, clients = await database.commits_and_clients()
         except (PostgresError, OSError) as failure:
@@ -207,17 +205,19 @@ class Collector:
             sample = replace(sample, commits_per_s=rate)
         return replace(sample, connections=clients)
 
-    async def _read_store(self, term: int) -> None:
+    async def _read_etcd_events(self, term: int) -> None:
         try:
             async with asyncio.timeout(_STORE_S):
-                await self._sources.store.read(term, self.add)
+                await self._sources.store.emit_new_events(term, self.add_event)
         except (StoreError, TimeoutError):
-            self._sources.store.take_book(await self._on_disk(self._sources.offline_book), self.add)
+            self._sources.store.emit_alert_events(
+                await self._run_in_disk_thread(self._sources.offline_book), self.add_event
+            )
 
-    async def _write(self) -> None:
+    async def _write_batch(self) -> None:
         batch = self._batch
         try:
-            await self._on_disk(partial(self._writer.write, batch, self._clocks.wall_s()))
+            await self._run_in_disk_thread(partial(self._writer.write, batch, self._clocks.wall_s()))
         except RecordUnwritable as failure:
             if failure.message != self._problem:
                 _log.error("the record can't be written", code=failure.code, why=failure.message)
@@ -227,10 +227,10 @@ class Collector:
             return
         if self._problem:
             ago_s = self._clocks.now_s() - self._well_s
-            self._note(
-                Kind.RECORD, f"nothing could be written for {ago_s:.0f} s", "unwritable", ago_s
+            self._add_own_event(
+                HistoryEventKind.RECORD, f"nothing could be written for {ago_s:.0f} s", "unwritable", ago_s
             )
-        self._batch, self._problem, self._well_s = Batch(), "", self._clocks.now_s()
+        self._batch, self._problem, self._well_s = RecordBatch(), "", self._clocks.now_s()
 
-    async def _on_disk(self, work: Callable[[], T]) -> T:
+    async def _run_in_disk_thread(self, work: Callable[[], T]) -> T:
         return await asyncio.wrap_future(self._thread.submit(work))

@@ -15,11 +15,11 @@ import psycopg
 
 from flightmode.errors import FlightmodeError, ImportFailed, ImportOpen, NotFollowing, RequestWrong
 from flightmode.operations.local.progress import Report
-from flightmode.parts.imports.operations import copy, follow
-from flightmode.parts.imports.operations.steps import Steps
-from flightmode.parts.imports.postgres.connections import reason
-from flightmode.parts.imports.postgres.facts import Request
-from flightmode.parts.imports.postgres.target import Record, Target
+from flightmode.parts.imports.operations import copy, live_replication
+from flightmode.parts.imports.operations.steps import ImportSteps
+from flightmode.parts.imports.postgres.connections import format_error
+from flightmode.parts.imports.postgres.facts import ImportRequest
+from flightmode.parts.imports.postgres.target import ImportRecord, ImportTarget
 from flightmode.pki import write_private
 from flightmode.postgres.settings import PostgresConfig
 
@@ -27,14 +27,14 @@ _STOP_S: Final = 120.0
 _POLL_S: Final = 0.2
 
 
-class Lock:
+class ImportLock:
     """The file that a running import holds.  It names the process and the database."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
 
     @contextmanager
-    def held(self, database: str | None) -> Iterator[None]:
+    def hold(self, database: str | None) -> Iterator[None]:
         """Hold the lock.  Raises ImportOpen."""
         with self._path.open("a") as file:
             try:
@@ -48,7 +48,7 @@ class Lock:
             finally:
                 file.truncate(0)
 
-    def holder(self) -> tuple[int, str] | None:
+    def read_holder(self) -> tuple[int, str] | None:
         """Return the process and the database of the running import, if there is one."""
         with self._path.open("a+") as file:
             try:
@@ -61,49 +61,46 @@ class Lock:
         return None
 
 
-async def perform(config: PostgresConfig, request: Request, report: Report) -> dict[str, Any]:
+async def perform_request(config: PostgresConfig, request: ImportRequest, report: Report) -> dict[str, Any]:
     """Carry out the request, and return its result.  Raises FlightmodeError."""
-    steps = Steps(Target(config), report, request.jobs)
-    lock, last = Lock(config.log.with_name("import.lock")), config.log.with_name("import.json")
-    with _translated():
+    steps = ImportSteps(ImportTarget(config), report, request.jobs)
+    lock, last = (ImportLock(config.log.with_name("import.lock")), config.log.with_name("import.json"))
+    with _translate_errors():
         if request.action == "plan":
             return (await copy.make_plan(steps, request)).as_json()
         if request.action == "status":
-            found = await _status(steps, lock, request.database)
-            return {
-                "imports": found,
-                "last": json.loads(last.read_text()) if last.exists() else None,
-            }
+            found = await _describe_open_imports(steps, lock, request.database)
+            return {"imports": found, "last": json.loads(last.read_text()) if last.exists() else None}
         if request.action == "abort":
-            with _remembered(last):
-                return await _abort(steps, lock, request)
+            with _save_outcome(last):
+                return await _abort_import(steps, lock, request)
         if request.action == "import":
-            with lock.held(request.database), _remembered(last) as result:
+            with lock.hold(request.database), _save_outcome(last) as result:
                 result.update(await copy.run_import(steps, request))
                 return result
-        if (record := _chosen(await steps.target.records(), request.database)) is None:
+        if (record := _choose_open_import(await steps.target.list_open_imports(), request.database)) is None:
             raise NotFollowing("no import follows a source, so there is nothing to finish")
-        with lock.held(record.database), _remembered(last) as result:
-            result.update(await follow.finish(steps, record))
+        with lock.hold(record.database), _save_outcome(last) as result:
+            result.update(await live_replication.finish_import(steps, record))
             return result
 
 
 @contextmanager
-def _translated() -> Iterator[None]:
+def _translate_errors() -> Iterator[None]:
     try:
         yield
     except psycopg.Error as error:
-        raise ImportFailed(f"the import stopped: {reason(error)}") from None
+        raise ImportFailed(f"the import stopped: {format_error(error)}") from None
     except OSError as error:
         raise ImportFailed(f"the import stopped: {error}") from None
 
 
 @contextmanager
-def _remembered(path: Path) -> Iterator[dict[str, Any]]:
+def _save_outcome(path: Path) -> Iterator[dict[str, Any]]:
     """Keep the outcome for an operator whose connection has dropped.  The block adds its result."""
     outcome, result = "succeeded", dict[str, Any]()
     try:
-        with _translated():
+        with _translate_errors():
             yield result
     except BaseException as error:
         outcome = f"failed: {error}" if isinstance(error, FlightmodeError) else "was interrupted"
@@ -113,7 +110,7 @@ def _remembered(path: Path) -> Iterator[dict[str, Any]]:
         write_private(path, json.dumps({"wall_s": time.time(), "outcome": outcome} | rest))
 
 
-def _chosen(records: list[Record], database: str | None) -> Record | None:
+def _choose_open_import(records: list[ImportRecord], database: str | None) -> ImportRecord | None:
     found = [each for each in records if database in (None, each.database)]
     if len(found) > 1:
         names = ", ".join(each.database for each in found)
@@ -122,31 +119,31 @@ def _chosen(records: list[Record], database: str | None) -> Record | None:
     return found[0] if found else None
 
 
-async def _status(steps: Steps, lock: Lock, database: str | None) -> list[dict[str, Any]]:
-    _, running = lock.holder() or (0, None)
+async def _describe_open_imports(steps: ImportSteps, lock: ImportLock, database: str | None) -> list[dict[str, Any]]:
+    _, running = lock.read_holder() or (0, None)
     return [
-        await follow.describe(steps, each, is_running=each.database == running)
-        for each in await steps.target.records()
+        await live_replication.describe_import(steps, each, is_running=each.database == running)
+        for each in await steps.target.list_open_imports()
         if database in (None, each.database)
     ]
 
 
-async def _abort(steps: Steps, lock: Lock, request: Request) -> dict[str, Any]:
+async def _abort_import(steps: ImportSteps, lock: ImportLock, request: ImportRequest) -> dict[str, Any]:
     """Stop the import if it runs, and remove what it has left."""
-    record = _chosen(await steps.target.records(), request.database)
-    holder = lock.holder()
+    record = _choose_open_import(await steps.target.list_open_imports(), request.database)
+    holder = lock.read_holder()
     if record and holder and holder[1] == record.database:
         steps.report("stopping the running import")
         with suppress(ProcessLookupError):
             os.kill(holder[0], signal.SIGTERM)
         until_s = time.monotonic() + _STOP_S
-        while lock.holder() == holder and time.monotonic() < until_s:  # noqa: ASYNC110
+        while lock.read_holder() == holder and time.monotonic() < until_s:  # noqa: ASYNC110
             await asyncio.sleep(_POLL_S)
-    with lock.held(record.database if record else None):
+    with lock.hold(record.database if record else None):
         steps.delete_dump()
         if record is None:
             return {"state": "none"}
-        record = _chosen(await steps.target.records(), record.database) or record
-        await steps.remove(record, without_source=request.without_source)
+        record = _choose_open_import(await steps.target.list_open_imports(), record.database) or record
+        await steps.remove_import(record, without_source=request.without_source)
     state = "cleaned" if record.phase == "done" else "aborted"
     return {"state": state, "source": record.source, "database": record.database}

@@ -12,14 +12,14 @@ from contextlib import suppress
 from dataclasses import asdict, replace
 from typing import Any, Final
 
-from flightmode.errors import HostUnreachable, ImportFailed, from_answer
+from flightmode.errors import HostUnreachable, ImportFailed, error_from_code
 from flightmode.model.member import NodeKind
-from flightmode.operations.clients.ssh import login_of
-from flightmode.operations.databases import primary_host
+from flightmode.operations.clients.ssh import ssh_login_of
+from flightmode.operations.database_access import connect_to_primary
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.parts.imports.postgres.facts import Request
-from flightmode.provision.desired import ETC
+from flightmode.parts.imports.postgres.facts import ImportRequest
+from flightmode.provision.desired_state import ETC
 from flightmode.provision.locales import build_locale_command
 from flightmode.provision.service_check import PYTHON
 from flightmode.remote.ssh import SSH_ERRORS, Process, SshHost
@@ -29,28 +29,26 @@ _STATUS: Final = "flightmode import --status"
 _SHOWN: Final = 2000
 
 
-async def ask_primary(here: ClusterDir, request: Request, report: Report) -> dict[str, Any]:
+async def run_on_primary(here: ClusterDir, request: ImportRequest, report: Report) -> dict[str, Any]:
     """Have the primary carry out the request, and return its result.
 
     A cancellation stops the work, and waits for its clean-up.  A lost connection does not stop
     it.  Raises the primary's error, or HostUnreachable.
     """
     if request.action == "import":
-        plan = await _send(here, replace(request, action="plan"), report)
+        plan = await _send_request(here, replace(request, action="plan"), report)
         if not plan["obstacles"] and (needed := plan.get("locales")):
             await _generate_locales(here, needed, report)
             request = replace(request, locales=[*needed])
-    return await _send(here, request, report)
+    return await _send_request(here, request, report)
 
 
-async def _generate_locales(
-    here: ClusterDir, recipes: Mapping[str, Sequence[str]], report: Report
-) -> None:
+async def _generate_locales(here: ClusterDir, recipes: Mapping[str, Sequence[str]], report: Report) -> None:
     """A standby without the copy's locale could not open it after a failover."""
     command = " && ".join(build_locale_command(name, *each) for name, each in recipes.items())
     for name in (x for x, node in here.config.nodes.items() if node.kind is NodeKind.DATABASE):
         report(f"generating the locale {', '.join(recipes)} on {name}")
-        host = await SshHost.connect(name, here.host_of(name), login_of(here))
+        host = await SshHost.connect(name, here.host_of(name), ssh_login_of(here))
         try:
             ran = await host.run(command)
         finally:
@@ -60,27 +58,27 @@ async def _generate_locales(
             raise ImportFailed(text)
 
 
-async def _send(here: ClusterDir, request: Request, report: Report) -> dict[str, Any]:
+async def _send_request(here: ClusterDir, request: ImportRequest, report: Report) -> dict[str, Any]:
     # A node with an older release refuses keys that it does not know.
     words = {key: each for key, each in asdict(request).items() if each not in ((), [])}
-    async with primary_host(here) as host:
+    async with connect_to_primary(here) as host:
         argv = ["exec", PYTHON, "-P", "-m", _WORKER, f"{ETC}/flightmode.toml", host.name]
-        process = await host.start(shlex.join(argv), None, (0, 0))
+        process = await host.start_command(shlex.join(argv), None, (0, 0))
         try:
             with suppress(BrokenPipeError):
                 # A node that lacks the worker has ended already, and its output says so.
                 process.stdin.write(json.dumps(words).encode() + b"\n")
-            return await _result(process, host.name, report)
+            return await _read_result(process, host.name, report)
         except asyncio.CancelledError:
             with suppress(*SSH_ERRORS, ImportFailed, HostUnreachable):
                 process.stdin.write(b"cancel\n")
-                await _result(process, host.name, report)
+                await _read_result(process, host.name, report)
             raise
         except SSH_ERRORS:
-            raise _lost(host.name) from None
+            raise _build_ssh_lost_error(host.name) from None
 
 
-async def _result(process: Process, node: str, report: Report) -> dict[str, Any]:
+async def _read_result(process: Process, node: str, report: Report) -> dict[str, Any]:
     line = b""
     while piece := await process.stdout.readline():
         line += piece
@@ -94,12 +92,12 @@ async def _result(process: Process, node: str, report: Report) -> dict[str, Any]
             case {"caution": str(text)}:
                 report(Caution(text))
             case {"error": {"code": code, "message": message, "hint": hint}}:
-                raise from_answer(code, message, hint)
+                raise error_from_code(code, message, hint)
             case {"result": dict(result)}:
                 return result
     ended = await process.wait()
     if ended.returncode is None:
-        raise _lost(node)
+        raise _build_ssh_lost_error(node)
     said = bytes(ended.stderr or b"").decode(errors="replace").strip()  # type: ignore[arg-type]
     if f"No module named {_WORKER}" in said:
         raise ImportFailed(f"{node} runs a release that can't import", hint="flightmode upgrade")
@@ -108,6 +106,6 @@ async def _result(process: Process, node: str, report: Report) -> dict[str, Any]
     raise ImportFailed(f"the import on {node} ended with {ended.returncode}: {said[-_SHOWN:]}")
 
 
-def _lost(node: str) -> HostUnreachable:
+def _build_ssh_lost_error(node: str) -> HostUnreachable:
     text = f"lost the SSH connection to {node}. If that machine still runs, the import continues"
     return HostUnreachable(text, hint=_STATUS)

@@ -13,37 +13,45 @@ from typing import Any, Final, TypeVar
 
 import psycopg
 
-from flightmode.errors import (
-    CopyDiffers,
-    ImportFailed,
-    ImportRefused,
-    SourceNotCleaned,
-    SourceUnreachable,
-)
+from flightmode.errors import CopyDiffers, ImportFailed, ImportRefused, SourceNotCleaned, SourceUnreachable
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.parts.imports.postgres import contents, function_paths
-from flightmode.parts.imports.postgres.archive import hash_schema
-from flightmode.parts.imports.postgres.checks import KEPT_FREE, changed, list_kept_paths, not_empty
-from flightmode.parts.imports.postgres.connections import begin_snapshot, column, reader, reason
+from flightmode.parts.imports.postgres import function_search_paths, table_contents
+from flightmode.parts.imports.postgres.checks import (
+    KEPT_FREE,
+    describe_nonempty_target,
+    list_changed_keys,
+    list_path_bound_functions,
+)
+from flightmode.parts.imports.postgres.code_analysis import list_custom_settings
+from flightmode.parts.imports.postgres.connections import (
+    begin_snapshot,
+    fetch_column,
+    format_error,
+    open_source_session,
+)
 from flightmode.parts.imports.postgres.constraints import suspend_constraints
-from flightmode.parts.imports.postgres.contents import Digest
-from flightmode.parts.imports.postgres.definitions import list_custom_settings
-from flightmode.parts.imports.postgres.facts import Table, Theirs, listed
-from flightmode.parts.imports.postgres.settings import changes_answers
-from flightmode.parts.imports.postgres.source import Source
-from flightmode.parts.imports.postgres.subscription import Subscription, by_hand, clean_source
-from flightmode.parts.imports.postgres.target import Record, Target
+from flightmode.parts.imports.postgres.dump_archive import hash_schema
+from flightmode.parts.imports.postgres.facts import ImportedTable, SourceFacts, format_name_list
+from flightmode.parts.imports.postgres.settings import can_affect_results
+from flightmode.parts.imports.postgres.source import ImportSource
+from flightmode.parts.imports.postgres.subscription import (
+    ImportSubscription,
+    drop_slot_and_publication,
+    manual_cleanup_sql,
+)
+from flightmode.parts.imports.postgres.table_contents import Digest
+from flightmode.parts.imports.postgres.target import ImportRecord, ImportTarget
 from flightmode.postgres.sql.connection import Connection
 
 T = TypeVar("T")
 
 _PROGRESS_S: Final = 5.0
 METHOD: Final = "method of comparison"
-"""A key of `Record.definitions`.  Releases that did not compare whole dumps did not write it."""
+"""A key of `ImportRecord.definitions`.  Releases that did not compare whole dumps did not write it."""
 
 
 @dataclass(frozen=True, slots=True)
-class Contents:
+class ContentHashes:
     """The hashes of a database's tables and large objects."""
 
     tables: Mapping[str, Digest]
@@ -55,13 +63,13 @@ class Contents:
     """The hashes of generated `tsvector` columns, and of the tables of extensions."""
     differing_others: Sequence[str] = ()
 
-    def find_generated(self, other: "Contents") -> list[str]:
+    def find_generated_mismatches(self, other: "ContentHashes") -> list[str]:
         """Name the tables that differ only in their generated columns."""
-        different = changed(self.tables, other.tables)
+        different = list_changed_keys(self.tables, other.tables)
         return [each for each in different if self.tables[each][:2] == other.tables[each][:2]]
 
     @property
-    def by_name(self) -> dict[str, object]:
+    def hashes_by_name(self) -> dict[str, object]:
         """Everything, under the names that a message uses."""
         large = {f"large object {oid}": each for oid, each in self.large_objects.items()}
         return {**self.tables, **large}
@@ -79,27 +87,27 @@ class Contents:
         }
 
 
-def check_generated(expected: Contents, found: Contents) -> None:
+def check_generated_columns(expected: ContentHashes, found: ContentHashes) -> None:
     """Raise CopyDiffers if the copy has computed other values from equal rows."""
-    if different := expected.find_generated(found):
+    if different := expected.find_generated_mismatches(found):
         raise CopyDiffers(
-            f"generated columns of {listed(different)} get other values here than the source has "
+            f"generated columns of {format_name_list(different)} get other values here than the source has "
             "stored. If those are out of date, compute them again there: UPDATE … SET x = x for "
             "their inputs. To keep them, run ALTER TABLE … ALTER … DROP EXPRESSION there. "
             "Then import again"
         )
 
 
-def _list_readable(views: Sequence[Table]) -> list[Table]:
+def _list_readable_views(views: Sequence[ImportedTable]) -> list[ImportedTable]:
     """Return the materialized views that the source lets us hash."""
     return [each for each in views if each.columns]
 
 
 @dataclass(frozen=True, slots=True)
-class Steps:
+class ImportSteps:
     """An import's work on the primary."""
 
-    target: Target
+    target: ImportTarget
     report: Report
     jobs: int
 
@@ -109,7 +117,7 @@ class Steps:
         data_dir = self.target.config.data_dir
         return data_dir.with_name(f"{data_dir.name}.import")
 
-    async def watched(
+    async def run_with_progress(
         self, title: str, work: Awaitable[T], amount: Callable[[], Awaitable[str]] | None = None
     ) -> T:
         """Report the progress of a long step, and cancel it before it fills the disk."""
@@ -127,86 +135,84 @@ class Steps:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
 
-    async def of_source(
-        self, record: Record, source: Source, link: Connection, snapshot: str, theirs: Theirs
-    ) -> Contents:
+    async def hash_source(
+        self, record: ImportRecord, source: ImportSource, link: Connection, snapshot: str, theirs: SourceFacts
+    ) -> ContentHashes:
         """Hash the source as the snapshot shows it.  `link` holds that snapshot."""
 
         @asynccontextmanager
         async def opener() -> AsyncIterator[Connection]:
-            async with reader(source) as other:
+            async with open_source_session(source) as other:
                 await begin_snapshot(other, snapshot)
                 yield other
 
-        views = _list_readable(theirs.views)
-        hashing = contents.digests(opener, [*theirs.tables, *views], self.jobs, theirs.path)
-        found = await self.watched("hashing the rows on the source", hashing)
-        others = await self._hash_others(opener, record, theirs)
-        of_views = {key: found.pop(key) for key in map(contents.key_of, views)}
-        return Contents(found, await contents.large_objects(link), of_views, others=others)
+        views = _list_readable_views(theirs.views)
+        hashing = table_contents.hash_tables(opener, [*theirs.tables, *views], self.jobs, theirs.path)
+        found = await self.run_with_progress("hashing the rows on the source", hashing)
+        others = await self._hash_noncritical_objects(opener, record, theirs)
+        of_views = {key: found.pop(key) for key in map(table_contents.unique_table_key, views)}
+        return ContentHashes(found, await table_contents.hash_large_objects(link), of_views, others=others)
 
-    async def _hash_others(
-        self, opener: contents.Opener, record: Record, theirs: Theirs
+    async def _hash_noncritical_objects(
+        self, opener: table_contents.Opener, record: ImportRecord, theirs: SourceFacts
     ) -> dict[str, object]:
         """Hash what may differ in a copy that is still of use."""
         tables = [
-            replace(each, columns=each.search_columns, generated=())
-            for each in theirs.tables
-            if each.search_columns
+            replace(each, columns=each.search_columns, generated=()) for each in theirs.tables if each.search_columns
         ]
-        searched = await contents.digests(opener, tables, self.jobs, theirs.path)
-        async with self.target.superuser(record.name) as copy:
-            extensions = await column(copy, "SELECT extname FROM pg_extension")
+        searched = await table_contents.hash_tables(opener, tables, self.jobs, theirs.path)
+        async with self.target.connect_as_superuser(record.name) as copy:
+            extensions = await fetch_column(copy, "SELECT extname FROM pg_extension")
         async with opener() as link:
-            marked = await contents.hash_extension_tables(link, extensions)
+            marked = await table_contents.hash_extension_tables(link, extensions)
         return {f"the generated tsvector of {name}": each for name, each in searched.items()} | {
             f"the extension's table {name}": each for name, each in marked.items()
         }
 
-    async def compare_the_rest(
-        self, record: Record, theirs: Theirs, expected: Contents, found: Contents
-    ) -> Contents:
+    async def compare_noncritical_objects(
+        self, record: ImportRecord, theirs: SourceFacts, expected: ContentHashes, found: ContentHashes
+    ) -> ContentHashes:
         """Add the differences that make the exit status 3."""
-        others = await self._hash_others(partial(self.target.copy, record), record, theirs)
+        others = await self._hash_noncritical_objects(partial(self.target.connect_to_copy, record), record, theirs)
         views = await self.compare_views(record, theirs.views, expected)
-        different = changed(expected.others, others)
+        different = list_changed_keys(expected.others, others)
         return replace(found, differing_views=views, differing_others=different)
 
     async def hash_schema(
-        self, source: Source, theirs: Theirs, snapshot: str | None = None
+        self, source: ImportSource, theirs: SourceFacts, snapshot: str | None = None
     ) -> dict[str, str]:
         """Hash all of the source that must not change while the copy follows it."""
         bin_dir = self.target.config.bin_dir
         found = await hash_schema(bin_dir, source, theirs.excluded_schemas, snapshot)
         for name, text in theirs.settings.items():
-            if changes_answers(name):
+            if can_affect_results(name):
                 found[f"setting {name}"] = hashlib.sha256(text.encode()).hexdigest()[:12]
         return found | {METHOD: "pg_dump"}
 
-    async def of_copy(self, record: Record, tables: Sequence[Table]) -> Contents:
+    async def hash_copy(self, record: ImportRecord, tables: Sequence[ImportedTable]) -> ContentHashes:
         """Hash the copy."""
-        hashing = contents.digests(partial(self.target.copy, record), tables, self.jobs)
-        found = await self.watched("hashing the rows of the copy", hashing)
-        async with self.target.copy(record) as link:
-            return Contents(found, await contents.large_objects(link))
+        hashing = table_contents.hash_tables(partial(self.target.connect_to_copy, record), tables, self.jobs)
+        found = await self.run_with_progress("hashing the rows of the copy", hashing)
+        async with self.target.connect_to_copy(record) as link:
+            return ContentHashes(found, await table_contents.hash_large_objects(link))
 
-    async def refresh_views(self, record: Record, views: Sequence[Table]) -> None:
+    async def refresh_views(self, record: ImportRecord, views: Sequence[ImportedTable]) -> None:
         """Compute the copy's materialized views."""
         async with self.target.connect_as_application(record) as link:
-            work = contents.refresh_views(link, views)
-            await self.watched("refreshing materialized views", work)
+            work = table_contents.refresh_views(link, views)
+            await self.run_with_progress("refreshing materialized views", work)
 
     async def compare_views(
-        self, record: Record, views: Sequence[Table], expected: Contents
+        self, record: ImportRecord, views: Sequence[ImportedTable], expected: ContentHashes
     ) -> list[str]:
         """Name the materialized views that differ.  PostgreSQL can't load old rows into one."""
-        opener = partial(self.target.copy, record)
-        hashing = contents.digests(opener, _list_readable(views), self.jobs)
-        unread = [contents.key_of(each) for each in views if not each.columns]
-        return changed(expected.views, await hashing) + unread
+        opener = partial(self.target.connect_to_copy, record)
+        hashing = table_contents.hash_tables(opener, _list_readable_views(views), self.jobs)
+        unread = [table_contents.unique_table_key(each) for each in views if not each.columns]
+        return list_changed_keys(expected.views, await hashing) + unread
 
     def suspend_constraints(
-        self, copy: Connection, tables: Sequence[Table]
+        self, copy: Connection, tables: Sequence[ImportedTable]
     ) -> AbstractAsyncContextManager[None]:
         """Let rows arrive that the source holds against its own constraints."""
 
@@ -215,18 +221,14 @@ class Steps:
 
         return suspend_constraints(copy, tell, tables)
 
-    async def carry_over(self, record: Record, theirs: Theirs, *, of_answers: bool) -> None:
+    async def copy_settings(self, record: ImportRecord, theirs: SourceFacts, *, of_answers: bool) -> None:
         """Copy the settings that change answers, or the others.
 
         The others, such as timeouts, come last, because they could stop the import itself.
         """
-        wanted = {
-            name: text
-            for name, text in theirs.settings.items()
-            if changes_answers(name) == of_answers
-        }
+        wanted = {name: text for name, text in theirs.settings.items() if can_affect_results(name) == of_answers}
         read = list_custom_settings(theirs.definitions)
-        for name, why in (await self.target.carry_over(record, wanted)).items():
+        for name, why in (await self.target.apply_settings(record, wanted)).items():
             if why is None:
                 self.report(Caution(f"The database has the source's setting of {name}."))
             elif name.lower() in read:
@@ -237,53 +239,49 @@ class Steps:
             else:
                 self.report(Caution(f"The source's setting {name} was not copied: {why}."))
 
-    async def lend_path(self, record: Record, theirs: Theirs) -> None:
+    async def set_function_search_paths(self, record: ImportRecord, theirs: SourceFacts) -> None:
         """Let the copy's functions find what they find on the source."""
-        async with self.target.superuser(record.name) as link:
-            await function_paths.lend_path(link, record.name, theirs.path, theirs.helpers)
+        async with self.target.connect_as_superuser(record.name) as link:
+            await function_search_paths.set_temporary_paths(link, record.name, theirs.path, theirs.helpers)
 
-    async def check_empty(self, record: Record) -> None:
+    async def check_target_empty(self, record: ImportRecord) -> None:
         """Raise ImportRefused if somebody has put objects into the target database."""
-        if found := await self.target.objects_in(record.database):
-            raise ImportRefused(not_empty(record.database, found))
+        if found := await self.target.list_objects(record.database):
+            raise ImportRefused(describe_nonempty_target(record.database, found))
 
-    async def put_in_place(self, record: Record, theirs: Theirs) -> None:
+    async def rename_copy_to_target(self, record: ImportRecord, theirs: SourceFacts) -> None:
         """Give a copy that equals its source the name of the target database."""
-        await self.check_empty(record)
-        await self.carry_over(record, theirs, of_answers=False)
-        await Subscription(self.target, record).switch(on=False)
-        kept = list_kept_paths(theirs, self.target.config.pg_major)
-        async with self.target.superuser(record.name) as link:
-            await function_paths.take_path_back(link, record.name, theirs.path, kept)
-        await self.target.rename(replace(record, phase="done", definitions={}))
+        await self.check_target_empty(record)
+        await self.copy_settings(record, theirs, of_answers=False)
+        await ImportSubscription(self.target, record).set_enabled(on=False)
+        kept = list_path_bound_functions(theirs, self.target.config.pg_major)
+        async with self.target.connect_as_superuser(record.name) as link:
+            await function_search_paths.reset_temporary_paths(link, record.name, theirs.path, kept)
+        await self.target.rename_copy(replace(record, phase="done", definitions={}))
 
-    async def remove(self, record: Record, *, without_source: bool = False) -> None:
+    async def remove_import(self, record: ImportRecord, *, without_source: bool = False) -> None:
         """Remove all traces of an import from both servers.  May be repeated.
 
         Raises SourceNotCleaned.  The record then stays, so that the slot is not forgotten.
         """
-        subscription = Subscription(self.target, record)
-        source = await subscription.source()
-        await subscription.switch(on=False)
+        subscription = ImportSubscription(self.target, record)
+        source = await subscription.read_source()
+        await subscription.set_enabled(on=False)
         if source is not None and without_source:
-            self.report(
-                Caution(f"Run this on {source}, if it still exists: {by_hand(record.name)}")
-            )
+            self.report(Caution(f"Run this on {source}, if it still exists: {manual_cleanup_sql(record.name)}"))
         elif source is not None:
-            await self.clean(source, record)
+            await self.drop_source_replication(source, record)
         await subscription.drop()
-        if kept := await self.target.remove(record):
-            text = (
-                f"Somebody wrote to the empty {record.database} meanwhile. It is now named {kept}."
-            )
+        if kept := await self.target.drop_leftovers(record):
+            text = f"Somebody wrote to the empty {record.database} meanwhile. It is now named {kept}."
             self.report(Caution(text))
 
-    async def clean(self, source: Source, record: Record) -> None:
+    async def drop_source_replication(self, source: ImportSource, record: ImportRecord) -> None:
         """Drop the slot and the publication on the source.  Raises SourceNotCleaned."""
         try:
-            await clean_source(source, record.name)
+            await drop_slot_and_publication(source, record.name)
         except (SourceUnreachable, psycopg.Error) as error:
-            why = reason(error) if isinstance(error, psycopg.Error) else error.message
+            why = format_error(error) if isinstance(error, psycopg.Error) else error.message
             raise SourceNotCleaned(
                 f"the slot {record.name} may still be on the source, and fill its disk: {why}. "
                 "If the source is gone for good, add --without-source"

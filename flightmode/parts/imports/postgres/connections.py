@@ -8,10 +8,10 @@ import psycopg
 from psycopg import sql
 
 from flightmode.errors import ImportRefused, SourceUnreachable
-from flightmode.parts.imports.postgres.source import Source
+from flightmode.parts.imports.postgres.source import ImportSource
 from flightmode.postgres.sql.connection import Connection
+from flightmode.postgres.sql.data_session import DataSession
 from flightmode.postgres.sql.login import connect_as_client
-from flightmode.postgres.sql.session import Session
 
 
 async def connect(conninfo: str, **more: Any) -> Connection:
@@ -19,35 +19,35 @@ async def connect(conninfo: str, **more: Any) -> Connection:
     return await connect_as_client(conninfo, prepare_threshold=None, client_encoding="UTF8", **more)
 
 
-async def rows(link: Connection, query: LiteralString, *parts: Any) -> list[tuple[Any, ...]]:
+async def fetch_rows(link: Connection, query: LiteralString, *parts: Any) -> list[tuple[Any, ...]]:
     """Run a statement, with each `{}` filled by a value or an `sql.Identifier`."""
     cursor = await link.execute(sql.SQL(query).format(*parts) if parts else query)
     return await cursor.fetchall() if cursor.description else []
 
 
-async def value(link: Connection, query: LiteralString, *parts: Any) -> Any:
-    """Like `rows`, but return the first value, or None if there is no row."""
-    found = await rows(link, query, *parts)
+async def fetch_value(link: Connection, query: LiteralString, *parts: Any) -> Any:
+    """Like `fetch_rows`, but return the first value, or None if there is no row."""
+    found = await fetch_rows(link, query, *parts)
     return found[0][0] if found else None
 
 
-async def column(link: Connection, query: LiteralString, *parts: Any) -> list[Any]:
-    """Like `rows`, but return the first value of each row."""
-    return [row[0] for row in await rows(link, query, *parts)]
+async def fetch_column(link: Connection, query: LiteralString, *parts: Any) -> list[Any]:
+    """Like `fetch_rows`, but return the first value of each row."""
+    return [row[0] for row in await fetch_rows(link, query, *parts)]
 
 
-def reason(error: psycopg.Error) -> str:
+def format_error(error: psycopg.Error) -> str:
     """Return the error's message on one line, without the statement, which may hold a password."""
     return " ".join((error.diag.message_primary or str(error)).split())
 
 
 @asynccontextmanager
-async def reader(source: Source, *, refuse_pooler: bool = False) -> AsyncIterator[Connection]:
+async def open_source_session(source: ImportSource, *, refuse_pooler: bool = False) -> AsyncIterator[Connection]:
     """Open a read-only session on the source.  Raises SourceUnreachable, ImportRefused."""
     try:
-        link = await connect(source.secret)
+        link = await connect(source.conninfo_with_password)
     except psycopg.Error as error:
-        text = f"the primary can't connect to {source}: {reason(error)}"
+        text = f"the primary can't connect to {source}: {format_error(error)}"
         if "does not support SSL" in text:
             text += ". To send the data unencrypted, add ?sslmode=disable to the URL"
         elif "password" not in text and "does not exist" not in text:
@@ -56,17 +56,17 @@ async def reader(source: Source, *, refuse_pooler: bool = False) -> AsyncIterato
     try:
         if refuse_pooler:
             await _refuse_pooler(source, link)
-        await Session.start(link)
+        await DataSession.start(link)
         await link.execute("SET default_transaction_read_only = on")
         yield link
     finally:
         await link.close()
 
 
-async def _refuse_pooler(source: Source, link: Connection) -> None:
+async def _refuse_pooler(source: ImportSource, link: Connection) -> None:
     """This must come before the first SET, which a pooler would pass on to the application."""
-    pid = await value(link, "SELECT pg_catalog.pg_backend_pid()")
-    if source.pools_transactions(has_other_pid=pid != link.info.backend_pid):
+    pid = await fetch_value(link, "SELECT pg_catalog.pg_backend_pid()")
+    if source.is_transaction_pooler(has_other_pid=pid != link.info.backend_pid):
         raise ImportRefused(
             f"{source} is a connection pooler. It could pass the dump's settings on to your "
             "application. Use the server's direct address. If the pooler is in session mode, "
@@ -78,5 +78,5 @@ async def begin_snapshot(link: Connection, exported: str | None = None) -> str:
     """Begin a transaction with this snapshot or a new one, and export it for other sessions."""
     await link.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
     if exported is not None:
-        await rows(link, "SET TRANSACTION SNAPSHOT {}", exported)
-    return str(await value(link, "SELECT pg_export_snapshot()"))
+        await fetch_rows(link, "SET TRANSACTION SNAPSHOT {}", exported)
+    return str(await fetch_value(link, "SELECT pg_export_snapshot()"))

@@ -11,8 +11,8 @@ from typing import Final
 import psycopg
 from psycopg.sql import Identifier
 
-from flightmode.parts.imports.postgres.connections import rows
-from flightmode.parts.imports.postgres.facts import Table
+from flightmode.parts.imports.postgres.connections import fetch_rows
+from flightmode.parts.imports.postgres.facts import ImportedTable
 from flightmode.postgres.sql.connection import Connection
 
 FRAGILE: Final = """
@@ -44,14 +44,14 @@ SET LOCAL extra_float_digits = 3; SET LOCAL DateStyle = ISO; SET LOCAL IntervalS
 
 @asynccontextmanager
 async def suspend_constraints(
-    copy: Connection, tell_unproven: Callable[[str], None], tables: Sequence[Table]
+    copy: Connection, tell_unproven: Callable[[str], None], tables: Sequence[ImportedTable]
 ) -> AsyncIterator[None]:
     """Drop such constraints of these tables, and add them again if the block succeeds.
 
     One that old rows break comes back as NOT VALID.  It then checks new rows, as on the source.
     """
     dropped = list[tuple[str, ...]]()
-    while found := await _find_fragile(copy, tables):
+    while found := await _find_fragile_constraints(copy, tables):
         for _, drop, *_ in found:
             await copy.execute(drop.encode())
         dropped += found
@@ -66,8 +66,8 @@ async def suspend_constraints(
         await copy.execute(comment.encode())
 
 
-async def _find_fragile(copy: Connection, tables: Sequence[Table]) -> list[tuple[str, ...]]:
+async def _find_fragile_constraints(copy: Connection, tables: Sequence[ImportedTable]) -> list[tuple[str, ...]]:
     async with copy.transaction(force_rollback=True):
         await copy.execute(EXACT_CONSTANTS)
         names = [Identifier(each.schema, each.name).as_string() for each in tables]
-        return await rows(copy, FRAGILE + _OF_TABLES, names)
+        return await fetch_rows(copy, FRAGILE + _OF_TABLES, names)

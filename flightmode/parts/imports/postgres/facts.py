@@ -4,13 +4,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
-from flightmode.parts.imports.postgres.definitions import Definition
-from flightmode.parts.imports.postgres.source import OTHER, Provider
+from flightmode.parts.imports.postgres.code_analysis import CodeDefinition
+from flightmode.parts.imports.postgres.source import OTHER, PostgresProvider
 
 _SHOWN: Final = 8
 
 
-def listed(names: Iterable[object]) -> str:
+def format_name_list(names: Iterable[object]) -> str:
     """Join the first few names, and count the rest."""
     every = [str(each) for each in names]
     more = f" and {len(every) - _SHOWN} more" if len(every) > _SHOWN else ""
@@ -18,7 +18,7 @@ def listed(names: Iterable[object]) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class ImportRequest:
     """What the operator asks of the primary."""
 
     action: Literal["plan", "import", "status", "finish", "abort"]
@@ -51,7 +51,7 @@ class TextSample:
 
 
 @dataclass(frozen=True, slots=True)
-class Table:
+class ImportedTable:
     """A table of the source that holds rows itself.  Each partition is one."""
 
     schema: str
@@ -78,14 +78,14 @@ class Table:
         return f"{self.schema}.{self.name}"
 
     @property
-    def is_followed(self) -> bool:
+    def is_replicated(self) -> bool:
         """Whether it is published.  Other tables are copied again by `--finish`."""
         is_unsafe = self.has_replica_trigger or self.has_fragile_check
         return self.has_key and self.is_logged and self.is_owned and not is_unsafe
 
 
 @dataclass(frozen=True, slots=True)
-class Policy:
+class SourceRowPolicy:
     """A policy for certain roles, on a table whose row security applies to its owner too."""
 
     name: str
@@ -99,7 +99,7 @@ class Policy:
 
 
 @dataclass(frozen=True, slots=True)
-class Role:
+class SourceRole:
     """The application's role on the source.  Our owner takes its place."""
 
     name: str = ""
@@ -107,14 +107,14 @@ class Role:
     """Whether the import logs in with it."""
     bypasses: bool = False
     """Whether row security never applies to it."""
-    policies: Sequence[Policy] = ()
+    policies: Sequence[SourceRowPolicy] = ()
     restricted: Sequence[str] = ()
     """The tables whose row security applies to it only because it does not own them."""
     others_that_bypass: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Extension:
+class SourceExtension:
     """An extension of the source."""
 
     name: str
@@ -125,7 +125,7 @@ class Extension:
 
 
 @dataclass(frozen=True, slots=True)
-class Offer:
+class OfferedExtension:
     """An extension whose files the primary has."""
 
     version: str
@@ -134,11 +134,11 @@ class Offer:
 
 
 @dataclass(frozen=True, slots=True)
-class Theirs:
+class SourceFacts:
     """The source, without the schemas and extensions that are left out."""
 
     major: int
-    provider: Provider = OTHER
+    provider: PostgresProvider = OTHER
     encoding: str = "UTF8"
     locale: str = "C.UTF-8"
     is_icu: bool = False
@@ -146,10 +146,10 @@ class Theirs:
     """The locale that decides which characters are letters, and their upper and lower case."""
     is_replica: bool = False
     schemas: Sequence[str] = ()
-    tables: Sequence[Table] = ()
-    extensions: Sequence[Extension] = ()
+    tables: Sequence[ImportedTable] = ()
+    extensions: Sequence[SourceExtension] = ()
     excluded_schemas: Sequence[str] = ()
-    excluded_extensions: Sequence[Extension] = ()
+    excluded_extensions: Sequence[SourceExtension] = ()
     unreadable: Sequence[str] = ()
     """Tables and sequences whose content our role can't see in full."""
     need_superuser: Sequence[str] = ()
@@ -169,8 +169,8 @@ class Theirs:
     cannot_follow: Sequence[str] = ()
     limits_slots: bool = True
     """Whether max_slot_wal_keep_size is set."""
-    role: Role = Role()
-    definitions: Sequence[Definition] = ()
+    role: SourceRole = SourceRole()
+    definitions: Sequence[CodeDefinition] = ()
     settings: Mapping[str, str] = field(default_factory=dict)
     """What our owner needs to get the answers of `role`."""
     hidden_settings: Sequence[str] = ()
@@ -179,7 +179,7 @@ class Theirs:
     """The schemas in which `role` looks names up."""
     visible: Sequence[str] = ()
     """The names of the objects in them."""
-    views: Sequence[Table] = ()
+    views: Sequence[ImportedTable] = ()
     """The materialized views that have been filled.  Unreadable ones have no columns."""
     operators: Sequence[str] = ()
     """Each use of an operator that is not built in, and the table or view that has it."""
@@ -201,13 +201,13 @@ class Theirs:
 
 
 @dataclass(frozen=True, slots=True)
-class Ours:
+class TargetFacts:
     """This cluster's primary."""
 
     major: int
     free_bytes: int
     disk_bytes: int
-    offered: Mapping[str, Offer] = field(default_factory=dict)
+    offered: Mapping[str, OfferedExtension] = field(default_factory=dict)
     roles: Sequence[str] = ()
     collations: Sequence[str] = ()
     owner_is_superuser: bool = False

@@ -14,8 +14,8 @@ from typing import Final
 from psycopg import sql
 
 from flightmode import process
-from flightmode.parts.imports.postgres.connections import rows
-from flightmode.parts.imports.postgres.facts import Ours, Request, TextSample, Theirs
+from flightmode.parts.imports.postgres.connections import fetch_rows
+from flightmode.parts.imports.postgres.facts import ImportRequest, SourceFacts, TargetFacts, TextSample
 from flightmode.parts.imports.postgres.settings import LOCALES
 from flightmode.postgres.sql.connection import Connection
 
@@ -45,7 +45,7 @@ FROM words, here
 
 
 @dataclass(frozen=True, slots=True)
-class Locale:
+class ImportLocale:
     """The rules for text of the new database."""
 
     collate: str
@@ -64,40 +64,38 @@ class Locale:
             "ICU_RULES": self.icu_rules,
             "BUILTIN_LOCALE": self.builtin,
         }
-        return sql.SQL(" ").join(
-            sql.SQL("{} {}").format(sql.SQL(name), text) for name, text in options.items() if text
-        )
+        return sql.SQL(" ").join(sql.SQL("{} {}").format(sql.SQL(name), text) for name, text in options.items() if text)
 
 
-async def sample_text(link: Connection) -> TextSample:
+async def sample_locale_behavior(link: Connection) -> TextSample:
     """Ask a database to sort some words, to change their case, and to index them for a search."""
-    return TextSample(*(await rows(link, _SAMPLE))[0])
+    return TextSample(*(await fetch_rows(link, _SAMPLE))[0])
 
 
-def find_recipe(name: str, supported: str) -> tuple[str, str] | None:
+def find_localedef_recipe(name: str, supported: str) -> tuple[str, str] | None:
     """Return the definition and the character map for localedef, from glibc's list.  Pure."""
     if not (parts := _NAME.fullmatch(name)):
         return None
     definition = parts[1] + (parts[3] or "")
     for entry, _, charmap in (each.partition(" ") for each in supported.splitlines()):
-        is_meant = _squash(parts[2]) == _squash(charmap) if parts[2] else entry == name
+        is_meant = _normalize_charmap(parts[2]) == _normalize_charmap(charmap) if parts[2] else entry == name
         if is_meant and re.sub(r"\.[^@]*", "", entry) == definition:
             return definition, charmap
     return None
 
 
-def _squash(charmap: str) -> str:
+def _normalize_charmap(charmap: str) -> str:
     return re.sub(r"[\W_]", "", charmap).lower()
 
 
-def list_recipes(theirs: Theirs) -> dict[str, tuple[str, str]]:
+def list_localedef_recipes(theirs: SourceFacts) -> dict[str, tuple[str, str]]:
     """Return the recipe of each locale of the source that this machine can generate."""
     supported = _SUPPORTED.read_text() if _SUPPORTED.exists() else ""
     names = (theirs.locale, theirs.ctype, *(theirs.settings.get(each, "") for each in LOCALES))
-    return {name: found for name in names if (found := find_recipe(name, supported))}
+    return {name: found for name in names if (found := find_localedef_recipe(name, supported))}
 
 
-async def try_sort_order(theirs: Theirs, recipe: tuple[str, str] | None) -> bool:
+async def has_same_sort_order(theirs: SourceFacts, recipe: tuple[str, str] | None) -> bool:
     """Whether our C library sorts as the source does.  The locale is generated only for this."""
     if recipe is None or theirs.is_icu or theirs.builtin:
         return False
@@ -108,12 +106,12 @@ async def try_sort_order(theirs: Theirs, recipe: tuple[str, str] | None) -> bool
         generate = ["/usr/bin/localedef", "-i", recipe[0], "-f", recipe[1], f"{directory}/trial"]
         environment = {"LOCPATH": directory, "LC_ALL": "trial", "PATH": "/usr/bin:/bin"}
         for argv in (generate, ["/usr/bin/sort", f"--output={result}", str(words)]):
-            if (await process.run(argv, environment)).status != 0:
+            if (await process.run_program(argv, environment)).status != 0:
                 return False
         return result.read_bytes() == expected  # noqa: ASYNC240
 
 
-def _find_same_locale(theirs: Theirs, ours: Ours) -> Locale | None:
+def _find_same_locale(theirs: SourceFacts, ours: TargetFacts) -> ImportLocale | None:
     """Return a locale with the source's rules, if the nodes have one or can generate it."""
     ctype = _BUILT_IN.get(theirs.ctype.upper())
     if not (ctype := ctype or (theirs.ctype if theirs.ctype in ours.recipes else None)):
@@ -121,18 +119,18 @@ def _find_same_locale(theirs: Theirs, ours: Ours) -> Locale | None:
     if theirs.is_icu:
         has_icu = "und-x-icu" in ours.collations
         collate = ctype if ctype == "C.UTF-8" else "C"
-        return Locale(collate, ctype, theirs.locale, theirs.icu_rules) if has_icu else None
+        return ImportLocale(collate, ctype, theirs.locale, theirs.icu_rules) if has_icu else None
     if theirs.builtin:
-        return Locale("C", ctype, builtin=theirs.builtin)
+        return ImportLocale("C", ctype, builtin=theirs.builtin)
     if plain := _BUILT_IN.get(theirs.locale.upper()):
-        return Locale(plain, ctype)
+        return ImportLocale(plain, ctype)
     if ours.sorts_alike:
-        return Locale(theirs.locale, ctype)
+        return ImportLocale(theirs.locale, ctype)
     order = [*theirs.sample.order]
-    return Locale("C", ctype) if order and order == sorted(order) else None
+    return ImportLocale("C", ctype) if order and order == sorted(order) else None
 
 
-def choose_locale(theirs: Theirs, ours: Ours) -> Locale:
+def choose_locale(theirs: SourceFacts, ours: TargetFacts) -> ImportLocale:
     """Choose the source's rules, or else the nearest that every node has: its language of ICU."""
     if same := _find_same_locale(theirs, ours):
         return same
@@ -140,19 +138,19 @@ def choose_locale(theirs: Theirs, ours: Ours) -> Locale:
     language = re.match(r"[a-z]{2,3}(_[A-Z]{2})?(?=[.@]|$)", theirs.locale)
     has_icu = "und-x-icu" in ours.collations and theirs.encoding not in _WITHOUT_ICU
     if not has_icu or not (theirs.is_icu or language):
-        return Locale(libc, libc)
+        return ImportLocale(libc, libc)
     named = language[0].replace("_", "-") if language and not theirs.is_icu else theirs.locale
-    return Locale(libc, libc, named, theirs.icu_rules)
+    return ImportLocale(libc, libc, named, theirs.icu_rules)
 
 
-def list_needed_locales(theirs: Theirs, ours: Ours) -> dict[str, tuple[str, str]]:
+def list_needed_locales(theirs: SourceFacts, ours: TargetFacts) -> dict[str, tuple[str, str]]:
     """Return the recipe of each locale that every database node needs before the import."""
     locale = choose_locale(theirs, ours)
     names = (locale.collate, locale.ctype, *(theirs.settings.get(each, "") for each in LOCALES))
     return {name: ours.recipes[name] for name in names if name in ours.recipes}
 
 
-def describe_locale_change(theirs: Theirs, ours: Ours) -> str:
+def describe_locale_change(theirs: SourceFacts, ours: TargetFacts) -> str:
     """Say how the copy would treat text differently.  Empty if it would not."""
     if _find_same_locale(theirs, ours):
         return ""
@@ -168,7 +166,7 @@ def describe_locale_change(theirs: Theirs, ours: Ours) -> str:
     return text
 
 
-def find_locale_obstacles(theirs: Theirs, ours: Ours, request: Request) -> Iterator[str]:
+def find_locale_obstacles(theirs: SourceFacts, ours: TargetFacts, request: ImportRequest) -> Iterator[str]:
     """Yield the change of the locale, unless the operator has accepted it."""
     if "locale" not in request.accept and (change := describe_locale_change(theirs, ours)):
         yield f"{change} {ACCEPT}."

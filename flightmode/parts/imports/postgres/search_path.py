@@ -13,9 +13,7 @@ _LOWER: Final = {code: code + 32 for code in range(ord("A"), ord("Z") + 1)}
 
 def split_path(text: str) -> list[str]:
     """Return the names of its schemas."""
-    return [
-        bare.translate(_LOWER) or quoted.replace('""', '"') for quoted, bare in _ITEM.findall(text)
-    ]
+    return [bare.translate(_LOWER) or quoted.replace('""', '"') for quoted, bare in _ITEM.findall(text)]
 
 
 def join_path(schemas: Iterable[str]) -> str:
@@ -28,7 +26,7 @@ def resolve_path(text: str, role: str) -> list[str]:
     return [role if each == USER else each for each in split_path(text)]
 
 
-def move_path(
+def translate_path_for_owners(
     text: str, role: str, owners: Collection[str], schemas: Collection[str], closed: Collection[str]
 ) -> str:
     """Return a value with which each of `owners` finds what `role` finds with `text`.

@@ -9,9 +9,9 @@ import psycopg
 from psycopg import sql
 from psycopg.sql import Identifier
 
-from flightmode.parts.imports.postgres.connections import column, reason, rows, value
-from flightmode.parts.imports.postgres.definitions import Definition, list_custom_settings
-from flightmode.parts.imports.postgres.facts import Role
+from flightmode.parts.imports.postgres.code_analysis import CodeDefinition, list_custom_settings
+from flightmode.parts.imports.postgres.connections import fetch_column, fetch_rows, fetch_value, format_error
+from flightmode.parts.imports.postgres.facts import SourceRole
 from flightmode.postgres.sql.connection import Connection
 
 LOCALES: Final = ("lc_monetary", "lc_numeric", "lc_time")
@@ -63,7 +63,7 @@ WHERE setdatabase = 0 AND setrole = (SELECT oid FROM pg_roles WHERE rolname = {}
 """
 
 
-def changes_answers(name: str) -> bool:
+def can_affect_results(name: str) -> bool:
     """Whether users' expressions can depend on this setting."""
     return name in MEANING or "." in name
 
@@ -87,7 +87,7 @@ def may_set_unknown(name: str, libraries: Collection[str]) -> bool:
     return bool(dot) and prefix.removeprefix("pg_") not in stems
 
 
-def parse_stored(lines: Sequence[str]) -> dict[str, str]:
+def parse_stored_settings(lines: Sequence[str]) -> dict[str, str]:
     """Read the rows of `STORED`.  A later one wins, as in PostgreSQL."""
     pairs = (each.partition("=") for each in lines)
     named = ((name.lower() if "." in name else name, text) for name, _, text in pairs)
@@ -95,7 +95,7 @@ def parse_stored(lines: Sequence[str]) -> dict[str, str]:
 
 
 async def _load_libraries(link: Connection) -> None:
-    for each in await column(link, LIBRARY_CALLS):
+    for each in await fetch_column(link, LIBRARY_CALLS):
         # If it fails, the library's settings count as unknown.
         with suppress(psycopg.ProgrammingError, psycopg.NotSupportedError):
             async with link.transaction():
@@ -103,31 +103,31 @@ async def _load_libraries(link: Connection) -> None:
 
 
 async def read_settings(
-    link: Connection, role: Role, definitions: Sequence[Definition]
+    link: Connection, role: SourceRole, definitions: Sequence[CodeDefinition]
 ) -> tuple[dict[str, str], list[str]]:
     """Return the settings of the application's role, and the names of those that we can't see."""
-    known = await column(link, "SELECT name FROM pg_settings")
+    known = await fetch_column(link, "SELECT name FROM pg_settings")
     await _load_libraries(link)
-    login = await value(link, "SELECT session_user") if role.is_login else role.name
-    found, hidden = parse_stored(await column(link, STORED, login)), list[str]()
-    for name, text, origin in await rows(link, _OF_SESSION, list(MEANING), known):
+    login = await fetch_value(link, "SELECT session_user") if role.is_login else role.name
+    found, hidden = parse_stored_settings(await fetch_column(link, STORED, login)), list[str]()
+    for name, text, origin in await fetch_rows(link, _OF_SESSION, list(MEANING), known):
         if role.is_login or origin == "client":
             found[name] = text
         elif name not in found and origin in _OF_LOGIN:
             hidden.append(name)
         else:
             found.setdefault(name, text)
-    defined = await column(link, "SELECT lower(name) FROM pg_settings")
+    defined = await fetch_column(link, "SELECT lower(name) FROM pg_settings")
     for name in sorted(list_custom_settings(definitions) - {*defined, *found}):
         # The application can't read such a setting either.
         with suppress(psycopg.errors.InsufficientPrivilege):
             async with link.transaction():
-                if text := await value(link, "SELECT current_setting({}, true)", name):
+                if text := await fetch_value(link, "SELECT current_setting({}, true)", name):
                     found[name] = text
     return found, hidden
 
 
-async def find_refused(link: Connection, settings: Mapping[str, str]) -> list[str]:
+async def find_rejected_settings(link: Connection, settings: Mapping[str, str]) -> list[str]:
     """Name those of `MEANING` whose value this server does not accept."""
     refused = []
     for name in sorted(settings.keys() & {*MEANING} - {"search_path"}):
@@ -135,18 +135,14 @@ async def find_refused(link: Connection, settings: Mapping[str, str]) -> list[st
             continue
         try:
             async with link.transaction(force_rollback=True):
-                await rows(link, "SELECT set_config({}, {}, true)", name, settings[name])
+                await fetch_rows(link, "SELECT set_config({}, {}, true)", name, settings[name])
         except psycopg.Error:
             refused.append(name)
     return refused
 
 
 async def store_settings(
-    copy: Connection,
-    superuser: Connection,
-    owner: str,
-    settings: Mapping[str, str],
-    libraries: Collection[str],
+    copy: Connection, superuser: Connection, owner: str, settings: Mapping[str, str], libraries: Collection[str]
 ) -> dict[str, str | None]:
     """Store settings in the database of `copy`.  Return the reason of each failure, or None.
 
@@ -155,8 +151,8 @@ async def store_settings(
     """
     await _load_libraries(copy)
     database, outcomes = Identifier(copy.info.dbname), dict[str, str | None]()
-    ours = dict(await rows(copy, "SELECT name, reset_val FROM pg_settings"))
-    overridden = await column(superuser, _OVERRIDDEN, owner)
+    ours = dict(await fetch_rows(copy, "SELECT name, reset_val FROM pg_settings"))
+    overridden = await fetch_column(superuser, _OVERRIDDEN, owner)
     for name, text in settings.items():
         is_overridden = name.lower() in overridden
         if name in MEANING and ours.get(name) == text and not is_overridden:
@@ -164,21 +160,21 @@ async def store_settings(
         is_made_up = name not in ours and may_set_unknown(name, libraries)
         try:
             target = sql.SQL("DATABASE {}").format(database)
-            await _store(superuser if is_made_up else copy, target, name, text)
+            await _store_setting(superuser if is_made_up else copy, target, name, text)
             if is_overridden:
                 target = sql.SQL("ROLE {} IN DATABASE {}").format(Identifier(owner), database)
-                await _store(superuser, target, name, text)
+                await _store_setting(superuser, target, name, text)
             outcomes[name] = None
         except (psycopg.ProgrammingError, psycopg.DataError) as error:
-            outcomes[name] = reason(error)
+            outcomes[name] = format_error(error)
     return outcomes
 
 
-async def _store(link: Connection, target: sql.Composed, name: str, text: str) -> None:
+async def _store_setting(link: Connection, target: sql.Composed, name: str, text: str) -> None:
     if name != "search_path":
-        await rows(link, "ALTER {} SET {} = {}", target, Identifier(*name.split(".")), text)
+        await fetch_rows(link, "ALTER {} SET {} = {}", target, Identifier(*name.split(".")), text)
         return
     # A literal would count as the name of one schema.
     async with link.transaction():
-        await rows(link, "SELECT pg_catalog.set_config('search_path', {}, true)", text)
-        await rows(link, "ALTER {} SET search_path FROM CURRENT", target)
+        await fetch_rows(link, "SELECT pg_catalog.set_config('search_path', {}, true)", text)
+        await fetch_rows(link, "ALTER {} SET search_path FROM CURRENT", target)

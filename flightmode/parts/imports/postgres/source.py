@@ -20,15 +20,13 @@ _ALWAYS: Final = {
     "keepalives_interval": "10",
     "keepalives_count": "4",
 }
-_ACCEPTED: Final = frozenset(
-    {"host", "port", "user", "dbname", "sslmode", "sslrootcert", "channel_binding", "options"}
-)
+_ACCEPTED: Final = frozenset({"host", "port", "user", "dbname", "sslmode", "sslrootcert", "channel_binding", "options"})
 """Other parameters could make libpq log in with the node's own files."""
 _MODES: Final = ("disable", "require", "verify-ca", "verify-full")
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class ImportSource:
     """Where the source is, and how to log in."""
 
     words: Mapping[str, str]
@@ -47,7 +45,7 @@ class Source:
         words = {name: value for name, value in words.items() if name not in _ALWAYS}
         if words.get("sslmode", "prefer") in ("prefer", "allow"):
             words["sslmode"] = "require"
-        if problem := _problem(words):
+        if problem := _find_conninfo_problem(words):
             raise RequestWrong(problem, hint=_HELP)
         if words.get("sslrootcert") == "system":
             words |= {"sslmode": "verify-full", "sslrootcert": _SYSTEM_CAS}
@@ -59,16 +57,16 @@ class Source:
         return "{user}@{host}:{port}/{dbname}".format_map(self.words)
 
     @property
-    def public(self) -> str:
+    def conninfo_without_password(self) -> str:
         """The connection string for a program's arguments."""
         return make_conninfo(**_ALWAYS, **self.words)
 
     @property
-    def secret(self) -> str:
+    def conninfo_with_password(self) -> str:
         """The connection string with the password."""
-        return make_conninfo(self.public, password=self.password)
+        return make_conninfo(self.conninfo_without_password, password=self.password)
 
-    def pools_transactions(self, *, has_other_pid: bool) -> bool:
+    def is_transaction_pooler(self, *, has_other_pid: bool) -> bool:
         """Whether a pooler may give our session's settings to the application.
 
         A pooler makes up the process ID that it sends at login.  So do Neon's direct address and
@@ -82,7 +80,7 @@ class Source:
         return has_other_pid
 
 
-def _problem(words: Mapping[str, str]) -> str:
+def _find_conninfo_problem(words: Mapping[str, str]) -> str:
     if missing := [name for name in ("user", "host", "dbname") if not words.get(name)]:
         return f"the source has no {' and no '.join(missing)}: write it like {_EXAMPLE}"
     port = words.get("port", "5432")
@@ -98,7 +96,7 @@ def _problem(words: Mapping[str, str]) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Provider:
+class PostgresProvider:
     """A company that runs PostgreSQL for others."""
 
     name: str
@@ -111,13 +109,11 @@ class Provider:
     """Its own schemas and extensions, which work nowhere else."""
 
 
-OTHER: Final = Provider(
-    "PostgreSQL",
-    "",
-    "Set wal_level = logical and restart the source, and give your role REPLICATION",
+OTHER: Final = PostgresProvider(
+    "PostgreSQL", "", "Set wal_level = logical and restart the source, and give your role REPLICATION"
 )
 PROVIDERS: Final = (
-    Provider(
+    PostgresProvider(
         "Amazon RDS",
         "rds_superuser",
         "Set rds.logical_replication = 1 in the parameter group, reboot the instance, and run "
@@ -125,7 +121,7 @@ PROVIDERS: Final = (
         ("aws_commons", "aws_lambda", "aws_s3", "rds_tools"),
         ("aws_commons", "aws_lambda", "aws_s3", "rds_tools", "apg_plan_mgmt"),
     ),
-    Provider(
+    PostgresProvider(
         "Supabase",
         "supabase_admin",
         "Use the direct connection (db.PROJECT.supabase.co), which needs IPv6 or the IPv4 add-on",
@@ -136,14 +132,14 @@ PROVIDERS: Final = (
         ),
         ("pg_graphql", "pg_net", "pgjwt", "pgsodium", "supabase_vault"),
     ),
-    Provider(
+    PostgresProvider(
         "Neon",
         "neon_superuser",
         "Enable logical replication in the project's settings",
         ("neon", "neon_migration"),
         ("neon", "neon_utils"),
     ),
-    Provider(
+    PostgresProvider(
         "Heroku",
         "heroku_admin",
         "Heroku gives its customers no replication rights: import without --follow",
@@ -153,6 +149,6 @@ PROVIDERS: Final = (
 """Heroku comes last: its newer servers run on Amazon's, and the last match counts."""
 
 
-def provider_of(roles: list[str]) -> Provider:
+def detect_provider(roles: list[str]) -> PostgresProvider:
     """Recognise the provider by the source's roles."""
     return next((each for each in reversed(PROVIDERS) if each.role in roles), OTHER)

@@ -16,13 +16,13 @@ from psycopg.sql import Identifier
 from flightmode.parts.imports.postgres.connections import (
     begin_snapshot,
     connect,
-    reader,
-    rows,
-    value,
+    fetch_rows,
+    fetch_value,
+    open_source_session,
 )
-from flightmode.parts.imports.postgres.facts import Table
-from flightmode.parts.imports.postgres.source import Source
-from flightmode.parts.imports.postgres.target import Record, Target
+from flightmode.parts.imports.postgres.facts import ImportedTable
+from flightmode.parts.imports.postgres.source import ImportSource
+from flightmode.parts.imports.postgres.target import ImportRecord, ImportTarget
 from flightmode.postgres.sql.connection import Connection
 
 _POLL_S: Final = 0.2
@@ -46,7 +46,7 @@ FROM pg_replication_slots AS s WHERE slot_name = {}
 
 
 @dataclass(frozen=True, slots=True)
-class Slot:
+class ImportSlot:
     """The import's slot on the source.  Positions are in bytes of the source's WAL."""
 
     is_active: bool
@@ -55,84 +55,82 @@ class Slot:
     retained_bytes: int
 
 
-async def slot_of(link: Connection, name: str) -> Slot | None:
+async def read_slot(link: Connection, name: str) -> ImportSlot | None:
     """Look at the slot.  None if it is gone, or the source has deleted WAL that it needs."""
-    for is_active, is_lost, *positions in await rows(link, _SLOT, name):
+    for is_active, is_lost, *positions in await fetch_rows(link, _SLOT, name):
         if not is_lost:
-            return Slot(is_active, *positions)
+            return ImportSlot(is_active, *positions)
     return None
 
 
-async def publish(source: Source, name: str, tables: Sequence[Table]) -> None:
+async def create_publication(source: ImportSource, name: str, tables: Sequence[ImportedTable]) -> None:
     """Publish the tables that can be followed.
 
     It names each table, and no parent.  The source refuses UPDATE and DELETE on a published table
     without a replica identity, and that must not hit a table or partition that is created later.
     """
-    chosen = [Identifier(each.schema, each.name) for each in tables if each.is_followed]
+    chosen = [Identifier(each.schema, each.name) for each in tables if each.is_replicated]
     listed = sql.SQL(", ").join(sql.SQL("ONLY {}").format(each) for each in chosen)
     which = sql.SQL("FOR TABLE {}").format(listed) if chosen else sql.SQL("")
-    async with reader(source) as link:
+    async with open_source_session(source) as link:
         await link.execute("SET default_transaction_read_only = off")
-        await rows(link, "CREATE PUBLICATION {} {}", Identifier(name), which)
+        await fetch_rows(link, "CREATE PUBLICATION {} {}", Identifier(name), which)
 
 
-async def create_slot(source: Source, name: str, link: Connection) -> str:
+async def create_slot(source: ImportSource, name: str, link: Connection) -> str:
     """Create the slot, and begin a transaction on `link` that sees all that comes before it.
 
     Returns the snapshot.  The source first waits for its open transactions to end.
     """
-    async with await connect(source.secret, replication="database") as sender:
+    async with await connect(source.conninfo_with_password, replication="database") as sender:
         create = "CREATE_REPLICATION_SLOT {} LOGICAL pgoutput EXPORT_SNAPSHOT"
-        ((_, _, snapshot, _),) = await rows(sender, create, Identifier(name))
+        ((_, _, snapshot, _),) = await fetch_rows(sender, create, Identifier(name))
         return await begin_snapshot(link, snapshot)
 
 
-async def clean_source(source: Source, name: str) -> None:
+async def drop_slot_and_publication(source: ImportSource, name: str) -> None:
     """Drop the slot and the publication.  May be repeated.  Raises SourceUnreachable."""
-    drop = (
-        "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = {}"
-    )
+    drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = {}"
     end = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = {}"
-    async with reader(source) as link:
+    async with open_source_session(source) as link:
         await link.execute("SET default_transaction_read_only = off")
         for left in reversed(range(_RELEASE_TRIES)):
             try:
-                await rows(link, drop, name)
+                await fetch_rows(link, drop, name)
                 break
             except psycopg.errors.ObjectInUse:
                 if not left:
                     raise
                 # The sender may still serve a primary that has lost its power.
-                await rows(link, end, name)
+                await fetch_rows(link, end, name)
                 await asyncio.sleep(_POLL_S)
-        await rows(link, "DROP PUBLICATION IF EXISTS {}", Identifier(name))
+        await fetch_rows(link, "DROP PUBLICATION IF EXISTS {}", Identifier(name))
 
 
-def by_hand(name: str) -> str:
-    """Return the statements that do what `clean_source` does."""
+def manual_cleanup_sql(name: str) -> str:
+    """Return the statements that do what `drop_slot_and_publication` does."""
     return f"SELECT pg_drop_replication_slot('{name}'); DROP PUBLICATION {name};"
 
 
-class Subscription:
-    """The import's subscription on the primary.  Its methods raise like those of `Target`."""
+class ImportSubscription:
+    """The import's subscription on the primary.  Its methods raise like those of `ImportTarget`."""
 
-    def __init__(self, target: Target, record: Record) -> None:
+    def __init__(self, target: ImportTarget, record: ImportRecord) -> None:
         self._target, self._record, self._name = target, record, Identifier(record.name)
 
-    async def source(self) -> Source | None:
+    async def read_source(self) -> ImportSource | None:
         """Return the source with its password, or None if there is no subscription."""
-        found = await self._find()
-        return None if found is None else Source.parse(found[1])
+        found = await self._read_catalog_row()
+        return None if found is None else ImportSource.parse(found[1])
 
-    async def prepare(self, source: Source) -> None:
+    async def create_placeholder(self, source: ImportSource) -> None:
         """Create a subscription that only stores the source's address."""
         create = "CREATE SUBSCRIPTION {0} CONNECTION {1} PUBLICATION {0} WITH ({2})"
-        async with self._target.superuser(self._record.name) as link:
+        async with self._target.connect_as_superuser(self._record.name) as link:
             how = sql.SQL("connect = false, slot_name = NONE")
-            await rows(link, create, self._name, source.secret, how)
+            await fetch_rows(link, create, self._name, source.conninfo_with_password, how)
 
-    async def start(self, source: Source) -> None:
+    async def start(self, source: ImportSource) -> None:
         """Replace the prepared subscription with one that applies the slot's changes.
 
         Each of its commits waits for our standby, and only then may the source forget it.  The
@@ -142,40 +140,40 @@ class Subscription:
         if self._target.config.pg_major >= _RUNS_AS_OWNER_SINCE:
             how += sql.SQL(", run_as_owner = true, password_required = false")  # type: ignore[assignment]
         create = "CREATE SUBSCRIPTION {0} CONNECTION {1} PUBLICATION {0} WITH ({2})"
-        async with self._target.superuser(self._record.name) as link, link.transaction():
-            await rows(link, "DROP SUBSCRIPTION {}", self._name)
-            await rows(link, create, self._name, source.secret, how)
+        async with self._target.connect_as_superuser(self._record.name) as link, link.transaction():
+            await fetch_rows(link, "DROP SUBSCRIPTION {}", self._name)
+            await fetch_rows(link, create, self._name, source.conninfo_with_password, how)
             # PostgreSQL 15 gives a subscription only to a superuser.  No other session sees this.
-            await rows(link, "ALTER ROLE {} SUPERUSER", self._name)
-            await rows(link, "ALTER SUBSCRIPTION {0} OWNER TO {0}", self._name)
-            await rows(link, "ALTER ROLE {} NOSUPERUSER", self._name)
+            await fetch_rows(link, "ALTER ROLE {} SUPERUSER", self._name)
+            await fetch_rows(link, "ALTER SUBSCRIPTION {0} OWNER TO {0}", self._name)
+            await fetch_rows(link, "ALTER ROLE {} NOSUPERUSER", self._name)
 
-    async def switch(self, *, on: bool) -> None:
+    async def set_enabled(self, *, on: bool) -> None:
         """Enable or disable the subscription, if there is one."""
-        if found := await self._find():
-            async with self._target.superuser(found[0]) as link:
+        if found := await self._read_catalog_row():
+            async with self._target.connect_as_superuser(found[0]) as link:
                 state = sql.SQL("ENABLE" if on else "DISABLE")
-                await rows(link, "ALTER SUBSCRIPTION {} {}", self._name, state)
+                await fetch_rows(link, "ALTER SUBSCRIPTION {} {}", self._name, state)
 
-    async def worker(self) -> tuple[bool, int]:
+    async def read_worker_status(self) -> tuple[bool, int]:
         """Return whether its worker runs, and how often that has failed to apply a change."""
-        async with self._target.superuser() as link:
-            ((runs, errors),) = await rows(link, _WORKER, self._record.name)
+        async with self._target.connect_as_superuser() as link:
+            ((runs, errors),) = await fetch_rows(link, _WORKER, self._record.name)
         return runs, errors or 0
 
     async def drop(self) -> None:
         """Drop a disabled subscription without contacting the source.  May be repeated."""
-        if found := await self._find():
-            async with self._target.superuser(found[0]) as link:
-                await rows(link, "ALTER SUBSCRIPTION {} SET (slot_name = NONE)", self._name)
-                await rows(link, "DROP SUBSCRIPTION {}", self._name)
+        if found := await self._read_catalog_row():
+            async with self._target.connect_as_superuser(found[0]) as link:
+                await fetch_rows(link, "ALTER SUBSCRIPTION {} SET (slot_name = NONE)", self._name)
+                await fetch_rows(link, "DROP SUBSCRIPTION {}", self._name)
 
-    async def _find(self) -> tuple[str, str] | None:
-        async with self._target.superuser() as link:
-            found = await rows(link, _FIND, self._record.name)
+    async def _read_catalog_row(self) -> tuple[str, str] | None:
+        async with self._target.connect_as_superuser() as link:
+            found = await fetch_rows(link, _FIND, self._record.name)
         return (found[0][0], found[0][1]) if found else None
 
 
-async def commits_seen(link: Connection) -> str:
+async def read_write_marker(link: Connection) -> str:
     """Return a text that changes whenever a transaction that has written ends on that server."""
-    return str(await value(link, "SELECT txid_current_snapshot()::text"))
+    return str(await fetch_value(link, "SELECT txid_current_snapshot()::text"))

@@ -10,25 +10,24 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from flightmode.api.routes.alerts import Sources
-from flightmode.api.routes.status import Answer
-from flightmode.api.state.agent import AgentFace
+from flightmode.api.routes.alerts import AlertSources
+from flightmode.api.routes.status import ApiAnswer
+from flightmode.api.state.agent_state import AgentStateReader
 from flightmode.errors import RecordUnreadable
-from flightmode.model.jobs import JOBS_DUTY, JobsReport, KeptRuns, runs_file
+from flightmode.model.jobs import JOBS_DUTY, CachedJobRuns, JobsReport, runs_file_name
 from flightmode.store import codec, keys
 
 
-class JobsAnswer(Answer):
+class JobsAnswer(ApiAnswer):
     """The answer of GET /jobs."""
 
     wall_s: float = Field(description="This node's time.")
     report: dict[str, Any] | None = Field(
-        description="Each job's last run and next due time; null without jobs. Ask its `node` for "
-        "the runs."
+        description="Each job's last run and next due time; null without jobs. Ask its `node` for the runs."
     )
 
 
-class RunsAnswer(Answer):
+class RunsAnswer(ApiAnswer):
     """The answer of GET /jobs/{job}."""
 
     runs: tuple[dict[str, Any], ...] = Field(description="The runs, the newest first.")
@@ -38,27 +37,27 @@ class RunsAnswer(Answer):
 class JobRoutes:
     """The handlers of both routes."""
 
-    face: AgentFace
-    sources: Sources
+    face: AgentStateReader
+    sources: AlertSources
 
     async def jobs(self, _: Request) -> Response:
-        key = keys.report(self.sources.cluster, JOBS_DUTY)
-        report = codec.load_at(JobsReport, await self.sources.store.read(key), key)
+        key = keys.duty_report(self.sources.cluster, JOBS_DUTY)
+        report = codec.load_from_snapshot(JobsReport, await self.sources.store.read(key), key)
         data = None if report is None else codec.to_data(report)
         answer = JobsAnswer(wall_s=self.face.wall_s(), report=data)
         return JSONResponse(answer.model_dump(mode="json"))
 
     async def job_runs(self, request: Request) -> Response:
-        beside, name = self.sources.beside, runs_file(request.path_params["job"])
-        kept = None if beside is None else await asyncio.to_thread(_read, beside.room / name)
+        beside, name = self.sources.beside, runs_file_name(request.path_params["job"])
+        kept = None if beside is None else await asyncio.to_thread(_load_stored_runs, beside.room / name)
         if kept is None:
             raise HTTPException(404, "this node has no runs of such a job")
         answer = RunsAnswer(runs=tuple(map(codec.to_data, kept.runs)))
         return JSONResponse(answer.model_dump(mode="json"))
 
 
-def _read(path: Path) -> KeptRuns | None:
+def _load_stored_runs(path: Path) -> CachedJobRuns | None:
     try:
-        return codec.load(KeptRuns, path.read_bytes())
+        return codec.load(CachedJobRuns, path.read_bytes())
     except (OSError, ValueError, RecordUnreadable):
         return None

@@ -13,22 +13,22 @@ from typing import Any, Final, LiteralString
 import psycopg
 from psycopg import sql
 
-from flightmode.errors import ServerSilent, ServerUnwilling
+from flightmode.errors import ServerRefusedConnection, ServerSilent
 from flightmode.model.jobs import (
     DATABASE,
     KEPT_RUNS,
     OUTPUT_BYTES,
-    History,
-    Job,
-    KeptRun,
-    Look,
-    Run,
-    Start,
-    State,
+    DueJobRun,
+    JobHistory,
+    JobRun,
+    JobRunState,
+    JobRunWithOutput,
+    JobsSnapshot,
+    ScheduledJob,
 )
-from flightmode.postgres.own_database import create_own_database, open_own_database
+from flightmode.postgres.internal_databases import create_own_database, open_own_database
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.sql.connection import Connection, fetch
+from flightmode.postgres.sql.connection import Connection, fetch_rows
 from flightmode.postgres.sql.login import connect
 
 _ANSWER_S: Final = 20.0
@@ -113,29 +113,27 @@ SELECT {_RUN}, output FROM flightmode.runs WHERE job = %s ORDER BY due DESC, att
 """
 
 
-class Tables:
+class JobTables:
     """A connection that is opened again after each failure."""
 
-    def __init__(
-        self, connect: Callable[[], Awaitable[Connection]], answer_s: float = _ANSWER_S
-    ) -> None:
+    def __init__(self, connect: Callable[[], Awaitable[Connection]], answer_s: float = _ANSWER_S) -> None:
         self._connect, self._answer_s = connect, answer_s
         self._link: Connection | None = None
         self._warning = ""
 
-    async def look(self) -> Look:
+    async def read_jobs(self) -> JobsSnapshot:
         """Read all jobs and their runs."""
-        rows = await self._ask(_LOOK)
+        rows = await self._query(_LOOK)
         jobs = {}
         for name, (timetable, since_s, drained) in {row[1]: row[2:5] for row in rows}.items():
             if name is not None:
-                runs = (_run(row[5:]) for row in rows if row[1] == name and row[5] is not None)
-                jobs[name] = History(timetable, since_s, tuple(drained), tuple(runs))
-        return Look(rows[0][0], jobs)
+                runs = (_parse_run_row(row[5:]) for row in rows if row[1] == name and row[5] is not None)
+                jobs[name] = JobHistory(timetable, since_s, tuple(drained), tuple(runs))
+        return JobsSnapshot(rows[0][0], jobs)
 
-    async def cut_off(self, job: str, run: Run) -> None:
+    async def mark_interrupted(self, job: str, run: JobRun) -> None:
         """Record that a run was cut off, unless it was renewed since it was read."""
-        await self._ask(_CUT_OFF, job, run.due_wall_s, run.attempt, run.seen_wall_s)
+        await self._query(_CUT_OFF, job, run.due_wall_s, run.attempt, run.seen_wall_s)
 
     async def close(self) -> None:
         """Close the connection.  The next statement opens another."""
@@ -143,95 +141,95 @@ class Tables:
         if link is not None:
             await link.close()
 
-    async def _ask(self, query: LiteralString | sql.Composed, *values: Any) -> list[Any]:
+    async def _query(self, query: LiteralString | sql.Composed, *values: Any) -> list[Any]:
         if self._link is None:
             self._link = await self._connect()
-            self._link.add_notice_handler(self._note)
+            self._link.add_notice_handler(self._record_warning)
         self._warning = ""
         try:
-            rows = await fetch(self._link, query, values, within_s=self._answer_s)
+            rows = await fetch_rows(self._link, query, values, within_s=self._answer_s)
         except BaseException:
             await self.close()
             raise
         if self._warning:
             # After a cancelled wait for the standby, PostgreSQL reports success with a warning.
-            raise ServerUnwilling(self._warning)
+            raise ServerRefusedConnection(self._warning)
         return rows
 
-    def _note(self, notice: psycopg.errors.Diagnostic) -> None:
+    def _record_warning(self, notice: psycopg.errors.Diagnostic) -> None:
         if notice.severity_nonlocalized == "WARNING":
             self._warning = notice.message_primary or "a warning"
 
 
-class Claims(Tables):
+class PostgresJobClaims(JobTables):
     """What a runner does, through the proxy and as the application's role."""
 
     def __init__(self, database_url: str) -> None:
         super().__init__(partial(connect_through_proxy, database_url))
 
-    async def claim(self, start: Start, token: str, machine: str) -> None:
+    async def claim_run(self, start: DueJobRun, token: str, machine: str) -> None:
         """Claim a run, unless it is too late, or has a claim, or another run is going on."""
         values = (start.due_wall_s, start.attempt, token, machine, start.job, start.claim_by_wall_s)
-        await self._ask(_CLAIM, *values)
+        await self._query(_CLAIM, *values)
 
-    async def renew(self, token: str, output: bytes) -> bool:
+    async def renew_claim(self, token: str, output: bytes) -> bool:
         """Return whether this token holds a claim.
 
         It writes, because a read could see a claim that no standby has.  The write's commit waits
         for the standby, which then also has all earlier WAL.
         """
-        return bool(await self._ask(_RENEW, output, token))
+        return bool(await self._query(_RENEW, output, token))
 
-    async def finish(self, token: str, state: State, status: int | None, output: bytes) -> None:
+    async def finish_run(self, token: str, state: JobRunState, status: int | None, output: bytes) -> None:
         """Record the end of a run, also of one that already counts as cut off."""
-        await self._ask(_FINISH, state.value, status, output, token)
+        await self._query(_FINISH, state.value, status, output, token)
 
 
-class JobsDatabase(Tables):
+class JobsDatabase(JobTables):
     """What the leader's steward does, as the superuser."""
 
     def __init__(self, config: PostgresConfig, role: str) -> None:
         super().__init__(partial(open_own_database, config, DATABASE))
         self._config, self._role = config, role
 
-    async def create(self) -> None:
+    async def create_schema(self) -> None:
         """Create what is missing, and give the application's role its rights."""
         await create_own_database(self._config, DATABASE)
         statements = sql.SQL(_SCHEMA).format(
             database=sql.Identifier(DATABASE),
             role=sql.Identifier(self._role),
-            states=sql.Literal([each.value for each in State]),
+            states=sql.Literal([each.value for each in JobRunState]),
             most=sql.Literal(OUTPUT_BYTES),
         )
-        await self._ask(statements)
+        await self._query(statements)
 
-    async def register(self, job: Job, drained: Sequence[str]) -> None:
+    async def register_job(self, job: ScheduledJob, drained: Sequence[str]) -> None:
         """Let runners start this job.  A new timetable counts from now."""
-        await self._ask(_REGISTER, job.name, job.timetable, list(drained))
+        await self._query(_REGISTER, job.name, job.timetable, list(drained))
 
-    async def retire(self, job: str) -> None:
+    async def retire_job(self, job: str) -> None:
         """Let no runner start this job any more.  Its runs stay."""
-        await self._ask(_RETIRE, job)
+        await self._query(_RETIRE, job)
 
-    async def miss(self, job: str, due_wall_s: int) -> None:
+    async def record_missed_run(self, job: str, due_wall_s: int) -> None:
         """Record a missed run, unless it has a claim."""
-        await self._ask(_MISS, job, due_wall_s)
+        await self._query(_MISS, job, due_wall_s)
 
-    async def prune(self, job: str) -> None:
+    async def prune_runs(self, job: str) -> None:
         """Delete all but the newest runs."""
-        await self._ask(_PRUNE, job, job, KEPT_RUNS)
+        await self._query(_PRUNE, job, job, KEPT_RUNS)
 
-    async def runs(self, job: str) -> tuple[KeptRun, ...]:
+    async def list_runs(self, job: str) -> tuple[JobRunWithOutput, ...]:
         """Return a job's runs with their output, the newest first."""
-        rows = await self._ask(_KEPT, job, KEPT_RUNS)
+        rows = await self._query(_KEPT, job, KEPT_RUNS)
         return tuple(
-            KeptRun(_run(row[:-1]), row[-1].decode(errors="backslashreplace")) for row in rows
+            JobRunWithOutput(_parse_run_row(row[:-1]), row[-1].decode(errors="backslashreplace")) for row in rows
         )
 
 
-def _run(row: Sequence[Any]) -> Run:
+def _parse_run_row(row: Sequence[Any]) -> JobRun:
     due_s, attempt, state, *rest = row
-    return Run(due_s, attempt, State(state), *rest)
+    return JobRun(due_s, attempt, JobRunState(state), *rest)
 
 
 async def connect_through_proxy(database_url: str) -> Connection:
@@ -243,4 +241,4 @@ async def connect_through_proxy(database_url: str) -> Connection:
     except TimeoutError:
         raise ServerSilent(f"the proxy did not answer within {_ANSWER_S:g} s") from None
     except psycopg.OperationalError as error:
-        raise ServerUnwilling(str(error).strip()) from None
+        raise ServerRefusedConnection(str(error).strip()) from None

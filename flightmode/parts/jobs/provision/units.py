@@ -5,20 +5,20 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.app import app_machines
-from flightmode.config.derive import jobs_of
-from flightmode.model import app
-from flightmode.model.jobs import GRACE_S, RunnerSettings
+from flightmode.config.derived_values import jobs_of
+from flightmode.model import app_paths
+from flightmode.model.jobs import GRACE_S, JobRunnerSettings
 from flightmode.model.processes import CURRENT
-from flightmode.parts.app.provision.units import sandbox
-from flightmode.provision.desired import PROXY, UNITS, Bundle, File, Owned, Wanted, unit_files
-from flightmode.provision.units import quoted
+from flightmode.parts.app.provision.units import render_sandbox
+from flightmode.provision.desired_state import PROXY, UNITS, DesiredFile, DesiredHost, HostBundle, Ownership, unit_files
+from flightmode.provision.systemd_units import quote_argument
 from flightmode.store import codec
 
 RUNNER: Final = "flightmode-jobs.service"
 SOCKET_UNIT: Final = "flightmode-job.socket"
 SUPERVISOR: Final = "flightmode-job@.service"
 SOCKET: Final = "/run/flightmode-job.sock"
-SETTINGS: Final = f"{app.DIRECTORY}/jobs.json"
+SETTINGS: Final = f"{app_paths.DIRECTORY}/jobs.json"
 
 _PROGRAM: Final = f'exec "$(readlink {CURRENT})/bin/python3" -I -m flightmode.daemon.jobs'
 """It names the release itself: through the link, a process could import from a later release."""
@@ -28,7 +28,7 @@ Description=Flightmode: starts a unit for each run of a job
 
 [Socket]
 ListenStream={SOCKET}
-SocketUser={app.USER}
+SocketUser={app_paths.USER}
 SocketMode=0600
 Accept=yes
 MaxConnections=256
@@ -39,7 +39,7 @@ WantedBy=sockets.target
 """
 
 
-def _runner_unit(config: Config) -> str:
+def _render_runner_unit(config: Config) -> str:
     return f"""[Unit]
 Description=Flightmode: starts your jobs when they are due
 After=network.target {SOCKET_UNIT}
@@ -48,17 +48,17 @@ StartLimitIntervalSec=0
 
 [Service]
 Type=simple
-ExecStart=/bin/sh -c {quoted(f"{_PROGRAM} {SETTINGS}")}
+ExecStart=/bin/sh -c {quote_argument(f"{_PROGRAM} {SETTINGS}")}
 Restart=always
 RestartSec=1
 SyslogIdentifier=flightmode-jobs
-{sandbox(config)}
+{render_sandbox(config)}
 [Install]
 WantedBy=multi-user.target
 """
 
 
-def _supervisor_unit(config: Config) -> str:
+def _render_supervisor_unit(config: Config) -> str:
     """Render the unit of one run.  It is bound to no other unit, so no restart ends it.
 
     When the supervisor dies, systemd kills the command, which nobody would stop otherwise.
@@ -69,27 +69,27 @@ After=network.target {PROXY}
 CollectMode=inactive-or-failed
 
 [Service]
-ExecStart=/bin/sh -c {quoted(f"{_PROGRAM} {SETTINGS} --supervise")}
+ExecStart=/bin/sh -c {quote_argument(f"{_PROGRAM} {SETTINGS} --supervise")}
 StandardInput=socket
 StandardOutput=journal
 StandardError=journal
 KillMode=mixed
 TimeoutStopSec={GRACE_S + 15:.0f}
 SyslogIdentifier=flightmode-jobs
-{sandbox(config)}"""
+{render_sandbox(config)}"""
 
 
-def with_jobs(config: Config, host: Wanted, _: Bundle) -> Wanted:
+def add_job_runner(config: Config, host: DesiredHost, _: HostBundle) -> DesiredHost:
     """Add the runner, and the units that it starts."""
     if not config.jobs or host.name not in app_machines(config):
         return host
-    settings = RunnerSettings(
-        host.name, jobs_of(config), app.CURRENT, app.RUN, SOCKET, (app.ENVIRONMENT, CURRENT)
+    settings = JobRunnerSettings(
+        host.name, jobs_of(config), app_paths.CURRENT, app_paths.RUN, SOCKET, (app_paths.ENVIRONMENT, CURRENT)
     )
-    units = {SOCKET_UNIT: _SOCKET_UNIT, RUNNER: _runner_unit(config)}
+    units = {SOCKET_UNIT: _SOCKET_UNIT, RUNNER: _render_runner_unit(config)}
     files = (
-        File(SETTINGS, codec.dump(settings), Owned(0o640, f"root:{app.USER}"), (RUNNER,)),
-        *unit_files({**units, SUPERVISOR: _supervisor_unit(config)}),
+        DesiredFile(SETTINGS, codec.dump(settings), Ownership(0o640, f"root:{app_paths.USER}"), (RUNNER,)),
+        *unit_files({**units, SUPERVISOR: _render_supervisor_unit(config)}),
     )
     return replace(host, files=(*host.files, *files), units=(*host.units, *units))
 

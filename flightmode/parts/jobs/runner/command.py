@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Final
 from zoneinfo import ZoneInfo
 
-from flightmode.model.jobs import OUTPUT_BYTES, Job, RunnerSettings, Start
+from flightmode.model.jobs import OUTPUT_BYTES, DueJobRun, JobRunnerSettings, ScheduledJob
 
 _HEAD_BYTES: Final = OUTPUT_BYTES // 4
 _TAIL_BYTES: Final = OUTPUT_BYTES - _HEAD_BYTES - 64
@@ -17,20 +17,20 @@ _TAIL_BYTES: Final = OUTPUT_BYTES - _HEAD_BYTES - 64
 _PIPE_BYTES: Final = 1 << 20
 
 
-class ShellCommand:
+class JobShellCommand:
     """A running command.  Its standard output and its errors share one pipe."""
 
     def __init__(self, process: asyncio.subprocess.Process, pipe: int) -> None:
         self._process, self._pipe = process, pipe
         self._kept, self._left_out = bytearray(), 0
         os.set_blocking(pipe, False)
-        asyncio.get_running_loop().add_reader(pipe, self._read)
+        asyncio.get_running_loop().add_reader(pipe, self._read_output)
 
     async def wait(self) -> int:
         """Return its exit status.  What it has left in the background is killed."""
         status = await self._process.wait()
         self.signal(signal.SIGKILL)
-        self._read()
+        self._read_output()
         asyncio.get_running_loop().remove_reader(self._pipe)
         os.close(self._pipe)
         return status
@@ -45,7 +45,7 @@ class ShellCommand:
         gap = b"\n[%d bytes left out]\n" % self._left_out if self._left_out else b""
         return bytes(self._kept[:_HEAD_BYTES] + gap + self._kept[_HEAD_BYTES:])
 
-    def _read(self) -> None:
+    def _read_output(self) -> None:
         try:
             more = os.read(self._pipe, _PIPE_BYTES)
         except BlockingIOError:
@@ -58,7 +58,7 @@ class ShellCommand:
         self._left_out += excess
 
 
-async def execute(settings: RunnerSettings, job: Job, start: Start) -> ShellCommand:
+async def start_job_command(settings: JobRunnerSettings, job: ScheduledJob, start: DueJobRun) -> JobShellCommand:
     """Start the job's command in the current release.  Raises OSError."""
     due = datetime.fromtimestamp(start.due_wall_s, ZoneInfo(job.time_zone))
     ours = {
@@ -84,4 +84,4 @@ async def execute(settings: RunnerSettings, job: Job, start: Start) -> ShellComm
         raise
     finally:
         os.close(writes)
-    return ShellCommand(process, reads)
+    return JobShellCommand(process, reads)

@@ -2,29 +2,29 @@
 
 from typing import Protocol
 
-from flightmode.model.jobs import Look, Run, Start, State
+from flightmode.model.jobs import DueJobRun, JobRun, JobRunState, JobsSnapshot
 
 
-class Claims(Protocol):
+class JobClaims(Protocol):
     """The table of runs.  Each call may raise PostgresError, and then its outcome is unknown."""
 
-    async def look(self) -> Look:
+    async def read_jobs(self) -> JobsSnapshot:
         """Read all jobs and their runs."""
 
-    async def claim(self, start: Start, token: str, machine: str) -> None:
+    async def claim_run(self, start: DueJobRun, token: str, machine: str) -> None:
         """Claim a run, unless it is too late, or has a claim, or another run is going on."""
 
-    async def renew(self, token: str, output: bytes) -> bool:
+    async def renew_claim(self, token: str, output: bytes) -> bool:
         """Return whether this token holds a claim that survives a failover."""
 
-    async def finish(self, token: str, state: State, status: int | None, output: bytes) -> None:
+    async def finish_run(self, token: str, state: JobRunState, status: int | None, output: bytes) -> None:
         """Record the end of a run."""
 
-    async def cut_off(self, job: str, run: Run) -> None:
+    async def mark_interrupted(self, job: str, run: JobRun) -> None:
         """Record that a run was cut off, unless it was renewed since it was read."""
 
 
-class Command(Protocol):
+class JobCommand(Protocol):
     """A job's running command."""
 
     async def wait(self) -> int:

@@ -6,11 +6,11 @@ from typing import Final
 
 import structlog
 
-from flightmode.config.schedule import next_due
+from flightmode.config.cron_schedule import next_due_time
 from flightmode.errors import PostgresError
-from flightmode.model.jobs import Job, Look, RunnerSettings, State
-from flightmode.parts.jobs.rules import rule
-from flightmode.parts.jobs.runner.port import Claims
+from flightmode.model.jobs import JobRunnerSettings, JobRunState, JobsSnapshot, ScheduledJob
+from flightmode.parts.jobs.rules import scheduling
+from flightmode.parts.jobs.runner.port import JobClaims
 
 _log = structlog.get_logger("jobs.runner")
 
@@ -19,14 +19,14 @@ BUSY_S: Final = 2.0
 IDLE_S: Final = 60.0
 
 
-class Runner:
+class ScheduledJobRunner:
     """Runs the jobs on one machine.  It uses the database's clock, never the machine's."""
 
     def __init__(
         self,
-        settings: RunnerSettings,
-        claims: Claims,
-        supervise: Callable[[Job], Awaitable[None]],
+        settings: JobRunnerSettings,
+        claims: JobClaims,
+        supervise: Callable[[ScheduledJob], Awaitable[None]],
         has_release: Callable[[], bool],
     ) -> None:
         """`supervise` returns when the supervisor has ended, and raises OSError."""
@@ -39,47 +39,47 @@ class Runner:
         """Run until cancelled."""
         try:
             while True:
-                wait_s = await self.step()
+                wait_s = await self.poll_once()
                 await asyncio.sleep(wait_s)
         finally:
             for task in self._supervisors.values():
                 task.cancel()
 
-    async def step(self) -> float:
+    async def poll_once(self) -> float:
         """Look once, and return how long to wait for the next look."""
         if not self._has_release():
-            self._tell("this machine has no release yet")
+            self._log_problem_change("this machine has no release yet")
             return BUSY_S
         try:
-            look = await self._claims.look()
-            wait_s = min([IDLE_S, *[await self._tend(job, look) for job in self._settings.jobs]])
+            look = await self._claims.read_jobs()
+            wait_s = min([IDLE_S, *[await self._start_if_due(job, look) for job in self._settings.jobs]])
         except PostgresError as failure:
-            self._tell(failure.message)
+            self._log_problem_change(failure.message)
             return BUSY_S
-        self._tell("")
+        self._log_problem_change("")
         return wait_s
 
-    async def _tend(self, job: Job, look: Look) -> float:
+    async def _start_if_due(self, job: ScheduledJob, look: JobsSnapshot) -> float:
         history = look.jobs.get(job.name)
         if history is None or history.timetable != job.timetable:
             return BUSY_S
-        for run in rule.silent(history, look.wall_s):
-            await self._claims.cut_off(job.name, run)
-        is_open = rule.to_start(job, history, look.wall_s) is not None
+        for run in scheduling.list_expired_runs(history, look.wall_s):
+            await self._claims.mark_interrupted(job.name, run)
+        is_open = scheduling.find_run_to_start(job, history, look.wall_s) is not None
         earlier = self._supervisors.get(job.name)
         is_free = earlier is None or earlier.done()
         if is_open and is_free and self._settings.machine not in history.drained:
-            self._supervisors[job.name] = asyncio.create_task(self._start(job))
-        is_busy = is_open or any(run.state is State.RUNNING for run in history.runs)
-        return min(BUSY_S if is_busy else IDLE_S, next_due(job, look.wall_s) - look.wall_s)
+            self._supervisors[job.name] = asyncio.create_task(self._start_supervisor(job))
+        is_busy = is_open or any(run.state is JobRunState.RUNNING for run in history.runs)
+        return min(BUSY_S if is_busy else IDLE_S, next_due_time(job, look.wall_s) - look.wall_s)
 
-    async def _start(self, job: Job) -> None:
+    async def _start_supervisor(self, job: ScheduledJob) -> None:
         try:
             await self._supervise(job)
         except OSError as failure:
             _log.error("the job's supervisor did not start", job=job.name, why=str(failure))
 
-    def _tell(self, problem: str) -> None:
+    def _log_problem_change(self, problem: str) -> None:
         if problem and problem != self._problem:
             _log.warning("no job can start here", why=problem)
         elif self._problem and not problem:

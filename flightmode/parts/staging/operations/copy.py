@@ -16,25 +16,19 @@ from urllib.parse import quote
 from psycopg import pq
 from psycopg.conninfo import make_conninfo
 
-from flightmode.errors import (
-    FlightmodeError,
-    HostRefused,
-    PostgresError,
-    RequestWrong,
-    from_answer,
-)
+from flightmode.errors import FlightmodeError, HostRefused, PostgresError, RequestWrong, error_from_code
 from flightmode.model.member import NodeKind
-from flightmode.model.staging import Staged
-from flightmode.operations.backups.parse_time import written
-from flightmode.operations.backups.restore import Restoring
-from flightmode.operations.clients.ssh import login_of
-from flightmode.operations.local.cluster_dir import ClusterDir, text_of
+from flightmode.model.staging_copy import StagingCopyRecord
+from flightmode.operations.backups.parse_time import format_utc
+from flightmode.operations.backups.restore import NodeRestore
+from flightmode.operations.clients.ssh import ssh_login_of
+from flightmode.operations.local.cluster_dir import ClusterDir, read_config_text
 from flightmode.operations.local.progress import Report
-from flightmode.parts.staging.postgres.copy import Ready, Staging, Wishes
-from flightmode.parts.staging.proxy.settings import fits_list
-from flightmode.parts.staging.steward.copy import Book, discard
-from flightmode.pki import Authority
-from flightmode.provision.units import PROGRAM
+from flightmode.parts.staging.postgres.copy import ReadyStagingCopy, StagingContentOptions, StagingCopyBuilder
+from flightmode.parts.staging.proxy.settings import is_valid_proxy_user
+from flightmode.parts.staging.steward.staging_duty import StagingRecordFile, discard_copy
+from flightmode.pki import CertificateAuthority
+from flightmode.provision.systemd_units import PROGRAM
 from flightmode.remote.ssh import SshHost
 
 _OPENS_S: Final = 60.0
@@ -45,20 +39,20 @@ _ASK_S: Final = 60.0
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class StagingUpOptions:
     """The options of `staging up`."""
 
     until_wall_s: float
     """When the copy is deleted."""
     wall_s: float | None = None
     """The moment to restore.  None means the newest."""
-    wishes: Wishes = field(default_factory=Wishes)
+    wishes: StagingContentOptions = field(default_factory=StagingContentOptions)
     port: int | None = None
     proxy_port: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Copying:
+class StagingCopyManager:
     """Creates and deletes the staging copy on this machine."""
 
     host: str
@@ -66,20 +60,20 @@ class Copying:
     """The copy's default port."""
     proxy_port: int
     """The default port of its proxy."""
-    proxy: Callable[[Ready, int, int], Mapping[str, str]]
+    proxy: Callable[[ReadyStagingCopy, int, int], Mapping[str, str]]
     """Returns the files of the copy's proxy, given the ports of the copy and the proxy."""
     pool_users: Collection[str]
     """The roles that the settings of the proxy name."""
-    restoring: Callable[[], Restoring]
+    restoring: Callable[[], NodeRestore]
     """Builds a restore into the copy's directory.
     Raises FileMissing if a storage key is missing."""
-    copy: Staging
-    book: Book
+    copy: StagingCopyBuilder
+    book: StagingRecordFile
     report: Report
     opens_s: float = _OPENS_S
     """How long the steward may take to start the copy."""
 
-    async def up(self, order: Order) -> dict[str, Any]:
+    async def create_copy(self, order: StagingUpOptions) -> dict[str, Any]:
         """Restore and scrub the data, and only then admit clients.
 
         If any step fails, nothing is left.  Raises RequestWrong, RequestOpen, ConfigInvalid,
@@ -90,45 +84,45 @@ class Copying:
             text = f"the copy and its proxy can't both listen on port {port}"
             raise RequestWrong(text, hint="flightmode staging up --help")
         began_s = time.monotonic()
-        staged = Staged(order.until_wall_s, time.time(), port, order.wall_s, proxy_port=proxy_port)
+        staged = StagingCopyRecord(order.until_wall_s, time.time(), port, order.wall_s, proxy_port=proxy_port)
         staged = replace(staged, user=self.copy.user)
-        async with self.book.locked():
+        async with self.book.hold_lock():
             before = self.book.read()
             if before is not None and before.open:
                 text = "a staging copy already exists: delete it first"
                 raise RequestWrong(text, hint="flightmode staging list")
-            await self.copy.check_before((port, proxy_port), order.wishes)
+            await self.copy.check_preconditions((port, proxy_port), order.wishes)
             self.book.write(staged)
             try:
-                ready = await self._make(order, port, proxy_port)
+                ready = await self._restore_and_scrub(order, port, proxy_port)
             except BaseException:
-                await self._discard()
+                await self._discard_copy()
                 raise
             took_s = time.monotonic() - began_s
             staged = replace(staged, database_bytes=ready.size, took_s=took_s, open=True)
             self.book.write(staged)
         try:
-            await self._opened(port, proxy_port)
-            return self._told(staged, ready)
+            await self._wait_for_logins(port, proxy_port)
+            return self._describe_copy(staged, ready)
         except BaseException:
-            await self.down()
+            await self.delete_copy()
             raise
 
-    async def _make(self, order: Order, port: int, proxy_port: int) -> Ready:
-        await asyncio.to_thread(self.copy.make_room)
-        await self.restoring().bring_up(order.wall_s)
+    async def _restore_and_scrub(self, order: StagingUpOptions, port: int, proxy_port: int) -> ReadyStagingCopy:
+        await asyncio.to_thread(self.copy.prepare_directory)
+        await self.restoring().start_scratch_server(order.wall_s)
         scrubs = "" if order.wishes.scrub is None else ", and scrubbing the data"
         self.report(f"removing production's passwords{scrubs}")
         # The copy gets its own CA, whose key is discarded.
-        leaf = Authority.create("staging").issue_node("staging", [self.host])
+        leaf = CertificateAuthority.create("staging").issue_node("staging", [self.host])
         files = {"ca.crt": leaf.authority, "server.crt": leaf.certificate, "server.key": leaf.key}
-        making = self.copy.make(order.wishes, self.pool_users, port, files)
-        ready = await self.copy.scratch.with_room(making)
+        making = self.copy.build_copy(order.wishes, self.pool_users, port, files)
+        ready = await self.copy.scratch.run_with_disk_guard(making)
         for name, text in self.proxy(ready, port, proxy_port).items():
-            await self.copy.put(name, text)
+            await self.copy.write_file(name, text)
         return ready
 
-    async def _opened(self, *ports: int) -> None:
+    async def _wait_for_logins(self, *ports: int) -> None:
         """Wait until the copy and its proxy accept logins.  Raises PostgresError.
 
         The steward starts the copy, so that it yields to the cluster and expires on time.
@@ -140,41 +134,41 @@ class Copying:
                 if time.monotonic() > until_s:
                     text = (
                         f"the copy was deleted, because the steward did not open its port {port} "
-                        f"within {self.opens_s:g} s{self.copy.last_words()}"
+                        f"within {self.opens_s:g} s{self.copy.read_log_tail()}"
                     )
                     raise PostgresError(text, hint="flightmode logs --steward")
                 await asyncio.sleep(_POLL_S)
 
-    def _told(self, staged: Staged, ready: Ready) -> dict[str, Any]:
+    def _describe_copy(self, staged: StagingCopyRecord, ready: ReadyStagingCopy) -> dict[str, Any]:
         urls, pooled = (
-            [_url(self.host, at, ready.password, *each) for each in ready.logins.databases]
+            [_build_connection_url(self.host, at, ready.password, *each) for each in ready.logins.databases]
             for at in (staged.port, staged.proxy_port)
         )
         notes = [
             f"the role {name!r} can't use the copy's proxy, because of its name"
             for name in ready.logins.secrets
-            if not fits_list(name)
+            if not is_valid_proxy_user(name)
         ]
         more = {"ca": str(self.copy.home / "ca.crt"), "notes": [*ready.notes, *notes]}
         return {**asdict(staged), "urls": urls, "pooled_urls": pooled, **more}
 
-    async def down(self) -> bool:
+    async def delete_copy(self) -> bool:
         """Delete the copy, and return whether there was one.  Raises RequestOpen, RequestWrong."""
-        async with self.book.locked(_LOCK_S):
+        async with self.book.hold_lock(_LOCK_S):
             staged = self.book.read()
             if staged is None:
                 return False
             # If this command is cut off, the steward finishes the deletion.  The disk may be full.
             with suppress(OSError):
                 self.book.write(replace(staged, open=False))
-            await self._discard()
+            await self._discard_copy()
         return True
 
-    async def _discard(self) -> None:
-        await discard(lambda: asyncio.to_thread(self.copy.remove), self.book)
+    async def _discard_copy(self) -> None:
+        await discard_copy(lambda: asyncio.to_thread(self.copy.remove), self.book)
 
 
-def _url(host: str, port: int, password: str, database: str, owner: str) -> str:
+def _build_connection_url(host: str, port: int, password: str, database: str, owner: str) -> str:
     """Build a connection URL.
 
     `channel_binding` makes the server prove that it knows the password,
@@ -186,77 +180,79 @@ def _url(host: str, port: int, password: str, database: str, owner: str) -> str:
     return f"postgresql://{who}@{where}:{port}/{path}?sslmode=require&channel_binding=require"
 
 
-Here = Callable[[str], Copying]
-"""Returns the `Copying` of a node whose files are on this machine."""
+Here = Callable[[str], StagingCopyManager]
+"""Returns the `StagingCopyManager` of a node whose files are on this machine."""
 
 
-async def up(here: ClusterDir, name: str, order: Order, hands: Here, words: Sequence[str]) -> Any:
+async def create_copy_on_node(
+    here: ClusterDir, name: str, order: StagingUpOptions, hands: Here, words: Sequence[str]
+) -> Any:
     """Create the copy on that node, locally or over SSH.
 
     `words` is `order` as command-line options.
     """
-    check_machine(here, name)
-    if is_here(here, name):
-        return await hands(name).up(order)
-    return await _there(here, name, ["up", *words], order.wishes.scrub or "", _RESTORE_S)
+    check_node_eligible(here, name)
+    if is_local_node(here, name):
+        return await hands(name).create_copy(order)
+    return await _run_over_ssh(here, name, ["up", *words], order.wishes.scrub or "", _RESTORE_S)
 
 
-async def down(here: ClusterDir, name: str, hands: Here) -> bool:
+async def delete_copy_on_node(here: ClusterDir, name: str, hands: Here) -> bool:
     """Delete the copy on that node, and return whether there was one."""
-    check_machine(here, name)
-    if is_here(here, name):
-        return await hands(name).down()
-    return bool((await _there(here, name, ["down"], "", _RESTORE_S))["deleted"])
+    check_node_eligible(here, name)
+    if is_local_node(here, name):
+        return await hands(name).delete_copy()
+    return bool((await _run_over_ssh(here, name, ["down"], "", _RESTORE_S))["deleted"])
 
 
-async def listed(
+async def list_copies(
     here: ClusterDir, on: str | None, hands: Here
 ) -> Mapping[str, dict[str, Any] | FlightmodeError | None]:
     """Return each node's copy, None if it has none, or the error if it can't be asked."""
-    names = machines(here)
+    names = list_eligible_nodes(here)
     if on is not None:
-        check_machine(here, on)
+        check_node_eligible(here, on)
         names = [on]
-    found = await asyncio.gather(*(_one(here, name, hands) for name in names))
+    found = await asyncio.gather(*(_read_node_copy(here, name, hands) for name in names))
     return dict(zip(names, found, strict=True))
 
 
-async def _one(here: ClusterDir, name: str, hands: Here) -> dict[str, Any] | FlightmodeError | None:
+async def _read_node_copy(here: ClusterDir, name: str, hands: Here) -> dict[str, Any] | FlightmodeError | None:
     try:
-        if is_here(here, name):
+        if is_local_node(here, name):
             staged = hands(name).book.read()
             return None if staged is None else asdict(staged)
-        told = await _there(here, name, ["list"], "", _ASK_S)
+        told = await _run_over_ssh(here, name, ["list"], "", _ASK_S)
     except FlightmodeError as failure:
         return failure
     found: dict[str, Any] | None = told["copies"].get(name)
     return found
 
 
-def machines(here: ClusterDir) -> list[str]:
+def list_eligible_nodes(here: ClusterDir) -> list[str]:
     """Return the nodes that can hold a copy."""
     nodes = here.config.nodes.items()
     return [name for name, each in nodes if each.kind is NodeKind.DATABASE]
 
 
-def check_machine(here: ClusterDir, name: str) -> None:
+def check_node_eligible(here: ClusterDir, name: str) -> None:
     """Raise RequestWrong if that node can't hold a copy."""
-    if name not in machines(here):
-        text = f"a copy needs PostgreSQL, and {name!r} has none: use {' or '.join(machines(here))}"
+    if name not in list_eligible_nodes(here):
+        text = f"a copy needs PostgreSQL, and {name!r} has none: use {' or '.join(list_eligible_nodes(here))}"
         raise RequestWrong(text, hint="flightmode staging up --help")
 
 
-def is_here(here: ClusterDir, name: str) -> bool:
+def is_local_node(here: ClusterDir, name: str) -> bool:
     """Whether that node is this machine; in a demo all of them are."""
-    mine = here.here()
-    return mine == name or (mine is None and here.locations(name).state_dir.exists())
+    mine = here.find_own_node()
+    return mine == name or (mine is None and here.node_locations(name).state_dir.exists())
 
 
-async def _there(
+async def _run_over_ssh(
     here: ClusterDir, name: str, words: Sequence[str], stdin: str, within_s: float
 ) -> dict[str, Any]:
     """Run `flightmode staging` on that machine over SSH, and raise the error that it reports."""
-    link = await SshHost.connect(name, here.config.nodes[name].host, login_of(here))
+    link = await SshHost.connect(name, here.config.nodes[name].host, ssh_login_of(here))
     try:
         command = shlex.join([PROGRAM, "staging", *words, "--on", name, "--json"])
         ran = await link.run(command, stdin=stdin.encode(), within_s=within_s)
@@ -269,16 +265,16 @@ async def _there(
         told = json.loads(ran.err.splitlines()[-1])["error"]
     except (ValueError, LookupError, TypeError):
         raise HostRefused(f"{name}: {ran.err.strip()[-1000:]}") from None
-    raise from_answer(told["code"], f"{name}: {told['message']}", told["hint"])
+    raise error_from_code(told["code"], f"{name}: {told['message']}", told["hint"])
 
 
-def typed(order: Order) -> list[str]:
+def format_cli_options(order: StagingUpOptions) -> list[str]:
     """Convert an order to command-line options.
 
     The remote command reads the SQL from its input.
     """
-    words = ["--for", written(order.until_wall_s)]
-    words += [] if order.wall_s is None else ["--at", written(order.wall_s)]
+    words = ["--for", format_utc(order.until_wall_s)]
+    words += [] if order.wall_s is None else ["--at", format_utc(order.wall_s)]
     words += [] if order.wishes.scrub is None else ["--scrub", "-"]
     words += [] if order.wishes.database is None else ["--database", order.wishes.database]
     words += [f"--role={role}" for role in order.wishes.roles]
@@ -287,11 +283,11 @@ def typed(order: Order) -> list[str]:
     return words
 
 
-def scrubbing(path: str | None) -> str | None:
+def read_scrub_sql(path: str | None) -> str | None:
     """The SQL in that file, or what is piped in (`-`).  Raises ConfigMissing, RequestWrong."""
     if path is None:
         return None
-    text = sys.stdin.read() if path == "-" else text_of(Path(path))
+    text = sys.stdin.read() if path == "-" else read_config_text(Path(path))
     if "\0" in text:
         text = "the --scrub file has NUL bytes: save it as UTF-8, not as UTF-16"
         raise RequestWrong(text, hint="flightmode staging up --help")

@@ -5,11 +5,11 @@ Names are looked up on the server, because they may not be valid text.
 
 from typing import Final
 
-from flightmode.parts.staging.postgres.settings import is_kept
+from flightmode.parts.staging.postgres.settings import is_safe_to_keep
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.sql.connection import fetch, local
-from flightmode.postgres.sql.raw_names import entering
-from flightmode.postgres.system.run import run
+from flightmode.postgres.sql.connection import fetch_rows, local_connection
+from flightmode.postgres.sql.raw_names import build_dbname_argument
+from flightmode.postgres.system.run_program import run_as_postgres
 
 _HARMLESS_OPTION: Final = (
     "^(host|port|dbname|sslmode|schema_name|table_name|extensions|updatable|fetch_size|batch_size"
@@ -48,8 +48,7 @@ DELETE FROM pg_statistic WHERE starelid IN (
 """A prepared transaction would keep its locks, and could commit real rows after the scrub.
 The statistics of a catalog hold samples of its passwords."""
 OLD_ROWS: Final = (
-    "VACUUM FULL pg_user_mapping, pg_foreign_data_wrapper, pg_foreign_server, pg_foreign_table, "
-    "pg_statistic;"
+    "VACUUM FULL pg_user_mapping, pg_foreign_data_wrapper, pg_foreign_server, pg_foreign_table, pg_statistic;"
 )
 """Erases the old row versions in the catalogs of one database."""
 OLD_SHARED_ROWS: Final = "VACUUM FULL pg_authid, pg_subscription, pg_db_role_setting"
@@ -72,43 +71,43 @@ WHERE setdatabase = %s AND setrole = %s
 _NO_EMPTY: Final = "DELETE FROM pg_db_role_setting WHERE cardinality(setconfig) = 0"
 
 
-async def in_database(config: PostgresConfig, database: str, script: str) -> str:
+async def run_psql_script(config: PostgresConfig, database: str, script: str) -> str:
     """Run a psql script, shielded from the user's settings.  Raises PostgresCommandFailed."""
     psql = (str(config.bin_dir / "psql"), "-XqAt", "-vON_ERROR_STOP=1", "-f-")
     # A conversion to the owner's client_encoding could change a text that the server has quoted.
     script = f"SET client_encoding = SQL_ASCII; {script}"
-    return await run(config, (*psql, entering(config, database, as_ours=True)), given=script)
+    return await run_as_postgres(config, (*psql, build_dbname_argument(config, database, as_ours=True)), given=script)
 
 
-async def remove_from(config: PostgresConfig, database: str) -> None:
+async def remove_database_secrets(config: PostgresConfig, database: str) -> None:
     """Remove one database's subscriptions, user mappings and secret options."""
-    await in_database(config, database, _OF_DATABASE)
+    await run_psql_script(config, database, _OF_DATABASE)
 
 
-async def settings_of_files(config: PostgresConfig) -> tuple[dict[str, str], set[str]]:
+async def read_safe_settings(config: PostgresConfig) -> tuple[dict[str, str], set[str]]:
     """Return the configured settings that a copy keeps, and the names of lost custom settings."""
-    async with local(config, within_s=60.0) as link:
-        rows = await fetch(link, _IN_FILES, within_s=None)
+    async with local_connection(config, within_s=60.0) as link:
+        rows = await fetch_rows(link, _IN_FILES, within_s=None)
     last = {name: (value, kind) for name, value, kind in rows}
-    kept = {name: value for name, (value, kind) in last.items() if is_kept(name, value, kind)}
+    kept = {name: value for name, (value, kind) in last.items() if is_safe_to_keep(name, value, kind)}
     return kept, {name for name in last if name not in kept and "." in name}
 
 
-async def remove_shared(config: PostgresConfig) -> set[str]:
+async def remove_global_secrets(config: PostgresConfig) -> set[str]:
     """Remove all passwords, and the settings of roles and databases that may be secret.
 
     Returns the names of the removed settings.
     """
     kept, removed = dict[tuple[int, int], list[str]](), set[str]()
-    async with local(config, within_s=60.0) as link:
-        await fetch(link, _NO_PASSWORDS, within_s=None)
-        for database, role, name, value, kind in await fetch(link, _OF_ROLES, within_s=None):
+    async with local_connection(config, within_s=60.0) as link:
+        await fetch_rows(link, _NO_PASSWORDS, within_s=None)
+        for database, role, name, value, kind in await fetch_rows(link, _OF_ROLES, within_s=None):
             names = kept.setdefault((database, role), [])
-            if is_kept(name, value, kind):
+            if is_safe_to_keep(name, value, kind):
                 names.append(name)
             else:
                 removed.add(name)
         for whose, names in kept.items():
-            await fetch(link, _KEEP, (names, *whose), within_s=None)
-        await fetch(link, _NO_EMPTY, within_s=None)
+            await fetch_rows(link, _KEEP, (names, *whose), within_s=None)
+        await fetch_rows(link, _NO_EMPTY, within_s=None)
     return removed

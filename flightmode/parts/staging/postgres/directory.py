@@ -6,7 +6,7 @@ from contextlib import nullcontext
 from pathlib import Path
 
 from flightmode.postgres.system import postmaster
-from flightmode.process.file_rights import limit_thread
+from flightmode.process.file_rights import limit_thread_to_user
 
 
 def keep_only_data(data_dir: Path) -> None:
@@ -18,20 +18,20 @@ def keep_only_data(data_dir: Path) -> None:
             _delete(each)
 
 
-def forget_statements(data_dir: Path) -> None:
+def delete_statement_stats(data_dir: Path) -> None:
     """Delete a stopped server's activity statistics, with the texts of pg_stat_statements."""
     for name in ("pg_stat", "pg_stat_tmp"):
-        _delete_all_in(data_dir / name)
+        _delete_contents(data_dir / name)
 
 
-def hand_over(home: Path, giver: int, uid: int, gid: int) -> None:
+def change_owner(home: Path, giver: int, uid: int, gid: int) -> None:
     """Give everything below `home` from `giver` to another user.  Needs root.
 
     If this is interrupted, the owner of `home` can still delete all of it.  For that, the new
     owner's group gets every directory before the first owner changes.
     """
     # By descriptors, because a process of that user could replace a directory with a link.
-    with limit_thread(0, 0):
+    with limit_thread_to_user(0, 0):
         for _, _, _, directory in os.fwalk(home, topdown=False):
             _check_owner(home, directory, giver)
             os.chown(directory, -1, gid)
@@ -51,7 +51,7 @@ def _check_owner(home: Path, directory: int, uid: int) -> None:
 
 
 def empty_as_owner(home: Path) -> None:
-    """Like `empty`, but root has only the rights of the directory's owner."""
+    """Like `empty_directory`, but root has only the rights of the directory's owner."""
     above = os.open(home.parent, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
         found = os.lstat(home.name, dir_fd=above)
@@ -59,12 +59,12 @@ def empty_as_owner(home: Path) -> None:
         return
     finally:
         os.close(above)
-    limit = limit_thread(found.st_uid, found.st_gid, reads_all=True)
+    limit = limit_thread_to_user(found.st_uid, found.st_gid, reads_all=True)
     with limit if found.st_uid != 0 else nullcontext():
-        empty(home)
+        empty_directory(home)
 
 
-def end_server(home: Path) -> None:
+def stop_server(home: Path) -> None:
     """End the server in `home`, and remove its lock files.
 
     After a reboot, the pid in a lock file may be that of another process.
@@ -76,21 +76,21 @@ def end_server(home: Path) -> None:
         return
     try:
         data_dir = Path(f"/proc/self/fd/{number}")
-        postmaster.end_all(data_dir)
+        postmaster.kill_all_processes(data_dir)
         for lock in (data_dir / "postmaster.pid", *home.glob(".s.PGSQL.*.lock")):
             lock.unlink(missing_ok=True)
     finally:
         os.close(number)
 
 
-def empty(home: Path) -> None:
+def empty_directory(home: Path) -> None:
     """End the server in `home`, and delete all that is in it.  Raises OSError."""
     if home.exists():
-        end_server(home)
-        _delete_all_in(home)
+        stop_server(home)
+        _delete_contents(home)
 
 
-def _delete_all_in(directory: Path) -> None:
+def _delete_contents(directory: Path) -> None:
     if directory.is_symlink():
         raise NotADirectoryError(f"{directory} is a link")
     for each in directory.iterdir():

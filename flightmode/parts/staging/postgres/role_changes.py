@@ -10,12 +10,12 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from flightmode.errors import RequestWrong
-from flightmode.parts.staging.postgres.foreign_code import wait_for_counts
-from flightmode.parts.staging.postgres.stand_in import PRISTINE
-from flightmode.postgres.limits.session import session
+from flightmode.parts.staging.postgres.scrub_role import PRISTINE
+from flightmode.parts.staging.postgres.untrusted_code import wait_for_call_stats
+from flightmode.postgres.limits.session import open_short_session
 from flightmode.postgres.settings import STAND_IN, PostgresConfig
-from flightmode.postgres.sql.connection import fetch, local
-from flightmode.postgres.sql.raw_names import databases
+from flightmode.postgres.sql.connection import fetch_rows, local_connection
+from flightmode.postgres.sql.raw_names import list_databases
 from flightmode.postgres.sql.temporary_role import run_statement
 
 _RIGHTS: Final = f"""
@@ -43,9 +43,7 @@ SELECT d.oid, p.oid FROM pg_proc AS p, pg_database AS d
 WHERE datname = current_database() AND p.oid >= 16384 AND prolang NOT IN (12, 13)
   AND coalesce(pg_stat_get_function_calls(p.oid), 0) = 0
 """
-_ABOUT_ROLES: Final = re.compile(
-    r"\b(?:(?:ALTER|CREATE)\s+(?:ROLE|USER|GROUP|DATABASE)|GRANT|REASSIGN)\b[^;]*", re.I
-)
+_ABOUT_ROLES: Final = re.compile(r"\b(?:(?:ALTER|CREATE)\s+(?:ROLE|USER|GROUP|DATABASE)|GRANT|REASSIGN)\b[^;]*", re.I)
 _QUOTED: Final = re.compile(r"'[^'\n]*'")
 
 
@@ -66,19 +64,19 @@ class RoleSnapshot(NamedTuple):
 
 
 async def take_snapshot(config: PostgresConfig) -> RoleSnapshot:
-    """Call it after `foreign_code.list_suspects`, which begins to count.  Raises PostgresError."""
+    """Call it after `foreign_code.list_untrusted_code`, which begins to count.  Raises PostgresError."""
     uncalled = set[tuple[int, int]]()
-    for database in await databases(config, templates=True):
-        async with session(config, database) as link:
-            await wait_for_counts(link)
+    for database in await list_databases(config, templates=True):
+        async with open_short_session(config, database) as link:
+            await wait_for_call_stats(link)
             uncalled |= {(here, oid) for here, oid in await run_statement(link, _UNCALLED)}
-    async with local(config, within_s=60.0, database=PRISTINE) as link:
-        rows = await fetch(link, _RIGHTS, within_s=None)
+    async with local_connection(config, within_s=60.0, database=PRISTINE) as link:
+        rows = await fetch_rows(link, _RIGHTS, within_s=None)
     rights = (RoleRight(*map(os.fsdecode, row)) for row in rows)
     return RoleSnapshot(frozenset(rights), frozenset(uncalled))
 
 
-def find_unnamed(rights: Iterable[RoleRight], statements: str) -> RoleRight | None:
+def find_unexplained_right(rights: Iterable[RoleRight], statements: str) -> RoleRight | None:
     """Return a right whose two words are in no statement of the file about roles.  Pure."""
     # A quoted value may have a semicolon.
     text = _QUOTED.sub(lambda found: found[0].replace(";", " "), statements)
@@ -91,11 +89,11 @@ def find_unnamed(rights: Iterable[RoleRight], statements: str) -> RoleRight | No
     return None
 
 
-async def check_roles(config: PostgresConfig, before: RoleSnapshot, statements: str) -> None:
+async def refuse_gained_rights(config: PostgresConfig, before: RoleSnapshot, statements: str) -> None:
     """Raise RequestWrong if a function may have given a role a right.  Raises PostgresError."""
     after = await take_snapshot(config)
     has_run = not before.uncalled <= after.uncalled
-    if has_run and (right := find_unnamed(after.rights - before.rights, statements)):
+    if has_run and (right := find_unexplained_right(after.rights - before.rights, statements)):
         raise RequestWrong(
             f"{right.role!r} got {right.what} during the scrub ({right.word!r}), but no statement "
             "of the --scrub file names both. A trigger or another function may have done that, so "

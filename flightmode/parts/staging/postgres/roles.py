@@ -7,7 +7,7 @@ from typing import Final
 
 from flightmode.errors import RequestWrong
 from flightmode.postgres.settings import APPLICATION
-from flightmode.postgres.sql.connection import Connection, fetch
+from flightmode.postgres.sql.connection import Connection, fetch_rows
 
 NO_FILE_FUNCTIONS: Final = """
 DO $$ DECLARE one record; BEGIN
@@ -60,7 +60,7 @@ ORDER BY datname
 
 
 @dataclass(frozen=True, slots=True)
-class Logins:
+class StagingLogins:
     """The roles that can log in to a copy.  Names are raw bytes, decoded like file names."""
 
     secrets: dict[str, str]
@@ -69,40 +69,40 @@ class Logins:
     """Each database, with the role for its URL."""
 
 
-async def demote(link: Connection) -> list[str]:
+async def revoke_superuser_access(link: Connection) -> list[str]:
     """Leave no role that can become a superuser.  Return the roles that lost a membership."""
-    losers = [name for (name,) in await fetch(link, _LOSERS, within_s=None)]
-    await fetch(link, _DEMOTE, within_s=None)
+    losers = [name for (name,) in await fetch_rows(link, _LOSERS, within_s=None)]
+    await fetch_rows(link, _DEMOTE, within_s=None)
     return losers
 
 
 async def check_logins(link: Connection, roles: Collection[str]) -> None:
     """Raise RequestWrong if one of these roles can't get the copy's password."""
-    able = {os.fsdecode(name) for _, name, _ in await fetch(link, _LOGINS, within_s=None)}
+    able = {os.fsdecode(name) for _, name, _ in await fetch_rows(link, _LOGINS, within_s=None)}
     for role in roles:
         if role not in able:
             text = f"--role {role!r}: there is no such login role, or it is a superuser"
             raise RequestWrong(text, hint="flightmode staging up --help")
 
 
-async def let_in(link: Connection, password: str, also: Collection[str]) -> Logins:
+async def grant_logins(link: Connection, password: str, also: Collection[str]) -> StagingLogins:
     """Give the password to `app`, the owners of databases, and the roles in `also`.
 
     A role keeps a password that the scrub file has set.
     """
-    owned = [tuple(map(os.fsdecode, row)) for row in await fetch(link, _OWNED, within_s=None)]
+    owned = [tuple(map(os.fsdecode, row)) for row in await fetch_rows(link, _OWNED, within_s=None)]
     needed = {APPLICATION, *also, *(owner for _, owner in owned)}
     secrets = dict[str, str]()
-    for oid, name, secret in await fetch(link, _LOGINS, within_s=None):
+    for oid, name, secret in await fetch_rows(link, _LOGINS, within_s=None):
         role = os.fsdecode(name)
         if secret is not None:
             secrets[role] = secret
         elif role in needed:
             # The role name can be empty: only md5 hashes it with the password.
             made = link.pgconn.encrypt_password(password.encode(), b"", b"scram-sha-256")
-            await fetch(link, _PASSWORD, (made.decode(), oid), within_s=None)
+            await fetch_rows(link, _PASSWORD, (made.decode(), oid), within_s=None)
             secrets[role] = password
     # An owner may be a superuser, or a role that can't log in.
     usable = (name for name in (*also, APPLICATION) if name in secrets)
     other = next(usable, APPLICATION)
-    return Logins(secrets, tuple((name, by if by in secrets else other) for name, by in owned))
+    return StagingLogins(secrets, tuple((name, by if by in secrets else other) for name, by in owned))

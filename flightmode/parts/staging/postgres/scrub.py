@@ -15,16 +15,11 @@ from psycopg import sql
 from flightmode import process
 from flightmode.errors import PostgresCommandFailed, RequestWrong
 from flightmode.model import drill_rows, jobs
-from flightmode.parts.staging.postgres.credentials import in_database
-from flightmode.parts.staging.postgres.stand_in import (
-    PRISTINE,
-    allow_functions,
-    allow_settings,
-    empower,
-)
+from flightmode.parts.staging.postgres.credentials import run_psql_script
+from flightmode.parts.staging.postgres.scrub_role import PRISTINE, allow_functions, allow_settings, grant_scrub_rights
 from flightmode.postgres.settings import STAND_IN, SUPERUSER, PostgresConfig
-from flightmode.postgres.sql.connection import HOME, fetch, local
-from flightmode.postgres.sql.raw_names import databases, entering
+from flightmode.postgres.sql.connection import HOME, fetch_rows, local_connection
+from flightmode.postgres.sql.raw_names import build_dbname_argument, list_databases
 
 _HELP: Final = "flightmode staging up --help"
 _APPLICATION: Final = "scrub"
@@ -35,9 +30,7 @@ _OPTIONS: Final = (
 """Overrides what could hide rows or errors.  The database's own search_path stays."""
 _PLACE: Final = re.compile(r"^psql:<stdin>:(\d+): ", re.MULTILINE)
 _ERROR: Final = re.compile(r"^psql:.*?: (ERROR|FATAL|PANIC|error):", re.MULTILINE)
-_LACKS_RIGHTS: Final = re.compile(
-    r"ERROR:  (permission denied|must be (owner|superuser))|is not permitted to log in"
-)
+_LACKS_RIGHTS: Final = re.compile(r"ERROR:  (permission denied|must be (owner|superuser))|is not permitted to log in")
 _AS_SUPERUSER: Final = (
     "The file can't act as the superuser. To skip triggers, write "
     "`SET session_replication_role = replica`. For a setting, use ALTER DATABASE"
@@ -105,7 +98,7 @@ SET client_min_messages = error; SET row_security = on; VACUUM FULL; ANALYZE;
 """Both warn of each catalog that the role does not own."""
 
 
-def chosen(names: Sequence[str], wanted: str | None) -> str:
+def choose_database(names: Sequence[str], wanted: str | None) -> str:
     """Return the database to scrub.  Raises RequestWrong if it is unknown or ambiguous."""
     if wanted is not None:
         if wanted in names:
@@ -119,7 +112,7 @@ def chosen(names: Sequence[str], wanted: str | None) -> str:
     return theirs[0] if theirs else HOME
 
 
-def fault_of(ended: process.Ended, last_word: str, wrote: int, uncommitted: int) -> str | None:
+def find_scrub_problem(ended: process.ProgramResult, last_word: str, wrote: int, uncommitted: int) -> str | None:
     """Say why a run of the scrub file can't be trusted, or return None.
 
     psql prints `last_word` at the end of the file.  `wrote` counts the transactions that changed
@@ -140,7 +133,7 @@ def fault_of(ended: process.Ended, last_word: str, wrote: int, uncommitted: int)
     return None if wrote else "it changed nothing"
 
 
-async def run_file(config: PostgresConfig, database: str, statements: str) -> None:
+async def run_scrub_file(config: PostgresConfig, database: str, statements: str) -> None:
     """Run the scrub file with psql, as the role of `stand_in`.  Raises RequestWrong.
 
     Nothing else may write to the server meanwhile, not even autovacuum.
@@ -148,27 +141,27 @@ async def run_file(config: PostgresConfig, database: str, statements: str) -> No
     last_word = secrets.token_hex(16)
     # The semicolon ends a last statement that has none.
     script = statements.removeprefix("\N{BYTE ORDER MARK}") + f"\n;\n\\echo {last_word}\n"
-    theirs = [each for each in await databases(config, templates=True) if each != PRISTINE]
-    await empower(config, theirs)
+    theirs = [each for each in await list_databases(config, templates=True) if each != PRISTINE]
+    await grant_scrub_rights(config, theirs)
     await allow_functions(config, theirs, statements)
     await allow_settings(config, statements)
-    async with local(config, within_s=60.0, database=PRISTINE) as link:
+    async with local_connection(config, within_s=60.0, database=PRISTINE) as link:
         # After a `\c - postgres`, the owners' triggers and checks would run as the superuser.
-        await fetch(link, f"ALTER ROLE {SUPERUSER} NOLOGIN", within_s=None)
+        await fetch_rows(link, f"ALTER ROLE {SUPERUSER} NOLOGIN", within_s=None)
         try:
-            ((first,),) = await fetch(link, _NEXT_XID, within_s=None)
-            ended = await _psql(config, database, script)
-            ((last,),) = await fetch(link, _NEXT_XID, within_s=None)
+            ((first,),) = await fetch_rows(link, _NEXT_XID, within_s=None)
+            ended = await _run_psql(config, database, script)
+            ((last,),) = await fetch_rows(link, _NEXT_XID, within_s=None)
         finally:
-            await fetch(link, f"ALTER ROLE {SUPERUSER} LOGIN", within_s=None)
-        ((uncommitted,),) = await fetch(link, _UNCOMMITTED, (first, last), within_s=None)
-    fault = fault_of(ended, last_word, last - first - 1, uncommitted)
+            await fetch_rows(link, f"ALTER ROLE {SUPERUSER} LOGIN", within_s=None)
+        ((uncommitted,),) = await fetch_rows(link, _UNCOMMITTED, (first, last), within_s=None)
+    fault = find_scrub_problem(ended, last_word, last - first - 1, uncommitted)
     if fault is not None:
         text = f"the --scrub file failed, and the copy was deleted: {fault}"
         raise RequestWrong(text, hint=_HELP)
 
 
-async def _psql(config: PostgresConfig, database: str, script: str) -> process.Ended:
+async def _run_psql(config: PostgresConfig, database: str, script: str) -> process.ProgramResult:
     psql = (str(config.bin_dir / "psql"), "-XqAt", "-vON_ERROR_STOP=1", "-f-")
     environment = {
         "LC_ALL": "C",
@@ -182,13 +175,13 @@ async def _psql(config: PostgresConfig, database: str, script: str) -> process.E
         "PGUSER": STAND_IN,
     }
     argv, user = (
-        (*psql, entering(config, database, user=STAND_IN)),
-        process.User(config.uid, config.gid),
+        (*psql, build_dbname_argument(config, database, user=STAND_IN)),
+        process.ProgramUser(config.uid, config.gid),
     )
-    return await process.run(argv, environment, user=user, given=os.fsencode(script))
+    return await process.run_program(argv, environment, user=user, given=os.fsencode(script))
 
 
-def was_entered(log: bytes, database: str) -> bool:
+def has_logged_connection(log: bytes, database: str) -> bool:
     """Whether the scrub file connected to the database, by the log of `log_connections`."""
     name = os.fsencode(database).replace(b"\n", b"\n\t")
     return b" database=%b application_name=%b\n" % (name, _APPLICATION.encode()) in log
@@ -200,15 +193,15 @@ async def erase_traces(config: PostgresConfig, database: str) -> list[str]:
     Returns the materialized views that are empty now.  Raises PostgresCommandFailed.
     """
     # The file may have made roles and tables, and VACUUM skips a table that is not the role's.
-    await empower(config, [database])
-    views = await _erase(config, database, _REFRESH)
-    await in_database(config, database, _ERASE_CATALOGS)
-    await _erase(config, database, _ERASE_TABLES)
+    await grant_scrub_rights(config, [database])
+    views = await _run_erase_script(config, database, _REFRESH)
+    await run_psql_script(config, database, _ERASE_CATALOGS)
+    await _run_erase_script(config, database, _ERASE_TABLES)
     return views
 
 
-async def _erase(config: PostgresConfig, database: str, script: str) -> list[str]:
-    ended = await _psql(config, database, script)
+async def _run_erase_script(config: PostgresConfig, database: str, script: str) -> list[str]:
+    ended = await _run_psql(config, database, script)
     if ended.status != 0:
         said = _PLACE.sub("", ended.complaint).strip()[-2000:]
         raise PostgresCommandFailed(f"the old values in {database!r} can't be erased: {said}")
@@ -222,14 +215,14 @@ async def drop_if_it_has_data(config: PostgresConfig, database: str) -> bool:
     """
     if database == PRISTINE:
         return False
-    if (await in_database(config, database, _HAS_DATA)).strip() == "f":
-        await in_database(config, database, _NO_SAMPLES)
+    if (await run_psql_script(config, database, _HAS_DATA)).strip() == "f":
+        await run_psql_script(config, database, _NO_SAMPLES)
         return False
-    async with local(config, within_s=60.0, database=PRISTINE) as link:
-        await fetch(link, _DOOM, (_DOOMED, os.fsencode(database)), within_s=None)
-        await fetch(link, f"DROP DATABASE {_DOOMED} WITH (FORCE)", within_s=None)
+    async with local_connection(config, within_s=60.0, database=PRISTINE) as link:
+        await fetch_rows(link, _DOOM, (_DOOMED, os.fsencode(database)), within_s=None)
+        await fetch_rows(link, f"DROP DATABASE {_DOOMED} WITH (FORCE)", within_s=None)
         if database in (HOME, "template1"):
             create = sql.SQL("CREATE DATABASE {} TEMPLATE template0 IS_TEMPLATE {}")
             again = create.format(sql.Identifier(database), database != HOME)
-            await fetch(link, again, within_s=None)
+            await fetch_rows(link, again, within_s=None)
     return True

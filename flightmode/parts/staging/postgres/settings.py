@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from flightmode.postgres.settings import SUPERUSER, quoted
+from flightmode.postgres.settings import SUPERUSER, quote_conf_value
 
 _HARMLESS_TEXTS: Final = frozenset(
     {
@@ -36,7 +36,7 @@ _SWITCH_OR_SMALL_NUMBER: Final = re.compile(r"on|off|true|false|\d{1,3}(\.\d{1,3
 LOCAL_RULE: Final = f"local all {SUPERUSER} peer map=flightmode"
 
 
-def is_kept(name: str, value: str, kind: str | None) -> bool:
+def is_safe_to_keep(name: str, value: str, kind: str | None) -> bool:
     """Whether a setting can't hold a secret.  Any text can, unless it is known not to.
 
     `kind` is `pg_settings.vartype`, or None for a setting that the server doesn't know.
@@ -51,7 +51,7 @@ def is_kept(name: str, value: str, kind: str | None) -> bool:
     return kind != "string"
 
 
-def closed(home: Path, port: int) -> dict[str, str]:
+def local_only_settings(home: Path, port: int) -> dict[str, str]:
     """Return the settings of a copy that only its own user and root can reach."""
     return {
         "listen_addresses": "",
@@ -80,9 +80,9 @@ def closed(home: Path, port: int) -> dict[str, str]:
     }
 
 
-def opened(home: Path, host: str, port: int) -> dict[str, str]:
+def client_access_settings(home: Path, host: str, port: int) -> dict[str, str]:
     """Return the settings of a copy that accepts clients over TLS."""
-    return closed(home, port) | {
+    return local_only_settings(home, port) | {
         "listen_addresses": host,
         "unix_socket_permissions": "0700",
         "ssl": "on",
@@ -91,12 +91,12 @@ def opened(home: Path, host: str, port: int) -> dict[str, str]:
     }
 
 
-def conf(settings: Mapping[str, str]) -> str:
+def render_postgresql_conf(settings: Mapping[str, str]) -> str:
     """Render postgresql.conf."""
-    return "".join(f"{name} = {quoted(value)}\n" for name, value in settings.items())
+    return "".join(f"{name} = {quote_conf_value(value)}\n" for name, value in settings.items())
 
 
-def admitted(hba: Sequence[str]) -> list[str]:
+def derive_hba_rules(hba: Sequence[str]) -> list[str]:
     """Derive the copy's access rules: the cluster's clients, but always with TLS and a password."""
     found = []
     for line in hba:

@@ -5,8 +5,8 @@ from typing import Final
 
 from flightmode.config import Config, locations_of
 from flightmode.model.processes import CURRENT
-from flightmode.model.staging import HOME, SOCKET
-from flightmode.provision.units import STEWARD_WEIGHT, hardened, literal, quoted
+from flightmode.model.staging_copy import HOME, SOCKET
+from flightmode.provision.systemd_units import STEWARD_WEIGHT, escape_specifiers, quote_argument, render_sandbox_options
 
 STAGING_SOCKET: Final = "flightmode-staging.socket"
 STAGING: Final = "flightmode-staging@.service"
@@ -17,7 +17,7 @@ _LOAD: Final = f"/usr/sbin/nft -f {RULES}"
 _THERE: Final = f"/usr/sbin/nft list table {TABLE} >/dev/null"
 
 
-def staging_socket(config: Config) -> str:
+def render_staging_socket(config: Config) -> str:
     """Render the socket through which the steward, and no other user, starts the copy.
 
     It loads the firewall rules too, so that they already hold while the scrub file runs.
@@ -27,7 +27,7 @@ Description=Flightmode: starts a staging copy for the steward
 
 [Socket]
 ListenStream={SOCKET}
-SocketUser={literal(config.postgres.user)}
+SocketUser={escape_specifiers(config.postgres.user)}
 SocketMode=0600
 Accept=yes
 RemoveOnStop=yes
@@ -38,7 +38,7 @@ WantedBy=sockets.target
 """
 
 
-def staging_unit(config: Config, node: str) -> str:
+def render_staging_unit(config: Config, node: str) -> str:
     """Render the unit of the copy and its proxy.  See `daemon/staging_runner.py`.
 
     File modes already keep its user out of production's files.  The unit also hides the sockets
@@ -52,7 +52,7 @@ def staging_unit(config: Config, node: str) -> str:
     # /tmp is the unit's own already, and PostgreSQL's socket there is not in it.
     hidden += [each if each != Path("/tmp") else each / f".s.PGSQL.{port}" for each in sockets]
     hidden = [each for each in hidden if not places.staging_dir.is_relative_to(each)]
-    words = " ".join(quoted(str(each)) for each in (places.staging_dir / HOME, bin_dir))
+    words = " ".join(quote_argument(str(each)) for each in (places.staging_dir / HOME, bin_dir))
     return f"""[Unit]
 Description=Flightmode: staging copy
 BindsTo={STAGING_SOCKET}
@@ -60,7 +60,7 @@ After={STAGING_SOCKET}
 CollectMode=inactive-or-failed
 
 [Service]
-User={literal(postgres.staging_user)}
+User={escape_specifiers(postgres.staging_user)}
 ExecStartPre=+/bin/sh -c "{_LOAD} || {_THERE}"
 ExecStart={CURRENT}/bin/python3 -m flightmode.daemon.staging_runner {words}
 StandardInput=socket
@@ -72,11 +72,11 @@ OOMScoreAdjust=500
 Nice=10
 CPUWeight={STEWARD_WEIGHT}
 IOWeight={STEWARD_WEIGHT}
-InaccessiblePaths={" ".join(quoted(f"-{each}") for each in hidden)}
-{hardened((Path(bin_dir),), (places.staging_dir.parent,))}"""
+InaccessiblePaths={" ".join(quote_argument(f"-{each}") for each in hidden)}
+{render_sandbox_options((Path(bin_dir),), (places.staging_dir.parent,))}"""
 
 
-def staging_rules(config: Config) -> str:
+def render_staging_firewall(config: Config) -> str:
     """Render rules that keep the copy's user from the cluster's ports, on all of its machines.
 
     A `trust` rule for this machine, or a password in a function, would let the copy in there.

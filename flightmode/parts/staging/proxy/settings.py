@@ -8,17 +8,17 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.derive import rules_of
+from flightmode.config.derived_values import client_hba_rules
 from flightmode.config.proxy import ProxyPool
 from flightmode.machine.nat import listen_address
-from flightmode.proxy.settings import Settings, settings_of
+from flightmode.proxy.settings import Settings, build_data_path_settings
 
 USERS: Final = "proxy-users"
 COPY: Final = "copy"
 """The name of its only server."""
 
 
-def settings_beside(config: Config, host: str, port: int, at: int, room: Path) -> Settings:
+def build_proxy_settings(config: Config, host: str, port: int, at: int, room: Path) -> Settings:
     """Build the settings.  The copy listens on `port`, and its proxy on `at`."""
     proxy = config.proxy
     ours = {
@@ -33,23 +33,20 @@ def settings_beside(config: Config, host: str, port: int, at: int, room: Path) -
         "auth_query": None,
         # Also offer each database under its real name, and drop production's passwords.
         "databases": {"*": ProxyPool()}
-        | {
-            name: pool.model_copy(update={"secret_file": None})
-            for name, pool in proxy.databases.items()
-        },
+        | {name: pool.model_copy(update={"secret_file": None}) for name, pool in proxy.databases.items()},
     }
     changed = config.model_copy(update={"proxy": proxy.model_copy(update=ours)})
     users, authority = room / USERS, room / "ca.crt"
-    settings = settings_of(changed, users_file=users, ca=authority, admin_socket=room / "none")
+    settings = build_data_path_settings(changed, users_file=users, ca=authority, admin_socket=room / "none")
     return settings | {
         "nodes": {COPY: {"host": host, "port": port}},
         "server_tls": {"mode": "verify-full", "ca": str(authority)},
         "admin": {},
-        "auth": {"rules": _rules(config), "users_file": str(users)},
+        "auth": {"rules": _build_access_rules(config), "users_file": str(users)},
     }
 
 
-def _rules(config: Config) -> list[Settings]:
+def _build_access_rules(config: Config) -> list[Settings]:
     """Admit the same clients as the cluster does, but always with TLS and a password."""
     return [
         {
@@ -59,7 +56,7 @@ def _rules(config: Config) -> list[Settings]:
             "address": each.address,
             "method": "reject" if each.method == "reject" else "scram-sha-256",
         }
-        for each in rules_of(config)
+        for each in client_hba_rules(config)
         if each.type != "local"
     ]
 
@@ -70,19 +67,19 @@ def pool_users(config: Config) -> set[str]:
     return {*config.proxy.users, *(pool.user for pool in pools if pool.user is not None)}
 
 
-def users_text(secrets: Mapping[str, str]) -> str:
+def render_user_list(secrets: Mapping[str, str]) -> str:
     """Render the data path's user list: names with passwords or SCRAM secrets.
 
     A name with a line break, or one that is not valid UTF-8, can't be written and is left out.
     """
-    fit = {name: secret for name, secret in secrets.items() if fits_list(name)}
-    return "".join(f"{_quoted(name)} {_quoted(secret)}\n" for name, secret in fit.items())
+    fit = {name: secret for name, secret in secrets.items() if is_valid_proxy_user(name)}
+    return "".join(f"{_double_quote(name)} {_double_quote(secret)}\n" for name, secret in fit.items())
 
 
-def fits_list(name: str) -> bool:
+def is_valid_proxy_user(name: str) -> bool:
     """Whether the role can log in through the proxy."""
     return name.isprintable()
 
 
-def _quoted(word: str) -> str:
+def _double_quote(word: str) -> str:
     return '"' + word.replace('"', '""') + '"'

@@ -12,22 +12,22 @@ from typing import Final
 
 from flightmode.errors import FlightmodeError, NotConfirmed, RequestWrong, UndoBlocked, UndoRefused
 from flightmode.model.lsn import Lsn
-from flightmode.model.transaction import Loss, TransactionId
-from flightmode.model.undo import State, TableRepair, find_gaps
-from flightmode.operations.backups.restore import Restoring
+from flightmode.model.transaction import ObjectLoss, TransactionId
+from flightmode.model.undo import TableRepair, UndoRowState, describe_undo_caveats
+from flightmode.operations.backups.restore import NodeRestore
 from flightmode.operations.local.progress import Caution
-from flightmode.parts.undo.changes.catalogs import Event
-from flightmode.parts.undo.operations.changes import Found, Wal
-from flightmode.parts.undo.repair.connect import Database
-from flightmode.parts.undo.repair.database import DroppedDatabase
-from flightmode.parts.undo.repair.definitions import definitions_of
-from flightmode.parts.undo.repair.difference import Difference, look_after, look_before
-from flightmode.parts.undo.repair.repair import Repair, Work
-from flightmode.parts.undo.repair.repaired import Repaired
-from flightmode.postgres.restore.outcome import Missing, Outcome
-from flightmode.postgres.restore.tables import Plan
+from flightmode.parts.undo.changes.catalogs import DestructiveEvent
+from flightmode.parts.undo.operations.changes import FoundTransaction, PrimaryWal
+from flightmode.parts.undo.repair.connect import UndoDatabase
+from flightmode.parts.undo.repair.dropped_database import DroppedDatabase
+from flightmode.parts.undo.repair.repaired_keys import RepairedKeys
+from flightmode.parts.undo.repair.row_repair import RowRepair, Work
+from flightmode.parts.undo.repair.schema_definitions import dump_definitions
+from flightmode.parts.undo.repair.transaction_diff import TransactionDiff, diff_with_before_state, export_after_state
+from flightmode.postgres.restore.outcome import TableRestoreOutcome, UnrestoredObject
+from flightmode.postgres.restore.tables import TableRestorePlan
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.sql.connection import local
+from flightmode.postgres.sql.connection import local_connection
 from flightmode.postgres.sql.encoding import UNREADABLE
 from flightmode.postgres.system import files
 
@@ -36,14 +36,14 @@ _DEPENDENCIES: Final = 1214
 
 
 @dataclass(frozen=True, slots=True)
-class Undo:
+class UndoResult:
     """What an undo would do, or has done."""
 
     id: TransactionId
     wall_s: float
     database: str
     rows: Sequence[TableRepair] = ()
-    dropped: Outcome | None = None
+    dropped: TableRestoreOutcome | None = None
     """The dropped tables and schemas that come back."""
     whole_database: dict[str, int] | None = None
     """If a dropped database comes back: the number of rows in each of its tables."""
@@ -60,132 +60,135 @@ class Undo:
     @property
     def has_work(self) -> bool:
         drops = self.dropped is not None or self.whole_database is not None
-        return drops or bool(self.sequences) or any(each.rows for each in self.rows)
+        return drops or bool(self.sequences) or any(each.row_count for each in self.rows)
 
     @property
-    def gaps(self) -> list[str]:
+    def unrepaired_items(self) -> list[str]:
         """What stays wrong or missing, or may do so.  The undo is then done only in part."""
-        return [*find_gaps(self.rows), *(self.dropped.gaps if self.dropped is not None else ())]
+        return [
+            *describe_undo_caveats(self.rows),
+            *(self.dropped.missing_descriptions if self.dropped is not None else ()),
+        ]
 
 
-Decide = Callable[[Undo], Awaitable[bool]]
+Decide = Callable[[UndoResult], Awaitable[bool]]
 """Gets what the undo would do, and says whether to do it."""
 
 
 @dataclass(slots=True)
-class Undoing:
+class UndoOperation:
     """One undo on the primary's machine.  The caller holds the lock of the restored copy."""
 
     config: PostgresConfig
-    restoring: Restoring
-    chosen: Sequence[State]
+    restoring: NodeRestore
+    chosen: Sequence[UndoRowState]
     decide: Decide
     lock_tries: int = 30
     _room: Path = field(init=False)
     _kept: Path = field(init=False)
 
-    async def undo(self, wanted: TransactionId) -> Undo:
+    async def undo(self, wanted: TransactionId) -> UndoResult:
         """Raises NoSuchTransaction, UndoRefused, UndoBlocked, UndoUnknown, and what restores do."""
-        found = await (await Wal.open(self.config, self.restoring)).find(wanted)
+        found = await (await PrimaryWal.open(self.config, self.restoring)).find_transaction(wanted)
         scratch = self.restoring.scratch
         self._room = scratch.room.with_name(f"{scratch.room.name}.undo")
         self._kept = scratch.room.with_name(f"undone-{wanted}-{datetime.now(UTC):%Y%m%dT%H%M%S%f}")
-        drop = next((each for each in found.events if each.loss is Loss.DROP_DATABASE), None)
-        undo = Undo(wanted, found.committed.wall_s, "")
+        drop = next((each for each in found.events if each.loss is ObjectLoss.DROP_DATABASE), None)
+        undo = UndoResult(wanted, found.committed.wall_s, "")
         try:
             for each in (self._room, self._kept):
-                await asyncio.to_thread(files.fresh_directory, self.config, each)
-            undo = await (self._database(undo, drop) if drop else self._tables(undo, found))
+                await asyncio.to_thread(files.create_empty_directory, self.config, each)
+            undo = await (self._undo_drop_database(undo, drop) if drop else self._undo_table_changes(undo, found))
         except (UndoRefused, RequestWrong, UndoBlocked, NotConfirmed) as refusal:
             await asyncio.to_thread(shutil.rmtree, self._kept, ignore_errors=True)
             if isinstance(refusal, UndoBlocked | NotConfirmed):
                 raise
-            raise _with_way_out(refusal, undo) from None
+            raise _add_restore_hint(refusal, undo) from None
         finally:
             await asyncio.to_thread(shutil.rmtree, self._room, ignore_errors=True)
-            has_files = await asyncio.to_thread(_tidy, self._kept)
+            has_files = await asyncio.to_thread(_delete_empty_csv_files, self._kept)
             await scratch.remove()
         return replace(undo, kept=self._kept if has_files else None)
 
-    async def _restore(self, before: Lsn, database: int) -> tuple[Database, str]:
+    async def _restore_copy(self, before: Lsn, database: int) -> tuple[UndoDatabase, str]:
         """Return another database of the copy, and the database's name."""
-        await self.restoring.bring_up(None, before)
+        await self.restoring.start_scratch_server(None, before)
         scratch = self.restoring.scratch
         config = replace(self.config, data_dir=scratch.data_dir, socket_dir=scratch.room)
-        copy = Database(config, "template1")
-        if (name := await _name_of(copy, database)) is None or UNREADABLE in name:
+        copy = UndoDatabase(config, "template1")
+        if (name := await _read_database_name(copy, database)) is None or UNREADABLE in name:
             raise UndoRefused("the name of its database is not valid text")
         return copy, name
 
-    async def _home(self) -> Database:
-        async with local(self.config, within_s=60.0) as link:
-            return Database(self.config, link.info.dbname)
+    async def _live_default_database(self) -> UndoDatabase:
+        async with local_connection(self.config, within_s=60.0) as link:
+            return UndoDatabase(self.config, link.info.dbname)
 
-    async def _database(self, undo: Undo, drop: Event) -> Undo:
+    async def _undo_drop_database(self, undo: UndoResult, drop: DestructiveEvent) -> UndoResult:
         self.restoring.report("restoring the moment before the DROP DATABASE")
-        copy, name = await self._restore(drop.lsn, drop.oid)
-        dropped = DroppedDatabase(name, copy, await self._home())
-        await dropped.check_gone()
-        rows = await dropped.survey()
+        copy, name = await self._restore_copy(drop.lsn, drop.oid)
+        dropped = DroppedDatabase(name, copy, await self._live_default_database())
+        await dropped.refuse_if_exists()
+        rows = await dropped.prepare_and_count_rows()
         for each in dropped.unlogged:
             self.restoring.report(Caution(f"{each} comes back empty, because it is unlogged"))
         undo = replace(undo, database=name, whole_database=rows)
         if not await self.decide(undo):
             return undo
-        outcome = await self.restoring.scratch.with_room(dropped.bring_back(self._room, rows))
+        outcome = await self.restoring.scratch.run_with_disk_guard(dropped.restore_into_cluster(self._room, rows))
         return replace(undo, dropped=outcome, applied=True)
 
-    async def _difference(self, found: Found) -> tuple[Database, Difference]:
+    async def _compute_difference(self, found: FoundTransaction) -> tuple[UndoDatabase, TransactionDiff]:
         """Restore twice.  A server that has ended its recovery can't replay one more commit."""
-        committed, watched = found.committed, self.restoring.scratch.with_room
-        database = _database_of(found)
-        nodes = {node for (where, node), _, _ in committed.rows() if where == database}
+        committed, watched = found.committed, self.restoring.scratch.run_with_disk_guard
+        database = _transaction_database_oid(found)
+        nodes = {node for (where, node), _, _ in committed.list_row_counts() if where == database}
         self.restoring.report("restore 1 of 2: the moment after the transaction")
-        copy, name = await self._restore(Lsn(committed.lsn + 1), database)
-        copy, home = replace(copy, name=name), await self._home()
-        live = Database(self.config, await _name_of(home, database) or name)
-        if (live.name,) not in await home.ask("SELECT datname FROM pg_database"):
+        copy, name = await self._restore_copy(Lsn(committed.lsn + 1), database)
+        copy, home = replace(copy, name=name), await self._live_default_database()
+        live = UndoDatabase(self.config, await _read_database_name(home, database) or name)
+        if (live.name,) not in await home.query_catalogs("SELECT datname FROM pg_database"):
             raise UndoRefused(f"the database {name} was dropped since. Undo that first")
-        after = await watched(look_after(copy, self._room, set(map(int, committed.xids)), nodes))
+        after = await watched(export_after_state(copy, self._room, set(map(int, committed.xids)), nodes))
         self.restoring.report("restore 2 of 2: the moment before the transaction")
-        await self._restore(committed.lsn, database)
-        difference = await watched(look_before(copy, live, self._room, after))
+        await self._restore_copy(committed.lsn, database)
+        difference = await watched(diff_with_before_state(copy, live, self._room, after))
         if (difference.tables or difference.schemas) and live.name != name:
             raise UndoRefused(f"the database {name} was renamed since. Rename it back first")
         return live, difference
 
-    async def _tables(self, undo: Undo, found: Found) -> Undo:
-        live, difference = await self._difference(found)
+    async def _undo_table_changes(self, undo: UndoResult, found: FoundTransaction) -> UndoResult:
+        live, difference = await self._compute_difference(found)
         scratch, plan = self.restoring.scratch, None
         if difference.tables or difference.schemas:
             plan = await scratch.tables.plan(live.name, difference.tables, difference.schemas)
         else:
             await scratch.remove()
         self.restoring.report("comparing with today's rows")
-        memory = Repaired(self.config, scratch.room.with_name("repaired"))
-        earlier = memory.earlier(undo.id, (await Wal.open(self.config, self.restoring)).written)
-        repair = Repair(live, self._kept, self.chosen, self.lock_tries, difference.changed, earlier)
+        memory = RepairedKeys(self.config, scratch.room.with_name("repaired"))
+        earlier = memory.list_earlier_undos(undo.id, (await PrimaryWal.open(self.config, self.restoring)).written)
+        repair = RowRepair(live, self._kept, self.chosen, self.lock_tries, difference.changed, earlier)
         repair.counters, repair.orphans = difference.counters, difference.orphans
         repair.large = difference.large
-        rows = await scratch.with_room(repair.preview()) if difference.changed else []
+        rows = await scratch.run_with_disk_guard(repair.preview()) if difference.changed else []
         dropped = None if plan is None else plan.expected
         undo = replace(undo, database=live.name, rows=rows, dropped=dropped)
         large = 0 if difference.large is None else difference.large.count
-        undo = replace(undo, sequences=await repair.find_restarted(), large_objects=large)
+        undo = replace(undo, sequences=await repair.find_reset_sequences(), large_objects=large)
         if not await self.decide(undo) or not undo.has_work:
             return undo
         self.restoring.report("repairing: writers of these tables wait until it is done")
         if plan is not None:
-            return await self._with_drops(undo, repair, plan, difference)
-        began = (await Wal.open(self.config, self.restoring)).written.position
+            return await self._repair_with_dropped_tables(undo, repair, plan, difference)
+        began = (await PrimaryWal.open(self.config, self.restoring)).written.position
         rows, xid = await repair.apply()
-        if (reverse := await self._id_of(xid, began)) is not None:
-            await asyncio.to_thread(memory.note, undo.id, reverse, self._room)
+        if (reverse := await self._find_undo_commit_id(xid, began)) is not None:
+            await asyncio.to_thread(memory.save_keys, undo.id, reverse, self._room)
         return replace(undo, rows=rows, applied=True, reverse=None if large else reverse)
 
-    async def _with_drops(
-        self, undo: Undo, repair: Repair, plan: Plan, difference: Difference
-    ) -> Undo:
+    async def _repair_with_dropped_tables(
+        self, undo: UndoResult, repair: RowRepair, plan: TableRestorePlan, difference: TransactionDiff
+    ) -> UndoResult:
         outcome, rows = plan.expected, list[TableRepair]()
 
         async def transact(work: Work | None) -> None:
@@ -197,33 +200,33 @@ class Undoing:
         else:
             await transact(None)
         # The transaction may also have dropped objects that have nothing to do with the tables.
-        today = {each.label for each in await definitions_of(repair.live, self._room)}
+        today = {each.label for each in await dump_definitions(repair.live, self._room)}
         known = "".join(each.sql for each in outcome.missing)
         missing = [
-            Missing(each.label, "the transaction dropped it too", each.sql)
+            UnrestoredObject(each.label, "the transaction dropped it too", each.sql)
             for each in difference.removed
             if each.label not in today and each.sql.partition("\n")[0] not in known
         ]
         outcome = replace(outcome, missing=(*outcome.missing, *missing))
         return replace(undo, rows=rows, dropped=outcome, applied=True)
 
-    async def _id_of(self, xid: int, began: Lsn) -> TransactionId | None:
+    async def _find_undo_commit_id(self, xid: int, began: Lsn) -> TransactionId | None:
         """The undo has committed, so a failure here must not look like a failed undo."""
         try:
-            return await (await Wal.open(self.config, self.restoring)).commit_of(xid, began)
+            return await (await PrimaryWal.open(self.config, self.restoring)).find_commit_id(xid, began)
         except FlightmodeError as failure:
             self.restoring.report(Caution(f"the undo's own ID is unknown: {failure.message}"))
             return None
 
 
-async def _name_of(server: Database, database: int) -> str | None:
-    found = await server.ask(f"SELECT datname FROM pg_database WHERE oid = {database}")
+async def _read_database_name(server: UndoDatabase, database: int) -> str | None:
+    found = await server.query_catalogs(f"SELECT datname FROM pg_database WHERE oid = {database}")
     return str(found[0][0]) if found else None
 
 
-def _database_of(found: Found) -> int:
+def _transaction_database_oid(found: FoundTransaction) -> int:
     """Return the OID of the transaction's database.  Raises UndoRefused."""
-    written = {file for file, _, _ in found.committed.rows()}
+    written = {file for file, _, _ in found.committed.list_row_counts()}
     for file in written:
         if file[0] == 0 and found.catalogs.files.get(file) != _DEPENDENCIES:
             raise UndoRefused("it changed roles, databases or other objects of the whole cluster")
@@ -233,7 +236,7 @@ def _database_of(found: Found) -> int:
     return databases.pop()
 
 
-def _with_way_out(refusal: FlightmodeError, undo: Undo) -> UndoRefused:
+def _add_restore_hint(refusal: FlightmodeError, undo: UndoResult) -> UndoRefused:
     moment = datetime.fromtimestamp(undo.wall_s, UTC) - timedelta(microseconds=1)
     # The restore of tables gives advice about an option that `undo` does not have.
     why = refusal.message.replace("Add --into", "With `flightmode restore --table`, add --into")
@@ -244,7 +247,7 @@ def _with_way_out(refusal: FlightmodeError, undo: Undo) -> UndoRefused:
     return UndoRefused(text, hint=f"flightmode restore --at {shlex.quote(moment.isoformat(' '))}")
 
 
-def _tidy(kept: Path) -> bool:
+def _delete_empty_csv_files(kept: Path) -> bool:
     """Delete the files that have only their header.  Return whether any file is left."""
     for path in list(kept.glob("*.csv")):
         with path.open("rb") as file:

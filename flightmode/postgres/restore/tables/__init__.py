@@ -7,26 +7,26 @@ from typing import Final
 
 import psycopg
 
-from flightmode.errors import RequestWrong, ServerUnwilling
-from flightmode.postgres.restore.outcome import Outcome, Table, written
-from flightmode.postgres.restore.queries import ask, hide_user_code, open_superuser
-from flightmode.postgres.restore.restorer import open_restorer
+from flightmode.errors import RequestWrong, ServerRefusedConnection
+from flightmode.postgres.restore.outcome import SourceTable, TableRestoreOutcome, quote_qualified_name
+from flightmode.postgres.restore.queries import hide_user_code, open_superuser_session, query_catalogs
 from flightmode.postgres.restore.tables.apply import Hook, apply_plan
-from flightmode.postgres.restore.tables.contents import read_contents
 from flightmode.postgres.restore.tables.copies import check_schema_name
+from flightmode.postgres.restore.tables.dump_contents import read_contents
 from flightmode.postgres.restore.tables.plan import (
-    Plan,
-    in_the_way,
+    TableRestorePlan,
+    build_name_taken_error,
     plan_copies,
     plan_database,
     plan_tables,
 )
+from flightmode.postgres.restore.unprivileged_session import open_restorer
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import HOME
+from flightmode.postgres.sql.data_session import DataSession
 from flightmode.postgres.sql.encoding import UNREADABLE
-from flightmode.postgres.sql.session import Session
 
-__all__ = ["Hook", "Plan", "Table", "Tables"]
+__all__ = ["Hook", "SourceTable", "TableRestore", "TableRestorePlan"]
 
 _DATABASES: Final = "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate"
 _FOUND: Final = """
@@ -49,19 +49,19 @@ WHERE relkind IN ('r', 'p')
 that path is set."""
 
 
-class Tables:
+class TableRestore:
     """The tables of a restored server, and this node's own server that gets them."""
 
     def __init__(self, own: PostgresConfig, restored: PostgresConfig, room: Path) -> None:
         self._own, self._config, self.room = own, restored, room
 
-    async def find(self, name: str, database: str | None) -> Table:
+    async def find_table(self, name: str, database: str | None) -> SourceTable:
         """Find a table by name.  Raises RequestWrong if no database has it, or several do."""
         found = [
             each
-            for one in await _databases(self._config)
+            for one in await _list_databases(self._config)
             if database in (None, one)
-            for each in await _named(self._config, one, name)
+            for each in await _find_tables_by_name(self._config, one, name)
         ]
         if not found:
             raise RequestWrong(f"there was no table {name!r} at that moment")
@@ -71,46 +71,44 @@ class Tables:
             raise RequestWrong(text, hint="flightmode restore --help")
         return found[0]
 
-    async def check_before(
-        self, names: Sequence[str], database: str | None, into: str | None
-    ) -> None:
+    async def precheck_request(self, names: Sequence[str], database: str | None, into: str | None) -> None:
         """Raise RequestWrong for what is already known to fail, before the long restore begins."""
         if into is not None:
             check_schema_name(into)
             return
-        here = await _databases(self._own)
+        here = await _list_databases(self._own)
         theirs = [each for each in here if database in (None, each) and each != HOME]
         for name in names if len(theirs) == 1 else ():
-            for table in await _named(self._own, theirs[0], name):
-                raise in_the_way(table)
+            for table in await _find_tables_by_name(self._own, theirs[0], name):
+                raise build_name_taken_error(table)
 
     async def plan(
-        self, database: str, tables: Sequence[Table] = (), schemas: Sequence[str] = ()
-    ) -> Plan:
+        self, database: str, tables: Sequence[SourceTable] = (), schemas: Sequence[str] = ()
+    ) -> TableRestorePlan:
         """Plan to bring back tables and whole schemas of one database, with what belongs to them.
 
         Of a schema, only the objects that don't exist today come back.  Raises RequestWrong if one
         of `tables` exists today, or if the database does not.
         """
-        async with self._open(database) as (old, today):
+        async with self._open_old_and_live(database) as (old, today):
             for each in tables:
-                if await ask(self._own, database, _FOUND, each.written):
-                    raise in_the_way(each)
+                if await query_catalogs(self._own, database, _FOUND, each.quoted_name):
+                    raise build_name_taken_error(each)
             entries = await read_contents(self._config, self.room, old, today)
             return await plan_tables(entries, tables, schemas, old, today, self.room)
 
-    async def plan_database(self, database: str) -> Plan:
+    async def plan_database(self, database: str) -> TableRestorePlan:
         """Plan to fill an empty database, which has the same name on both servers."""
-        async with self._open(database) as (old, today):
+        async with self._open_old_and_live(database) as (old, today):
             entries = await read_contents(self._config, self.room, old, today)
             return await plan_database(entries, old, today, self.room)
 
-    async def plan_copies(self, database: str, tables: Sequence[Table], schema: str) -> Plan:
+    async def plan_copies(self, database: str, tables: Sequence[SourceTable], schema: str) -> TableRestorePlan:
         """Plan to put only the rows of tables into a schema.  Raises RequestWrong."""
-        async with self._open(database) as (old, today):
+        async with self._open_old_and_live(database) as (old, today):
             return await plan_copies(tables, schema, old, today, self.room)
 
-    async def apply(self, plan: Plan, *, then: Hook | None = None) -> Outcome:
+    async def apply(self, plan: TableRestorePlan, *, then: Hook | None = None) -> TableRestoreOutcome:
         """Carry out a plan in one transaction on this node's own server.
 
         `then` runs in that transaction when the tables have their rows and indexes, and before
@@ -120,40 +118,40 @@ class Tables:
         Raises RequestWrong if the plan does not fit the current database, and PostgresError.
         """
         database = plan.expected.database
-        async with self._open(database) as (old, _), open_restorer(self._own, database) as restorer:
-            await restorer.session.set({"client_encoding": await old.value("SHOW server_encoding")})
+        async with self._open_old_and_live(database) as (old, _), open_restorer(self._own, database) as restorer:
+            await restorer.session.set_settings({"client_encoding": await old.query_value("SHOW server_encoding")})
             return await apply_plan(plan, old, restorer, self.room, then)
 
     @asynccontextmanager
-    async def _open(self, database: str) -> AsyncIterator[tuple[Session, Session]]:
+    async def _open_old_and_live(self, database: str) -> AsyncIterator[tuple[DataSession, DataSession]]:
         """Connect to a database as it was, and to today's catalogs.  Raises RequestWrong."""
         async with AsyncExitStack() as stack:
             try:
-                today = await stack.enter_async_context(open_superuser(self._own, database))
-            except ServerUnwilling as refusal:
+                today = await stack.enter_async_context(open_superuser_session(self._own, database))
+            except ServerRefusedConnection as refusal:
                 text = f"can't connect to the database {database}: {refusal.message}"
                 raise RequestWrong(text, hint="flightmode restore --help") from None
-            old = await stack.enter_async_context(open_superuser(self._config, database))
+            old = await stack.enter_async_context(open_superuser_session(self._config, database))
             # The database may have been created again since, with another encoding.
-            await today.set({"client_encoding": await old.value("SHOW server_encoding")})
+            await today.set_settings({"client_encoding": await old.query_value("SHOW server_encoding")})
             await stack.enter_async_context(hide_user_code(old))
             yield old, today
 
 
-async def _databases(config: PostgresConfig) -> list[str]:
+async def _list_databases(config: PostgresConfig) -> list[str]:
     """Return the databases that accept connections and have a readable name."""
-    found = [str(row[0]) for row in await ask(config, "template1", _DATABASES)]
+    found = [str(row[0]) for row in await query_catalogs(config, "template1", _DATABASES)]
     return [name for name in found if UNREADABLE not in name]
 
 
-async def _named(config: PostgresConfig, database: str, name: str) -> list[Table]:
+async def _find_tables_by_name(config: PostgresConfig, database: str, name: str) -> list[SourceTable]:
     """Look up a table by its exact name, then as SQL parses it: `User` may be "User" or user."""
-    for each in (written(*name.split(".")), name):
+    for each in (quote_qualified_name(*name.split(".")), name):
         try:
-            found = await ask(config, database, _FOUND, each)
+            found = await query_catalogs(config, database, _FOUND, each)
         except (psycopg.ProgrammingError, psycopg.NotSupportedError, RequestWrong):
             # The name is not valid SQL, or can't be encoded for this database.
             continue
         if found:
-            return [Table(database, *row) for row in found]
+            return [SourceTable(database, *row) for row in found]
     return []

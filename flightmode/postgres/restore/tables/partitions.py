@@ -4,15 +4,13 @@ import re
 from dataclasses import replace
 from typing import Final
 
-from flightmode.postgres.restore.queries import relation_oid
-from flightmode.postgres.restore.restorer import Restorer
-from flightmode.postgres.restore.rights import Rights
-from flightmode.postgres.sql.session import EXACT_TEXT
+from flightmode.postgres.restore.queries import relation_oid_sql
+from flightmode.postgres.restore.rights import StatementRights
+from flightmode.postgres.restore.unprivileged_session import Restorer
+from flightmode.postgres.sql.data_session import EXACT_TEXT
 
 _NAME: Final = r'(?:"[^"]*"|[^" ])+'
-_ATTACH: Final = re.compile(
-    rf"ALTER TABLE ONLY ({_NAME}) ATTACH PARTITION {_NAME} (FOR VALUES .*);", re.DOTALL
-)
+_ATTACH: Final = re.compile(rf"ALTER TABLE ONLY ({_NAME}) ATTACH PARTITION {_NAME} (FOR VALUES .*);", re.DOTALL)
 _PARENT: Final = """
 SELECT pg_get_partkeydef(partrelid), (
   SELECT string_agg(quote_ident(attname), ', ') FROM pg_attribute
@@ -25,7 +23,7 @@ FROM pg_partitioned_table WHERE partrelid = {} AND partdefid <> 0 AND NOT EXISTS
 _TEXT: Final = ("array_nulls", "xmloption", "standard_conforming_strings")
 
 
-async def attach_over_default(restorer: Restorer, statement: str, rights: Rights) -> int | None:
+async def attach_over_default(restorer: Restorer, statement: str, rights: StatementRights) -> int | None:
     """Move the rows that belong into the partition, and attach it.  Raises psycopg.Error.
 
     Return how many rows moved, or None if this can't help.
@@ -33,24 +31,24 @@ async def attach_over_default(restorer: Restorer, statement: str, rights: Rights
     if (parsed := _ATTACH.fullmatch(statement)) is None:
         return None
     parent, bound = parsed.groups()
-    if not (found := await restorer.session.ask(_PARENT.format(relation_oid(parent)))):
+    if not (found := await restorer.session.query(_PARENT.format(relation_oid_sql(parent)))):
         return None
     ((key, columns),) = found
     rights = replace(rights, uses_temp=True)
-    ((belongs,),) = await restorer.ask(
+    ((belongs,),) = await restorer.query_with_rights(
         rights,
         f"CREATE TABLE pg_temp.restore_parent (LIKE {parent}) PARTITION BY {key}",
         f"CREATE TABLE pg_temp.restore_part PARTITION OF pg_temp.restore_parent {bound}",
         "SELECT pg_get_partition_constraintdef('pg_temp.restore_part'::regclass)",
     )
-    async with restorer.act(rights, {name: EXACT_TEXT[name] for name in _TEXT}) as session:
-        await session.ask(
+    async with restorer.use_rights(rights, {name: EXACT_TEXT[name] for name in _TEXT}) as session:
+        await session.query(
             f"LOCK {parent} IN EXCLUSIVE MODE",
             "CREATE TABLE pg_temp.restore_moved AS WITH gone AS "
             f"(DELETE FROM {parent} WHERE {belongs} RETURNING {columns}) TABLE gone",
             statement,
             f"INSERT INTO {parent} ({columns}) OVERRIDING SYSTEM VALUE TABLE pg_temp.restore_moved",
         )
-        moved = await session.value("SELECT pg_catalog.count(*) FROM pg_temp.restore_moved")
-        await session.ask("DROP TABLE pg_temp.restore_moved, pg_temp.restore_parent")
+        moved = await session.query_value("SELECT pg_catalog.count(*) FROM pg_temp.restore_moved")
+        await session.query("DROP TABLE pg_temp.restore_moved, pg_temp.restore_parent")
     return int(moved)

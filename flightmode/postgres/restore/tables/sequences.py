@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.postgres.restore.queries import relation_oid
-from flightmode.postgres.restore.restorer import Restorer
-from flightmode.postgres.restore.rights import Rights
-from flightmode.postgres.sql.session import Session, literal
+from flightmode.postgres.restore.queries import relation_oid_sql
+from flightmode.postgres.restore.rights import StatementRights
+from flightmode.postgres.restore.unprivileged_session import Restorer
+from flightmode.postgres.sql.data_session import DataSession, quote_literal
 
 _FED: Final = r"""
 SELECT refobjid AS seq, adrelid AS rel, adnum::int AS num, pg_get_expr(adbin, adrelid)
@@ -64,7 +64,7 @@ UNKNOWN: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Position:
+class SequencePosition:
     """The state of a sequence."""
 
     last: int
@@ -74,39 +74,39 @@ class Position:
     high: int
 
     @property
-    def following(self) -> int:
+    def next_id(self) -> int:
         """The ID that it hands out next."""
         return self.last + self.step if self.is_called else self.last
 
     @property
-    def passed(self) -> int:
+    def last_used_id(self) -> int:
         """The ID before that.  After `setval(…, false)` it counts as used, like all before it."""
-        return self.following - self.step
+        return self.next_id - self.step
 
-    def beyond(self, used: Sequence[int], anchor: int | None = None) -> int | None:
+    def value_past_used_ids(self, used: Sequence[int], anchor: int | None = None) -> int | None:
         """Return the value to set so that no ID of `used` is ahead, or None if none is.
 
         It moves by whole steps, because sequences with a larger step may share a range.
         `anchor` is an ID from before a restart, from which the steps count instead.
         """
-        furthest = (max if self.step > 0 else min)(used, default=self.passed)
-        if (furthest - self.following) * self.step < 0:
+        furthest = (max if self.step > 0 else min)(used, default=self.last_used_id)
+        if (furthest - self.next_id) * self.step < 0:
             return None
-        origin = self.following if anchor is None else anchor
+        origin = self.next_id if anchor is None else anchor
         value = origin + (furthest - origin) // self.step * self.step
         return value if self.low <= value <= self.high else None
 
-    def find_anchor(self, then: "Position") -> int | None:
+    def last_id_before_reset(self, then: "SequencePosition") -> int | None:
         """Return the last ID of an earlier state, if the sequence was set back behind it since.
 
         A sequence that has gone further, or has got another step, keeps the steps of today.
         """
-        is_behind = then.step == self.step and self.beyond([then.passed]) is not None
-        return then.passed if is_behind else None
+        is_behind = then.step == self.step and self.value_past_used_ids([then.last_used_id]) is not None
+        return then.last_used_id if is_behind else None
 
 
 @dataclass(frozen=True, slots=True)
-class Holder:
+class SequenceColumn:
     """A column that had IDs of a sequence at the restored moment."""
 
     oid: int
@@ -118,79 +118,77 @@ class Holder:
 
 
 @dataclass(frozen=True, slots=True)
-class Counter:
+class RestoredSequence:
     """A sequence at the restored moment."""
 
     name: str
-    position: Position
+    position: SequencePosition
     is_new: bool
     """Whether the restore creates it."""
-    holders: tuple[Holder, ...]
+    holders: tuple[SequenceColumn, ...]
     oid: int = 0
     successor: str | None = None
     """The sequence that has had its name since, and has handed out IDs under that name."""
 
 
-async def counters(old: Session, relations: Sequence[int]) -> tuple[Counter, ...]:
+async def read_sequences(old: DataSession, relations: Sequence[int]) -> tuple[RestoredSequence, ...]:
     """Return the sequences that have these OIDs, and those that the tables with them use."""
-    holders = await old.ask(_HOLDERS)
-    found = list[Counter]()
-    for oid, name in await old.ask(_USED.replace("%OIDS", f"ARRAY{[*relations]}::oid[]")):
-        its = tuple(Holder(*rest) for sequence, *rest in holders if sequence == oid)
+    holders = await old.query(_HOLDERS)
+    found = list[RestoredSequence]()
+    for oid, name in await old.query(_USED.replace("%OIDS", f"ARRAY{[*relations]}::oid[]")):
+        its = tuple(SequenceColumn(*rest) for sequence, *rest in holders if sequence == oid)
         found.append(
-            Counter(name, Position(*(await old.ask(_state(name)))[0]), oid in relations, its, oid)
+            RestoredSequence(
+                name, SequencePosition(*(await old.query(_build_state_query(name)))[0]), oid in relations, its, oid
+            )
         )
     return tuple(found)
 
 
-async def advance(counter: Counter, restorer: Restorer) -> list[str]:
+async def advance_sequence(counter: RestoredSequence, restorer: Restorer) -> list[str]:
     """Move a sequence forward if it has to, and return sentences that say what was done."""
     name, then = counter.name, counter.position
     if counter.is_new:
-        await restorer.run_privileged(
-            f"SELECT setval({literal(name)}, {then.last}, {then.is_called})"
-        )
+        await restorer.run_privileged(f"SELECT setval({quote_literal(name)}, {then.last}, {then.is_called})")
     position = await read_position(restorer, name)
-    used, notes = await _used(counter, position, restorer)
+    used, notes = await _read_furthest_ids(counter, position, restorer)
     later = [await read_position(restorer, counter.successor)] if counter.successor else []
     for each in (then, *(one for one in later if one.is_called)):
-        if position.low <= each.passed <= position.high:
-            used.setdefault(each.passed, f"it had {'handed out' if each.is_called else 'passed'}")
-    anchor = position.find_anchor(then)
-    if (value := await move_beyond(restorer, name, position, [*used], anchor)) is None:
-        return [f"The sequence {name} continues at {position.following}.", *notes]
+        if position.low <= each.last_used_id <= position.high:
+            used.setdefault(each.last_used_id, f"it had {'handed out' if each.is_called else 'passed'}")
+    anchor = position.last_id_before_reset(then)
+    if (value := await skip_used_ids(restorer, name, position, [*used], anchor)) is None:
+        return [f"The sequence {name} continues at {position.next_id}.", *notes]
     furthest = max(used) if position.step > 0 else min(used)
     cause = f"because {used[furthest]} the ID {furthest}"
     return [f"The sequence {name} now continues at {value + position.step}, {cause}.", *notes]
 
 
-async def move_beyond(
-    restorer: Restorer,
-    name: str,
-    position: Position,
-    used: Sequence[int],
-    anchor: int | None = None,
+async def skip_used_ids(
+    restorer: Restorer, name: str, position: SequencePosition, used: Sequence[int], anchor: int | None = None
 ) -> int | None:
     """Keep a sequence from handing out these IDs.  Return the value that was set, if any."""
-    if position.beyond(used, anchor) is None:
+    if position.value_past_used_ids(used, anchor) is None:
         return None
     # This changes nothing, but nextval() now waits, and a rollback undoes the setval().
     await restorer.run_privileged(f"ALTER SEQUENCE {name} INCREMENT BY {position.step}")
-    if (value := (await read_position(restorer, name)).beyond(used, anchor)) is not None:
-        await restorer.run_privileged(f"SELECT setval({literal(name)}, {value})")
+    if (value := (await read_position(restorer, name)).value_past_used_ids(used, anchor)) is not None:
+        await restorer.run_privileged(f"SELECT setval({quote_literal(name)}, {value})")
     return value
 
 
-def _state(name: str) -> str:
-    return _STATE.format(name, literal(name))
+def _build_state_query(name: str) -> str:
+    return _STATE.format(name, quote_literal(name))
 
 
-async def read_position(restorer: Restorer, name: str) -> Position:
+async def read_position(restorer: Restorer, name: str) -> SequencePosition:
     """Return the state of a sequence of today."""
-    return Position(*(await restorer.ask(Rights(reads=(name,)), _state(name)))[0])
+    return SequencePosition(
+        *(await restorer.query_with_rights(StatementRights(reads=(name,)), _build_state_query(name)))[0]
+    )
 
 
-def select_furthest(position: Position, column: str, rows: str) -> str:
+def build_furthest_id_query(position: SequencePosition, column: str, rows: str) -> str:
     """Return a query for the ID in a column that a sequence would reach last."""
     # A marker such as 2147483647 would use the sequence up, so its last value does not count.
     low, high = position.low, position.high
@@ -198,21 +196,21 @@ def select_furthest(position: Position, column: str, rows: str) -> str:
     return f"SELECT {pick}({column}) FROM {rows} WHERE {column} BETWEEN {low} AND {high}"
 
 
-async def _used(
-    counter: Counter, position: Position, restorer: Restorer
+async def _read_furthest_ids(
+    counter: RestoredSequence, position: SequencePosition, restorer: Restorer
 ) -> tuple[dict[int, str], list[str]]:
     """Return the furthest ID of each column with its name, and notes on unreadable columns."""
     used, notes = dict[int, str](), list[str]()
     for each in counter.holders:
-        names = {"table": relation_oid(each.table), "column": literal(each.column)}
+        names = {"table": relation_oid_sql(each.table), "column": quote_literal(each.column)}
         query = _TODAY.format(**names, oid=each.oid, number=each.number)
-        for table, column, is_number in await restorer.session.ask(query):
+        for table, column, is_number in await restorer.session.query(query):
             if not (is_number and each.is_plain):
                 text = f"{table}.{column} does not store the numbers of {counter.name} as they are"
                 notes.append(f"{text}: check yourself that the sequence is far enough.")
                 continue
-            furthest = select_furthest(position, column, table)
-            ((value,),) = await restorer.ask(Rights(reads=(table,)), furthest)
+            furthest = build_furthest_id_query(position, column, table)
+            ((value,),) = await restorer.query_with_rights(StatementRights(reads=(table,)), furthest)
             if value is not None:
                 used.setdefault(math.trunc(value), f"{table}.{column} has")
     return used, notes

@@ -4,8 +4,8 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from flightmode.postgres.restore.rights import Rights
-from flightmode.postgres.restore.tables.contents import RELATIONS, Entry
+from flightmode.postgres.restore.rights import StatementRights
+from flightmode.postgres.restore.tables.dump_contents import RELATIONS, DumpEntry
 
 _WITHOUT_EXPRESSIONS: Final = {
     *("SCHEMA", "TYPE", "SHELL TYPE", "SEQUENCE", "SEQUENCE OWNED BY", "ROW SECURITY"),
@@ -25,13 +25,13 @@ _ONLY_PARSED: Final = {
     *("VIEW", "MATERIALIZED VIEW", "FUNCTION", "PROCEDURE", "AGGREGATE", "DOMAIN", "DEFAULT"),
     *("TRIGGER", "POLICY", "RULE"),
 }
-"""These call no function when they are created, unless `may_check_domain`."""
+"""These call no function when they are created, unless `may_run_domain_check`."""
 _NAME: Final = r'(?:(?:"[^"]*")+|[\w$]+)'
 _QUALIFIED: Final = re.compile(rf"(?<![\w$])(?=({_NAME}\.(?:{_NAME}|[-+*/<>=~!@#%^&|`?]+)))")
 """It tries each position, because a quote in a constant could hide the names that follow."""
 
 
-def may_check_domain(sql: str) -> bool:
+def may_run_domain_check(sql: str) -> bool:
     """Whether a definition has an array, a row or a range of a user's type as a constant.
 
     PostgreSQL checks the domains in such a value while it parses the statement.
@@ -39,7 +39,7 @@ def may_check_domain(sql: str) -> bool:
     return _COMPOUND_CONSTANT.search(sql) is not None
 
 
-def choose_rights(entry: Entry, entries: Mapping[int, Entry]) -> Rights | None:
+def choose_rights(entry: DumpEntry, entries: Mapping[int, DumpEntry]) -> StatementRights | None:
     """Return what the entry's SQL needs, or None if the superuser may run it."""
     host = entry if entry.host is None else entries[entry.host]
     # The key of a partitioned table is evaluated for a trigger too.
@@ -50,13 +50,11 @@ def choose_rights(entry: Entry, entries: Mapping[int, Entry]) -> Rights | None:
     wholes = (each if each.host is None else entries[each.host] for each in needs)
     tables = tuple(dict.fromkeys(each.name for each in wholes if each.kind.endswith("TABLE")))
     is_part = host is not entry and host.address[0] == RELATIONS
-    is_link = entry.kind.endswith(" ATTACH") or (
-        entry.kind == "TABLE" and "\nINHERITS (" in entry.sql
-    )
+    is_link = entry.kind.endswith(" ATTACH") or (entry.kind == "TABLE" and "\nINHERITS (" in entry.sql)
     owner = OWNER.search(entry.owning if is_part else host.owning)
     tablespace = _TABLESPACE.match(entry.sql)
-    is_evaluated = entry.kind not in _ONLY_PARSED or may_check_domain(entry.sql)
-    return Rights(
+    is_evaluated = entry.kind not in _ONLY_PARSED or may_run_domain_check(entry.sql)
+    return StatementRights(
         owner=owner[0] if owner else None,
         alters=tables if is_link else (host.name,) if is_part else (),
         references=tables if entry.kind == "FK CONSTRAINT" else (),

@@ -2,13 +2,13 @@
 
 from dataclasses import dataclass, replace
 
-from flightmode.postgres.restore.outcome import Missing
-from flightmode.postgres.restore.rights import Rights
-from flightmode.postgres.restore.tables.pasteable import pasteable
+from flightmode.postgres.restore.outcome import UnrestoredObject
+from flightmode.postgres.restore.rights import StatementRights
+from flightmode.postgres.restore.tables.escape_sql import escape_for_psql
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class TableRestoreStep:
     """Statements that succeed or fail together."""
 
     what: str
@@ -26,7 +26,7 @@ class Step:
     """Whether the operator is told that it came back."""
     relation: str | None = None
     """The quoted name of the table, view or sequence that it creates."""
-    rights: Rights | None = None
+    rights: StatementRights | None = None
     """None if it evaluates no expression, so that the superuser may run it."""
     is_table: bool = False
     """Whether it creates a table, whose generated columns and key are evaluated at once."""
@@ -36,7 +36,7 @@ class Step:
     """The materialized view that gets its old rows.  `sql` is then only the advice."""
 
 
-class Tally:
+class StepTracker:
     """Records the steps, and holds back those that depend on a failed one.
 
     The grants of a view that failed would otherwise change whatever has its name today.
@@ -44,16 +44,16 @@ class Tally:
 
     def __init__(self) -> None:
         self.objects = list[str]()
-        self._missing = list[Missing]()
+        self._missing = list[UnrestoredObject]()
         self._failed = dict[int, int]()
         """The place in `_missing` of each object that was not created."""
 
     @property
-    def missing(self) -> tuple[Missing, ...]:
+    def missing_objects(self) -> tuple[UnrestoredObject, ...]:
         """What was left out, in an order in which its SQL can be run."""
-        return tuple(replace(each, sql=pasteable(each.sql)) for each in self._missing)
+        return tuple(replace(each, sql=escape_for_psql(each.sql)) for each in self._missing)
 
-    def admits(self, step: Step) -> bool:
+    def should_try(self, step: TableRestoreStep) -> bool:
         """Return whether the step should be tried.  If not, record it as missing."""
         if step.completes is not None and (place := self._failed.get(step.completes)) is not None:
             whole = self._missing[place]
@@ -62,16 +62,16 @@ class Tally:
         lacking = [self._missing[self._failed[each]] for each in step.needs if each in self._failed]
         why = step.obstacle or (f"it needs the {lacking[0].what}" if lacking else None)
         if why is not None:
-            self.failed(step, why)
+            self.record_failure(step, why)
         return why is None
 
-    def worked(self, step: Step) -> None:
+    def record_success(self, step: TableRestoreStep) -> None:
         """Record a step that was carried out."""
         if step.is_listed:
             self.objects.append(step.what)
 
-    def failed(self, step: Step, why: str) -> None:
+    def record_failure(self, step: TableRestoreStep, why: str) -> None:
         """Record a step that was left out."""
         if step.makes is not None:
             self._failed[step.makes] = len(self._missing)
-        self._missing.append(Missing(step.what, why, step.sql))
+        self._missing.append(UnrestoredObject(step.what, why, step.sql))

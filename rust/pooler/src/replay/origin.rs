@@ -26,7 +26,7 @@ const LAST_COMMIT: &str = "CASE WHEN pg_catalog.current_setting('track_commit_ti
 pub const TAKES_MARKS: &str =
     "pg_catalog.to_regproc('pg_catalog.flightmode_mark_table_lock') IS NOT NULL";
 const FLOOR: &str = "pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())";
-/// Takes a free origin. The steward creates the function (`flightmode/postgres/origins.py`).
+/// Takes a free origin. The steward creates the function (`flightmode/postgres/replication_origins.py`).
 const TAKE: &str = "DO $$ BEGIN
     IF NOT pg_is_in_recovery() AND current_setting('track_commit_timestamp')::bool
         AND has_function_privilege(to_regproc('flightmode_take_origin'), 'execute')

@@ -7,7 +7,7 @@
 use crate::lexer::Token;
 use crate::statement::{Pin, Said};
 
-/// Sets the mark. The steward creates the function (`flightmode/postgres/origins.py`).
+/// Sets the mark. The steward creates the function (`flightmode/postgres/replication_origins.py`).
 pub const MARK_INSIDE: &str = "SELECT pg_catalog.flightmode_mark_table_lock()";
 /// Sets it in a transaction of its own, which must not wait for a standby.
 pub const MARK_ALONE: &str = "SELECT pg_catalog.flightmode_mark_table_lock(), \

@@ -23,10 +23,7 @@ def session(seed: int) -> Session:
     keeper = dice.randrange(len(clients)) if dice.random() < 0.3 and servers > 1 else None
     if len(clients) == 1 and dice.random() < 0.3:
         keeper = 0
-    speakers = [
-        Speaker(dice, number, client, keeps=number == keeper)
-        for number, client in enumerate(clients)
-    ]
+    speakers = [Speaker(dice, number, client, keeps=number == keeper) for number, client in enumerate(clients)]
     said: list[Said] = []
     for _ in range(dice.randint(2, 14)):
         said += dice.choice(speakers).turn()

@@ -13,8 +13,8 @@ import pytest
 from postgres_servers import HOST, Server
 from proxy_peers import Flightmode, Front
 
-from flightmode.model.origins import NAMES, room_setting
-from flightmode.postgres.origins import FUNCTIONS
+from flightmode.model.replication_origins import NAMES, origin_limit_setting
+from flightmode.postgres.replication_origins import FUNCTIONS
 from tests.integration.postgres_server import FLAVOURS, need
 from tests.integration.proxy.frames import Wire, client, query
 from tests.integration.proxy.replay.link import Link
@@ -22,9 +22,7 @@ from tests.integration.proxy.stage import PATIENT_LOGINS
 from tests.integration.server_dirs import room
 from tests.wait import WAIT_S, until_blocking
 
-ON_15_AND_18 = pytest.mark.parametrize(
-    "major", ["15", pytest.param("18", marks=pytest.mark.slow)], scope="module"
-)
+ON_15_AND_18 = pytest.mark.parametrize("major", ["15", pytest.param("18", marks=pytest.mark.slow)], scope="module")
 """Since PostgreSQL 16, a rollback carries the origin too."""
 
 ORDER = "INSERT INTO orders (item, run) VALUES ('tea', nextval('runs'))"
@@ -64,7 +62,7 @@ def primary(major: str, wal_level: str = "replica") -> Iterator[Server]:
     """Start a server with the origins, their functions, and the plain roles `app` and `other`."""
     need(major)
     settings = (
-        f"track_commit_timestamp = on\n{room_setting(int(major))} = {len(NAMES) + 10}\n"
+        f"track_commit_timestamp = on\n{origin_limit_setting(int(major))} = {len(NAMES) + 10}\n"
         f"wal_level = {wal_level}\nmax_prepared_transactions = 2\nshared_buffers = '16MB'\n"
     )
     with room("fm-replay-") as base, ExitStack() as stack:
@@ -87,10 +85,10 @@ def first(server: Server, sql: str) -> Any:
 def say(wire: Wire, *statements: str) -> list[str]:
     """Send one query after the other, and return the last answer. The others must succeed."""
     for statement in statements[:-1]:
-        wire.send(query(statement))
+        wire.send_write(query(statement))
         told = wire.until_ready()
         assert "E" not in dict(told), (statement, told)
-    return wire.ask(query(statements[-1]))
+    return wire.read(query(statements[-1]))
 
 
 class Rig:

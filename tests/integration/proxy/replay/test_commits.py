@@ -10,16 +10,7 @@ import pytest
 
 from tests.integration.proxy.frames import Wire, extended, query, words
 from tests.integration.proxy.replay.link import Loss, all_but_ready
-from tests.integration.proxy.replay.rig import (
-    COMMITTED,
-    INSERTED,
-    ON_15_AND_18,
-    ORDER,
-    TEA,
-    UNKNOWN,
-    Rig,
-    say,
-)
+from tests.integration.proxy.replay.rig import COMMITTED, INSERTED, ON_15_AND_18, ORDER, TEA, UNKNOWN, Rig, say
 from tests.wait import until_blocking
 
 pytestmark = [pytest.mark.integration, ON_15_AND_18]
@@ -30,10 +21,8 @@ Ask = Callable[[str], bytes]
 FENCING = "usename = 'app' AND query LIKE '%pg_terminate_backend%'"
 WAITING = "wait_event = 'SyncRep' AND usename = 'app'"
 GATE_AT_COMMIT = (
-    "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql"
-    " AS 'BEGIN PERFORM gate(); RETURN NULL; END'",
-    "CREATE CONSTRAINT TRIGGER wait AFTER INSERT ON orders INITIALLY DEFERRED"
-    " FOR EACH ROW EXECUTE FUNCTION wait()",
+    "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM gate(); RETURN NULL; END'",
+    "CREATE CONSTRAINT TRIGGER wait AFTER INSERT ON orders INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION wait()",
 )
 SCRATCH = (
     "CREATE FUNCTION scratch() RETURNS void LANGUAGE plpgsql"
@@ -69,7 +58,7 @@ def test_a_commit_that_has_happened_is_found(rig: Rig, ask: Ask) -> None:
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER)
         rig.link.lose(Loss(b"COMMIT", "answered"))
-        assert wire.ask(ask("COMMIT"))[-2:] == COMMITTED
+        assert wire.read(ask("COMMIT"))[-2:] == COMMITTED
         assert (rig.orders(), rig.runs()) == (1, 1)
         assert say(wire, "SELECT count(*) FROM orders") == ["T", "1", "SELECT 1", "I"]
 
@@ -79,7 +68,7 @@ def test_a_commit_that_never_arrived_is_not_taken_for_the_one_before(rig: Rig, a
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER, "COMMIT", "BEGIN", ORDER)
         rig.link.lose(Loss(b"COMMIT", "unsent"))
-        assert wire.ask(ask("COMMIT"))[-2:] == COMMITTED
+        assert wire.read(ask("COMMIT"))[-2:] == COMMITTED
         assert (rig.orders(), rig.runs()) == (2, 3)
 
 
@@ -97,7 +86,7 @@ def test_the_same_token_under_another_origin_is_not_the_commit(rig: Rig) -> None
 def test_a_lone_write_that_never_arrived_runs_once(rig: Rig, ask: Ask) -> None:
     with rig.wire() as wire:
         rig.link.lose(Loss(TEA, "unsent"))
-        assert wire.ask(ask(ORDER))[-2:] == INSERTED
+        assert wire.read(ask(ORDER))[-2:] == INSERTED
         assert (rig.orders(), rig.runs()) == (1, 1)
 
 
@@ -105,7 +94,7 @@ def test_a_lone_write_that_never_arrived_runs_once(rig: Rig, ask: Ask) -> None:
 def test_a_lone_write_that_has_committed_gets_its_own_answer(rig: Rig, ask: Ask) -> None:
     with rig.wire() as wire:
         rig.link.lose(Loss(TEA, "answered", passes=all_but_ready))
-        assert wire.ask(ask(f"{ORDER} RETURNING id, run"))[-3:] == ["1,1", *INSERTED]
+        assert wire.read(ask(f"{ORDER} RETURNING id, run"))[-3:] == ["1,1", *INSERTED]
         assert (rig.orders(), rig.runs()) == (1, 1)
 
 
@@ -131,9 +120,7 @@ def test_an_odd_commit_time_of_a_stranger_changes_nothing(rig: Rig, when: str, m
 @slow
 @pytest.mark.parametrize("moment", ["'infinity'", "now()"])
 @pytest.mark.parametrize("is_deferred", [False, True])
-def test_a_write_that_replaces_its_token_happens_once(
-    rig: Rig, moment: str, is_deferred: bool
-) -> None:
+def test_a_write_that_replaces_its_token_happens_once(rig: Rig, moment: str, is_deferred: bool) -> None:
     rig.create(
         "CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN"
         f" PERFORM flightmode_set_token('0/1', {moment}); RETURN NULL; END$$",
@@ -181,9 +168,7 @@ def test_a_commit_that_has_failed_fails_again(rig: Rig) -> None:
 def test_a_lone_write_whose_commit_has_failed_is_not_acknowledged(rig: Rig) -> None:
     rig.create(*FAILS_AT_COMMIT)
     with rig.wire() as wire:
-        rig.link.lose(
-            Loss(b"INTO seats", "answered", passes=lambda all_: all_.partition(b"E\0\0\0")[0])
-        )
+        rig.link.lose(Loss(b"INTO seats", "answered", passes=lambda all_: all_.partition(b"E\0\0\0")[0]))
         assert say(wire, "INSERT INTO seats VALUES (1)") == ["23505", "I"]
 
 
@@ -223,7 +208,7 @@ def test_a_commit_that_is_still_running_happens_once(rig: Rig) -> None:
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER)
         rig.link.lose(Loss(b"COMMIT", "running", rig.until_at_gate, lingers=True))
-        wire.send(query("COMMIT"))
+        wire.send_write(query("COMMIT"))
         until_blocking(rig.runs, "the transaction has run again", equals=2)
         rig.open_gate()
         assert (words(wire.until_ready()), rig.orders()) == (COMMITTED, 1)
@@ -267,7 +252,7 @@ def test_a_commit_that_waits_for_its_standby_is_not_acknowledged_early(rig: Rig)
         say(wire, "BEGIN", ORDER)
         with standby_away(rig):
             rig.link.lose(Loss(b"COMMIT", "running", lambda: rig.until_backends(WAITING)))
-            wire.send(query("COMMIT"))
+            wire.send_write(query("COMMIT"))
             until_blocking(lambda: rig.backends(FENCING) or rig.runs() > 1, "the proxy has acted")
             assert (rig.backends(WAITING), rig.orders(), rig.runs()) == (1, 0, 1)
             assert not has_answer(wire)
@@ -281,7 +266,7 @@ def test_a_found_commit_is_acknowledged_only_once_the_standby_has_it(rig: Rig) -
         say(wire, "BEGIN", ORDER)
         with standby_away(rig):
             rig.link.lose(Loss(b"COMMIT", "answered"))
-            wire.send(query("COMMIT"))
+            wire.send_write(query("COMMIT"))
             until_blocking(lambda: rig.backends(WAITING) or has_answer(wire), "the proxy has acted")
             assert not has_answer(wire)
         assert (words(wire.until_ready()), rig.orders(), rig.runs()) == (COMMITTED, 1, 1)
@@ -295,16 +280,12 @@ def test_a_found_commit_is_acknowledged_only_once_the_standby_has_it(rig: Rig) -
         pytest.param(["DISCARD ALL", f"DO $$BEGIN {ORDER}; END$$"], id="no_token"),
     ],
 )
-def test_a_role_that_wants_no_warnings_is_told_of_an_unconfirmed_commit(
-    rig: Rig, statements: list[str]
-) -> None:
-    rig.server.sql(
-        "ALTER ROLE app SET synchronous_commit = on; ALTER ROLE app SET client_min_messages = error"
-    )
+def test_a_role_that_wants_no_warnings_is_told_of_an_unconfirmed_commit(rig: Rig, statements: list[str]) -> None:
+    rig.server.sql("ALTER ROLE app SET synchronous_commit = on; ALTER ROLE app SET client_min_messages = error")
     with rig.wire() as wire:
         say(wire, "SELECT 1", *statements[:-1])
         with standby_away(rig):
-            wire.send(query(statements[-1]))
+            wire.send_write(query(statements[-1]))
             rig.until_backends(WAITING)
             rig.server.sql(f"SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE {WAITING}")
             assert words(wire.until_ready()) == UNKNOWN
@@ -322,9 +303,7 @@ def test_a_commit_of_a_backend_with_temporary_tables_is_not_repeated(rig: Rig) -
 
 @slow
 @pytest.mark.parametrize("is_lone", [False, True])
-def test_a_backend_that_drops_temporary_tables_does_not_commit_the_token(
-    rig: Rig, is_lone: bool
-) -> None:
+def test_a_backend_that_drops_temporary_tables_does_not_commit_the_token(rig: Rig, is_lone: bool) -> None:
     """A backend drops them in a transaction of its own when it ends."""
     rig.create(*GATE_AT_COMMIT, SCRATCH)
     rig.close_gate()
@@ -348,7 +327,7 @@ def test_a_backend_that_drops_temporary_tables_does_not_commit_the_token(
 def test_a_write_that_is_pipelined_behind_a_lone_write(rig: Rig, when: str, ask: Ask) -> None:
     with rig.wire() as wire:
         rig.link.lose(Loss(TEA, when, passes=all_but_ready))
-        wire.send(ask(ORDER), ask(ORDER.replace("tea", "jam")))
+        wire.send_write(ask(ORDER), ask(ORDER.replace("tea", "jam")))
         for item in ("tea", "jam"):
             answer = words(wire.until_ready())[-2:]
             stored = rig.value(f"SELECT count(*) FROM orders WHERE item = '{item}'")

@@ -7,7 +7,7 @@ import psycopg
 import pytest
 from postgres_servers import HOST
 
-from flightmode.postgres.origins import FUNCTIONS
+from flightmode.postgres.replication_origins import FUNCTIONS
 from tests.integration.proxy.frames import query
 from tests.integration.proxy.replay.link import Loss
 from tests.integration.proxy.replay.rig import COMMITTED, INSERTED, ON_15_AND_18, ORDER, Rig, say
@@ -17,9 +17,7 @@ pytestmark = [pytest.mark.integration, ON_15_AND_18]
 slow = pytest.mark.slow
 
 SLOT = "SELECT pg_create_logical_replication_slot('consumer', 'test_decoding')"
-WITH_ORIGIN = (
-    "SELECT count(*) FROM orders WHERE (pg_xact_commit_timestamp_origin(xmin)).roident > 0"
-)
+WITH_ORIGIN = "SELECT count(*) FROM orders WHERE (pg_xact_commit_timestamp_origin(xmin)).roident > 0"
 WRITES = {
     "lone": [ORDER],
     "block": ["BEGIN", ORDER, "COMMIT"],
@@ -64,9 +62,7 @@ def test_a_slot_that_is_created_later_misses_no_row(rig: Rig, kind: str) -> None
 
 
 @pytest.mark.parametrize("is_created_first", [False, pytest.param(True, marks=slow)])
-def test_a_block_that_is_open_while_a_slot_is_created_commits(
-    rig: Rig, is_created_first: bool
-) -> None:
+def test_a_block_that_is_open_while_a_slot_is_created_commits(rig: Rig, is_created_first: bool) -> None:
     """Its DDL forbids a replay. A slot waits for a transaction that has written."""
     change = f"ALTER TABLE closed ADD a int; {ORDER}"
     with rig.wire() as wire, ThreadPoolExecutor(1) as thread:
@@ -94,9 +90,7 @@ BEGINNINGS = {
 
 
 @pytest.mark.parametrize("end", ["SELECT 1; COMMIT", pytest.param("COMMIT", marks=slow)])
-@pytest.mark.parametrize(
-    "kind", [each if each == "lock" else pytest.param(each, marks=slow) for each in BEGINNINGS]
-)
+@pytest.mark.parametrize("kind", [each if each == "lock" else pytest.param(each, marks=slow) for each in BEGINNINGS])
 def test_no_slot_slips_into_a_block(rig: Rig, kind: str, end: str) -> None:
     before, write = BEGINNINGS[kind]
     with rig.wire() as wire:
@@ -142,7 +136,7 @@ def test_a_statement_that_waits_while_a_slot_is_created_is_not_skipped(rig: Rig,
     write = "INSERT INTO orders (run) SELECT gate()"
     rig.close_gate()
     with rig.wire() as wire, ThreadPoolExecutor(1) as thread:
-        wire.send(query(f"DO $$BEGIN {write}; END$$" if kind == "do" else write))
+        wire.send_write(query(f"DO $$BEGIN {write}; END$$" if kind == "do" else write))
         rig.until_at_gate()
         slot = thread.submit(rig.server.sql, SLOT)
         waits = "wait_event = 'transactionid'"
@@ -165,9 +159,7 @@ def test_a_chain_of_transactions_notices_a_slot(rig: Rig) -> None:
 
 @slow
 @pytest.mark.parametrize("before", [[], ["BEGIN"]], ids=["lone", "block"])
-@pytest.mark.parametrize(
-    "call", [SLOT, "SELECT subscribe()", "DO 'BEGIN PERFORM subscribe(); END'"]
-)
+@pytest.mark.parametrize("call", [SLOT, "SELECT subscribe()", "DO 'BEGIN PERFORM subscribe(); END'"])
 def test_a_client_can_create_a_slot(rig: Rig, before: list[str], call: str) -> None:
     """PostgreSQL refuses that in a transaction that has an ID."""
     rig.create(f"CREATE FUNCTION subscribe() RETURNS record LANGUAGE sql AS $${SLOT}$$")
@@ -192,9 +184,7 @@ def test_a_slot_that_was_there_before_misses_no_row(rig: Rig) -> None:
 
 
 @slow
-@pytest.mark.parametrize(
-    "call", ["flightmode_set_token('FF/0', now())", "flightmode_leave_origin()"]
-)
+@pytest.mark.parametrize("call", ["flightmode_set_token('FF/0', now())", "flightmode_leave_origin()"])
 def test_a_trigger_cannot_touch_the_origin_of_a_subscription(rig: Rig, call: str) -> None:
     """The subscription would skip rows, or get them twice."""
     table = "CREATE TABLE copied (n int, is_refused bool)"

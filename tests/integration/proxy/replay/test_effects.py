@@ -54,8 +54,7 @@ HIDDEN = {
     ),
     "rule": ("CREATE RULE r AS ON INSERT TO things DO ALSO SELECT tell()", THING),
     "index": (
-        function("PERFORM tell()", "f(int) RETURNS int IMMUTABLE")
-        + "; CREATE INDEX ON things (f(a))",
+        function("PERFORM tell()", "f(int) RETURNS int IMMUTABLE") + "; CREATE INDEX ON things (f(a))",
         THING,
     ),
     "trigger_of_a_trigger": (
@@ -187,8 +186,7 @@ def test_a_trigger_that_is_newer_than_the_pool_counts(rig: Rig) -> None:
 def test_a_lone_read_with_an_effect_does_not_run_twice(rig: Rig, statement: str) -> None:
     rig.create(
         "CREATE VIEW telling AS SELECT tell() AS a",
-        "CREATE FOREIGN TABLE far_telling (a int) SERVER there"
-        " OPTIONS (schema_name 'public', table_name 'telling')",
+        "CREATE FOREIGN TABLE far_telling (a int) SERVER there OPTIONS (schema_name 'public', table_name 'telling')",
         "ALTER FUNCTION tell SET search_path = public",
     )
     with rig.wire() as wire:

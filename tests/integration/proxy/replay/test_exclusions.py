@@ -57,8 +57,7 @@ def test_a_statement_that_uses_a_file_of_the_server(rig: Rig, statement: str) ->
     file = rig.base / "file"
     rig.server.sql(
         "GRANT pg_read_server_files, pg_write_server_files, pg_execute_server_program TO app",
-        "GRANT EXECUTE ON FUNCTION lo_import(text), lo_export(oid, text), pg_read_file(text)"
-        " TO app",
+        "GRANT EXECUTE ON FUNCTION lo_import(text), lo_export(oid, text), pg_read_file(text) TO app",
         "SELECT lo_unlink(oid) FROM pg_largeobject_metadata",
         f"COPY (SELECT 1) TO '{file}'",
     )
@@ -69,9 +68,9 @@ def test_a_statement_that_uses_a_file_of_the_server(rig: Rig, statement: str) ->
 def test_a_copy_from_the_client(rig: Rig) -> None:
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER)
-        wire.send(query("COPY orders (item) FROM STDIN"))
+        wire.send_write(query("COPY orders (item) FROM STDIN"))
         assert wire.next()[0] == "G"
-        assert wire.ask(frame(b"d", b"jam\n"), frame(b"c")) == ["COPY 1", "T"]
+        assert wire.read(frame(b"d", b"jam\n"), frame(b"c")) == ["COPY 1", "T"]
         rig.link.cut()
         assert (say(wire, "SELECT 1"), rig.runs()) == (["40001", "E"], 1)
 
@@ -92,7 +91,7 @@ def test_a_session_with_state_on_its_server(rig: Rig, statement: str, is_before:
     with rig.wire() as wire:
         say(wire, *([statement, "BEGIN"] if is_before else ["BEGIN", statement]), ORDER)
         rig.link.cut()
-        wire.send(query("SELECT 1"))
+        wire.send_write(query("SELECT 1"))
         assert wire.next()[0] == "E"
         assert (rig.orders(), rig.runs()) == (0, 1)
 
@@ -101,14 +100,12 @@ def test_a_listen_inside_the_transaction(rig: Rig) -> None:
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER, "LISTEN news")
         rig.link.cut()
-        wire.send(query("SELECT 1"))
+        wire.send_write(query("SELECT 1"))
         assert wire.next()[0] == "E"
         assert (rig.orders(), rig.runs()) == (0, 1)
 
 
-@pytest.mark.parametrize(
-    ("when", "answer", "orders"), [("unsent", ["40001", "I"], 0), ("answered", COMMITTED, 1)]
-)
+@pytest.mark.parametrize(("when", "answer", "orders"), [("unsent", ["40001", "I"], 0), ("answered", COMMITTED, 1)])
 def test_the_outcome_of_an_excluded_transaction_is_still_exact(
     rig: Rig, when: str, answer: list[str], orders: int
 ) -> None:

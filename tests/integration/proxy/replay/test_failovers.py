@@ -6,17 +6,7 @@ from typing import Any
 import pytest
 
 from tests.integration.proxy.replay.link import Loss, all_but_ready
-from tests.integration.proxy.replay.rig import (
-    COMMITTED,
-    INSERTED,
-    ON_15_AND_18,
-    ORDER,
-    TEA,
-    Rig,
-    cluster,
-    first,
-    say,
-)
+from tests.integration.proxy.replay.rig import COMMITTED, INSERTED, ON_15_AND_18, ORDER, TEA, Rig, cluster, first, say
 from tests.wait import until_blocking
 
 pytestmark = [pytest.mark.integration, ON_15_AND_18]

@@ -6,18 +6,10 @@ from contextlib import contextmanager
 import pytest
 
 from flightmode.config.proxy import Proxy
-from flightmode.model import origins
+from flightmode.model import replication_origins
 from tests.integration.proxy.frames import query
 from tests.integration.proxy.replay.link import Loss
-from tests.integration.proxy.replay.rig import (
-    COMMITTED,
-    ON_15_AND_18,
-    ORDER,
-    REFUSED,
-    Rig,
-    cluster,
-    say,
-)
+from tests.integration.proxy.replay.rig import COMMITTED, ON_15_AND_18, ORDER, REFUSED, Rig, cluster, say
 from tests.wait import until_blocking
 
 pytestmark = [pytest.mark.integration, ON_15_AND_18]
@@ -72,9 +64,7 @@ def lose_commit(rig: Rig, *others: str) -> str:
     return "COMMIT"
 
 
-@pytest.mark.parametrize(
-    "kind", [each if each == "unique" else pytest.param(each, marks=slow) for each in KEYS]
-)
+@pytest.mark.parametrize("kind", [each if each == "unique" else pytest.param(each, marks=slow) for each in KEYS])
 def test_a_key_has_no_second_holder(rig: Rig, kind: str) -> None:
     first, second = KEYS[kind]
     with rig.wire() as wire:
@@ -134,9 +124,7 @@ def test_a_key_that_the_server_draws_is_no_lock(rig: Rig) -> None:
         assert say(wire, lose_commit(rig, *writes)) == COMMITTED
 
 
-@pytest.mark.parametrize(
-    "kind", [each if each == "lock" else pytest.param(each, marks=slow) for each in TABLE_LOCKS]
-)
+@pytest.mark.parametrize("kind", [each if each == "lock" else pytest.param(each, marks=slow) for each in TABLE_LOCKS])
 def test_a_table_has_no_second_holder(rig: Rig, kind: str) -> None:
     with rig.wire() as first, rig.wire() as second:
         say(first, "BEGIN", ORDER)
@@ -169,7 +157,7 @@ def test_a_pool_without_replay_sets_the_mark_before_the_end(rig: Rig, requests: 
 def test_no_block_is_replayed_while_no_mark_can_be_set(rig: Rig) -> None:
     """A server of an older proxy may still have the origin of the marks."""
     with rig.server.connect() as older, rig.wire() as wire:
-        older.execute("SELECT pg_replication_origin_session_setup(%s)", (origins.TABLE_LOCKS,))
+        older.execute("SELECT pg_replication_origin_session_setup(%s)", (replication_origins.TABLE_LOCKS,))
         say(wire, "BEGIN", LOCK, "COMMIT", "BEGIN", ORDER)
         assert say(wire, lose_commit(rig)) == REFUSED
         older.execute("SELECT pg_replication_origin_session_reset()")
@@ -210,7 +198,7 @@ def test_a_lone_write_that_was_waiting_is_noticed(rig: Rig) -> None:
     """Its token is older than the holder's last answer."""
     with rig.wire() as holder, rig.wire() as waiter:
         say(holder, "BEGIN", TOUCH)
-        waiter.send(query("UPDATE mutex SET n = 7 WHERE id = 1"))
+        waiter.send_write(query("UPDATE mutex SET n = 7 WHERE id = 1"))
         rig.until_backends("wait_event_type = 'Lock'")
 
         def let_the_waiter_commit() -> None:

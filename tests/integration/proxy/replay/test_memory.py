@@ -30,12 +30,8 @@ def test_a_large_transaction_gets_40001_and_the_next_is_replayed(rig: Rig, kind:
         assert (say(wire, "COMMIT"), rig.orders()) == (COMMITTED, 1)
 
 
-@pytest.mark.parametrize(
-    ("when", "answer", "orders"), [("unsent", ["40001", "I"], 0), ("answered", COMMITTED, 1)]
-)
-def test_the_outcome_of_a_large_transaction_is_exact(
-    rig: Rig, when: str, answer: list[str], orders: int
-) -> None:
+@pytest.mark.parametrize(("when", "answer", "orders"), [("unsent", ["40001", "I"], 0), ("answered", COMMITTED, 1)])
+def test_the_outcome_of_a_large_transaction_is_exact(rig: Rig, when: str, answer: list[str], orders: int) -> None:
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER, *LARGE["answers"])
         rig.link.lose(Loss(b"COMMIT", when))

@@ -97,8 +97,7 @@ def test_a_reload_stops_the_replay_of_an_open_transaction(rig: Rig) -> None:
 )
 def test_a_client_opts_out_by_a_statement(rig: Rig, statements: list[str]) -> None:
     rig.create(
-        "CREATE FUNCTION opt_out() RETURNS void LANGUAGE plpgsql"
-        " AS 'BEGIN SET LOCAL flightmode.replay = off; END'"
+        "CREATE FUNCTION opt_out() RETURNS void LANGUAGE plpgsql AS 'BEGIN SET LOCAL flightmode.replay = off; END'"
     )
     assert answer_to_a_lost_commit(rig, *statements) in ("40001", "08007")
     assert rig.runs() == 1
@@ -117,9 +116,7 @@ def test_a_client_opts_out_by_bound_parameters(rig: Rig, is_local: bool) -> None
 
 
 @slow
-@pytest.mark.parametrize(
-    "parameters", [{"options": "-c flightmode.replay=off"}, {"flightmode.replay": "off"}], ids=str
-)
+@pytest.mark.parametrize("parameters", [{"options": "-c flightmode.replay=off"}, {"flightmode.replay": "off"}], ids=str)
 def test_a_client_opts_out_when_it_logs_in(rig: Rig, parameters: dict[str, str]) -> None:
     assert (answer_to_a_lost_commit(rig, **parameters), rig.runs()) == ("40001", 1)
     assert answer_to_a_lost_commit(rig) == "COMMIT"

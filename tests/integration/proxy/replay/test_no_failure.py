@@ -29,7 +29,7 @@ QUERIES = (
 def ask_all(wire: Wire) -> list[object]:
     answers: list[object] = []
     for sql in QUERIES:
-        wire.send(query(sql))
+        wire.send_write(query(sql))
         answers.append(wire.until_ready())
     return answers
 

@@ -3,7 +3,7 @@
 import psycopg
 import pytest
 
-from flightmode.postgres.origins import FUNCTIONS
+from flightmode.postgres.replication_origins import FUNCTIONS
 from tests.integration.proxy.replay.link import Loss
 from tests.integration.proxy.replay.rig import COMMITTED, ORDER, RETRY, Rig, say
 

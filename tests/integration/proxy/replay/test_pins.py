@@ -94,9 +94,7 @@ def test_a_catalog_that_cannot_be_read_leaks_no_setting(rig: Rig) -> None:
 
 
 @slow
-@pytest.mark.parametrize(
-    "body", ["PERFORM set_config('app.tenant', 'a', true)", "PERFORM pg_advisory_xact_lock(1)"]
-)
+@pytest.mark.parametrize("body", ["PERFORM set_config('app.tenant', 'a', true)", "PERFORM pg_advisory_xact_lock(1)"])
 def test_state_that_ends_with_the_transaction_pins_nobody(rig: Rig, body: str) -> None:
     rig.create(plpgsql(body))
     rig.start(pool_size=1)
@@ -109,7 +107,7 @@ def test_a_transaction_is_not_replayed_without_the_lock_of_its_session(rig: Rig)
     with rig.wire() as wire:
         say(wire, "SELECT pg_advisory_lock(1)", "BEGIN", ORDER)
         rig.link.cut()
-        wire.send(query("SELECT 1"))
+        wire.send_write(query("SELECT 1"))
         assert (wire.next()[0], rig.runs()) == ("E", 1)
 
 

@@ -28,9 +28,7 @@ def months(rig: Rig) -> list[int]:
 
 @pytest.mark.parametrize("when", ["unsent", "answered"])
 @pytest.mark.parametrize(("scope", "zone"), [("", "Asia/Tokyo"), ("LOCAL", "Europe/Rome")])
-def test_the_client_is_told_the_settings_after_its_commit(
-    rig: Rig, when: str, scope: str, zone: str
-) -> None:
+def test_the_client_is_told_the_settings_after_its_commit(rig: Rig, when: str, scope: str, zone: str) -> None:
     with rig.connect(options="-c TimeZone=Europe/Rome") as client:
         with client.transaction():
             client.execute(f"SET {scope} TimeZone = 'Asia/Tokyo'".encode())
@@ -69,19 +67,17 @@ def test_a_replay_has_the_role_and_the_search_path_of_its_client(rig: Rig) -> No
     [["SET DateStyle = 'ISO, DMY'"], ["BEGIN", "SET LOCAL DateStyle = 'ISO, DMY'"]],
     ids=["set", "set_local"],
 )
-def test_a_statement_that_was_prepared_under_other_settings_keeps_its_meaning(
-    rig: Rig, before: list[str]
-) -> None:
+def test_a_statement_that_was_prepared_under_other_settings_keeps_its_meaning(rig: Rig, before: list[str]) -> None:
     """The first run shows what the statement means without a fault."""
     rig.start(pool_size=1)
     with rig.wire() as wire:
         say(wire, *before)
-        wire.ask(parse(DAY, "s"), SYNC)
+        wire.read(parse(DAY, "s"), SYNC)
         say(wire, "COMMIT", "RESET DateStyle", "BEGIN")
-        wire.ask(RUN)
+        wire.read(RUN)
         (meant,) = say(wire, "SELECT extract(month FROM day) FROM days")[1:-2]
         say(wire, "ROLLBACK", "BEGIN")
-        wire.ask(RUN)
+        wire.read(RUN)
         rig.link.cut()
         assert (say(wire, "COMMIT")[0], months(rig)) in [("COMMIT", [int(meant)]), ("40001", [])]
 
@@ -92,13 +88,13 @@ def test_a_statement_is_parsed_again_under_its_set_local(rig: Rig, is_pipelined:
     rig.start(pool_size=1)
     with rig.wire() as wire:
         say(wire, "BEGIN", local)
-        wire.ask(parse(DAY, "s"), RUN)
+        wire.read(parse(DAY, "s"), RUN)
         say(wire, "COMMIT", "BEGIN")
         if is_pipelined:
-            wire.ask(parse(local), bind(), execute(), RUN)
+            wire.read(parse(local), bind(), execute(), RUN)
         else:
             say(wire, local)
-            wire.ask(RUN)
+            wire.read(RUN)
         rig.link.cut()
         assert (say(wire, "COMMIT")[0], months(rig)) in [("COMMIT", [2, 2]), ("40001", [2])]
 

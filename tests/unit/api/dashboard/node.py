@@ -4,77 +4,75 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from flightmode.alert.book import Book
-from flightmode.alert.requests import DUTY
-from flightmode.api.app import Access, make_app
-from flightmode.api.state.evidence import Inbox
+from flightmode.alert.alert_book import AlertBook
+from flightmode.alert.user_requests import DUTY
+from flightmode.api.app import AccessControl, make_app
+from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.errors import NodeUnreachable
-from flightmode.model.statements import Statement, Statements
+from flightmode.health.preflight_facts import FlightExpectations
+from flightmode.model.statement_stats import StatementStats, TopStatements
 from flightmode.parts.history.api.routes import RecordRoutes
-from flightmode.parts.history.recorder.reader import Reader
-from flightmode.preflight.flight_facts import Expected
+from flightmode.parts.history.recorder.reader import RecordReader
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.unit.asgi import Reply, call
-from tests.unit.preflight.test_customers import with_leader
+from tests.unit.health.test_customers import with_leader
 from tests.unit.views import view
 
 MARKUP = "<img src=x onerror=alert(1)>"
 ESCAPED = "&lt;img src=x onerror=alert(1)&gt;"
 DEPUTY = "deputy.anna"
-SLOWEST = Statements(slowest=(Statement(f"db{MARKUP}", f'SELECT "{MARKUP}"', 4000, 10, 1.5, 0.8),))
+SLOWEST = TopStatements(slowest=(StatementStats(f"db{MARKUP}", f'SELECT "{MARKUP}"', 4000, 10, 1.5, 0.8),))
 
 
 @dataclass
 class Others:
-    """The page's `Outside`: the other nodes, and PostgreSQL."""
+    """The page's `ExternalSources`: the other nodes, and PostgreSQL."""
 
     nodes: "dict[str, Node]" = field(default_factory=dict)
-    configured: Expected = field(default_factory=lambda: Expected({}, ()))
-    counted: Statements = SLOWEST
+    configured: FlightExpectations = field(default_factory=lambda: FlightExpectations({}, ()))
+    counted: TopStatements = SLOWEST
 
-    async def expected(self) -> Expected:
+    async def preflight_expectations(self) -> FlightExpectations:
         return self.configured
 
-    async def ask(self, node: str, path: str) -> Any:
+    async def get_from_node(self, node: str, path: str) -> Any:
         if node not in self.nodes:
             raise NodeUnreachable(f"{node} does not answer")
         return (await self.nodes[node].get(*path.split("?"), by="wit")).json
 
-    async def statements(self) -> Statements:
+    async def read_statement_stats(self) -> TopStatements:
         return self.counted
 
 
 class Node:
     def __init__(self, name: str = "ams", record: Path | None = None) -> None:
         self.face = Face(view(name, store=with_leader()))
-        self.store, self.inbox = MemoryStore(MemoryCluster()), Inbox(self.face.now_s)
+        self.store, self.inbox = MemoryStore(MemoryCluster()), ReportInbox(self.face.now_s)
         self.others = Others()
         self.app = make_app(
             self.face,
             self.store,
             "main",
-            Access(TOKEN, NAMES, frozenset([DEPUTY]), apps=APPS),
+            AccessControl(TOKEN, NAMES, frozenset([DEPUTY]), apps=APPS),
             inbox=self.inbox,
-            record=RecordRoutes(None if record is None else Reader(record, name, self.face.wall_s)),
+            record=RecordRoutes(None if record is None else RecordReader(record, name, self.face.wall_s)),
             outside=self.others,
         )
 
     async def get(self, path: str, query: str = "", by: str | None = "operator") -> Reply:
         return await call(self.app, "GET", path, query=query, certificate=by)
 
-    async def parts(
-        self, name: str = "now", query: str = "", by: str | None = "operator"
-    ) -> dict[str, str]:
+    async def parts(self, name: str = "now", query: str = "", by: str | None = "operator") -> dict[str, str]:
         """Return the HTML of each part, with single spaces."""
         reply = await self.get(f"/dashboard/{name}", query, by)
         assert reply.status == 200, reply.body
         return {key: " ".join(html.split()) for key, html in reply.json["parts"].items()}
 
     async def reports(self, duty: str, report: object) -> None:
-        await self.store.commit((), (Put(keys.report("main", duty), codec.dump(report)),))
+        await self.store.commit((), (Put(keys.duty_report("main", duty), codec.dump(report)),))
 
-    async def knows(self, book: Book) -> None:
+    async def knows(self, book: AlertBook) -> None:
         await self.reports(DUTY, book)

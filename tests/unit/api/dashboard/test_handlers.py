@@ -40,9 +40,7 @@ async def test_the_page_may_load_only_its_own_files(path: str) -> None:
     ("by", "has_plots", "has_queries"),
     [("operator", True, True), (DEPUTY, True, False), ("web", False, False), (None, False, False)],
 )
-async def test_only_the_owner_gets_the_queries(
-    by: str | None, has_plots: bool, has_queries: bool
-) -> None:
+async def test_only_the_owner_gets_the_queries(by: str | None, has_plots: bool, has_queries: bool) -> None:
     node = Node()
     html = (await node.get("/desk", by=by)).body
     assert (b"plot-commits" in html, b"Slowest queries" in html) == (has_plots, has_queries)

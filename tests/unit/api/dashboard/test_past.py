@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.statements import Statements
-from flightmode.parts.dashboard.api.plots import filled
-from flightmode.parts.history.recorder.reader import Reader
-from flightmode.preflight.machine_load import HOUR_S, Hour, Readings
+from flightmode.health.machine_load import HOUR_S, HourlyPeak, MachineReadings
+from flightmode.model.statement_stats import TopStatements
+from flightmode.parts.dashboard.api.plots import fill_gaps
+from flightmode.parts.history.recorder.reader import RecordReader
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from tests.record_month import fill_month
@@ -37,9 +37,7 @@ async def test_the_plots_have_values_pauses_and_gaps(record: Path) -> None:
         assert (columns[name][0], columns[name][-5] is None) == (None, False), name
 
 
-async def test_another_node_fills_the_time_in_which_this_one_was_down(
-    record: Path, tmp_path: Path
-) -> None:
+async def test_another_node_fills_the_time_in_which_this_one_was_down(record: Path, tmp_path: Path) -> None:
     fill_month(tmp_path / "short", WALL_S, days=0.01)
     node = Node(record=tmp_path / "short")
     assert (await node.get("/dashboard/series")).json["pauses"] == []
@@ -48,18 +46,18 @@ async def test_another_node_fills_the_time_in_which_this_one_was_down(
     assert plots["pauses"] == [[FAILOVER_S, 3.4]]
     assert None not in plots["columns"]["commits_per_s"][:-1]
     own, other = (
-        Reader(each, "ams", lambda: WALL_S).series(WALL_S - 3600, WALL_S)
+        RecordReader(each, "ams", lambda: WALL_S).read_series(WALL_S - 3600, WALL_S)
         for each in (tmp_path / "short", record)
     )
-    assert filled(own, replace(other, wall_s=WALL_S + 60)) == own
+    assert fill_gaps(own, replace(other, wall_s=WALL_S + 60)) == own
 
 
 async def test_the_forecast_is_of_the_leader_s_disk(record: Path) -> None:
     node = Node("wit", record)
     for name, grows in (("ams", GB), ("fra", 0)):
-        hours = [Hour(WALL_S - ago * HOUR_S, 0.4, GB, 100 * GB - ago * grows) for ago in range(48)]
-        readings = Readings(name, WALL_S, 2, 4 * GB, 340 * GB, hours=tuple(reversed(hours)))
-        await node.store.commit((), (Put(keys.reading("main", name), codec.dump(readings)),))
+        hours = [HourlyPeak(WALL_S - ago * HOUR_S, 0.4, GB, 100 * GB - ago * grows) for ago in range(48)]
+        readings = MachineReadings(name, WALL_S, 2, 4 * GB, 340 * GB, hours=tuple(reversed(hours)))
+        await node.store.commit((), (Put(keys.load_reading("main", name), codec.dump(readings)),))
     forecast = (await node.get("/dashboard/series")).json["forecast"]
     assert forecast["full_s"] == pytest.approx(WALL_S + 240 * HOUR_S, abs=HOUR_S)
     assert forecast["text"].startswith("full in 10")
@@ -92,9 +90,7 @@ async def test_a_record_that_can_t_be_read_is_no_quiet_night() -> None:
     assert (await Node().get("/dashboard/series")).status == 503
 
 
-@pytest.mark.parametrize(
-    "query", ["span=0", "span=nan", "span=9e9", "from=9&to=8", "from=0", "to=x"]
-)
+@pytest.mark.parametrize("query", ["span=0", "span=nan", "span=9e9", "from=9&to=8", "from=0", "to=x"])
 async def test_a_wrong_period_is_refused(query: str) -> None:
     for name in ("series", "incidents", "timeline"):
         assert (await Node().get(f"/dashboard/{name}", query)).status == 400
@@ -102,14 +98,14 @@ async def test_a_wrong_period_is_refused(query: str) -> None:
 
 async def test_the_queries_come_from_the_primary() -> None:
     node, primary = Node("fra"), Node("ams")
-    node.others.counted = Statements()
+    node.others.counted = TopStatements()
     assert (await node.get("/statements")).status == 503
     assert "ams does not answer" in (await node.parts("queries"))["queries"]
     node.others.nodes["ams"] = primary
     table = (await node.parts("queries"))["queries"]
     for figure in (">4,000<", ">2.50 ms<", ">1.5 s<", ">80 %<"):
         assert figure in table
-    primary.others.counted = Statements(is_counted=False)
+    primary.others.counted = TopStatements(is_counted=False)
     assert "shared_preload_libraries" in (await node.parts("queries"))["queries"]
 
 

@@ -7,27 +7,34 @@ from typing import NoReturn
 
 import pytest
 
-from flightmode.alert.book import Book, noted
-from flightmode.alert.signal import Level, Signal
-from flightmode.alert.stretches import Got, Stretch
+from flightmode.alert.alert_book import AlertBook, apply_signals
+from flightmode.alert.service_periods import ServiceLevel, ServiceLevelPeriod
+from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.errors import ReachTested, StoreUnknown
-from flightmode.first_aid.rule import remedies
+from flightmode.first_aid.remedies import choose_remedies
+from flightmode.health.customer_evidence import Heard
+from flightmode.health.preflight import FlightCheck
 from flightmode.model import first_aid
-from flightmode.model.cluster import Pause
-from flightmode.model.drill import DRILL_DUTY, Drills, Figures, Kind, Result, Verdict
-from flightmode.model.traffic import Failures, PoolTraffic, Queue, Traffic
+from flightmode.model.cluster_state import ClusterPause
+from flightmode.model.drill import (
+    DRILL_DUTY,
+    DrillKind,
+    DrillMeasurements,
+    DrillResultRecord,
+    DrillsRecord,
+    DrillVerdict,
+)
+from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic, RecentErrors
 from flightmode.model.view import StoreView
-from flightmode.parts.dashboard.api import readiness, recent
-from flightmode.preflight.evidence import Heard
-from flightmode.preflight.flight import Check
+from flightmode.parts.dashboard.api import cached_source, preflight_readiness
 from flightmode.store import codec
 from tests.unit.activities import JAM
 from tests.unit.api.dashboard.node import DEPUTY, ESCAPED, MARKUP, Node
 from tests.unit.asgi import call
 from tests.unit.views import STATE, WALL_S, member, seen, store, view
 
-DOWN = Signal("FM652", "", Level.ALARM, "Nothing works.", f"{MARKUP} is down.", "x")
-FAILED = Result("d1", Kind.HOST, Verdict.FAILED, MARKUP, WALL_S - 900, WALL_S - 800)
+DOWN = AlertSignal("FM652", "", AlertLevel.ALARM, "Nothing works.", f"{MARKUP} is down.", "x")
+FAILED = DrillResultRecord("d1", DrillKind.HOST, DrillVerdict.FAILED, MARKUP, WALL_S - 900, WALL_S - 800)
 
 
 async def headline(node: Node, by: str | None = "operator") -> tuple[str, str]:
@@ -41,7 +48,7 @@ async def spoken(node: Node) -> list[str]:
 
 
 def hears(node: Node, pool: PoolTraffic, proxy: str = "web") -> None:
-    node.inbox.hear(Heard(proxy, 0.0, Traffic("1", (pool,))))
+    node.inbox.record_proxy_report(Heard(proxy, 0.0, ProxyTraffic("1", (pool,))))
 
 
 async def test_a_healthy_cluster_is_green_and_everything_flows() -> None:
@@ -64,9 +71,7 @@ async def test_after_a_failover_the_arrows_turn() -> None:
     before = (await node.get("/dashboard/now")).json["state"]
     state = replace(STATE, term=5, leader="fra", sync=("ams",))
     led = replace(fra, run=ams.run, term=5, following=None, streaming=False)
-    node.face.view = view(
-        "wit", store=store(seen(ams, 60), seen(led), seen(member("wit")), state=state)
-    )
+    node.face.view = view("wit", store=store(seen(ams, 60), seen(led), seen(member("wit")), state=state))
     node.face.now += 0.3
     assert {"ams: silent", "fra: primary", "WAL from fra to ams: stopped"} <= {*await spoken(node)}
     assert (await headline(node))[0] != "green"
@@ -93,7 +98,7 @@ async def test_a_standby_that_could_not_take_over_is_yellow(about: StoreView) ->
 async def test_a_pause_is_shown_and_can_be_ended() -> None:
     node = Node()
     assert "End the pause" not in (await node.parts())["deeds"]
-    node.face.view = view(store=store(state=replace(STATE, pause=Pause(WALL_S + 600, "anna"))))
+    node.face.view = view(store=store(state=replace(STATE, pause=ClusterPause(WALL_S + 600, "anna"))))
     node.face.now += 0.3
     parts = await node.parts()
     assert "Failovers are paused until" in parts["headline"]
@@ -119,9 +124,7 @@ async def test_a_node_that_has_seen_nothing_says_so() -> None:
 
 
 @pytest.mark.parametrize("hangs", [False, True])
-async def test_what_etcd_does_not_tell_is_unknown(
-    hangs: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_what_etcd_does_not_tell_is_unknown(hangs: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     async def read(_: str) -> NoReturn:
         if hangs:
             await asyncio.Event().wait()
@@ -129,7 +132,7 @@ async def test_what_etcd_does_not_tell_is_unknown(
 
     node = Node()
     assert (await headline(node))[0] == "green"
-    monkeypatch.setattr(recent, "WAIT_S", 0.01)
+    monkeypatch.setattr(cached_source, "WAIT_S", 0.01)
     monkeypatch.setattr(node.store, "read", read)
     node.face.now += 11
     assert node.face.view is not None
@@ -154,13 +157,13 @@ async def test_without_etcd_the_nodes_are_unknown() -> None:
     ("signal", "tone", "has_button"),
     [
         (DOWN, "red", True),
-        (replace(DOWN, level=Level.WARNING), "yellow", True),
+        (replace(DOWN, level=AlertLevel.WARNING), "yellow", True),
         (replace(DOWN, code=ReachTested.code), "green", False),
     ],
 )
-async def test_an_open_alert_has_its_button(signal: Signal, tone: str, has_button: bool) -> None:
+async def test_an_open_alert_has_its_button(signal: AlertSignal, tone: str, has_button: bool) -> None:
     node = Node()
-    await node.knows(noted(Book(), [signal], WALL_S))
+    await node.knows(apply_signals(AlertBook(), [signal], WALL_S))
     assert (await headline(node, DEPUTY))[0] == tone
     button = """data-post="alerts/acknowledge" data-body='{"alert": "A1"}'"""
     assert (button in (await node.parts(by=DEPUTY))["alerts"]) is has_button
@@ -169,15 +172,15 @@ async def test_an_open_alert_has_its_button(signal: Signal, tone: str, has_butto
 async def test_alerts_that_nobody_checks_are_not_green() -> None:
     node = Node()
     node.face.view = view(policy=replace(view().policy, people=("anna",)))
-    await node.knows(Book(stretches=(Stretch(0.0, WALL_S - 300, Got.SERVED),)))
+    await node.knows(AlertBook(stretches=(ServiceLevelPeriod(0.0, WALL_S - 300, ServiceLevel.SERVED),)))
     tone, html = await headline(node)
     assert (tone, "Nothing is checking for alerts" in html) == ("yellow", True)
 
 
 async def test_waiting_customers_are_red_and_a_proxy_with_errors_is_not_green() -> None:
     node = Node()
-    hears(node, PoolTraffic("shop", "app", queue=Queue(3, 20.0)))
-    hears(node, PoolTraffic("shop", "app", failures=(Failures("23505", count=2),)), "web2")
+    hears(node, PoolTraffic("shop", "app", queue=PoolQueue(3, 20.0)))
+    hears(node, PoolTraffic("shop", "app", failures=(RecentErrors("23505", count=2),)), "web2")
     assert (await headline(node))[0] == "red"
     assert {"web: proxy: 3 waiting", "web2: proxy: 2 errors"} <= {*await spoken(node)}
 
@@ -185,18 +188,18 @@ async def test_waiting_customers_are_red_and_a_proxy_with_errors_is_not_green() 
 async def test_many_proxies_share_a_box_and_the_worst_has_its_own() -> None:
     node = Node()
     for number in range(6):
-        hears(node, PoolTraffic("shop", "app", queue=Queue(number // 5, 2.0)), f"web{number}")
+        hears(node, PoolTraffic("shop", "app", queue=PoolQueue(number // 5, 2.0)), f"web{number}")
     first, _, rest, *_ = await spoken(node)
     assert (first, rest) == ("web5: proxy: 1 waiting", "4 more: 4 are well")
 
 
 async def troubled() -> Node:
     """Return a node that has markup in every text that comes from outside."""
-    node, (remedy,) = Node(), remedies(JAM)
-    await node.knows(noted(Book(), [DOWN], WALL_S))
-    await node.reports(DRILL_DUTY, Drills(recent=(FAILED,)))
-    hears(node, PoolTraffic(f"shop{MARKUP}\u202e", "app", queue=Queue(3, 20.0)), MARKUP)
-    report = codec.to_data(first_aid.Report((replace(remedy, statement=MARKUP),)))
+    node, (remedy,) = Node(), choose_remedies(JAM)
+    await node.knows(apply_signals(AlertBook(), [DOWN], WALL_S))
+    await node.reports(DRILL_DUTY, DrillsRecord(recent=(FAILED,)))
+    hears(node, PoolTraffic(f"shop{MARKUP}\u202e", "app", queue=PoolQueue(3, 20.0)), MARKUP)
+    report = codec.to_data(first_aid.FirstAidReport((replace(remedy, statement=MARKUP),)))
     await call(node.app, "POST", first_aid.REPORT_PATH, {"report": report}, certificate="ams")
     return node
 
@@ -234,8 +237,8 @@ async def test_a_stranger_can_t_see_the_alerts_and_so_gets_no_green() -> None:
 async def test_a_failed_drill_and_an_unseen_entry_are_things_to_fix() -> None:
     node = Node()
     node.others.configured = replace(node.others.configured, has_entry=True)
-    figures = Figures(pause_s=2.5, rows_lost=1)
-    await node.reports(DRILL_DUTY, Drills(recent=(replace(FAILED, figures=figures),)))
+    figures = DrillMeasurements(pause_s=2.5, rows_lost=1)
+    await node.reports(DRILL_DUTY, DrillsRecord(recent=(replace(FAILED, figures=figures),)))
     parts = await node.parts()
     to_fix = re.findall(r'aria-label="NO-GO">.*?"topic">(\w+)', parts["checks"])
     assert {"drills", "entry"} <= set(to_fix)
@@ -246,13 +249,11 @@ async def test_a_failed_drill_and_an_unseen_entry_are_things_to_fix() -> None:
 @pytest.mark.parametrize(
     ("other", "tone", "word"),
     [
-        (Check("b", True, ""), "green", "GO"),
-        (Check("b", False, "", pending=True), "yellow", "NO-GO"),
-        (Check("b", False, ""), "red", "NO-GO"),
+        (FlightCheck("b", True, ""), "green", "GO"),
+        (FlightCheck("b", False, "", pending=True), "yellow", "NO-GO"),
+        (FlightCheck("b", False, ""), "red", "NO-GO"),
     ],
 )
-async def test_go_needs_every_check(
-    other: Check, tone: str, word: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(readiness, "checks", lambda _: [Check("a", True, ""), other])
+async def test_go_needs_every_check(other: FlightCheck, tone: str, word: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(preflight_readiness, "run_flight_checks", lambda _: [FlightCheck("a", True, ""), other])
     assert f'#i-{tone}"/></svg> {word}</b>' in (await Node().parts())["ready"]

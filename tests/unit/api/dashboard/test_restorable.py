@@ -2,20 +2,17 @@
 
 import pytest
 
-from flightmode.api.routes.backups import Backups, SpanStatus, backups_of
-from flightmode.parts.dashboard.api.restorable import restorable_of
-from flightmode.preflight.flight import RESTORABLE_S
+from flightmode.api.routes.backups import Backups, SpanStatus, build_backups_answer
+from flightmode.health.preflight import RESTORABLE_S
+from flightmode.parts.dashboard.api.restore_window import describe_restore_window
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.views import WALL_S
 
 
 async def backups(*spans: tuple[float, float], **more: object) -> Backups:
     """Return backups with these spans, in seconds before now."""
-    found = [
-        SpanStatus(from_wall_s=WALL_S - first, to_wall_s=WALL_S - last, abandoned=False)
-        for first, last in spans
-    ]
-    none = await backups_of(MemoryStore(MemoryCluster()), "main", WALL_S)
+    found = [SpanStatus(from_wall_s=WALL_S - first, to_wall_s=WALL_S - last, abandoned=False) for first, last in spans]
+    none = await build_backups_answer(MemoryStore(MemoryCluster()), "main", WALL_S)
     newest_wall_s = found[-1].to_wall_s if found else None
     return none.model_copy(update={"spans": found, "newest_wall_s": newest_wall_s, **more})
 
@@ -36,11 +33,11 @@ async def backups(*spans: tuple[float, float], **more: object) -> Backups:
 async def test_only_a_recent_point_without_problems_is_green(
     spans: list[tuple[float, float]], more: dict[str, object], tone: str
 ) -> None:
-    assert restorable_of(await backups(*spans, **more), WALL_S).tone == tone
+    assert describe_restore_window(await backups(*spans, **more), WALL_S).tone == tone
 
 
 async def test_the_bar_shows_a_short_gap_and_the_time_since_the_last_point() -> None:
-    found = restorable_of(await backups((100_000, 50_001), (50_000, 20_000)), WALL_S)
+    found = describe_restore_window(await backups((100_000, 50_001), (50_000, 20_000)), WALL_S)
     assert [(each.kind, each.left, round(each.width, 1)) for each in found.periods] == [
         ("restorable", 0, 50),
         ("restorable", 50, 30),

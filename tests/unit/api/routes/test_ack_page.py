@@ -4,25 +4,25 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.alert.book import Book, acknowledged, noted
-from flightmode.alert.links import Link, signed
-from flightmode.alert.offline import OfflineBook
-from flightmode.alert.requests import ANSWER, COPY, DUTY, LOOKS, Acknowledgement
-from flightmode.alert.signal import Level, Signal
-from flightmode.api.app import Access, make_app
-from flightmode.api.state.steward_files import Beside
+from flightmode.alert.ack_links import AckLink, sign_link
+from flightmode.alert.alert_book import AlertBook, apply_signals, record_acknowledgement
+from flightmode.alert.offline_merge import OfflineBook
+from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.alert.user_requests import ANSWER, COPY, DUTY, LOOKS, Acknowledgement
+from flightmode.api.app import AccessControl, make_app
+from flightmode.api.state.steward_files import StewardFiles
 from flightmode.errors import StoreUnknown
 from flightmode.store import codec, keys
-from flightmode.store.port import Put, Snapshot
+from flightmode.store.port import Put, StoreSnapshot
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.test_app import TOKEN, Face
 from tests.unit.asgi import Reply, call
 from tests.unit.views import WALL_S
 
-DOWN = Signal("FM652", "", Level.ALARM, "Nothing <b> works.", "ams & fra are down", "x")
-BOOK = noted(Book(), [DOWN], WALL_S - 60)
+DOWN = AlertSignal("FM652", "", AlertLevel.ALARM, "Nothing <b> works.", "ams & fra are down", "x")
+BOOK = apply_signals(AlertBook(), [DOWN], WALL_S - 60)
 (ALERT,) = BOOK.alerts
-ADDRESS = f"/acknowledge/{signed(TOKEN, Link(ALERT.question, 'Jo', WALL_S + 60))}"
+ADDRESS = f"/acknowledge/{sign_link(TOKEN, AckLink(ALERT.acknowledgement_id, 'Jo', WALL_S + 60))}"
 
 
 class Etcd(MemoryStore):
@@ -30,7 +30,7 @@ class Etcd(MemoryStore):
 
     silent = False
 
-    async def read(self, prefix: str) -> Snapshot:
+    async def read(self, prefix: str) -> StoreSnapshot:
         if self.silent:
             raise StoreUnknown("no answer")
         return await super().read(prefix)
@@ -42,13 +42,11 @@ class Node:
     def __init__(self, room: Path) -> None:
         self.room = room
         self.store = Etcd(MemoryCluster())
-        access = Access(
-            TOKEN, frozenset(["operator"]), frozenset(["deputy.anna"]), people={"Jo": 0.0}
-        )
-        self.app = make_app(Face(), self.store, "main", access, None, Beside(room))
+        access = AccessControl(TOKEN, frozenset(["operator"]), frozenset(["deputy.anna"]), people={"Jo": 0.0})
+        self.app = make_app(Face(), self.store, "main", access, None, StewardFiles(room))
 
-    async def knows(self, book: Book) -> None:
-        put = Put(keys.report("main", DUTY), codec.dump(book))
+    async def knows(self, book: AlertBook) -> None:
+        put = Put(keys.duty_report("main", DUTY), codec.dump(book))
         await self.store.commit((), (put,))
 
     async def asks(self, method: str, path: str, body: object = None) -> Reply:
@@ -59,7 +57,7 @@ class Node:
 
     async def answer(self) -> Acknowledgement | None:
         """Return the acknowledgement that waits in etcd for the steward, or None."""
-        key = keys.wish("main", DUTY)
+        key = keys.duty_request("main", DUTY)
         entry = (await self.store.read(key)).entries.get(key)
         return None if entry is None else codec.load(Acknowledgement, entry.value)
 
@@ -85,7 +83,7 @@ async def test_a_link_shows_the_alarm_and_its_button_acknowledges_it(node: Node)
 
 async def test_a_link_that_is_not_ours_shows_nothing(node: Node) -> None:
     await node.knows(BOOK)
-    foreign = f"/acknowledge/{signed('guessed', Link(ALERT.question, 'Jo', WALL_S + 60))}"
+    foreign = f"/acknowledge/{sign_link('guessed', AckLink(ALERT.acknowledgement_id, 'Jo', WALL_S + 60))}"
     for method in ("GET", "POST"):
         for address in (foreign, ADDRESS[:-3], "/acknowledge/x"):
             refused = await node.asks(method, address)
@@ -94,16 +92,16 @@ async def test_a_link_that_is_not_ours_shows_nothing(node: Node) -> None:
 
 
 async def test_what_somebody_has_in_hand_or_is_over_needs_no_button(node: Node) -> None:
-    await node.knows(acknowledged(BOOK, ALERT.id, "Anna", WALL_S))
+    await node.knows(record_acknowledgement(BOOK, ALERT.id, "Anna", WALL_S))
     page = await node.asks("GET", ADDRESS)
     assert (b"Anna is taking care" in page.body, b"<button>" in page.body) == (True, False)
-    await node.knows(noted(BOOK, [], WALL_S))
+    await node.knows(apply_signals(BOOK, [], WALL_S))
     assert b"This alarm is resolved." in (await node.asks("GET", ADDRESS)).body
 
 
 async def test_two_that_are_acknowledged_in_one_breath_both_count(node: Node) -> None:
-    disk = Signal("FM664", "ams", Level.WARNING, "Nothing.", "85 % are used", "df")
-    await node.knows(noted(BOOK, [DOWN, disk], WALL_S))
+    disk = AlertSignal("FM664", "ams", AlertLevel.WARNING, "Nothing.", "85 % are used", "df")
+    await node.knows(apply_signals(BOOK, [DOWN, disk], WALL_S))
     for alert in ("A1", "A2"):
         done = await node.asks("POST", "/alerts/acknowledge", {"alert": alert})
         assert done.status == 202
@@ -137,9 +135,9 @@ async def test_without_etcd_the_steward_beside_it_is_asked_and_told(node: Node) 
 
 async def test_an_answer_counts_though_the_clock_of_its_node_is_behind(tmp_path: Path) -> None:
     """Otherwise the alarm would continue, although the page has confirmed the acknowledgement."""
-    ahead = noted(Book(), [DOWN], WALL_S + 180)
-    question = ahead.alerts[0].question
-    link = f"/acknowledge/{signed(TOKEN, Link(question, 'Jo', WALL_S + 600))}"
+    ahead = apply_signals(AlertBook(), [DOWN], WALL_S + 180)
+    question = ahead.alerts[0].acknowledgement_id
+    link = f"/acknowledge/{sign_link(TOKEN, AckLink(question, 'Jo', WALL_S + 600))}"
     for method, path, body in (
         ("POST", "/alerts/acknowledge", {"alert": "A1"}),
         ("POST", link, None),
@@ -155,6 +153,6 @@ async def test_an_answer_counts_though_the_clock_of_its_node_is_behind(tmp_path:
 @pytest.mark.parametrize("people", [{}, {"Jo": WALL_S - 3600}], ids=["removed", "added again"])
 async def test_the_link_of_a_removed_person_is_void(node: Node, people: dict[str, float]) -> None:
     await node.knows(BOOK)
-    app = make_app(Face(), node.store, "main", Access(TOKEN, frozenset(), people=people))
+    app = make_app(Face(), node.store, "main", AccessControl(TOKEN, frozenset(), people=people))
     assert [(await call(app, each, ADDRESS)).status for each in ("GET", "POST")] == [404, 404]
     assert await node.answer() is None

@@ -2,15 +2,15 @@
 
 from dataclasses import replace
 
-from flightmode.alert.acknowledgements import deeds_in
-from flightmode.alert.book import acknowledged
-from flightmode.alert.requests import DUTY
-from flightmode.api.app import Access, make_app
-from flightmode.model.deeds import KEPT, Deed, Deeds
+from flightmode.alert.acknowledgements import list_ack_audit_entries
+from flightmode.alert.alert_book import record_acknowledgement
+from flightmode.alert.user_requests import DUTY
+from flightmode.api.app import AccessControl, make_app
+from flightmode.model.audit_log import KEPT, AuditEntry, AuditLogRecord
 from flightmode.store import keys
+from flightmode.store.audit_log import append_audit_entries
 from flightmode.store.codec import dump
-from flightmode.store.deeds import record
-from flightmode.store.port import Delete, Put, Snapshot
+from flightmode.store.port import Delete, Put, StoreSnapshot
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.routes.test_ack_page import ADDRESS, BOOK
 from tests.unit.api.test_app import NAMES, TOKEN
@@ -39,14 +39,14 @@ async def test_two_hundred_requests_erase_no_other_record_and_no_pause() -> None
 
 
 def test_the_token_has_one_share_from_however_many_addresses() -> None:
-    many = [Deed(f"token from 10.0.0.{each}", "resume", each) for each in range(KEPT + 5)]
-    assert Deeds().with_all(many).deeds == tuple(many[5:])
+    many = [AuditEntry(f"token from 10.0.0.{each}", "resume", each) for each in range(KEPT + 5)]
+    assert AuditLogRecord().add_missing_entries(many).deeds == tuple(many[5:])
 
 
 async def test_a_released_record_opens_and_a_removed_deputy_s_pause_still_counts() -> None:
     node = Node()
     old = b'{"deeds":[{"who":"deputy.gone","what":"pause","wall_s":%d}]}' % (WALL_S - 60)
-    await node.store.commit((), (Put(keys.deeds("main"), old),))
+    await node.store.commit((), (Put(keys.audit_log("main"), old),))
     assert await told(node) == [("deputy.gone", "pause")]
     assert (await node.pauses("deputy.anna")).status == 403
 
@@ -54,36 +54,36 @@ async def test_a_released_record_opens_and_a_removed_deputy_s_pause_still_counts
 class Overtaken(MemoryStore):
     """A store in which somebody else writes to the log after each read of it."""
 
-    async def read(self, prefix: str) -> Snapshot:
+    async def read(self, prefix: str) -> StoreSnapshot:
         taken = await super().read(prefix)
-        if prefix == keys.deeds("main"):
-            await self.commit((), (Put(prefix, dump(Deeds())),))
+        if prefix == keys.audit_log("main"):
+            await self.commit((), (Put(prefix, dump(AuditLogRecord())),))
         return taken
 
 
 async def test_a_deputy_s_pause_that_can_t_be_recorded_does_not_happen() -> None:
     node, store = Node(), Overtaken(MemoryCluster())
-    app = make_app(node.face, store, "main", Access(TOKEN, NAMES, frozenset(["deputy.anna"])))
+    app = make_app(node.face, store, "main", AccessControl(TOKEN, NAMES, frozenset(["deputy.anna"])))
     for who, status in (("deputy.anna", 409), ("operator", 202)):
         assert (await call(app, "POST", "/pause", {"for_s": 60}, certificate=who)).status == status
 
 
 async def test_acknowledgements_are_recorded_once_however_they_were_made() -> None:
     node = Node()
-    access = Access(TOKEN, NAMES, frozenset(["deputy.anna"]), people={"Jo": 0.0})
+    access = AccessControl(TOKEN, NAMES, frozenset(["deputy.anna"]), people={"Jo": 0.0})
     node.app = make_app(node.face, node.store, "main", access)
     (alert,) = BOOK.alerts
     book = replace(BOOK, alerts=(alert, replace(alert, id="A2")))
-    await node.store.commit((), (Put(keys.report("main", DUTY), dump(book)),))
+    await node.store.commit((), (Put(keys.duty_report("main", DUTY), dump(book)),))
     await call(node.app, "POST", "/alerts/acknowledge", {"alert": "A1"}, certificate="deputy.anna")
     await call(node.app, "POST", ADDRESS)
     direct = [("deputy.anna", "acknowledge A1 (FM652)"), ("Jo", "acknowledge A1 (FM652)")]
     assert await told(node) == direct
     # The steward applies the first one, and hears a phone's button.
-    seen = acknowledged(acknowledged(book, "A1", "deputy.anna", WALL_S), "A2", "Bo", WALL_S + 1)
-    await node.store.commit((), (Put(keys.report("main", DUTY), dump(seen)),))
+    seen = record_acknowledgement(record_acknowledgement(book, "A1", "deputy.anna", WALL_S), "A2", "Bo", WALL_S + 1)
+    await node.store.commit((), (Put(keys.duty_report("main", DUTY), dump(seen)),))
     assert await told(node) == [*direct, ("Bo", "acknowledge A2 (FM652)")]
     # It copies them before the book forgets them.
-    await record(node.store, "main", deeds_in(seen))
-    await node.store.commit((), (Put(keys.report("main", DUTY), dump(book)),))
+    await append_audit_entries(node.store, "main", list_ack_audit_entries(seen))
+    await node.store.commit((), (Put(keys.duty_report("main", DUTY), dump(book)),))
     assert await told(node) == [*direct, ("Bo", "acknowledge A2 (FM652)")]

@@ -5,13 +5,14 @@ from typing import Any
 
 import pytest
 
-from flightmode.alert.book import Book
-from flightmode.alert.requests import FLIGHT, ReachTest
-from flightmode.alert.trial_alarm import with_tests
+from flightmode.alert.alert_book import AlertBook
+from flightmode.alert.trial_alarm import update_test_alerts
+from flightmode.alert.user_requests import FLIGHT, ReachTest
 from flightmode.api.app import make_app
-from flightmode.api.server.auth import Access
-from flightmode.api.state.evidence import DEPLOY_S, Inbox
-from flightmode.model.archive import (
+from flightmode.api.server.auth import AccessControl
+from flightmode.api.state.report_inbox import DEPLOY_S, ReportInbox
+from flightmode.health.customer_evidence import Heard
+from flightmode.model.backup_archive import (
     BACKUP_DUTY,
     BackupKind,
     BackupReport,
@@ -19,33 +20,32 @@ from flightmode.model.archive import (
     RehearsalRequest,
     WalReport,
 )
-from flightmode.model.drill import Drills, Kind, Result, Verdict
-from flightmode.model.entry import Floating
-from flightmode.model.fault import Fault, FaultOrder
-from flightmode.model.traffic import Traffic
-from flightmode.parts.drills.api.look import look_of
-from flightmode.parts.drills.api.routes import DrillSettings
-from flightmode.parts.drills.fault.client import own_faults
-from flightmode.parts.drills.rules.holds import HOLD_S, explain_holds
-from flightmode.parts.drills.rules.schedule import due
-from flightmode.parts.drills.rules.steps import Step
-from flightmode.parts.drills.steward.duty import Conductor
+from flightmode.model.drill import DrillKind, DrillResultRecord, DrillsRecord, DrillVerdict
+from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
+from flightmode.model.entry import FloatingSettings
+from flightmode.model.proxy_traffic import ProxyTraffic
+from flightmode.parts.drills.api.cluster_snapshot import build_snapshot
+from flightmode.parts.drills.api.routes import DrillApiSettings
+from flightmode.parts.drills.fault.runner_client import local_fault_client
+from flightmode.parts.drills.rules.command_holds import HOLD_S, explain_holds
+from flightmode.parts.drills.rules.schedule import find_due_request
+from flightmode.parts.drills.rules.state_machine import DrillStep
+from flightmode.parts.drills.steward.duty import DrillDuty
 from flightmode.parts.drills.store.records import DrillRecords
-from flightmode.parts.entry.rules.facts import SiteFacts
-from flightmode.preflight.evidence import Heard
-from flightmode.steward.loop import Clocks
+from flightmode.parts.entry.rules.site_facts import SiteFacts
+from flightmode.steward.loop import StewardClocks
 from flightmode.store import codec, keys
-from flightmode.store.deeds import read_log
+from flightmode.store.audit_log import read_audit_log
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.routes.test_entry import Node
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.unit.asgi import Reply, call
+from tests.unit.health.sites import A2, Shop
 from tests.unit.parts.drills.rules.test_steps import NIGHTLY, in_fault
-from tests.unit.preflight.sites import A2, Shop
 from tests.unit.views import NOW_S, POLICY, POSITION, WALL_S, view
 
-ACCESS = Access(TOKEN, NAMES, apps=APPS, deputies=frozenset(("deputy.al",)))
+ACCESS = AccessControl(TOKEN, NAMES, apps=APPS, deputies=frozenset(("deputy.al",)))
 STORED = WalReport("ams", WALL_S, "1", POSITION, WALL_S)
 
 
@@ -56,44 +56,50 @@ class Cluster:
         self.face = Face(view(policy=replace(POLICY, backups=True, people=("jo",))))
         self.etcd = MemoryCluster()
         self.store = MemoryStore(self.etcd)
-        self.records, inbox = DrillRecords(self.store, "main"), Inbox(self.face.now_s)
-        inbox.hear(Heard("web", 0.0, Traffic("1")))
-        settings = DrillSettings(60, NIGHTLY)
+        self.records, inbox = DrillRecords(self.store, "main"), ReportInbox(self.face.now_s)
+        inbox.record_proxy_report(Heard("web", 0.0, ProxyTraffic("1")))
+        settings = DrillApiSettings(60, NIGHTLY)
         self.app = make_app(self.face, self.store, "main", ACCESS, inbox=inbox, drills=settings)
-        self.put(keys.report("main", "archive"), STORED)
+        self.put(keys.duty_report("main", "archive"), STORED)
 
     def put(self, key: str, value: object) -> None:
         self.etcd.commit((), (Put(key, codec.dump(value)),))
 
-    async def get(self, path: str, query: str = "") -> Any:
+    async def forward_get(self, path: str, query: str = "") -> Any:
         return (await call(self.app, "GET", path, query=query, certificate="ams")).json
 
-    async def post(self, path: str, body: object = None, by: str = "operator") -> Reply:
+    async def forward_post(self, path: str, body: object = None, by: str = "operator") -> Reply:
         return await call(self.app, "POST", path, body, certificate=by)
 
     async def start(self, kind: str, name: str = "r") -> Reply:
-        return await self.post("/drills", {"kinds": [kind], "cluster": "main", "id": name})
+        return await self.forward_post("/drills", {"kinds": [kind], "cluster": "main", "id": name})
 
     async def turn(self, *schedule: Any, **options: Any) -> bool:
-        clocks = Clocks(self.face.now_s, self.face.wall_s)
-        return await Conductor(
-            "ams", self.records, self.get, own_faults(), clocks, *schedule, **options
-        ).turn()
+        clocks = StewardClocks(self.face.now_s, self.face.wall_s)
+        return await DrillDuty(
+            "ams",
+            self.records,
+            self.forward_get,
+            local_fault_client(),
+            clocks,
+            *schedule,
+            **options,
+        ).take_step()
 
     async def deeds(self) -> list[tuple[str, str]]:
-        return [(e.who, e.what) for e in (await read_log(self.store, "main")).deeds.deeds]
+        return [(e.who, e.what) for e in (await read_audit_log(self.store, "main")).deeds.deeds]
 
 
 async def test_a_start_is_logged_may_be_repeated_and_keeps_others_out() -> None:
     cluster = Cluster()
     replies = [await cluster.start("primary", name) for name in "rrs"]
     assert [each.status for each in replies] == [202, 202, 409]
-    assert (await cluster.post("/drills/abort")).json == {"id": "r"}
+    assert (await cluster.forward_post("/drills/abort")).json == {"id": "r"}
     await cluster.turn()
     assert ((await cluster.start("primary")).status, await cluster.turn()) == (202, False)
-    assert (await cluster.get("/drills/history"))["results"][0]["verdict"] == "aborted"
+    assert (await cluster.forward_get("/drills/history"))["results"][0]["verdict"] == "aborted"
     assert await cluster.deeds() == [("operator", "drill primary"), ("operator", "abort the drill")]
-    assert (await cluster.post("/drills/abort")).status == 404
+    assert (await cluster.forward_post("/drills/abort")).status == 404
 
 
 @pytest.mark.parametrize("is_signed", [True, False])
@@ -101,10 +107,10 @@ async def test_only_a_database_node_begins_a_drill_and_only_on_request(is_signed
     cluster = Cluster()
     await cluster.start("alert")
     if not is_signed:
-        cluster.etcd.commit((), (Put(keys.wish("main", "drills"), b"{}"),))
+        cluster.etcd.commit((), (Put(keys.duty_request("main", "drills"), b"{}"),))
     for is_witness in (True, False):
         await cluster.turn(is_witness=is_witness, needs_order=lambda: True)
-        has_begun = bool(cluster.etcd.snapshot(keys.wish("main", "alert-test")).entries)
+        has_begun = bool(cluster.etcd.snapshot(keys.duty_request("main", "alert-test")).entries)
         assert has_begun is (is_signed and not is_witness)
 
 
@@ -112,13 +118,13 @@ async def test_only_a_database_node_begins_a_drill_and_only_on_request(is_signed
 async def test_the_guard_refuses_a_start(defect: str) -> None:
     cluster = Cluster()
     if defect == "flight":
-        await cluster.post("/fly", {"until_wall_s": WALL_S + 9})
+        await cluster.forward_post("/fly", {"until_wall_s": WALL_S + 9})
     elif defect == "old backups":
         late = WalReport("ams", WALL_S, "1", POSITION, WALL_S - 781)
-        cluster.put(keys.report("main", "archive"), late)
+        cluster.put(keys.duty_report("main", "archive"), late)
     else:
         cluster.face.now = NOW_S + 3.1
-    (plan,) = (await cluster.get("/drills/plan", "kinds=host"))["plans"]
+    (plan,) = (await cluster.forward_get("/drills/plan", "kinds=host"))["plans"]
     error = (await cluster.start("host")).json["error"]
     assert (error["code"], error["hint"]) == ("FM530", plan["refusals"][0]["remedy"])
     assert (await cluster.records.read()).revision == 0
@@ -135,17 +141,15 @@ async def test_the_guard_refuses_a_start(defect: str) -> None:
         ("rehearsal", RehearsalReport("fra", WALL_S, 0, 0, problem="bad"), "test restore"),
     ],
 )
-async def test_the_guard_hears_of_each_trouble_with_the_backups(
-    duty: str, report: object, words: str
-) -> None:
+async def test_the_guard_hears_of_each_trouble_with_the_backups(duty: str, report: object, words: str) -> None:
     cluster = Cluster()
-    cluster.put(keys.report("main", duty), report)
+    cluster.put(keys.duty_report("main", duty), report)
     assert words in (await cluster.start("host")).json["error"]["message"]
 
 
 async def test_a_flight_that_cannot_be_read_counts_as_one() -> None:
     cluster = Cluster()
-    cluster.etcd.commit((), (Put(keys.wish("main", FLIGHT), b"{"),))
+    cluster.etcd.commit((), (Put(keys.duty_request("main", FLIGHT), b"{"),))
     assert "a flight is on" in (await cluster.start("host")).json["error"]["message"]
 
 
@@ -155,14 +159,14 @@ async def test_a_flight_that_cannot_be_read_counts_as_one() -> None:
 )
 async def test_a_wrong_start_is_rejected(change: dict[str, object]) -> None:
     body = {"kinds": ["host"], "cluster": "main"} | change
-    assert (await Cluster().post("/drills", body)).status == 400
+    assert (await Cluster().forward_post("/drills", body)).status == 400
 
 
 @pytest.mark.parametrize("who", ["deputy.al", "web"])
 async def test_others_than_the_owner_only_read(who: str) -> None:
     cluster = Cluster()
     for path in ("/drills", "/drills/abort", "/drills/disaster", "/drills/hold"):
-        assert (await cluster.post(path, {}, who)).status == 403
+        assert (await cluster.forward_post(path, {}, who)).status == 403
     reply = await call(cluster.app, "GET", "/drills", certificate=who)
     assert reply.json["next_wall_s"] == WALL_S + 86400
 
@@ -171,76 +175,77 @@ async def test_only_the_first_process_of_a_proxy_reports_and_its_count_stays() -
     cluster, first = Cluster(), {"drill": "r-entry", "process": "1", "writes": 5, "proxy": "x"}
 
     async def told(by: str = "web", **changes: object) -> str:
-        return str((await cluster.post("/drills/writer", first | changes, by)).json["drill"])
+        return str((await cluster.forward_post("/drills/writer", first | changes, by)).json["drill"])
 
-    assert (await told(), await cluster.records.writers("r-entry")) == ("", ())
-    drills = in_fault(Kind.ENTRY)
+    assert (await told(), await cluster.records.read_writer_reports("r-entry")) == ("", ())
+    drills = in_fault(DrillKind.ENTRY)
     assert drills.running is not None
     drills = replace(drills, running=replace(drills.running, writers=("web",)))
-    cluster.put(keys.report("main", "drills"), drills)
+    cluster.put(keys.duty_report("main", "drills"), drills)
     assert [await told(), await told(process="2"), await told("ams")] == ["r-entry", "", ""]
     await told(rows_lost=1)
     await told(writes=9)
-    (kept,) = (await cluster.get("/drills"))["writers"]
+    (kept,) = (await cluster.forward_get("/drills"))["writers"]
     assert (kept["proxy"], kept["writes"], kept["rows_lost"]) == ("web", 5, 1)
-    assert (await cluster.post("/drills/writer", {"rows_lost": -1}, "web")).status == 400
+    assert (await cluster.forward_post("/drills/writer", {"rows_lost": -1}, "web")).status == 400
 
 
 async def test_a_restore_drill_asks_for_a_rehearsal_and_takes_its_report() -> None:
-    cluster, key = Cluster(), keys.wish("main", "rehearsal")
+    cluster, key = Cluster(), keys.duty_request("main", "rehearsal")
     await cluster.start("restore")
     await cluster.turn()
-    wish = codec.load_at(RehearsalRequest, await cluster.store.read(key), key)
+    wish = codec.load_from_snapshot(RehearsalRequest, await cluster.store.read(key), key)
     assert wish is not None
-    cluster.put(keys.report("main", "rehearsal"), RehearsalReport("fra", 0, 0, 0, wish=wish.id))
+    cluster.put(keys.duty_report("main", "rehearsal"), RehearsalReport("fra", 0, 0, 0, wish=wish.id))
     await cluster.turn()
-    assert (await cluster.records.history()).results[0].verdict is Verdict.PASSED
+    assert (await cluster.records.read_history()).results[0].verdict is DrillVerdict.PASSED
 
 
 async def test_an_alert_drill_passes_only_by_the_answer_to_its_own_alarm() -> None:
-    cluster, key = Cluster(), keys.wish("main", "alert-test")
+    cluster, key = Cluster(), keys.duty_request("main", "alert-test")
     await cluster.start("alert")
     await cluster.turn()
-    own = codec.load_at(ReachTest, await cluster.store.read(key), key)
+    own = codec.load_from_snapshot(ReachTest, await cluster.store.read(key), key)
     assert own is not None
     for test, by in ((ReachTest("old", WALL_S), "jo"), (own, None), (own, "jo")):
-        assert (await cluster.records.history()).results == ()
-        (alarm,) = with_tests(Book(), test, ("jo",), WALL_S).alerts
-        cluster.put(keys.report("main", "alerts"), Book((replace(alarm, acknowledged_by=by),)))
+        assert (await cluster.records.read_history()).results == ()
+        (alarm,) = update_test_alerts(AlertBook(), test, ("jo",), WALL_S).alerts
+        cluster.put(keys.duty_report("main", "alerts"), AlertBook((replace(alarm, acknowledged_by=by),)))
         await cluster.turn()
-    assert (await cluster.records.history()).results[0].verdict is Verdict.PASSED
+    assert (await cluster.records.read_history()).results[0].verdict is DrillVerdict.PASSED
 
 
 async def test_a_steward_starts_the_schedule_s_drills() -> None:
     cluster = Cluster()
-    assert await cluster.turn(lambda drills, wall_s: due(NIGHTLY, drills, wall_s))
+    assert await cluster.turn(lambda drills, wall_s: find_due_request(NIGHTLY, drills, wall_s))
     assert await cluster.deeds() == [("the schedule", "drill primary")]
 
 
 async def test_only_a_disaster_s_result_can_be_stored_and_only_once() -> None:
     cluster = Cluster()
-    body = codec.to_data(Result("d", Kind.DISASTER, Verdict.PASSED, "", 1, 2))
-    replies = [
-        await cluster.post("/drills/disaster", body | each) for each in ({}, {}, {"kind": "host"})
-    ]
+    body = codec.to_data(DrillResultRecord("d", DrillKind.DISASTER, DrillVerdict.PASSED, "", 1, 2))
+    replies = [await cluster.forward_post("/drills/disaster", body | each) for each in ({}, {}, {"kind": "host"})]
     assert [each.status for each in replies] == [202, 202, 400]
-    assert len((await cluster.records.history()).results) == 1
+    assert len((await cluster.records.read_history()).results) == 1
 
 
 async def test_only_the_target_entry_gets_the_fault_and_its_end() -> None:
-    node, drills = Node(), in_fault(Kind.ENTRY)
+    node, drills = Node(), in_fault(DrillKind.ENTRY)
     records = DrillRecords(node.store, "main")
-    before = replace(await records.read(), value=Drills(request=drills.request))
-    stored = await records.take(before, Step(drills, begins=True))
-    await node.entries.refresh()
-    orders = [await node.report(name) for name in ("web1", "web2")]
-    assert [e and e.fault for e in orders] == [FaultOrder(Fault.ENTRY, "r-entry", 40), None]
+    before = replace(await records.read(), value=DrillsRecord(request=drills.request))
+    stored = await records.store_step(before, DrillStep(drills, begins=True))
+    await node.entries.refresh_from_etcd()
+    orders = [await node.read_report(name) for name in ("web1", "web2")]
+    assert [e and e.fault for e in orders] == [
+        FaultOrder(DrillFaultKind.ENTRY, "r-entry", 40),
+        None,
+    ]
     assert stored is not None
     assert drills.request is not None
     aborted = replace(drills, request=replace(drills.request, aborted_by="jo"))
-    await records.take(stored, Step(aborted))
-    await node.entries.refresh()
-    ended = await node.report("web1")
+    await records.store_step(stored, DrillStep(aborted))
+    await node.entries.refresh_from_etcd()
+    ended = await node.read_report("web1")
     assert ended is not None
     assert (ended.fault, ended.fault_ended) == (None, "r-entry")
 
@@ -248,23 +253,23 @@ async def test_only_the_target_entry_gets_the_fault_and_its_end() -> None:
 async def test_no_drill_begins_during_a_deploy() -> None:
     cluster, found = Cluster(), []
     for name, step in (("a", "began"), ("b", "done"), ("a", "failed")):
-        await cluster.post("/record/deploys", {"id": name, "kind": "deploy", "step": step})
+        await cluster.forward_post("/record/deploys", {"id": name, "kind": "deploy", "step": step})
         found.append((await cluster.start("primary")).status)
     assert found == [409, 409, 202]
 
 
 def test_a_killed_deploy_is_forgotten() -> None:
-    inbox = Inbox(iter((0.0, 0.0, DEPLOY_S - 1, DEPLOY_S)).__next__)
-    inbox.hear_deploy("a", has_ended=False)
+    inbox = ReportInbox(iter((0.0, 0.0, DEPLOY_S - 1, DEPLOY_S)).__next__)
+    inbox.record_deploy("a", has_ended=False)
     assert [inbox.is_deploying(), inbox.is_deploying()] == [True, False]
 
 
 def test_the_look_tells_which_entry_gets_no_customers_any_more() -> None:
     def bypassed(shop: Shop) -> list[str]:
         evidence = replace(shop.evidence, entry=SiteFacts(shop.seen))
-        return [e.name for e in look_of(view(), NOW_S, WALL_S, evidence).entries if e.is_bypassed]
+        return [e.name for e in build_snapshot(view(), NOW_S, WALL_S, evidence).entries if e.is_bypassed]
 
-    shop, one = Shop.of("web1", "web2"), Floating("192.0.2.9", "hook")
+    shop, one = Shop.of("web1", "web2"), FloatingSettings("192.0.2.9", "hook")
     floats, anycast = shop.site(floating=one), shop.site(floating=replace(one, is_anycast=True))
     moved = floats.but(floating=replace(shop.seen.floating, address=one.address, holder="web2"))
     assert [bypassed(each) for each in (shop, floats, anycast)] == [[]] * 3
@@ -274,11 +279,11 @@ def test_the_look_tells_which_entry_gets_no_customers_any_more() -> None:
 
 async def test_a_command_holds_drills_off_until_it_ends_or_falls_silent() -> None:
     cluster, hold = Cluster(), {"id": "a", "command": "config apply"}
-    assert (await cluster.post("/drills/hold", hold | {"command": "`x`"})).status == 400
-    assert (await cluster.post("/drills/hold", hold, by="deputy.al")).status == 403
-    assert (await cluster.post("/drills/hold", hold)).status == 202
+    assert (await cluster.forward_post("/drills/hold", hold | {"command": "`x`"})).status == 400
+    assert (await cluster.forward_post("/drills/hold", hold, by="deputy.al")).status == 403
+    assert (await cluster.forward_post("/drills/hold", hold)).status == 202
     assert "config apply` is running" in (await cluster.start("host")).json["error"]["message"]
     assert not list(explain_holds((await cluster.records.read()).value, WALL_S + HOLD_S + 1))
-    await cluster.post("/drills/hold", hold | {"has_ended": True})
-    await cluster.post("/drills/hold", hold)
+    await cluster.forward_post("/drills/hold", hold | {"has_ended": True})
+    await cluster.forward_post("/drills/hold", hold)
     assert (await cluster.start("host")).status == 202, "a late renewal changes nothing"

@@ -7,27 +7,27 @@ from typing import Any
 import pytest
 
 from flightmode.api.app import make_app
-from flightmode.api.server.auth import Access
-from flightmode.api.state.evidence import Inbox
+from flightmode.api.server.auth import AccessControl
+from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.model.entry import (
+    AcmeAttempts,
     AppState,
-    Attempts,
-    Certificate,
-    Drain,
     EntryMachine,
+    EntryOrders,
     EntryReport,
+    EntryRequests,
+    EntrySite,
+    MachineDrain,
     OpenOrder,
-    Orders,
-    Site,
-    Wishes,
+    SiteCertificate,
 )
 from flightmode.model.entry_overview import EntryOverview
-from flightmode.parts.entry.api.reports import Entries
+from flightmode.parts.entry.api.report_cache import EntryReportCache
 from flightmode.parts.entry.api.routes import EntryAnswer
-from flightmode.parts.entry.rules.overview import knows_records
+from flightmode.parts.entry.rules.overview import has_fresh_records
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.store import codec
-from flightmode.store.deeds import read_log
+from flightmode.store.audit_log import read_audit_log
 from flightmode.store.port import Compare, Op, Txn
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Api, Face
@@ -37,10 +37,10 @@ from tests.wait import until
 
 WEB1 = EntryMachine("web1", "10.0.0.1", ("192.0.2.1",))
 WEB2 = EntryMachine("web2", "10.0.0.2", ("192.0.2.2",))
-SITE = Site(("shop.example",), (WEB1, WEB2), ttl_s=60)
-ACCESS = Access(TOKEN, NAMES, apps=APPS, entries=frozenset(("entry.web1", "entry.web2")))
-ORDERING = Attempts(order=OpenOrder("https://ca.example/1", "the next key"))
-SECRETS = Certificate("the account's key", "thumb", "the site's key", "abc", attempts=ORDERING)
+SITE = EntrySite(("shop.example",), (WEB1, WEB2), ttl_s=60)
+ACCESS = AccessControl(TOKEN, NAMES, apps=APPS, entries=frozenset(("entry.web1", "entry.web2")))
+ORDERING = AcmeAttempts(order=OpenOrder("https://ca.example/1", "the next key"))
+SECRETS = SiteCertificate("the account's key", "thumb", "the site's key", "abc", attempts=ORDERING)
 
 
 class Yielding(MemoryStore):
@@ -54,21 +54,21 @@ class Yielding(MemoryStore):
 class Node:
     """One node's API, with a clock that the test moves."""
 
-    def __init__(self, site: Site = SITE, etcd: MemoryCluster | None = None) -> None:
+    def __init__(self, site: EntrySite = SITE, etcd: MemoryCluster | None = None) -> None:
         self.now_s, self.store = 0.0, Yielding(etcd or MemoryCluster())
         self.records = EntryRecords(self.store, "main")
-        self.entries = Entries(site, self.records, lambda: self.now_s, lambda: WALL_S)
-        inbox = Inbox(lambda: self.now_s, entries=self.entries)
+        self.entries = EntryReportCache(site, self.records, lambda: self.now_s, lambda: WALL_S)
+        inbox = ReportInbox(lambda: self.now_s, entries=self.entries)
         self.app = make_app(Face(), self.store, "main", ACCESS, inbox=inbox)
 
-    async def report(self, machine: str, down: str = "", **more: Any) -> Orders | None:
+    async def read_report(self, machine: str, down: str = "", **more: Any) -> EntryOrders | None:
         apps = tuple(AppState(each, each != down) for each in ("web1", "web2"))
         body = {"report": codec.to_data(EntryReport(machine, apps=apps, **more))}
         reply = await call(self.app, "POST", "/entry/report", body, certificate=f"entry.{machine}")
         orders = reply.json["orders"]
-        return None if orders is None else codec.from_data(Orders, orders)
+        return None if orders is None else codec.from_data(EntryOrders, orders)
 
-    async def wish(self, verb: str, **body: object) -> Reply:
+    async def read_request(self, verb: str, **body: object) -> Reply:
         return await call(self.app, "POST", f"/entry/{verb}", body, certificate="operator")
 
     async def overview(self) -> EntryOverview:
@@ -76,23 +76,23 @@ class Node:
         return codec.from_data(EntryOverview, reply.json)
 
     async def store_certificate(self) -> None:
-        await self.records.replace((await self.records.read()).certificate, SECRETS)
-        await self.entries.refresh()
+        await self.records.compare_and_swap((await self.records.read()).certificate, SECRETS)
+        await self.entries.refresh_from_etcd()
 
 
 async def test_only_an_entry_that_lacks_the_certificate_gets_its_key() -> None:
     node = Node()
     await node.store_certificate()
-    lacks, has = await node.report("web1"), await node.report("web2", fingerprint="abc")
-    assert lacks == Orders(lacks.revision if lacks else 0, 0, Wishes(), "thumb", "abc", SECRETS.pem)
+    lacks, has = await node.read_report("web1"), await node.read_report("web2", fingerprint="abc")
+    assert lacks == EntryOrders(lacks.revision if lacks else 0, 0, EntryRequests(), "thumb", "abc", SECRETS.pem)
     assert has == replace(lacks, pem="")
-    assert (await node.overview()).certificate == Certificate(thumbprint="thumb", fingerprint="abc")
+    assert (await node.overview()).certificate == SiteCertificate(thumbprint="thumb", fingerprint="abc")
 
 
 async def test_a_site_with_its_own_certificate_gets_none_that_was_ordered_before() -> None:
     node = Node(replace(SITE, has_own_certificate=True))
     await node.store_certificate()
-    orders = await node.report("web1")
+    orders = await node.read_report("web1")
     assert orders is not None
     assert (orders.pem, orders.fingerprint) == ("", "")
 
@@ -105,35 +105,38 @@ async def test_an_entry_can_not_report_about_another() -> None:
 
 async def test_orders_need_a_fresh_copy() -> None:
     node = Node()
-    assert await node.report("web1") is None
-    await node.entries.refresh()
+    assert await node.read_report("web1") is None
+    await node.entries.refresh_from_etcd()
     node.now_s += 30
-    assert await node.report("web1") is not None
+    assert await node.read_report("web1") is not None
     node.now_s += 1
-    assert await node.report("web1") is None
-    assert not knows_records(await node.overview())
+    assert await node.read_report("web1") is None
+    assert not has_fresh_records(await node.overview())
 
 
 async def test_a_drain_can_be_marked_as_that_of_a_machine_that_has_missed_a_deploy() -> None:
     node = Node()
-    await node.report("web2")
+    await node.read_report("web2")
     for is_behind in (False, True, False):
-        await node.wish("drain", machine="web1", is_behind=is_behind)
+        await node.read_request("drain", machine="web1", is_behind=is_behind)
     assert [each.is_behind for each in (await node.overview()).wishes.drains] == [True]
 
 
 async def test_a_drain_reaches_the_orders_and_the_audit_log_and_may_be_repeated() -> None:
     node = Node()
-    await node.report("web2")
-    assert (await node.overview()).wishes == Wishes()
-    for verb, drains in (("drain", (Drain("web1", "operator", WALL_S),)), ("undrain", ())):
-        first, again = await node.wish(verb, machine="web1"), await node.wish(verb, machine="web1")
+    await node.read_report("web2")
+    assert (await node.overview()).wishes == EntryRequests()
+    for verb, drains in (("drain", (MachineDrain("web1", "operator", WALL_S),)), ("undrain", ())):
+        first, again = (
+            await node.read_request(verb, machine="web1"),
+            await node.read_request(verb, machine="web1"),
+        )
         assert (first.status, again.status, first.json) == (202, 202, again.json)
-        orders = await node.report("web2")
+        orders = await node.read_report("web2")
         assert orders is not None
         assert (orders.wishes.drains, orders.wishes_revision) == (drains, first.json["revision"])
         assert (await node.overview()).wishes.drains == drains
-    log = (await read_log(node.store, "main")).deeds.deeds
+    log = (await read_audit_log(node.store, "main")).deeds.deeds
     assert [(e.who, e.what) for e in log] == [
         ("operator", "drain web1"),
         ("operator", "undrain web1"),
@@ -143,9 +146,9 @@ async def test_a_drain_reaches_the_orders_and_the_audit_log_and_may_be_repeated(
 async def test_of_two_drains_at_once_on_two_nodes_one_is_refused() -> None:
     etcd = MemoryCluster()
     one, other = Node(etcd=etcd), Node(etcd=etcd)
-    await asyncio.gather(one.report("web1"), other.report("web1"))
+    await asyncio.gather(one.read_report("web1"), other.read_report("web1"))
     replies = await asyncio.gather(
-        one.wish("drain", machine="web1"), other.wish("drain", machine="web2")
+        one.read_request("drain", machine="web1"), other.read_request("drain", machine="web2")
     )
     assert [each.status for each in replies] == [202, 409]
     error = replies[1].json["error"]
@@ -168,58 +171,58 @@ async def test_a_drain_needs_another_application_that_is_known_to_be_up(
 ) -> None:
     node = Node()
     for machine, down in reports.items():
-        await node.report(machine, down)
+        await node.read_report(machine, down)
     node.now_s += age_s
-    reply = await node.wish("drain", machine="web1")
+    reply = await node.read_request("drain", machine="web1")
     assert reply.status == 409
     assert reason in reply.json["error"]["message"]
 
 
 async def test_the_drain_of_a_machine_that_has_left_does_not_count_and_can_be_ended() -> None:
     node = Node()
-    await node.records.replace((await node.records.read()).wishes, Wishes((Drain("old"),)))
-    await node.report("web2")
-    assert (await node.wish("drain", machine="web1", app_only=True)).status == 202
+    await node.records.compare_and_swap((await node.records.read()).wishes, EntryRequests((MachineDrain("old"),)))
+    await node.read_report("web2")
+    assert (await node.read_request("drain", machine="web1", app_only=True)).status == 202
     assert [each.machine for each in (await node.overview()).wishes.drains] == ["web1"]
-    assert (await node.wish("undrain", machine="old")).status == 202
+    assert (await node.read_request("undrain", machine="old")).status == 202
     for verb in ("drain", "undrain"):
-        reply = await node.wish(verb, machine="old")
+        reply = await node.read_request(verb, machine="old")
         assert (reply.status, reply.json["error"]["message"][-10:]) == (400, "web1, web2")
 
 
 async def test_maintenance_and_a_trial_leave_each_other_alone() -> None:
     node = Node()
-    await node.wish("maintenance", on=True)
-    trial = (await node.wish("trial")).json["trial"]
+    await node.read_request("maintenance", on=True)
+    trial = (await node.read_request("trial")).json["trial"]
     assert (await node.overview()).wishes.maintenance is not None
-    await node.wish("maintenance", on=False)
-    assert (await node.overview()).wishes == Wishes(trial=trial) != Wishes()
-    assert (await Node(replace(SITE, ttl_s=None)).wish("trial")).status == 400
+    await node.read_request("maintenance", on=False)
+    assert (await node.overview()).wishes == EntryRequests(trial=trial) != EntryRequests()
+    assert (await Node(replace(SITE, ttl_s=None)).read_request("trial")).status == 400
 
 
 async def test_a_node_follows_what_another_has_written() -> None:
     etcd = MemoryCluster()
     one, other = Node(etcd=etcd), Node(etcd=etcd)
-    following = asyncio.create_task(other.entries.follow())
-    await until(lambda: knows_records(other.entries.overview()))
-    await one.wish("maintenance", on=True)
+    following = asyncio.create_task(other.entries.keep_refreshed())
+    await until(lambda: has_fresh_records(other.entries.overview()))
+    await one.read_request("maintenance", on=True)
     await until(lambda: other.entries.overview().wishes.maintenance is not None)
     following.cancel()
 
 
 async def test_a_cluster_without_an_entry_says_so() -> None:
-    reply = await Api().post("/entry/undrain", {"machine": "web1"})
+    reply = await Api().forward_post("/entry/undrain", {"machine": "web1"})
     assert (reply.status, reply.json["error"]["hint"]) == (404, "flightmode provision")
 
 
 async def test_a_node_knows_how_old_the_orders_are_and_when_a_maintenance_ended() -> None:
     node = Node()
-    await node.wish("maintenance", on=True)
+    await node.read_request("maintenance", on=True)
     node.now_s += 9
-    await node.entries.refresh()
+    await node.entries.refresh_from_etcd()
     seen = await node.overview()
     assert (seen.orders_ago_s, seen.maintenance_ago_s) == (9, None)
-    await node.wish("maintenance", on=False)
+    await node.read_request("maintenance", on=False)
     node.now_s += 2
     await node.store_certificate()
     seen = await node.overview()
@@ -228,22 +231,22 @@ async def test_a_node_knows_how_old_the_orders_are_and_when_a_maintenance_ended(
 
 async def test_a_node_learns_of_an_entry_from_another_but_keeps_its_own_newer_report() -> None:
     one, other = Node(), Node()
-    await one.report("web1")
-    await one.report("web2")
+    await one.read_report("web1")
+    await one.read_report("web2")
     one.now_s += 3
-    await other.report("web1", problem="newer")
-    assert other.entries.misses_one()
+    await other.read_report("web1", problem="newer")
+    assert other.entries.has_late_report()
     reply = await call(one.app, "GET", "/entry", certificate="fra")
     for each in EntryAnswer.model_validate_json(reply.body).root.entries:
-        other.entries.hear(each)
+        other.entries.store_report(each)
     heard = [(each.ago_s, each.report.problem) for each in (await other.overview()).entries]
-    assert (heard, other.entries.misses_one()) == ([(0, "newer"), (3, "")], False)
+    assert (heard, other.entries.has_late_report()) == ([(0, "newer"), (3, "")], False)
 
 
 async def test_reports_reach_the_status_and_the_metrics() -> None:
     node = Node()
     await node.store_certificate()
-    await node.report("web1", requests=40, failed=30, failing_s=30.0)
+    await node.read_report("web1", requests=40, failed=30, failing_s=30.0)
     status = (await call(node.app, "GET", "/status", certificate="operator")).json
     assert (status["customers"], status["findings"][0]["code"]) == ("hurt", "FM747")
     metrics = (await call(node.app, "GET", "/metrics")).body.decode()
@@ -255,10 +258,10 @@ async def test_reports_reach_the_status_and_the_metrics() -> None:
 async def test_a_node_follows_a_new_etcd_whose_revisions_are_lower() -> None:
     node = Node()
     for on in (True, False, True):
-        await node.wish("maintenance", on=on)
+        await node.read_request("maintenance", on=on)
     node.entries.records = EntryRecords(MemoryStore(MemoryCluster()), "main")
     node.now_s += 31
-    await node.entries.refresh()
-    orders = await node.report("web1")
+    await node.entries.refresh_from_etcd()
+    orders = await node.read_report("web1")
     assert orders is not None
-    assert orders.wishes == Wishes()
+    assert orders.wishes == EntryRequests()

@@ -3,55 +3,55 @@
 from dataclasses import asdict, replace
 
 from flightmode.api.app import make_app
-from flightmode.api.routes.traffic import TrafficAnswer
-from flightmode.api.server.auth import Access
-from flightmode.api.state.evidence import Inbox
-from flightmode.model.customers import Causes, SiteLook, Sites
-from flightmode.model.traffic import PoolTraffic, Queue, Traffic
-from flightmode.preflight.evidence import Expected, Heard
+from flightmode.api.routes.traffic_reports import TrafficAnswer
+from flightmode.api.server.auth import AccessControl
+from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.health.customer_evidence import ExpectedReporters, Heard
+from flightmode.model.customer_verdict import HarmCauses, WebsiteCheck, WebsiteChecks
+from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.unit.asgi import Reply, call
 from tests.unit.views import view
 
-WEB = Expected(apps=(("web", "10.0.0.9"),))
-WAITING = Traffic("1", (PoolTraffic("shop", "app", queue=Queue(3, 20.0)),))
+WEB = ExpectedReporters(apps=(("web", "10.0.0.9"),))
+WAITING = ProxyTraffic("1", (PoolTraffic("shop", "app", queue=PoolQueue(3, 20.0)),))
 
 
 class Node:
     """A node's API whose reports age by `now_s`, while its view of the cluster stays fresh."""
 
-    def __init__(self, expected: Expected = WEB) -> None:
+    def __init__(self, expected: ExpectedReporters = WEB) -> None:
         self.now_s, self._face = 0.0, Face()
-        self.inbox = Inbox(lambda: self.now_s, expected)
-        store, access = MemoryStore(MemoryCluster()), Access(TOKEN, NAMES, apps=APPS)
+        self.inbox = ReportInbox(lambda: self.now_s, expected)
+        store, access = MemoryStore(MemoryCluster()), AccessControl(TOKEN, NAMES, apps=APPS)
         self._app = make_app(self._face, store, "main", access, inbox=self.inbox)
 
     async def post(self, path: str, body: object, by: str | None = "web") -> int:
         return (await call(self._app, "POST", path, body, certificate=by)).status
 
-    async def get(self, path: str, query: str = "") -> Reply:
+    async def forward_get(self, path: str, query: str = "") -> Reply:
         self._face.view = view()
         return await call(self._app, "GET", path, query=query, certificate="operator")
 
     async def verdict(self) -> str:
-        return str((await self.get("/status")).json["customers"])
+        return str((await self.forward_get("/status")).json["customers"])
 
 
 async def test_status_health_and_metrics_share_the_verdict() -> None:
     node = Node()
-    for traffic, hurt in ((WAITING, 1), (Traffic("1"), 0)):
+    for traffic, hurt in ((WAITING, 1), (ProxyTraffic("1"), 0)):
         assert await node.post("/traffic", {"traffic": asdict(traffic), "newer": 1}) == 204
         assert await node.verdict() == ("hurt" if hurt else "served")
-        assert (await node.get("/health", "strict")).status == (503 if hurt else 200)
-        assert (await node.get("/health")).status == 200
-        metrics = (await node.get("/metrics")).body.decode()
+        assert (await node.forward_get("/health", "strict")).status == (503 if hurt else 200)
+        assert (await node.forward_get("/health")).status == 200
+        metrics = (await node.forward_get("/metrics")).body.decode()
         assert f"flightmode_customers_hurt {hurt}.0" in metrics
         assert f"flightmode_green {1 - hurt}.0" in metrics
     node.now_s += 21
     assert await node.verdict() == "stopped"
     node.now_s += 10 * 86400
-    assert "silent for 10 days" in (await node.get("/status")).json["findings"][0]["what"]
+    assert "silent for 10 days" in (await node.forward_get("/status")).json["findings"][0]["what"]
 
 
 async def test_a_stranger_reports_nothing_and_a_proxy_only_its_own_traffic() -> None:
@@ -63,8 +63,8 @@ async def test_a_stranger_reports_nothing_and_a_proxy_only_its_own_traffic() -> 
 
 
 async def test_looks_at_the_site_count_by_node_and_expire() -> None:
-    node = Node(Expected(sites=("shop",)))
-    down, up = (asdict(Sites((SiteLook("shop", each),))) for each in (30.0, None))
+    node = Node(ExpectedReporters(sites=("shop",)))
+    down, up = (asdict(WebsiteChecks((WebsiteCheck("shop", each),))) for each in (30.0, None))
     for by, sites in (("ams", down), ("ams", down), ("fra", up)):
         assert await node.post("/sites", {"sites": sites}, by) == 204
     assert await node.verdict() == "served"
@@ -76,43 +76,43 @@ async def test_looks_at_the_site_count_by_node_and_expire() -> None:
 
 async def test_causes_expire() -> None:
     node = Node()
-    await node.post("/causes", {"causes": asdict(Causes(4))}, "ams")
-    assert node.inbox.evidence().causes == Causes(4)
+    await node.post("/causes", {"causes": asdict(HarmCauses(4))}, "ams")
+    assert node.inbox.current_evidence().causes == HarmCauses(4)
     node.now_s += 16
-    assert node.inbox.evidence().causes == Causes()
+    assert node.inbox.current_evidence().causes == HarmCauses()
 
 
 async def test_the_report_of_an_old_proxy_counts_and_an_old_steward_reads_a_new_one() -> None:
-    node = Node(Expected())
+    node = Node(ExpectedReporters())
     old = {"turned_away": 5, "waits_s": 0.0, "served": True, "why": "too many clients"}
     assert await node.post("/clients", old) == 204
     assert await node.verdict() == "hurt"
-    assert (await node.get("/clients")).json["proxies"] == [{"proxy": "web", "ago_s": 0, **old}]
+    assert (await node.forward_get("/clients")).json["proxies"] == [{"proxy": "web", "ago_s": 0, **old}]
     node.now_s += 31
     assert await node.verdict() == "served"
     await node.post("/traffic", {"traffic": asdict(WAITING)})
-    assert (await node.get("/clients")).json["proxies"][0]["waits_s"] == 20
+    assert (await node.forward_get("/clients")).json["proxies"][0]["waits_s"] == 20
 
 
 async def test_a_node_learns_of_a_proxy_from_another_but_keeps_its_own_newer_report() -> None:
     one, other = Node(), Node()
     await one.post("/traffic", {"traffic": asdict(WAITING)})
     one.now_s += 3
-    assert other.inbox.misses_a_proxy()
-    (heard,) = TrafficAnswer.model_validate_json((await one.get("/traffic")).body).proxies
-    other.inbox.hear(heard)
-    assert (await other.verdict(), other.inbox.misses_a_proxy()) == ("hurt", False)
-    await other.post("/traffic", {"traffic": asdict(Traffic("1"))})
-    other.inbox.hear(heard)
+    assert other.inbox.has_late_proxy_report()
+    (heard,) = TrafficAnswer.model_validate_json((await one.forward_get("/traffic")).body).proxies
+    other.inbox.record_proxy_report(heard)
+    assert (await other.verdict(), other.inbox.has_late_proxy_report()) == ("hurt", False)
+    await other.post("/traffic", {"traffic": asdict(ProxyTraffic("1"))})
+    other.inbox.record_proxy_report(heard)
     assert await other.verdict() == "served"
     other.now_s += 11
-    assert other.inbox.misses_a_proxy()
+    assert other.inbox.has_late_proxy_report()
 
 
 def test_a_machine_cannot_fill_the_memory() -> None:
     node = Node()
     for number in range(100):
         node.now_s += 0.1
-        node.inbox.hear(Heard("web", 0.0, replace(WAITING, process=str(number))))
-    kept = {each.traffic.process for each in node.inbox.evidence().proxies if each.traffic}
+        node.inbox.record_proxy_report(Heard("web", 0.0, replace(WAITING, process=str(number))))
+    kept = {each.traffic.process for each in node.inbox.current_evidence().proxies if each.traffic}
     assert kept == {"96", "97", "98", "99"}

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.api.server import admission
-from flightmode.api.server.admission import FROM_ONE_ADDRESS, IN_ALL, Door, Guest
-from flightmode.pki import Authority, server_context
+from flightmode.api.server.admission import FROM_ONE_ADDRESS, IN_ALL, ClientConnection, ConnectionGate
+from flightmode.pki import CertificateAuthority, server_context
 from tests.wait import NEVER_S, WAIT_S
 
 
@@ -26,9 +26,9 @@ from tests.wait import NEVER_S, WAIT_S
     ],
 )
 def test_where_networks_are_named_others_do_not_come_in(address: str, comes: bool) -> None:
-    door = Door.of(["10.0.0.1", "a-name"], ["198.51.100.0/24", "2001:db8::/32"])
-    assert door.may_come(Guest(address, address in door.known)) is comes
-    assert Door.of(["10.0.0.1"]).may_come(Guest(address, False))
+    door = ConnectionGate.from_addresses(["10.0.0.1", "a-name"], ["198.51.100.0/24", "2001:db8::/32"])
+    assert door.is_address_allowed(ClientConnection(address, address in door.known)) is comes
+    assert ConnectionGate.from_addresses(["10.0.0.1"]).is_address_allowed(ClientConnection(address, False))
 
 
 class Speaker:
@@ -38,7 +38,7 @@ class Speaker:
         self.is_gone = False
 
     @property
-    def silent_since_s(self) -> float | None:
+    def idle_since_s(self) -> float | None:
         """Return when the connection became idle, such that its idle time stays constant."""
         now_s = asyncio.get_running_loop().time()
         return None if self._silent_s is None else now_s - self._silent_s
@@ -47,9 +47,9 @@ class Speaker:
         self.is_gone = True
 
 
-def come(door: Door, address: str, silent_s: float | None = 9.0) -> Speaker | None:
+def come(door: ConnectionGate, address: str, silent_s: float | None = 9.0) -> Speaker | None:
     """Connect a client, and return it.  Returns None if there was no room."""
-    guest = Guest(address, address in door.known)
+    guest = ClientConnection(address, address in door.known)
     if not door.has_room(guest):
         return None
     speaker = Speaker(silent_s)
@@ -59,10 +59,8 @@ def come(door: Door, address: str, silent_s: float | None = 9.0) -> Speaker | No
 
 
 async def test_of_one_address_the_first_that_is_silent_makes_room() -> None:
-    door = Door()
-    first, second, *_ = [
-        come(door, "198.51.100.7", 9.0 if number else None) for number in range(FROM_ONE_ADDRESS)
-    ]
+    door = ConnectionGate()
+    first, second, *_ = [come(door, "198.51.100.7", 9.0 if number else None) for number in range(FROM_ONE_ADDRESS)]
     assert come(door, "198.51.100.7") is not None
     assert first is not None
     assert second is not None
@@ -75,7 +73,7 @@ async def test_an_address_whose_connections_all_ask_gets_no_more_of_them(
     silent_s: float | None,
 ) -> None:
     """A client that was just answered may ask again.  Otherwise busy clients evict each other."""
-    door = Door()
+    door = ConnectionGate()
     for _ in range(FROM_ONE_ADDRESS):
         come(door, "198.51.100.7", silent_s)
     assert come(door, "198.51.100.7") is None
@@ -83,7 +81,7 @@ async def test_an_address_whose_connections_all_ask_gets_no_more_of_them(
 
 
 async def test_a_crowd_from_several_addresses_keeps_nobody_out() -> None:
-    door = Door.of(["10.0.0.1"])
+    door = ConnectionGate.from_addresses(["10.0.0.1"])
     for number in range(IN_ALL):
         come(door, f"198.51.100.{number % 5}", None)
     assert len(door.guests) == IN_ALL
@@ -91,21 +89,19 @@ async def test_a_crowd_from_several_addresses_keeps_nobody_out() -> None:
     assert come(door, "10.0.0.1") is not None
 
 
-async def test_who_is_not_named_is_sent_away_before_any_tls(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_who_is_not_named_is_sent_away_before_any_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # Otherwise the handshake's timeout would also close an admitted client that sends nothing.
     monkeypatch.setattr(admission, "HANDSHAKE_S", NEVER_S)
-    Authority.create("main").issue_node("ams", ["127.0.0.1"]).save(tmp_path, "node")
+    CertificateAuthority.create("main").issue_node("ams", ["127.0.0.1"]).save(tmp_path, "node")
     listening = socket.create_server(("127.0.0.1", 0))
     listening.setblocking(False)
 
-    class Shut(Door):
-        def may_come(self, guest: Guest) -> bool:
+    class Shut(ConnectionGate):
+        def is_address_allowed(self, guest: ClientConnection) -> bool:
             return False
 
     tls: ssl.SSLContext = server_context(tmp_path, client_required=False)
-    receiving = asyncio.create_task(Shut().receive(listening, tls, lambda _: asyncio.Protocol()))
+    receiving = asyncio.create_task(Shut().accept_connections(listening, tls, lambda _: asyncio.Protocol()))
     try:
         reader, writer = await asyncio.open_connection(*listening.getsockname())
         with closing(writer):

@@ -5,17 +5,17 @@ from dataclasses import replace
 import pytest
 from starlette.types import ASGIApp
 
-from flightmode.api.app import Access, make_app
+from flightmode.api.app import AccessControl, make_app
 from flightmode.api.endpoints import ENDPOINTS
 from flightmode.pki.metrics_token import derive_metrics_token
 from flightmode.store import keys
-from flightmode.store.wire import range_body, watch_body
+from flightmode.store.etcd_messages import build_range_request, build_watch_request
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Api, Face
 from tests.unit.asgi import call
 from tests.unit.operations.checks.test_behind import Records
 
-ACCESS = Access(
+ACCESS = AccessControl(
     TOKEN,
     NAMES,
     frozenset(["deputy.anna"]),
@@ -110,9 +110,7 @@ async def test_without_a_public_status_a_stranger_gets_only_yes_or_no() -> None:
         assert "node" in known.json
 
 
-async def list_admitted(
-    app: ASGIApp, certificate: str | None, fingerprint: str | None, token: str
-) -> set[str]:
+async def list_admitted(app: ASGIApp, certificate: str | None, fingerprint: str | None, token: str) -> set[str]:
     found, headers = set(), {"Authorization": f"Bearer {token}"}
     for each in ENDPOINTS:
         # The owner asks first, so that a cached answer would show.
@@ -143,7 +141,7 @@ async def test_a_certificate_on_no_list_sees_a_stranger_s_status() -> None:
 
 
 async def test_only_a_proxy_s_read_counts_as_its_sign_of_life() -> None:
-    app, body = node(), range_body(keys.prefix("main"))
+    app, body = node(), build_range_request(keys.cluster_prefix("main"))
     await call(app, "POST", "/v3/kv/range", body, headers={"Authorization": f"Bearer {TOKEN}"})
     await call(app, "POST", "/v3/kv/range", body, certificate="web")
     heard = (await call(app, "GET", "/traffic", certificate="ams")).json["proxies"]
@@ -180,7 +178,7 @@ async def test_deep_or_odd_json_is_a_400_everywhere(body: bytes) -> None:
         ("/clients", {"turned_away": 10**400, "waits_s": 1.0, "served": True}),
         ("/traffic", {"traffic": {"pools": [{"database": "", "user": "", "slow": 10**400}]}}),
         ("/traffic", {"traffic": {"probed": {"failing_s": "nan"}}}),
-        ("/v3/watch", watch_body(keys.prefix("main"), 10**30)),
+        ("/v3/watch", build_watch_request(keys.cluster_prefix("main"), 10**30)),
     ],
     ids=lambda each: str(each)[:30],
 )
@@ -190,4 +188,4 @@ async def test_a_number_that_no_answer_could_hold_is_refused(path: str, body: ob
 
 async def test_an_odd_host_and_an_unknown_path_get_ordinary_answers() -> None:
     assert (await call(Api().app, "GET", "/status", headers={"Host": "["})).status == 200
-    assert (await Api().get("/nothing")).headers["x-content-type-options"] == "nosniff"
+    assert (await Api().forward_get("/nothing")).headers["x-content-type-options"] == "nosniff"

@@ -4,14 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.api.state.evidence import Inbox
-from flightmode.model.planned_stop import SILENT_S, Announcement, Confirmation
-from flightmode.model.traffic import Traffic
-from flightmode.preflight.evidence import Expected, Heard
+from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.health.customer_evidence import ExpectedReporters, Heard
+from flightmode.model.planned_stop import SILENT_S, StopAnnouncement, StopConfirmation
+from flightmode.model.proxy_traffic import ProxyTraffic
 
-STOP = Announcement(term=4, revision=100)
-NEW = Traffic("p1", confirms_stops=True)
-IDLE = Confirmation("p1", 4, 100, idle=True)
+STOP = StopAnnouncement(term=4, revision=100)
+NEW = ProxyTraffic("p1", confirms_stops=True)
+IDLE = StopConfirmation("p1", 4, 100, idle=True)
 
 
 class Node:
@@ -20,21 +20,21 @@ class Node:
     def __init__(self, *listed: str, listened_s: float = 60.0) -> None:
         self.now_s = 0.0
         apps = tuple((name, "") for name in ("web", *listed))
-        self.inbox = Inbox(lambda: self.now_s, Expected(apps))
+        self.inbox = ReportInbox(lambda: self.now_s, ExpectedReporters(apps))
         self.now_s = listened_s
-        self.inbox.hear(Heard("web", 0.0, NEW))
+        self.inbox.record_proxy_report(Heard("web", 0.0, NEW))
 
     def verdict(self) -> tuple[tuple[str, ...], bool]:
-        roster = self.inbox.roster()
-        return roster.unaware(STOP), roster.are_idle(STOP)
+        roster = self.inbox.proxy_roster()
+        return roster.unconfirmed_machines(STOP), roster.are_idle(STOP)
 
 
 def test_a_proxy_first_knows_of_the_stop_and_then_is_idle() -> None:
     node = Node()
     assert node.verdict() == (("web",), False)
-    node.inbox.hear_confirmation("web", replace(IDLE, idle=False))
+    node.inbox.record_stop_confirmation("web", replace(IDLE, idle=False))
     assert node.verdict() == ((), False)
-    node.inbox.hear_confirmation("web", IDLE)
+    node.inbox.record_stop_confirmation("web", IDLE)
     assert node.verdict() == ((), True)
 
 
@@ -47,11 +47,9 @@ def test_a_proxy_first_knows_of_the_stop_and_then_is_idle() -> None:
         ("shop", IDLE),
     ],
 )
-def test_a_word_about_another_stop_or_from_another_proxy_does_not_count(
-    machine: str, said: Confirmation
-) -> None:
+def test_a_word_about_another_stop_or_from_another_proxy_does_not_count(machine: str, said: StopConfirmation) -> None:
     node = Node()
-    node.inbox.hear_confirmation(machine, said)
+    node.inbox.record_stop_confirmation(machine, said)
     assert node.verdict() == (("web",), False)
 
 
@@ -59,35 +57,35 @@ def test_a_word_about_another_stop_or_from_another_proxy_does_not_count(
     "other",
     [
         Heard("shop", 0.0),
-        Heard("shop", 0.0, Traffic("p2")),
-        Heard("web", 0.0, Traffic("p2")),
+        Heard("shop", 0.0, ProxyTraffic("p2")),
+        Heard("web", 0.0, ProxyTraffic("p2")),
         Heard("web", 0.0, replace(NEW, process="p2", leaving=True)),
     ],
 )
 def test_a_proxy_that_cannot_confirm_is_not_waited_for_and_not_taken_for_idle(other: Heard) -> None:
     node = Node()
-    node.inbox.hear(other)
-    node.inbox.hear_confirmation("web", IDLE)
+    node.inbox.record_proxy_report(other)
+    node.inbox.record_stop_confirmation("web", IDLE)
     assert node.verdict() == ((), False)
 
 
 @pytest.mark.parametrize(("ago_s", "unaware"), [(SILENT_S - 1, ("shop",)), (SILENT_S, ())])
 def test_a_silent_proxy_is_ignored(ago_s: float, unaware: tuple[str, ...]) -> None:
     node = Node("shop")
-    node.inbox.hear(Heard("shop", ago_s, NEW))
-    node.inbox.hear_confirmation("web", IDLE)
+    node.inbox.record_proxy_report(Heard("shop", ago_s, NEW))
+    node.inbox.record_stop_confirmation("web", IDLE)
     assert node.verdict() == (unaware, not unaware)
 
 
 def test_a_node_that_has_just_started_does_not_take_an_unheard_machine_for_silent() -> None:
     node = Node("shop", listened_s=1.0)
-    node.inbox.hear_confirmation("web", IDLE)
+    node.inbox.record_stop_confirmation("web", IDLE)
     assert node.verdict() == ((), False)
 
 
 def test_an_old_confirmation_is_forgotten_because_a_new_etcd_repeats_revisions() -> None:
     node = Node()
-    node.inbox.hear_confirmation("web", IDLE)
+    node.inbox.record_stop_confirmation("web", IDLE)
     node.now_s += SILENT_S
-    node.inbox.hear(Heard("web", 0.0, NEW))
+    node.inbox.record_proxy_report(Heard("web", 0.0, NEW))
     assert node.verdict() == (("web",), False)

@@ -5,16 +5,16 @@ import os
 import subprocess
 from pathlib import Path
 
-from flightmode.model.app import DIRECTORY, PRODUCTION, ROOT, USER
-from flightmode.provision.desired import UNITS
-from flightmode.remote.port import Ran
+from flightmode.model.app_paths import DIRECTORY, PRODUCTION, ROOT, USER
+from flightmode.provision.desired_state import UNITS
+from flightmode.remote.port import RemoteCommandResult
 
 NOBODY = 65534
 UID, GID = (NOBODY, NOBODY) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
 
 
 class Scratch:
-    """A `Remote`.  Programs in `bin/` stand in for those of systemd."""
+    """A `RemoteHost`.  Programs in `bin/` stand in for those of systemd."""
 
     def __init__(self, home: Path, port: int = 8000) -> None:
         self.home, self.root, self.port = home, home / "app", port
@@ -40,14 +40,12 @@ class Scratch:
             command = command.replace(old, str(new))
         return command
 
-    def sh(self, command: str, stdin: bytes = b"") -> Ran:
+    def sh(self, command: str, stdin: bytes = b"") -> RemoteCommandResult:
         words = ["sh", "-c", self.moved(command)]
-        done = subprocess.run(
-            words, input=stdin, capture_output=True, env=self.environment, cwd="/", check=False
-        )
-        return Ran(done.returncode, done.stdout.decode(), done.stderr.decode())
+        done = subprocess.run(words, input=stdin, capture_output=True, env=self.environment, cwd="/", check=False)
+        return RemoteCommandResult(done.returncode, done.stdout.decode(), done.stderr.decode())
 
-    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
         return await asyncio.to_thread(self.sh, command, stdin or b"")
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:

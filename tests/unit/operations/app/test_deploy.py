@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from flightmode import errors
-from flightmode.model.app import ENVIRONMENT
-from flightmode.model.entry import Drain, Maintenance, Wishes
+from flightmode.model.app_paths import ENVIRONMENT
+from flightmode.model.entry import EntryRequests, MachineDrain, MaintenanceMode
 from flightmode.parts.app.operations import deploy
-from flightmode.parts.app.operations.catch_up import catch_up
-from flightmode.parts.app.operations.restart import restart
+from flightmode.parts.app.operations.catch_up import catch_up_machines
+from flightmode.parts.app.operations.restart import restart_drained
 from tests.unit.operations.app.two_machines import WITHOUT_ENTRY, Killed, Site
 
 BUILT = "build ams, build fra, migrate"
@@ -66,10 +66,10 @@ async def test_a_drain_that_the_user_made_after_the_kill_stays(site: Site) -> No
     with pytest.raises(Killed):
         await site.deploy("b")
     assert "ams may still be drained" in site.cautions
-    site.wishes = Wishes((Drain("ams", wall_s=5000, app_only=True),))
+    site.wishes = EntryRequests((MachineDrain("ams", wall_s=5000, app_only=True),))
     with pytest.raises(errors.DeployUnfinished, match=r"fra was not restarted.*you have drained"):
         await site.deploy("b")
-    site.wishes = replace(site.wishes, maintenance=Maintenance())
+    site.wishes = replace(site.wishes, maintenance=MaintenanceMode())
     await site.deploy("b")
     assert (site.releases, site.drained) == (["b", "b"], {"ams"})
     assert site.wishes.maintenance
@@ -98,19 +98,19 @@ async def test_a_machine_that_was_down_stays_drained_until_it_has_caught_up(site
 
     async def nothing() -> None: ...
 
-    await restart(site.here, "fra", nothing, report=site.news.append, connect=site.connect)
+    await restart_drained(site.here, "fra", nothing, report=site.news.append, connect=site.connect)
     assert site.drained == {"fra"}
     site.events.clear()
-    assert await catch_up(site.here, report=site.news.append, connect=site.connect) == ["fra"]
+    assert await catch_up_machines(site.here, report=site.news.append, connect=site.connect) == ["fra"]
     assert site.story == "build fra, b fra, undrain fra"
-    assert await catch_up(site.here, report=site.news.append, connect=site.connect) == []
+    assert await catch_up_machines(site.here, report=site.news.append, connect=site.connect) == []
 
 
 async def test_catching_up_does_not_finish_somebody_s_deploy(site: Site) -> None:
     site.lives = 9
     with pytest.raises(Killed):
         await site.deploy("b")
-    assert await catch_up(site.here, report=site.news.append, connect=site.connect) == []
+    assert await catch_up_machines(site.here, report=site.news.append, connect=site.connect) == []
     assert site.releases == ["b", "a"]
     assert "run `flightmode deploy`" in site.cautions
 
@@ -122,10 +122,10 @@ async def test_a_restart_that_breaks_the_application_leaves_it_drained(site: Sit
 
     site.events.clear()
     with pytest.raises(errors.ReleaseUnhealthy, match="ImportError"):
-        await restart(site.here, "ams", act, report=site.news.append, connect=site.connect)
+        await restart_drained(site.here, "ams", act, report=site.news.append, connect=site.connect)
     with pytest.raises(errors.DeployUnfinished, match="customers need it"):
-        await restart(site.here, "fra", act, report=site.news.append, connect=site.connect)
-    await restart(site.here, "ams", act, report=site.news.append, connect=site.connect)
+        await restart_drained(site.here, "fra", act, report=site.news.append, connect=site.connect)
+    await restart_drained(site.here, "ams", act, report=site.news.append, connect=site.connect)
     assert site.story == "drain ams, act, act, undrain ams"
 
 
@@ -182,20 +182,18 @@ async def test_the_user_s_command_runs_for_each_drained_machine(site: Site, tmp_
     log = tmp_path / "log"
     words = ["sh", "-c", f"echo {{name}}={{host}} >> {log}; [ {{name}} != $0 ]"]
     with pytest.raises(errors.DeployUnfinished, match="failed for fra, with exit status 1"):
-        await site.deploys().command([*words, "fra"])
+        await site.deploys().deploy_by_command([*words, "fra"])
     assert site.story == "drain ams, undrain ams, drain fra"
     with pytest.raises(errors.RequestWrong, match="not an executable"):
-        await site.deploys().command([str(tmp_path / "missing"), "{host}"])
+        await site.deploys().deploy_by_command([str(tmp_path / "missing"), "{host}"])
     assert site.story == ""
-    await site.deploys().command([*words, "none"])
+    await site.deploys().deploy_by_command([*words, "none"])
     assert site.story == "undrain fra, drain ams, undrain ams"
     assert log.read_text().split() == ["ams=10.0.0.1", *["fra=10.0.0.2"] * 2, "ams=10.0.0.1"]
 
 
-async def test_secrets_that_were_not_installed_are_told(
-    site: Site, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(deploy, "environment_of", lambda *_: {"KEY": "new"})
+async def test_secrets_that_were_not_installed_are_told(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(deploy, "build_app_environment", lambda *_: {"KEY": "new"})
     site.hosts["fra"].differs = ENVIRONMENT
     await site.deploy("b")
     assert site.cautions.startswith("fra has other secrets than this computer")

@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import BuildFailed, DeployUnfinished, MachineLeftOut, NoEarlierRelease
-from flightmode.parts.app.operations import rule
-from flightmode.parts.app.operations.catch_up import catch_up
+from flightmode.parts.app.operations import deploy_rules
+from flightmode.parts.app.operations.catch_up import catch_up_machines
+from flightmode.parts.app.operations.deploy_rules import DeployRecord
 from flightmode.parts.app.operations.digests import DIGESTS
-from flightmode.parts.app.operations.machines import reached
-from flightmode.parts.app.operations.restart import restart
-from flightmode.parts.app.operations.rule import Record
+from flightmode.parts.app.operations.machines import connect_machines
+from flightmode.parts.app.operations.restart import restart_drained
 from flightmode.parts.app.operations.static_files import StaticFiles
 from flightmode.store import codec
 from tests.unit.config.test_entry_edit import TEXT
@@ -32,7 +32,7 @@ async def site(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Site:
 
 
 async def provision(site: Site) -> list[str]:
-    return await catch_up(site.here, report=site.news.append, connect=site.connect)
+    return await catch_up_machines(site.here, report=site.news.append, connect=site.connect)
 
 
 async def nothing() -> None: ...
@@ -44,7 +44,7 @@ def replace_node(site: Site) -> Host:
 
 
 def forge_record(site: Site, history: tuple[str, ...], target: str = "") -> None:
-    record = Record(10**15, history, target, is_rollback=bool(target))
+    record = DeployRecord(10**15, history, target, is_rollback=bool(target))
     site.hosts["web"].record = codec.dump(record).decode()
 
 
@@ -68,9 +68,7 @@ async def test_a_refused_rollback_changes_nothing(site: Site) -> None:
 
 
 @pytest.mark.parametrize("damaged", [b"", b"[1]"])
-async def test_an_upgrade_learns_older_releases_from_the_nodes(
-    site: Site, tmp_path: Path, damaged: bytes
-) -> None:
+async def test_an_upgrade_learns_older_releases_from_the_nodes(site: Site, tmp_path: Path, damaged: bytes) -> None:
     (tmp_path / DIGESTS).write_bytes(damaged)
     assert await provision(site) == []
     replace_node(site)
@@ -79,9 +77,7 @@ async def test_an_upgrade_learns_older_releases_from_the_nodes(
     assert site.releases == ["a", "a"]
 
 
-async def test_no_digest_is_learned_from_an_application_s_machine(
-    site: Site, tmp_path: Path
-) -> None:
+async def test_no_digest_is_learned_from_an_application_s_machine(site: Site, tmp_path: Path) -> None:
     (tmp_path / DIGESTS).unlink()
     replace_node(site)
     with pytest.raises(DeployUnfinished, match="does not know that copy's digest"):
@@ -102,9 +98,9 @@ async def test_a_forged_record_does_not_choose_a_node_s_release(
     site: Site, history: tuple[str, ...], target: str
 ) -> None:
     forge_record(site, history, target)
-    await restart(site.here, "ams", nothing, report=site.news.append, connect=site.connect)
+    await restart_drained(site.here, "ams", nothing, report=site.news.append, connect=site.connect)
     assert await provision(site) == []
-    record = codec.load(Record, site.hosts["web"].record)
+    record = codec.load(DeployRecord, site.hosts["web"].record)
     cleared = replace(record, serial=record.serial + 1, is_unconfirmed=False)
     site.hosts["web"].record = codec.dump(cleared).decode()
     assert await provision(site) == []
@@ -146,17 +142,25 @@ async def test_no_name_of_a_forged_record_gets_into_a_command(site: Site, name: 
 
 
 async def test_a_node_s_static_files_win(site: Site) -> None:
-    async with reached(site.here, site.connect, site.news.append) as machines:
-        await machines.look()
+    async with connect_machines(site.here, site.connect, site.news.append) as machines:
+        await machines.read_state()
         assert StaticFiles(machines)._list_machines() == ["ams", "web"]
 
 
 @pytest.mark.parametrize("claimed", ["a", "other"])
 def test_a_failed_deploy_takes_a_node_back_only_to_its_own_release(claimed: str) -> None:
-    record = rule.choose_record([rule.Record(1, ("a", "b"))], [rule.Record(2, (claimed,))])
-    record = rule.choose_record([rule.begun(record, "c", is_rollback=False)], [])
-    memory = rule.Memory(failure=rule.Failure(rule.Do.BUILD, "web", "no"), quiet=frozenset({"ams"}))
-    node = rule.Machine("ams", "b", True, frozenset("abc"), is_node=True)
-    assert rule.next_step(record, [node], rule.Given(), memory).do is rule.Do.END
-    step = rule.next_step(record, [replace(node, current="c")], rule.Given(), memory)
-    assert step == rule.Step(rule.Do.SWITCH, ("ams",), "b")
+    record = deploy_rules.choose_record(
+        [deploy_rules.DeployRecord(1, ("a", "b"))], [deploy_rules.DeployRecord(2, (claimed,))]
+    )
+    record = deploy_rules.choose_record([deploy_rules.begin_deploy(record, "c", is_rollback=False)], [])
+    memory = deploy_rules.DeployProgress(
+        failure=deploy_rules.DeployFailure(deploy_rules.DeployStepKind.BUILD, "web", "no"),
+        quiet=frozenset({"ams"}),
+    )
+    node = deploy_rules.DeployMachineState("ams", "b", True, frozenset("abc"), is_node=True)
+    assert (
+        deploy_rules.next_step(record, [node], deploy_rules.DeployInputs(), memory).do
+        is deploy_rules.DeployStepKind.END
+    )
+    step = deploy_rules.next_step(record, [replace(node, current="c")], deploy_rules.DeployInputs(), memory)
+    assert step == deploy_rules.DeployStep(deploy_rules.DeployStepKind.SWITCH, ("ams",), "b")

@@ -8,7 +8,7 @@ import pytest
 
 from flightmode.config.app import Application, Frontend
 from flightmode.errors import FrontendFailed, ProjectUnfit
-from flightmode.parts.app.operations.commit import Packed, pack
+from flightmode.parts.app.operations.commit import PackedRelease, pack_release
 from tests.unit.operations.app.projects import commit
 
 
@@ -18,13 +18,11 @@ def shop(tmp_path: Path) -> Path:
     return tmp_path / "api"
 
 
-def pack_with(shop: Path, command: str, output: str = "dist") -> Packed:
-    return pack(shop, "HEAD", Application(frontend=Frontend(command=command, output=output)))
+def pack_with(shop: Path, command: str, output: str = "dist") -> PackedRelease:
+    return pack_release(shop, "HEAD", Application(frontend=Frontend(command=command, output=output)))
 
 
-def test_the_output_of_a_clean_copy_joins_the_release_and_its_name(
-    shop: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_output_of_a_clean_copy_joins_the_release_and_its_name(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DNS_TOKEN", "secret")
     (shop.parent / "web/page").write_text("edited")
     command = "rm dist/old; echo $(cat ../web/page) $DNS_TOKEN > dist/page"

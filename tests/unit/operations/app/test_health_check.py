@@ -12,13 +12,13 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.model.worker_lease import ROUND_S, TAKE_OVER_S
-from flightmode.parts.app.operations import health_check, scripts
-from flightmode.parts.app.operations.health_check import Check, wait
-from flightmode.parts.app.operations.machines import Machines
-from flightmode.parts.app.rules.lease import Holder
-from flightmode.remote.port import Ran
+from flightmode.parts.app.operations import deploy_scripts, health_check
+from flightmode.parts.app.operations.health_check import AppHealthCheck, wait_until_healthy
+from flightmode.parts.app.operations.machines import DeployMachines
+from flightmode.parts.app.rules.worker_lease import WorkerLeaseHolder
+from flightmode.remote.port import RemoteCommandResult
 from tests.unit.operations.app.two_machines import WITH_ENTRY
 from tests.wait import NEVER_S
 
@@ -33,60 +33,65 @@ class Shop(BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def check() -> Iterator[Check]:
+def check() -> Iterator[AppHealthCheck]:
     with HTTPServer(("127.0.0.1", 0), Shop) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        yield Check(server.server_port, "shop.example", "/health", 200, ["web", "mail"], 0, 0)
+        yield AppHealthCheck(server.server_port, "shop.example", "/health", 200, ["web", "mail"], 0, 0)
         server.shutdown()
 
 
-def test_the_answer_must_come_from_the_unit(check: Check, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_answer_must_come_from_the_unit(check: AppHealthCheck, monkeypatch: pytest.MonkeyPatch) -> None:
     state = RUNS | {"MainPID": str(os.getpid())}
-    monkeypatch.setattr(health_check, "_state_of", lambda _: dict(state))
-    assert wait(check) == ("", "")
-    assert wait(replace(check, host="other"))[0].endswith("answers 400, not 200")
+    monkeypatch.setattr(health_check, "_read_unit_state", lambda _: dict(state))
+    assert wait_until_healthy(check) == ("", "")
+    assert wait_until_healthy(replace(check, host="other"))[0].endswith("answers 400, not 200")
     state["MainPID"] = "none"
-    assert "another program than web listens" in wait(check)[0]
+    assert "another program than web listens" in wait_until_healthy(check)[0]
 
 
-def test_a_worker_that_keeps_exiting_fails_it(
-    check: Check, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_worker_that_keeps_exiting_fails_it(check: AppHealthCheck, monkeypatch: pytest.MonkeyPatch) -> None:
     crashes, web = count(), RUNS | {"MainPID": str(os.getpid())}
 
     def state_of(unit: str) -> dict[str, str]:
         return web if unit == "web" else web | {"NRestarts": str(next(crashes))}
 
-    monkeypatch.setattr(health_check, "_state_of", state_of)
+    monkeypatch.setattr(health_check, "_read_unit_state", state_of)
     monkeypatch.setattr(health_check, "_POLL_S", 0)
-    assert wait(replace(check, steady_s=NEVER_S)) == ("mail keeps exiting", "mail")
+    assert wait_until_healthy(replace(check, steady_s=NEVER_S)) == ("mail keeps exiting", "mail")
 
 
 def test_a_worker_may_wait_only_for_a_lease_that_another_machine_has(
-    check: Check, monkeypatch: pytest.MonkeyPatch
+    check: AppHealthCheck, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def judge(status: str) -> str:
         state = RUNS | {"MainPID": str(os.getpid()), "NotifyAccess": "all", "StatusText": status}
-        monkeypatch.setattr(health_check, "_state_of", lambda _: state)
-        return wait(check)[1]
+        monkeypatch.setattr(health_check, "_read_unit_state", lambda _: state)
+        return wait_until_healthy(check)[1]
 
     assert health_check._LEASE_WITHIN_S > TAKE_OVER_S + 3 * ROUND_S
     monkeypatch.setattr(health_check, "_LEASE_WITHIN_S", 0)
-    holders = ("here", Holder.ELSEWHERE, Holder.UNKNOWN, Holder.NOBODY)
+    holders = (
+        "here",
+        WorkerLeaseHolder.ELSEWHERE,
+        WorkerLeaseHolder.UNKNOWN,
+        WorkerLeaseHolder.NOBODY,
+    )
     assert [judge(f"lease: {each}") for each in holders] == ["", "", "", "mail"]
     assert judge("") == "mail"
 
 
 async def test_a_deploy_warns_of_a_worker_that_could_not_run(
-    check: Check, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    check: AppHealthCheck, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async def list_warnings(status: str) -> list[object]:
         state = RUNS | {"MainPID": str(os.getpid()), "NotifyAccess": "all", "StatusText": status}
-        monkeypatch.setattr(health_check, "_state_of", lambda _: state)
+        monkeypatch.setattr(health_check, "_read_unit_state", lambda _: state)
         health_check.main()
         remote, said = AsyncMock(), list[object]()
-        remote.run.return_value = Ran(0, capsys.readouterr().out, "")
-        assert await Machines(parse(WITH_ENTRY), {"a": remote}, said.append).judge("a", "") == ""
+        remote.run.return_value = RemoteCommandResult(0, capsys.readouterr().out, "")
+        assert (
+            await DeployMachines(parse_config(WITH_ENTRY), {"a": remote}, said.append).run_checked_step("a", "") == ""
+        )
         return said
 
     monkeypatch.setattr("sys.argv", ["check", json.dumps(asdict(check)), "0"])
@@ -96,9 +101,9 @@ async def test_a_deploy_warns_of_a_worker_that_could_not_run(
 
 def test_a_switch_watches_the_workers_for_a_while_and_waits_for_the_start() -> None:
     def asked(settings: str) -> tuple[list[str], float, float]:
-        script = scripts.switch(parse(f"{WITH_ENTRY}start_s = 77\n{settings}"), "a")
+        script = deploy_scripts.switch_release(parse_config(f"{WITH_ENTRY}start_s = 77\n{settings}"), "a")
         (sent,) = re.findall(r"""'(\{"port".*\})' """, script)
-        check = Check(**json.loads(sent))
+        check = AppHealthCheck(**json.loads(sent))
         return check.units, check.within_s, check.steady_s
 
     web, mail = "flightmode-app.service", "flightmode-worker-mail.service"
@@ -131,13 +136,13 @@ def test_an_ordinary_page_passes_unless_customers_would_get_an_error() -> None:
     }
     with HTTPServer(("127.0.0.1", 0), Pages) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        check = Check(server.server_port, "shop.example", "/", None, [], 0, 0)
-        found = {path: wait(replace(check, path=path))[0] for path in (*passing, *failing)}
+        check = AppHealthCheck(server.server_port, "shop.example", "/", None, [], 0, 0)
+        found = {path: wait_until_healthy(replace(check, path=path))[0] for path in (*passing, *failing)}
         server.shutdown()
     assert [path for path, problem in found.items() if not problem] == list(passing)
     assert all(why in found[path] for path, why in failing.items())
 
 
 def test_check_path_asks_for_no_certain_status() -> None:
-    script = scripts.switch(parse(f'{WITH_ENTRY}check_path = "/shop"\n'), "a")
+    script = deploy_scripts.switch_release(parse_config(f'{WITH_ENTRY}check_path = "/shop"\n'), "a")
     assert '"path": "/shop", "status": null' in script

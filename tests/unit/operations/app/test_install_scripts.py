@@ -11,19 +11,15 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import BuildFailed
-from flightmode.model.app import PRODUCTION
-from flightmode.parts.app.operations import scripts
+from flightmode.model.app_paths import PRODUCTION
+from flightmode.parts.app.operations import deploy_scripts
 from flightmode.parts.app.operations.archive import read_plan
-from flightmode.parts.app.operations.commit import pack
-from flightmode.parts.app.operations.install_scripts import (
-    get_locked_uv,
-    install_packages,
-    install_tools,
-)
-from flightmode.parts.app.operations.machines import Machines
+from flightmode.parts.app.operations.commit import pack_release
+from flightmode.parts.app.operations.install_scripts import get_locked_uv, install_packages, install_tools
+from flightmode.parts.app.operations.machines import DeployMachines
 from flightmode.parts.app.operations.user_shell import wrap_command
 from flightmode.parts.app.project.build_plan import plan_build
-from flightmode.provision.release.lock import read_own_lock
+from flightmode.provision.release.package_lock import read_own_lock
 from tests.unit.operations.app.projects import commit
 from tests.unit.operations.app.scratch import Scratch
 from tests.unit.operations.app.two_machines import Site
@@ -53,7 +49,7 @@ def test_a_python_stays_while_a_kept_release_names_it(tmp_path: Path) -> None:
         (machine.root / "releases" / release).mkdir(parents=True)
         (machine.root / "pythons" / python).mkdir(parents=True)
         (machine.root / "built" / release).write_text(f"{machine.root}/pythons/{python}/bin/python")
-    assert machine.sh("set -e\n" + scripts.prune(PRODUCTION, ["b"])).status == 0
+    assert machine.sh("set -e\n" + deploy_scripts.prune_releases(PRODUCTION, ["b"])).status == 0
     assert [each.name for each in (machine.root / "pythons").iterdir()] == ["3.12.10"]
 
 
@@ -120,9 +116,7 @@ def test_requirements_come_after_the_setuptools_that_heroku_gives(tmp_path: Path
     offered = [True] if sys.version_info < (3, 13) else []
     assert ["--require-hashes" in each for each in calls[1:]] == [*offered, False]
     assert calls[-1].endswith("requirements.txt")
-    assert "setuptools==80." in install_packages(
-        "/app", plan_build(make_project({"requirements.txt": ""}))
-    )
+    assert "setuptools==80." in install_packages("/app", plan_build(make_project({"requirements.txt": ""})))
 
 
 def test_a_tool_that_runs_in_the_environment_must_fit_its_python(tmp_path: Path) -> None:
@@ -163,15 +157,15 @@ def test_an_archive_of_an_older_flightmode_is_built_as_it_was() -> None:
 async def test_a_build_takes_the_python_that_its_packages_need_and_names_a_failure(
     site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    attempt = Machines.attempt
+    attempt = DeployMachines.try_step
 
-    async def fail_build(machines: Machines, name: str, script: str) -> str:
+    async def fail_build(machines: DeployMachines, name: str, script: str) -> str:
         if "--unit=flightmode-build" not in script:
             return await attempt(machines, name, script)
         return "you need a C compiler" + "\nmore" * 50 if "==3.12.*" in script else TOO_OLD
 
-    monkeypatch.setattr(Machines, "attempt", fail_build)
+    monkeypatch.setattr(DeployMachines, "try_step", fail_build)
     commit(tmp_path, {"requirements.txt": "django==6.1"})
     with pytest.raises(BuildFailed, match=r"^FM822.*lacks the compiler") as failed:
-        await site.deploys().commit(pack(tmp_path, "HEAD", site.here.config.app))
+        await site.deploys().deploy_commit(pack_release(tmp_path, "HEAD", site.here.config.app))
     assert failed.value.hint_text == "flightmode provision"

@@ -11,22 +11,17 @@ from unittest.mock import Mock, call
 
 import pytest
 
-from flightmode.errors import (
-    CommandCutOff,
-    CommandNotStarted,
-    HostUnreachable,
-    NoMachineToRunOn,
-)
-from flightmode.model.app import PRODUCTION, STAGING
-from flightmode.operations.local.cluster_dir import ClusterDir, place
+from flightmode.errors import CommandCutOff, CommandNotStarted, HostUnreachable, NoMachineToRunOn
+from flightmode.model.app_paths import PRODUCTION, STAGING
+from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress import News
 from flightmode.parts.app.operations import one_off, one_off_scripts
+from flightmode.parts.app.operations.deploy_rules import DeployDrain, DeployMachineState, DeployRecord
 from flightmode.parts.app.operations.one_off import run_command
-from flightmode.parts.app.operations.one_off_rule import Candidate, choose_machine
-from flightmode.parts.app.operations.rule import Machine, OwnDrain, Record
-from flightmode.parts.app.provision.units import RUN_SCRIPT, sandbox
+from flightmode.parts.app.operations.one_off_placement import OneOffCandidate, choose_machine
+from flightmode.parts.app.provision.units import RUN_SCRIPT, render_sandbox
 from flightmode.remote.local import LocalHost
-from flightmode.remote.port import Dialogue, Ran, Shell
+from flightmode.remote.port import CommandStreams, InteractiveHost, RemoteCommandResult
 from flightmode.store import codec
 from tests.unit.commands import flightmode
 from tests.unit.operations.app.scratch import Scratch
@@ -68,7 +63,7 @@ exec "${@//\$\$/\$}"
 class ScratchShell(LocalHost):
     """A machine in a directory, on which `release` is the current one."""
 
-    def __init__(self, home: Path, release: str, record: Record) -> None:
+    def __init__(self, home: Path, release: str, record: DeployRecord) -> None:
         super().__init__(home.name)
         self.scratch = Scratch(home)
         self.scratch.program("bin/systemd-run", SYSTEMD_RUN)
@@ -88,19 +83,19 @@ class ScratchShell(LocalHost):
         command = self.scratch.moved(command.replace("install -m 400", "install -m 600"))
         return f"export MACHINE={home} PATH={home}/bin:/usr/bin:/bin\n{command}"
 
-    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 60) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 60) -> RemoteCommandResult:
         is_health_check = "python3" in command
         return await super().run("true" if is_health_check else self._move(command))
 
     @asynccontextmanager
-    async def converse(self, command: str) -> AsyncIterator[Dialogue]:
+    async def open_command_streams(self, command: str) -> AsyncIterator[CommandStreams]:
         self.before_lease()
-        async with super().converse(self._move(command)) as dialogue:
+        async with super().open_command_streams(self._move(command)) as dialogue:
             self.lease = Mock(wraps=dialogue)
             yield self.lease
 
-    async def attach(self, command: str, interrupt: Callable[[], None]) -> None:
-        await super().attach(self._move(command), interrupt)
+    async def run_attached(self, command: str, interrupt: Callable[[], None]) -> None:
+        await super().run_attached(self._move(command), interrupt)
         if self.is_lost_afterwards:
             raise HostUnreachable("lost")
 
@@ -110,16 +105,16 @@ class TwoShells:
 
     def __init__(self, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         (home / "flightmode.toml").write_text(TOML)
-        self.here, self.told = place(home / "flightmode.toml"), list[News]()
-        self.ams = ScratchShell(home / "ams", "a", Record(1, ("a",)))
-        self.fra = ScratchShell(home / "fra", "b", Record(2, ("a", "b")))
+        self.here, self.told = load_cluster_dir(home / "flightmode.toml"), list[News]()
+        self.ams = ScratchShell(home / "ams", "a", DeployRecord(1, ("a",)))
+        self.fra = ScratchShell(home / "fra", "b", DeployRecord(2, ("a", "b")))
         self.up = {"ams": self.ams, "fra": self.fra}
         on = {"a": self.ams.scratch.home, "b": self.fra.scratch.home}
         directory = property(lambda run: str(on[run.release] / run.lease))
-        monkeypatch.setattr(one_off_scripts.OneOff, "directory", directory)
+        monkeypatch.setattr(one_off_scripts.OneOffRun, "directory", directory)
 
     async def run(self, *words: str, machine: str | None = None) -> int:
-        async def connect(_: ClusterDir, name: str) -> Shell:
+        async def connect(_: ClusterDir, name: str) -> InteractiveHost:
             if name not in self.up:
                 raise HostUnreachable(f"{name} is off")
             return self.up[name]
@@ -132,16 +127,14 @@ def two(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> TwoShells:
     return TwoShells(tmp_path, monkeypatch)
 
 
-async def test_words_stay_words_and_the_streams_stay_apart(
-    two: TwoShells, capfdbinary: Capfd
-) -> None:
+async def test_words_stay_words_and_the_streams_stay_apart(two: TwoShells, capfdbinary: Capfd) -> None:
     words = ["$HOME", "%n", "a 'b' \"c\"", "", "*", "x\ny", "\\", "`id`", os.fsdecode(b"\xff")]
     script = 'printf "%s\\0" "$@"; basename "$PWD" >&2; exit 69'
     assert await two.run("sh", "-c", script, "sh", *words) == 69
     said = capfdbinary.readouterr()
     assert (said.out, said.err) == (b"".join(os.fsencode(each) + b"\0" for each in words), b"b\n")
     asked = (two.fra.scratch.home / "asked").read_text()
-    for line in sandbox(two.here.config).splitlines():
+    for line in render_sandbox(two.here.config).splitlines():
         assert two.fra.scratch.moved(f"--property={line}\n") in asked
     assert "--property=BindsTo=flightmode-lease-" in asked
     assert "`id`" not in asked
@@ -174,9 +167,7 @@ async def test_a_command_that_systemd_stops_is_no_success(two: TwoShells) -> Non
         await two.run("sh", "-c", "kill $PPID; exit 0")
 
 
-async def test_after_a_lost_connection_the_command_is_not_repeated(
-    two: TwoShells, tmp_path: Path
-) -> None:
+async def test_after_a_lost_connection_the_command_is_not_repeated(two: TwoShells, tmp_path: Path) -> None:
     two.fra.is_lost_afterwards = True
     with pytest.raises(CommandCutOff, match="some or all of its work"):
         await two.run("sh", "-c", f"echo ran >> {tmp_path}/runs")
@@ -210,31 +201,29 @@ async def test_the_user_may_name_the_machine(two: TwoShells, capfdbinary: Capfd)
 
 
 def test_the_best_machine_with_the_good_release_is_chosen() -> None:
-    record = Record(2, ("a", "b"))
+    record = DeployRecord(2, ("a", "b"))
 
-    def offer(name: str, release: str = "b", of: Record = record) -> Candidate:
-        return Candidate(Machine(name, release, has_passed=True), of, True, True)
+    def offer(name: str, release: str = "b", of: DeployRecord = record) -> OneOffCandidate:
+        return OneOffCandidate(DeployMachineState(name, release, has_passed=True), of, True, True)
 
-    def choose(*candidates: Candidate) -> str | None:
+    def choose(*candidates: OneOffCandidate) -> str | None:
         chosen = choose_machine(candidates)
         return None if chosen is None else chosen.name
 
-    old, sick = offer("old", "a", Record(1, ("a",))), replace(offer("sick"), is_healthy=False)
+    old, sick = offer("old", "a", DeployRecord(1, ("a",))), replace(offer("sick"), is_healthy=False)
     assert choose(old, sick) == "sick"
     assert choose(sick, offer("well")) == "well"
     assert choose(replace(offer("cut"), has_proxy=False), sick) == "sick"
-    drains = replace(record, serial=3, drains=(OwnDrain("drained", 0),))
+    drains = replace(record, serial=3, drains=(DeployDrain("drained", 0),))
     assert choose(offer("drained", of=drains), offer("well")) == "well"
     deploying = replace(record, serial=3, target="c")
     new = offer("new", "c", deploying)
     assert (choose(new, sick), choose(new, old)) == ("sick", "new")
-    assert choose(replace(new, machine=Machine("new", "c")), old) is None
-    assert choose(offer("bare", "", Record())) is None
+    assert choose(replace(new, machine=DeployMachineState("new", "c")), old) is None
+    assert choose(offer("bare", "", DeployRecord())) is None
 
 
-@pytest.mark.parametrize(
-    "words", [(), ("--no-such-option", "true"), ("--machine", "wit", "--", "true", "--json")]
-)
+@pytest.mark.parametrize("words", [(), ("--no-such-option", "true"), ("--machine", "wit", "--", "true", "--json")])
 def test_our_own_failures_have_one_status(
     two: TwoShells, capsys: pytest.CaptureFixture[str], words: tuple[str, ...]
 ) -> None:
@@ -259,7 +248,7 @@ def test_staging_is_never_production(
     started = list[str]()
 
     async def note_start(here: ClusterDir, *_: object) -> int:
-        run = one_off_scripts.OneOff(here.config.app.instance, "a", "1")
+        run = one_off_scripts.OneOffRun(here.config.app.instance, "a", "1")
         started.append(one_off_scripts.start_command(here.config, run, has_terminal=False))
         return 0
 
@@ -269,5 +258,5 @@ def test_staging_is_never_production(
     two.here.path.write_text(TOML + STAGING_TABLES)
     assert flightmode(capsys, *words).status == 0
     (command,) = started
-    assert f"EnvironmentFile={STAGING.environment} " in command
-    assert f"{STAGING.run} {STAGING.releases}/a " in command
+    assert f"EnvironmentFile={STAGING.environment_file} " in command
+    assert f"{STAGING.run_script} {STAGING.releases_dir}/a " in command

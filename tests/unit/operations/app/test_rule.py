@@ -7,8 +7,16 @@ from typing import Any
 
 import pytest
 
-from flightmode.parts.app.operations import rule
-from flightmode.parts.app.operations.rule import Do, Given, Machine, Memory, OwnDrain, Record, Step
+from flightmode.parts.app.operations import deploy_rules
+from flightmode.parts.app.operations.deploy_rules import (
+    DeployDrain,
+    DeployInputs,
+    DeployMachineState,
+    DeployProgress,
+    DeployRecord,
+    DeployStep,
+    DeployStepKind,
+)
 
 
 @dataclass
@@ -18,64 +26,64 @@ class World:
     broken: set[str] = field(default_factory=set)
     """Each is "RELEASE@MACHINE"."""
     names: tuple[str, ...] = ("ams", "fra", "ber")
-    record: Record = field(default_factory=lambda: Record(history=("0", "a")))
+    record: DeployRecord = field(default_factory=lambda: DeployRecord(history=("0", "a")))
     migrations: int = 0
     failed: bool = False
 
     def __post_init__(self) -> None:
-        self.machines = {name: Machine(name, "a", True, frozenset("0a")) for name in self.names}
+        self.machines = {name: DeployMachineState(name, "a", True, frozenset("0a")) for name in self.names}
 
     @property
-    def releases(self) -> str:
+    def releases_dir(self) -> str:
         return "".join(each.current for each in self.machines.values())
 
     def run(self, release: str, *, is_rollback: bool = False) -> Iterator[None]:
         """Pause wherever the run could be killed."""
-        self._save(rule.begun(self.record, release, is_rollback=is_rollback))
-        memory = Memory()
+        self._save(deploy_rules.begin_deploy(self.record, release, is_rollback=is_rollback))
+        memory = DeployProgress()
         for _ in range(100):
             yield
             machines = list(self.machines.values())
-            step = rule.next_step(self.record, machines, Given(migrates=True), memory)
-            if step.do is Do.END:
+            step = deploy_rules.next_step(self.record, machines, DeployInputs(migrates=True), memory)
+            if step.do is DeployStepKind.END:
                 self.failed = memory.failure is not None
-                self._save(rule.ended(self.record, machines, memory))
+                self._save(deploy_rules.end_deploy(self.record, machines, memory))
                 return
-            if step.do is Do.SWITCH:
+            if step.do is DeployStepKind.SWITCH:
                 assert step.machines[0] in self.record.drained
                 self._change(step.machines[0], current=step.release, has_passed=False)
                 yield
-            memory = rule.after(memory, step, {n: self._do(step, n) for n in step.machines})
+            memory = deploy_rules.record_step_result(memory, step, {n: self._do(step, n) for n in step.machines})
         raise AssertionError("it never ends")
 
-    def _do(self, step: Step, name: str) -> str:
+    def _do(self, step: DeployStep, name: str) -> str:
         machine = self.machines[name]
         problem = "sick" if f"{machine.current}@{name}" in self.broken else ""
         others = tuple(each for each in self.record.drains if each.machine != name)
-        if step.do is Do.BUILD:
+        if step.do is DeployStepKind.BUILD:
             self._change(name, built=machine.built | {step.release})
-        elif step.do is Do.MIGRATE:
-            assert step.release not in self.releases
+        elif step.do is DeployStepKind.MIGRATE:
+            assert step.release not in self.releases_dir
             self.migrations += 1
             self._change(name, migrated=self.record.attempt)
-        elif step.do is Do.DRAIN:
+        elif step.do is DeployStepKind.DRAIN:
             assert not others or self.broken
-            self._save(replace(self.record, drains=(*others, OwnDrain(name, 0))))
-        elif step.do is Do.UNDRAIN:
+            self._save(replace(self.record, drains=(*others, DeployDrain(name, 0))))
+        elif step.do is DeployStepKind.UNDRAIN:
             assert machine.has_passed or machine.current == self.record.good
             self._save(replace(self.record, drains=others))
-        elif step.do is Do.SWITCH:
+        elif step.do is DeployStepKind.SWITCH:
             self._change(name, has_passed=not problem)
-        return problem if step.do in (Do.CHECK, Do.SWITCH) else ""
+        return problem if step.do in (DeployStepKind.CHECK, DeployStepKind.SWITCH) else ""
 
     def _change(self, name: str, **fields: Any) -> None:
         self.machines[name] = replace(self.machines[name], **fields)
 
-    def _save(self, record: Record) -> None:
+    def _save(self, record: DeployRecord) -> None:
         self.record = replace(record, serial=record.serial + 1)
 
     def rollback(self) -> Iterator[None]:
-        return self.run(rule.release_before(self.record), is_rollback=True)
+        return self.run(deploy_rules.find_rollback_release(self.record), is_rollback=True)
 
 
 def killed(broken: str = "", *, in_rollback: bool = False) -> Iterator[World]:
@@ -94,7 +102,7 @@ def test_typed_again_it_ends_with_one_release_and_one_migration(broken: str) -> 
     fails = "b@" in broken
     for world in killed(broken):
         list(world.run("b"))
-        assert (world.releases, world.failed) == ("aaa" if fails else "bbb", fails)
+        assert (world.releases_dir, world.failed) == ("aaa" if fails else "bbb", fails)
         assert all(each.has_passed for each in world.machines.values())
         assert world.record.history == (("0", "a") if fails else ("0", "a", "b"))
         assert (world.migrations, world.record.drains, world.record.target) == (1, (), "")
@@ -103,28 +111,28 @@ def test_typed_again_it_ends_with_one_release_and_one_migration(broken: str) -> 
 def test_an_interrupted_deploy_can_be_rolled_back_or_replaced() -> None:
     for world in killed():
         list(world.rollback())
-        assert (world.releases, world.record.history, world.record.drains) == (
+        assert (world.releases_dir, world.record.history, world.record.drains) == (
             "aaa",
             ("0", "a"),
             (),
         )
     for world in killed():
         list(world.run("c"))
-        assert (world.releases, world.record.history[1:]) == ("ccc", ("a", "c"))
+        assert (world.releases_dir, world.record.history[1:]) == ("ccc", ("a", "c"))
 
 
 def test_an_interrupted_rollback_goes_back_only_one_release() -> None:
     for world in killed(in_rollback=True):
         list(world.rollback())
-        assert (world.releases, world.record.history, world.migrations) == ("000", ("0",), 0)
+        assert (world.releases_dir, world.record.history, world.migrations) == ("000", ("0",), 0)
 
 
 def test_if_the_old_release_fails_too_the_new_one_stays_where_it_works() -> None:
     world = World(names=("ams", "fra"))
     for _ in world.run("b"):
-        if world.releases == "ba":
+        if world.releases_dir == "ba":
             world.broken = {"b@fra", "a@fra", "a@ams"}
-    assert (world.releases, world.failed, world.record.target) == ("ba", True, "b")
+    assert (world.releases_dir, world.failed, world.record.target) == ("ba", True, "b")
 
 
 def test_five_releases_are_kept_and_each_new_deploy_migrates() -> None:
@@ -135,5 +143,5 @@ def test_five_releases_are_kept_and_each_new_deploy_migrates() -> None:
 
 
 def test_machines_without_customers_come_first() -> None:
-    order = rule.in_order(["up", "user", "own", "sick"], {"sick": "500"}, {"own"}, {"user"})
+    order = deploy_rules.sort_idle_first(["up", "user", "own", "sick"], {"sick": "500"}, {"own"}, {"user"})
     assert order == ["sick", "own", "user", "up"]

@@ -8,10 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
-from flightmode.model.app import PRODUCTION
-from flightmode.parts.app.operations import lock_scripts as lock
-from flightmode.parts.app.operations import scripts
+from flightmode.config import parse_config
+from flightmode.model.app_paths import PRODUCTION
+from flightmode.parts.app.operations import deploy_scripts, lock_scripts
 from tests.unit.operations.app.scratch import Scratch
 from tests.unit.operations.app.two_machines import WITH_ENTRY
 
@@ -28,22 +27,25 @@ def test_the_lock_ends_with_its_connection_or_its_lease(tmp_path: Path) -> None:
         "-c",
         'sh -c "$0"; echo; read -r _',
     ]
-    session.append(machine.moved(lock.take(PRODUCTION, "first", "jo's\nlaptop")))
+    session.append(machine.moved(lock_scripts.acquire_lock(PRODUCTION, "first", "jo's\nlaptop")))
     with subprocess.Popen(session, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as sshd:
         assert sshd.stdout is not None
         assert sshd.stdout.readline() == b"\n"
-        refused = machine.sh(lock.take(PRODUCTION, "second", "anna"))
-        assert (refused.status, refused.out) == (lock.BUSY, "jo's laptop\n")
-    assert machine.sh(lock.take(PRODUCTION, "second", "anna")).status == 0
-    machine.sh(lock.release(PRODUCTION, "first"))
-    assert machine.sh(lock.as_step(PRODUCTION, "first", "echo done")).status == lock.BUSY
-    assert machine.sh(lock.as_step(PRODUCTION, "second", lock.leftover(PRODUCTION))).out == "step\n"
-    long_ago = (time.time() - lock.LEASE_S - 1,) * 2
+        refused = machine.sh(lock_scripts.acquire_lock(PRODUCTION, "second", "anna"))
+        assert (refused.status, refused.out) == (lock_scripts.BUSY, "jo's laptop\n")
+    assert machine.sh(lock_scripts.acquire_lock(PRODUCTION, "second", "anna")).status == 0
+    machine.sh(lock_scripts.release_lock(PRODUCTION, "first"))
+    assert machine.sh(lock_scripts.wrap_in_lock(PRODUCTION, "first", "echo done")).status == lock_scripts.BUSY
+    assert (
+        machine.sh(lock_scripts.wrap_in_lock(PRODUCTION, "second", lock_scripts.find_leftover_step(PRODUCTION))).out
+        == "step\n"
+    )
+    long_ago = (time.time() - lock_scripts.LEASE_S - 1,) * 2
     os.utime(tmp_path / "run/owner", long_ago)
-    machine.sh(lock.renew(PRODUCTION, "second"))
-    assert machine.sh(lock.take(PRODUCTION, "third", "jo")).status == lock.BUSY
+    machine.sh(lock_scripts.renew_lock(PRODUCTION, "second"))
+    assert machine.sh(lock_scripts.acquire_lock(PRODUCTION, "third", "jo")).status == lock_scripts.BUSY
     os.utime(tmp_path / "run/owner", long_ago)
-    assert machine.sh(lock.take(PRODUCTION, "third", "jo")).status == 0
+    assert machine.sh(lock_scripts.acquire_lock(PRODUCTION, "third", "jo")).status == 0
 
 
 def test_old_releases_go_unless_a_job_uses_them(tmp_path: Path) -> None:
@@ -54,11 +56,11 @@ def test_old_releases_go_unless_a_job_uses_them(tmp_path: Path) -> None:
     (machine.root / "current").symlink_to(releases / "a")
     (machine.root / "previous").symlink_to(releases / "b")
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=releases / "c"):
-        full = machine.sh("set -e\n" + scripts.make_room(PRODUCTION, ["d"], 2**60))
+        full = machine.sh("set -e\n" + deploy_scripts.free_disk_space(PRODUCTION, ["d"], 2**60))
     assert sorted(each.name for each in releases.iterdir()) == [*"abcd"]
     assert full.status == 1
     assert "MB free, and a new release needs" in full.out
-    receive = scripts.receive(PRODUCTION, "f", hashlib.sha256(b"whole").hexdigest())
+    receive = deploy_scripts.receive_archive(PRODUCTION, "f", hashlib.sha256(b"whole").hexdigest())
     assert machine.sh(receive, b"who").status != 0
     assert not [*(machine.root / "archives").iterdir()]
 
@@ -69,17 +71,14 @@ def test_the_migration_runs_in_the_sandbox_and_counts_only_if_it_succeeds(tmp_pa
     (tmp_path / "run").mkdir()
     machine.program(
         "bin/systemd-run",
-        '#!/bin/sh\necho "$@" > $MACHINE/words\nfor last; do :; done\n'
-        "$last >> $MACHINE/app/output.log",
+        '#!/bin/sh\necho "$@" > $MACHINE/words\nfor last; do :; done\n$last >> $MACHINE/app/output.log',
     )
     machine.environment["PGOPTIONS"] = "-c a=b"
     for status in (3, 0):
         command = f'migrate = "echo $PGOPTIONS; exit {status}"'
-        config = parse(WITH_ENTRY.replace('migrate = "migrate"', command), name="it")
-        ran = machine.sh("set -e\n" + scripts.migrate(config, "a", "a.1"))
-        assert (ran.status, ran.out) == (
-            (1, "-c a=b -c lock_timeout=5000\n") if status else (0, "")
-        )
+        config = parse_config(WITH_ENTRY.replace('migrate = "migrate"', command), name="it")
+        ran = machine.sh("set -e\n" + deploy_scripts.run_migration(config, "a", "a.1"))
+        assert (ran.status, ran.out) == ((1, "-c a=b -c lock_timeout=5000\n") if status else (0, ""))
         assert (machine.root / "migrated").exists() == (status == 0)
     assert "--property=User=flightmode-app " in (tmp_path / "words").read_text()
 
@@ -90,8 +89,8 @@ def test_a_failure_inside_the_migration_is_not_hidden(tmp_path: Path, command: s
     machine.root.mkdir()
     (tmp_path / "run").mkdir()
     machine.program("bin/systemd-run", "#!/bin/sh\nfor last; do :; done\n$last")
-    config = parse(WITH_ENTRY.replace('"migrate"', f'"{command}"'), name="it")
-    assert machine.sh("set -e\n" + scripts.migrate(config, "a", "a.1")).status == 1
+    config = parse_config(WITH_ENTRY.replace('"migrate"', f'"{command}"'), name="it")
+    assert machine.sh("set -e\n" + deploy_scripts.run_migration(config, "a", "a.1")).status == 1
 
 
 def test_a_worker_that_the_toml_does_not_name_gets_the_release_too(tmp_path: Path) -> None:
@@ -100,9 +99,9 @@ def test_a_worker_that_the_toml_does_not_name_gets_the_release_too(tmp_path: Pat
     for each in units:
         (tmp_path / "units" / each).touch()
     machine.program("bin/systemctl", '#!/bin/sh\necho "$@"')
-    until_the_check = scripts.switch(parse(WITH_ENTRY, name="it"), "a").rpartition("\n/usr/bin/py")[
-        0
-    ]
+    until_the_check = deploy_scripts.switch_release(parse_config(WITH_ENTRY, name="it"), "a").rpartition(
+        "\n/usr/bin/py"
+    )[0]
     assert machine.sh(until_the_check).out.splitlines()[-1].split() == ["restart", *units]
 
 
@@ -110,4 +109,4 @@ def test_only_files_with_another_content_are_named(tmp_path: Path) -> None:
     files = {str(tmp_path / name): name.encode() for name in "ab"}
     for path in files:
         Path(path).write_text("a")
-    assert Scratch(tmp_path).sh(*scripts.differing(files)).out == f"{tmp_path}/b\n"
+    assert Scratch(tmp_path).sh(*deploy_scripts.find_changed_files(files)).out == f"{tmp_path}/b\n"

@@ -11,27 +11,22 @@ from pathlib import Path
 import pytest
 
 from flightmode.cli.commands import deploy
-from flightmode.config import parse
-from flightmode.errors import (
-    MigrationFailed,
-    RequestWrong,
-    StagingCopyUnusable,
-    StagingSiteUnreachable,
-)
-from flightmode.model.app import PRODUCTION, STAGING
-from flightmode.model.staging import STAGING_USER, Staged
+from flightmode.config import parse_config
+from flightmode.errors import MigrationFailed, RequestWrong, StagingCopyUnusable, StagingSiteUnreachable
+from flightmode.model.app_paths import PRODUCTION, STAGING
+from flightmode.model.staging_copy import STAGING_USER, StagingCopyRecord
 from flightmode.parts.app.operations import staging_install
-from flightmode.parts.app.operations.commit import Packed
-from flightmode.parts.app.operations.deploy import Deployed, Deploys
+from flightmode.parts.app.operations.commit import PackedRelease
+from flightmode.parts.app.operations.deploy import Deployer, DeployResult
 from flightmode.parts.app.operations.staging_deploy import StagingDeploy
-from flightmode.pki.files import write_private
-from flightmode.remote.port import Ran
+from flightmode.pki.private_files import write_private
+from flightmode.remote.port import RemoteCommandResult
 from flightmode.store import codec
 from tests.unit.commands import flightmode
 from tests.unit.config.test_staging_site_rules import STAGED, TABLE
 from tests.unit.operations.app.two_machines import OK, Host, Site
 
-COPY = Staged(time.time() + 86400, 1.0, 5433, open=True, proxy_port=6433, user=STAGING_USER)
+COPY = StagingCopyRecord(time.time() + 86400, 1.0, 5433, open=True, proxy_port=6433, user=STAGING_USER)
 KEY = "KEY=0123456789abcdef\n"
 
 
@@ -39,12 +34,12 @@ KEY = "KEY=0123456789abcdef\n"
 class StagingHost(Host):
     """A machine that also has the site's files, and perhaps a copy."""
 
-    copy: Staged | None = None
+    copy: StagingCopyRecord | None = None
     password: str = "first"
     files: dict[str, str] = field(default_factory=dict)
     commands: list[str] = field(default_factory=list)
 
-    async def run(self, command: str, **more: object) -> Ran:
+    async def run(self, command: str, **more: object) -> RemoteCommandResult:
         self.commands.append(command)
         stdin = more.get("stdin")
         given = stdin.decode() if isinstance(stdin, bytes) else ""
@@ -52,33 +47,31 @@ class StagingHost(Host):
             return self._read_copy(command)
         if command.startswith("sha256sum"):
             had = {f"{sha256(t.encode()).hexdigest()}  {path}" for path, t in self.files.items()}
-            return Ran(0, "\n".join({*given.splitlines()} - had), "")
+            return RemoteCommandResult(0, "\n".join({*given.splitlines()} - had), "")
         if command == staging_install.LIST_OWN_UNITS:
-            return Ran(0, " ".join(self.units), "")
+            return RemoteCommandResult(0, " ".join(self.units), "")
         if command.endswith(staging_install.RESET):
             self.files, self.current, self.passed, self.migrated, self.record = {}, "", "", "", ""
         if "collect_releases" in command and "systemctl" not in command:
-            return Ran(0, "{}", "")
+            return RemoteCommandResult(0, "{}", "")
         if command.startswith("cat "):
-            return Ran(1, "", "No such file or directory")
+            return RemoteCommandResult(1, "", "No such file or directory")
         parts = {"login": "psycopg", "provision": staging_install.IS_PROVISIONED}
         parts |= {f"entry {json.loads(given)['host']}": ""} if "class Visit" in command else {}
         if broken := [key for key in self.site.broken & parts.keys() if parts[key] in command]:
-            return Ran(1, broken[0], "")
+            return RemoteCommandResult(1, broken[0], "")
         if command.endswith((staging_install.RESET, staging_install.LOAD)):
             return OK
-        return await super().run(
-            command.replace("flightmode-staging-migrate", "flightmode-migrate")
-        )
+        return await super().run(command.replace("flightmode-staging-migrate", "flightmode-migrate"))
 
-    def _read_copy(self, command: str) -> Ran:
+    def _read_copy(self, command: str) -> RemoteCommandResult:
         if self.copy is None:
-            return Ran(1, "", "No such file or directory")
+            return RemoteCommandResult(1, "", "No such file or directory")
         users = f'"app" "{self.password}"\n"other" "x"\n'
-        return Ran(0, codec.dump(self.copy).decode() if ".json" in command else users, "")
+        return RemoteCommandResult(0, codec.dump(self.copy).decode() if ".json" in command else users, "")
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
-        assert path != STAGING.environment or (mode, owner) == (0o600, "root:root")
+        assert path != STAGING.environment_file or (mode, owner) == (0o600, "root:root")
         self.files[path] = content.decode()
 
     @property
@@ -98,11 +91,11 @@ class Bed:
         for name, text in (("staging-site", "sesame"), ("app.env", KEY), ("own.env", KEY)):
             write_private(home / "secrets" / name, text)
 
-    async def deploy(self, release: str = "a1") -> Deployed:
+    async def deploy(self, release: str = "a1") -> DeployResult:
         site = self.site
         site.events.clear()
         deploys = StagingDeploy(site.here, site.news.append, site.connect)
-        return await deploys.deploy_commit(Packed(release, release, "", b"source"))
+        return await deploys.deploy_commit(PackedRelease(release, release, "", b"source"))
 
 
 @pytest.fixture
@@ -120,12 +113,10 @@ async def test_a_deploy_names_no_place_of_production_and_drains_nothing(bed: Bed
         assert all(line in each for each in (unit, *bed.fra.commands) if "NoNewPrivileges" in each)
     said = re.sub(r"InaccessiblePaths=\S+", "", "\n".join((*bed.fra.commands, unit)))
     places = (PRODUCTION.user, PRODUCTION.directory, PRODUCTION.deploy_dir, PRODUCTION.slice)
-    assert [
-        each for each in (*places, "flightmode-worker", "flightmode-build") if each in said
-    ] == []
+    assert [each for each in (*places, "flightmode-worker", "flightmode-build") if each in said] == []
     assert "app:first" not in said
-    assert "app:first@10.0.0.1:6433/app" in bed.fra.files[STAGING.environment]
-    assert "KEY" not in bed.fra.files[STAGING.environment]
+    assert "app:first@10.0.0.1:6433/app" in bed.fra.files[STAGING.environment_file]
+    assert "KEY" not in bed.fra.files[STAGING.environment_file]
 
 
 async def test_the_same_commit_migrates_again_only_for_a_new_copy(bed: Bed) -> None:
@@ -134,7 +125,7 @@ async def test_the_same_commit_migrates_again_only_for_a_new_copy(bed: Bed) -> N
     bed.fra.copy, bed.fra.password = replace(COPY, made_wall_s=2.0), "second"
     await bed.deploy()
     assert bed.site.story == "migrate, a1 fra"
-    assert "app:second@10.0.0.2:6433/app" in bed.fra.files[STAGING.environment]
+    assert "app:second@10.0.0.2:6433/app" in bed.fra.files[STAGING.environment_file]
     assert "ip daddr 10.0.0.2 tcp dport 6433" in bed.fra.files[f"{STAGING.directory}/copy.nft"]
 
 
@@ -142,7 +133,7 @@ async def test_the_same_commit_migrates_again_only_for_a_new_copy(bed: Bed) -> N
     "copy",
     [None, replace(COPY, open=False), replace(COPY, until_wall_s=1.0), replace(COPY, user="")],
 )
-async def test_without_a_usable_copy_nothing_is_changed(bed: Bed, copy: Staged | None) -> None:
+async def test_without_a_usable_copy_nothing_is_changed(bed: Bed, copy: StagingCopyRecord | None) -> None:
     bed.ams.copy = copy
     with pytest.raises(StagingCopyUnusable, match="there is no staging copy"):
         await bed.deploy()
@@ -187,7 +178,10 @@ async def test_workers_jobs_and_a_shared_secret_come_only_when_asked(
     more = 'workers = ["mail"]\njobs = ["bills"]\nsecrets_file = "secrets/own.env"'
     bed = Bed(monkeypatch, tmp_path, more)
     await bed.deploy()
-    assert bed.fra.units == [STAGING.web_unit, *map(STAGING.name_worker, ("job.bills", "mail"))]
+    assert bed.fra.units == [
+        STAGING.web_unit,
+        *map(STAGING.worker_unit_name, ("job.bills", "mail")),
+    ]
     assert "production's value in KEY" in bed.site.cautions
 
 
@@ -195,14 +189,14 @@ def test_the_option_never_leads_to_production(
     bed: Bed, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     site, words = bed.site, ("deploy", "--staging", "--during-flight")
-    monkeypatch.setattr(deploy, "Deploys", partial(Deploys, connect=site.connect))
+    monkeypatch.setattr(deploy, "Deployer", partial(Deployer, connect=site.connect))
     monkeypatch.setattr(deploy, "StagingDeploy", partial(StagingDeploy, connect=site.connect))
-    monkeypatch.setattr(deploy, "pack", lambda *_: Packed("a1", "a1", "", b""))
-    monkeypatch.setattr(deploy, "place", lambda _: site.here)
+    monkeypatch.setattr(deploy, "pack_release", lambda *_: PackedRelease("a1", "a1", "", b""))
+    monkeypatch.setattr(deploy, "load_cluster_dir", lambda _: site.here)
     ran = flightmode(capsys, *words)
     assert "a1 answers at https://staging.example.org/" in ran.out
     assert "sesame" not in ran.out + ran.err
     assert "leave out" in flightmode(capsys, *words, "--", "true", "{host}").err
-    site.here = replace(site.here, config=parse(STAGED.replace(TABLE, "")))
+    site.here = replace(site.here, config=parse_config(STAGED.replace(TABLE, "")))
     assert "has no staging site" in flightmode(capsys, *words).err
     assert site.story == "build fra, migrate, a1 fra"

@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.errors import BuildFailed
-from flightmode.model.app import PROJECT_LINK, ROOT
+from flightmode.model.app_paths import PROJECT_LINK, ROOT
 from flightmode.operations.local.progress import News
 from flightmode.parts.app.operations import lock_scripts
-from flightmode.parts.app.operations.machines import Machines
-from flightmode.parts.app.operations.rule import Machine, Record
+from flightmode.parts.app.operations.deploy_rules import DeployMachineState, DeployRecord
+from flightmode.parts.app.operations.machines import DeployMachines
 from flightmode.parts.app.operations.static_catalog import (
     CollectedFolders,
     StaticInventory,
@@ -19,7 +19,7 @@ from flightmode.parts.app.operations.static_catalog import (
     merge_catalogs,
 )
 from flightmode.parts.app.operations.static_files import StaticFiles
-from flightmode.parts.app.operations.static_scripts import publish_current
+from flightmode.parts.app.operations.static_scripts import publish_current_release
 from flightmode.parts.app.operations.static_store import collect_release
 from tests.unit.operations.app.scratch import Scratch
 from tests.unit.operations.app.two_machines import WITH_ENTRY, Site
@@ -39,16 +39,11 @@ class StaticBed:
     news: list[News] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.machines = Machines(parse(TOML, name="it"), self.hosts, self.news.append)
+        self.machines = DeployMachines(parse_config(TOML, name="it"), self.hosts, self.news.append)
         for name, host in self.hosts.items():
             host.program("bin/sync", "#!/bin/sh\n")
-            assert (
-                host.sh(
-                    lock_scripts.take(self.machines.instance, self.machines._token, "jo")
-                ).status
-                == 0
-            )
-            self.machines.seen[name] = Machine(name)
+            assert host.sh(lock_scripts.acquire_lock(self.machines.instance, self.machines._token, "jo")).status == 0
+            self.machines.seen[name] = DeployMachineState(name)
 
     def build(self, name: str, release: str, files: dict[str, str]) -> None:
         write_files(self.hosts[name].root / "releases" / release, files)
@@ -57,7 +52,7 @@ class StaticBed:
 
     def switch(self, name: str, release: str) -> None:
         link = f"ln -sfn releases/{release} {ROOT}/current"
-        assert self.hosts[name].sh(f"{link}\n{publish_current(ROOT)}").status == 0
+        assert self.hosts[name].sh(f"{link}\n{publish_current_release(ROOT)}").status == 0
         self.machines.seen[name] = replace(self.machines.seen[name], current=release)
 
     def read_served(self, name: str) -> dict[str, str]:
@@ -70,11 +65,11 @@ async def test_all_machines_serve_all_releases_and_the_current_one_wins(tmp_path
     static = StaticFiles(bed.machines)
     bed.build("old", "a", {"files/a.css": "a", "files/same": "1", "files/x/y": "a"})
     bed.switch("old", "a")
-    bed.machines.record = Record(history=("a",))
+    bed.machines.record = DeployRecord(history=("a",))
     for name in bed.hosts:
         bed.build(name, "b", {f"files/{name}.css": name, "files/same": "2", "files/x": "b"})
     assert await static.are_outdated()
-    assert await static.share("b", is_new=True) == {}
+    assert await static.sync_to_machines("b", is_new=True) == {}
     assert not await static.are_outdated()
     shared = {"a.css": "a", "old.css": "old", "new.css": "new"}
     assert bed.read_served("old") == shared | {"same": "1", "x/y": "a"}
@@ -93,17 +88,15 @@ async def test_an_application_s_machine_replaces_no_file_of_a_node(tmp_path: Pat
     for name in bed.hosts:
         bed.build(name, "a", {"files/same": name, f"files/{name}.css": name})
     bed.switch("ams", "a")
-    await StaticFiles(bed.machines).share("a", is_new=True)
+    await StaticFiles(bed.machines).sync_to_machines("a", is_new=True)
     (bed.hosts["web"].root / "static/catalog").unlink()
     for name in bed.hosts:
         bed.build(name, "b", {"files/b": "b"})
-    await StaticFiles(bed.machines).share("b", is_new=True)
+    await StaticFiles(bed.machines).sync_to_machines("b", is_new=True)
     assert bed.read_served("ams") == {"same": "ams", "ams.css": "ams", "web.css": "web", "b": "b"}
 
 
-async def test_a_missing_folder_fails_a_deploy_and_no_rollback(
-    site: Site, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_missing_folder_fails_a_deploy_and_no_rollback(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     async def collect(_: StaticFiles, name: str, release: str) -> StaticInventory:
         return StaticInventory(found={release: CollectedFolders({}, missing=("/s/",))})
 
@@ -111,8 +104,8 @@ async def test_a_missing_folder_fails_a_deploy_and_no_rollback(
         site.events.append("share")
 
     await site.deploy("b")
-    site.here = replace(site.here, config=parse(TOML, name="it"))
-    monkeypatch.setattr(StaticFiles, "_collect", collect)
+    site.here = replace(site.here, config=parse_config(TOML, name="it"))
+    monkeypatch.setattr(StaticFiles, "_collect_inventory", collect)
     monkeypatch.setattr(StaticFiles, "_distribute", distribute)
     for _ in range(2):
         with pytest.raises(BuildFailed, match=r'(?s)no static folder "files" for /s/.*Commit it'):

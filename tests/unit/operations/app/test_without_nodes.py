@@ -34,9 +34,7 @@ async def test_a_rollback_goes_on_if_etcd_has_only_just_failed(site: Site) -> No
     assert "`flightmode undrain ams`" in site.cautions, "etcd may have recorded the drain"
 
 
-@pytest.mark.parametrize(
-    ("event", "left"), [("drain ams", {"ams"}), ("a ams", {"ams"}), ("undrain ams", set())]
-)
+@pytest.mark.parametrize(("event", "left"), [("drain ams", {"ams"}), ("a ams", {"ams"}), ("undrain ams", set())])
 async def test_the_next_deploy_ends_a_drain_that_a_rollback_could_not_end(
     site: Site, event: str, left: set[str]
 ) -> None:
@@ -65,7 +63,7 @@ async def test_a_rollback_needs_no_certificate(site: Site, monkeypatch: pytest.M
         raise errors.FileMissing("client.key does not exist")
 
     await site.deploy("b")
-    monkeypatch.setattr(ClusterDir, "tls", tls)
+    monkeypatch.setattr(ClusterDir, "find_operator_cert", tls)
     site.hosts["fra"].is_off = True
     with pytest.raises(errors.MachineLeftOut, match="a runs on ams"):
         await site.deploys("fra").rollback()

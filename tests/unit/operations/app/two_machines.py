@@ -13,21 +13,21 @@ from typing import Any
 
 import pytest
 
-from flightmode.config import parse
-from flightmode.config.site import site_of
+from flightmode.config import parse_config
+from flightmode.config.entry_site import site_of
 from flightmode.errors import HostUnreachable, NodeUnreachable, StoreUnknown
-from flightmode.model.entry import AppState, Drain, EntryReport, Wishes
-from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, HeardEntry
-from flightmode.operations.clients.api import Answer
+from flightmode.model.entry import AppState, EntryReport, EntryRequests, MachineDrain
+from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, LatestEntryReport
+from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News
 from flightmode.parts.app.operations import traffic
-from flightmode.parts.app.operations.commit import Packed
-from flightmode.parts.app.operations.deploy import Deployed, Deploys
+from flightmode.parts.app.operations.commit import PackedRelease
+from flightmode.parts.app.operations.deploy import Deployer, DeployResult
 from flightmode.parts.app.operations.health_check import UNHEALTHY
 from flightmode.parts.app.operations.lock_scripts import BUSY
-from flightmode.parts.entry.rules import wishes as rules
-from flightmode.remote.port import Ran, Remote
+from flightmode.parts.entry.rules import drain_requests
+from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.store import codec
 from tests.unit.config.test_entry_edit import TEXT
 
@@ -39,7 +39,7 @@ stop_s = 1
 """
 WITH_ENTRY = TEXT + APP
 WITHOUT_ENTRY = TEXT.partition("[entry]")[0] + APP
-OK = Ran(0, "", "")
+OK = RemoteCommandResult(0, "", "")
 
 
 class Killed(BaseException):
@@ -69,27 +69,27 @@ class Host:
         fails = {self.current, self.name, f"{self.current}@{self.name}"} & self.site.broken
         return bool(self.current) and not fails and not self.is_off
 
-    async def run(self, command: str, stdin: bytes | None = None, **_: object) -> Ran:
+    async def run(self, command: str, stdin: bytes | None = None, **_: object) -> RemoteCommandResult:
         if command.startswith('echo "now'):
             said = {"now": 1, "current": self.current, "passed": self.passed}
             said |= {"migrated": self.migrated, "deploys.json": self.record}
             said |= {"missing": "" if self.is_set_up else "run"}
             facts = [*said.items(), *(("built", each) for each in self.built)]
-            return Ran(0, "".join(f"{key} {value}\n" for key, value in facts if value), "")
+            return RemoteCommandResult(0, "".join(f"{key} {value}\n" for key, value in facts if value), "")
         if "flock 8" in command and self.is_locked:
-            return Ran(BUSY, "jo@laptop\n", "")
+            return RemoteCommandResult(BUSY, "jo@laptop\n", "")
         if command.startswith("sha256sum"):
-            return Ran(0, self.differs, "")
+            return RemoteCommandResult(0, self.differs, "")
         if command.startswith("base64"):
-            return Ran(0, base64.encodebytes(self.archive).decode(), "")
+            return RemoteCommandResult(0, base64.encodebytes(self.archive).decode(), "")
         if command.endswith("sha256sum -- *"):
             digest = hashlib.sha256(self.archive).hexdigest()
-            return Ran(0, "".join(f"{digest}  {each}\n" for each in self.built), "")
+            return RemoteCommandResult(0, "".join(f"{digest}  {each}\n" for each in self.built), "")
         if command.startswith("set -e\ndraft="):
             self.received = stdin
         return self._step(command) if command.startswith("exec 9>") else OK
 
-    def _step(self, command: str) -> Ran:
+    def _step(self, command: str) -> RemoteCommandResult:
         site = self.site
         written = re.search(r"^printf '%s\\n' (.*) > \S+/draft$", command, re.MULTILINE)
         text = shlex.split(written[1])[0] if written else ""
@@ -98,12 +98,12 @@ class Host:
             site.happened("")
         elif found := re.search(r"^sync -f \S+/(\w+)$", command, re.MULTILINE):
             if "build" in site.broken:
-                return Ran(1, "no such package", "")
+                return RemoteCommandResult(1, "no such package", "")
             self.built.add(found[1])
             site.happened(f"build {self.name}")
         elif "--unit=flightmode-migrate" in command:
             if "migrate" in site.broken:
-                return Ran(1, "canceling statement due to lock timeout", "")
+                return RemoteCommandResult(1, "canceling statement due to lock timeout", "")
             self.migrated = text
             site.happened("migrate")
         elif "systemctl restart" in command or "systemctl stop" in command:
@@ -112,7 +112,7 @@ class Host:
             self.passed = text if self.is_up else ""
             site.happened(f"{text or 'stop'} {self.name}")
         is_sick = "def wait(" in command and not self.is_up
-        return Ran(UNHEALTHY, "it keeps exiting\nImportError", "") if is_sick else OK
+        return RemoteCommandResult(UNHEALTHY, "it keeps exiting\nImportError", "") if is_sick else OK
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
         raise AssertionError(path)
@@ -124,10 +124,10 @@ class Site:
     """The nodes.  Their entries obey at once."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, text: str = WITH_ENTRY) -> None:
-        self.here = ClusterDir(parse(text, name="it"), Path("flightmode.toml"))
+        self.here = ClusterDir(parse_config(text, name="it"), Path("flightmode.toml"))
         self.web = site_of(self.here.config)
         self.hosts = {name: Host(name, self) for name in ("ams", "fra")}
-        self.wishes, self.wall_s = Wishes(), 1000.0
+        self.wishes, self.wall_s = EntryRequests(), 1000.0
         self.broken = set[str]()
         """Releases, machines, "RELEASE@MACHINE", "build" or "migrate"."""
         self.breaks_with_customers = self.silent = self.deaf = ""
@@ -139,17 +139,17 @@ class Site:
         self.lives = -1
         """The number of changes after which the operator's computer is killed."""
         self.events, self.news = list[str](), list[News]()
-        monkeypatch.setattr(traffic, "by_operator", self._client)
+        monkeypatch.setattr(traffic, "operator_client", self._client)
         monkeypatch.setattr(traffic, "FOLLOW_S", 0)
-        monkeypatch.setattr(ClusterDir, "tls", lambda *_: (Path(), "client"))
+        monkeypatch.setattr(ClusterDir, "find_operator_cert", lambda *_: (Path(), "client"))
 
-    def deploys(self, *without: str) -> Deploys:
+    def deploys(self, *without: str) -> Deployer:
         self.events.clear()
         self.news.clear()
-        return Deploys(self.here, self.news.append, without, self.connect)
+        return Deployer(self.here, self.news.append, without, self.connect)
 
-    async def deploy(self, release: str, *without: str) -> Deployed:
-        return await self.deploys(*without).commit(Packed(release, release, "", b"source"))
+    async def deploy(self, release: str, *without: str) -> DeployResult:
+        return await self.deploys(*without).deploy_commit(PackedRelease(release, release, "", b"source"))
 
     @property
     def story(self) -> str:
@@ -178,7 +178,7 @@ class Site:
         if self.lives == 0:
             raise Killed
 
-    async def connect(self, _: ClusterDir, name: str) -> Remote:
+    async def connect(self, _: ClusterDir, name: str) -> RemoteHost:
         if self.hosts[name].is_off:
             raise HostUnreachable(f"{name} can't be reached")
         return self.hosts[name]
@@ -186,32 +186,31 @@ class Site:
     def seen(self) -> EntryOverview:
         assert self.web is not None
         apps = tuple(
-            AppState(n, host.is_up, n in self.drained - {self.deaf}, self.web_sockets)
-            for n, host in self.hosts.items()
+            AppState(n, host.is_up, n in self.drained - {self.deaf}, self.web_sockets) for n, host in self.hosts.items()
         )
         heard = tuple(
-            HeardEntry(0.0, EntryReport(name, obeys=1, apps=apps))
+            LatestEntryReport(0.0, EntryReport(name, obeys=1, apps=apps))
             for name in self.hosts
             if name not in self.silent
         )
         return EntryOverview(self.web, self.wall_s, 60.0, heard, self.records_ago_s, 1, self.wishes)
 
-    async def all(self, _: str) -> tuple[list[Answer], dict[str, object]]:
+    async def all(self, _: str) -> tuple[list[NodeResponse], dict[str, object]]:
         if not self.nodes_answer:
             raise NodeUnreachable("no node answers")
-        return [Answer("wit", 200, codec.to_data(self.seen()))], {}
+        return [NodeResponse("wit", 200, codec.to_data(self.seen()))], {}
 
-    async def post_to(self, node: str, path: str, body: dict[str, Any]) -> Answer:
+    async def post_to(self, node: str, path: str, body: dict[str, Any]) -> NodeResponse:
         assert self.web is not None
         if not self.etcd_answers:
             raise StoreUnknown("etcd does not answer")
         if path == DRAIN_PATH:
-            self.wishes = rules.drain(self.wishes, Drain(**body, wall_s=self.wall_s), self.seen())
+            self.wishes = drain_requests.add_drain(self.wishes, MachineDrain(**body, wall_s=self.wall_s), self.seen())
         else:
-            self.wishes = rules.undrain(self.wishes, body["machine"], self.web)
+            self.wishes = drain_requests.remove_drain(self.wishes, body["machine"], self.web)
             self.broken |= {self.hosts[body["machine"]].current} & {self.breaks_with_customers}
         self.happened(f"{path.rpartition('/')[2]} {body['machine']}")
-        return Answer(node, 202, {"revision": 1})
+        return NodeResponse(node, 202, {"revision": 1})
 
     @asynccontextmanager
     async def _client(self, *_: object) -> AsyncIterator["Site"]:

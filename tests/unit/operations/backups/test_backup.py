@@ -8,14 +8,16 @@ from typing import Any, cast
 
 import pytest
 
-from flightmode.api.routes.backups import BackupWish, ask_for_backup, ask_for_rehearsal, backups_of
+from flightmode.api.routes.backups import BackupWish, build_backups_answer, request_backup, request_rehearsal
 from flightmode.errors import ArchiveError, NodeUnreachable, ProgramMissing, RequestUnfinished
-from flightmode.model.archive import BACKUP_DUTY, REHEARSAL_DUTY, BackupKind, Contents
-from flightmode.operations.backups.backup import Pace, back_up, rehearse
-from flightmode.operations.clients.api import Answer, Cluster
+from flightmode.model.backup_archive import BACKUP_DUTY, REHEARSAL_DUTY, BackupKind, RepositoryContents
+from flightmode.operations.backups.backup import WaitClock
+from flightmode.operations.backups.backup import request_backup as back_up
+from flightmode.operations.backups.backup import request_rehearsal as rehearse
+from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.operations.local.progress import News
-from flightmode.steward.backups.rehearsal import Rehearse
-from flightmode.steward.duty import Duty, Where
+from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
+from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.loop import Steward
 from flightmode.store import codec, keys
 from flightmode.store.port import Delete, Put
@@ -42,21 +44,21 @@ class Person:
     """Whether another user requests an incremental backup right after this one's request."""
     left_out: tuple[str, ...] = ()
 
-    async def post(self, path: str, body: dict[str, Any]) -> Answer:
+    async def post(self, path: str, body: dict[str, Any]) -> NodeResponse:
         store = MemoryStore(self.stage.world.cluster)
         if path == "/backups/rehearsal":
-            return Answer("ams", 202, (await ask_for_rehearsal(store, "main", "ada")).model_dump())
-        accepted = await ask_for_backup(store, "main", BackupWish(**body), "ada")
+            return NodeResponse("ams", 202, (await request_rehearsal(store, "main", "ada")).model_dump())
+        accepted = await request_backup(store, "main", BackupWish(**body), "ada")
         if self.rival:
-            await ask_for_backup(store, "main", BackupWish(full=False), "bob")
-        return Answer("ams", 202, accepted.model_dump())
+            await request_backup(store, "main", BackupWish(full=False), "bob")
+        return NodeResponse("ams", 202, accepted.model_dump())
 
-    async def best(self, *_: object) -> Answer:
+    async def best(self, *_: object) -> NodeResponse:
         if not self.answers:
             raise NodeUnreachable("no node answers")
         world = self.stage.world
-        found = await backups_of(MemoryStore(world.cluster), "main", world.now)
-        return Answer("ams", 200, found.model_dump(mode="json", exclude=set(self.left_out)))
+        found = await build_backups_answer(MemoryStore(world.cluster), "main", world.now)
+        return NodeResponse("ams", 200, found.model_dump(mode="json", exclude=set(self.left_out)))
 
     async def pause(self, _: float) -> None:
         self.stage.world.now += 5
@@ -66,23 +68,21 @@ class Person:
         await asyncio.gather(*(t for t in asyncio.all_tasks() if t.get_name() == "archive"))
 
     async def backs_up(self, *, full: bool = False) -> dict[str, Any]:
-        pace, api = Pace(lambda: self.waited_s, self.pause), cast("Cluster", self)
+        pace, api = WaitClock(lambda: self.waited_s, self.pause), cast("ClusterClient", self)
         return await back_up(api, full=full, wait_s=3600, report=self.said.append, pace=pace)
 
     async def rehearses(self) -> dict[str, Any]:
-        pace, api = Pace(lambda: self.waited_s, self.pause), cast("Cluster", self)
+        pace, api = WaitClock(lambda: self.waited_s, self.pause), cast("ClusterClient", self)
         return await rehearse(api, wait_s=3600, report=self.said.append, pace=pace)
 
 
 def standby(stage: Stage, room: Path, kind: type[MemoryArchive] = MemoryArchive) -> Steward:
     archive = kind(stage.repository, "1", room, lambda: stage.world.now)
-    work = Rehearse(archive, Server(room), 0.0).work
-    return stage.world.steward("fra", Duty(REHEARSAL_DUTY, Where.STANDBY, 1.0, work))
+    work = RehearsalDuty(archive, Server(room), 0.0).work
+    return stage.world.steward("fra", Duty(REHEARSAL_DUTY, DutyPlacement.STANDBY, 1.0, work))
 
 
-@pytest.mark.parametrize(
-    ("asks", "work"), [(Person.backs_up, "backups"), (Person.rehearses, "rehearsals")]
-)
+@pytest.mark.parametrize(("asks", "work"), [(Person.backs_up, "backups"), (Person.rehearses, "rehearsals")])
 async def test_without_a_steward_it_says_so_and_ends(stage: Stage, asks: Any, work: str) -> None:
     person = Person(stage, [])
     with pytest.raises(RequestUnfinished, match=f"no steward runs {work}") as ended:
@@ -93,9 +93,7 @@ async def test_without_a_steward_it_says_so_and_ends(stage: Stage, asks: Any, wo
 
 
 @pytest.mark.parametrize("written", [0, 1], ids=["quiet", "busy"])
-async def test_a_storage_that_stays_away_ends_it_and_the_request_stays(
-    stage: Stage, written: int
-) -> None:
+async def test_a_storage_that_stays_away_ends_it_and_the_request_stays(stage: Stage, written: int) -> None:
     stage.repository.answers = False
     stage.server.write(written)
     person = Person(stage, [stage.steward])
@@ -115,9 +113,7 @@ async def test_a_backup_that_died_with_its_steward_is_not_waited_for(stage: Stag
     stage.server.write(1)
     await stage.stored()
     left = codec.dump(replace(await stage.kept(), running=BackupKind.FULL))
-    await MemoryStore(stage.world.cluster).commit(
-        (), (Put(keys.report("main", BACKUP_DUTY), left),)
-    )
+    await MemoryStore(stage.world.cluster).commit((), (Put(keys.duty_report("main", BACKUP_DUTY), left),))
     with pytest.raises(RequestUnfinished, match="does not answer"):
         await Person(stage, [stage.steward]).backs_up()
 
@@ -148,24 +144,22 @@ async def test_a_request_that_another_one_replaces_ends_with_that_one(stage: Sta
         await person.backs_up(full=True)
 
 
-async def test_a_cached_answer_does_not_end_a_request_with_the_previous_one(
-    stage: Stage, tmp_path: Path
-) -> None:
+async def test_a_cached_answer_does_not_end_a_request_with_the_previous_one(stage: Stage, tmp_path: Path) -> None:
     class Cached(Person):
         """The first answer after a request is from before it."""
 
-        old: Answer | None = None
+        old: NodeResponse | None = None
 
-        async def post(self, path: str, body: dict[str, Any]) -> Answer:
+        async def post(self, path: str, body: dict[str, Any]) -> NodeResponse:
             self.old = await super().best()
             return await super().post(path, body)
 
-        async def best(self, *_: object) -> Answer:
+        async def best(self, *_: object) -> NodeResponse:
             old, self.old = self.old, None
             return old or await super().best()
 
     class Refusing(MemoryArchive):
-        async def contents(self) -> Contents:
+        async def read_contents(self) -> RepositoryContents:
             raise ArchiveError(f"refused at {stage.world.now}")
 
     person = Cached(stage, [stage.steward, standby(stage, tmp_path, Refusing)])
@@ -184,12 +178,10 @@ async def test_a_node_of_an_earlier_version_is_not_taken_for_a_silent_one(stage:
         await person.backs_up()
 
 
-async def test_a_rehearsal_does_not_wait_for_a_first_backup_that_cannot_be_made(
-    stage: Stage, tmp_path: Path
-) -> None:
+async def test_a_rehearsal_does_not_wait_for_a_first_backup_that_cannot_be_made(stage: Stage, tmp_path: Path) -> None:
     stage.repository.copies.clear()
     stage.repository.answers = False
-    forget = Delete(keys.report("main", BACKUP_DUTY))
+    forget = Delete(keys.duty_report("main", BACKUP_DUTY))
     await MemoryStore(stage.world.cluster).commit((), (forget,))
     stage.restart()
     person = Person(stage, [stage.steward, standby(stage, tmp_path)])
@@ -200,7 +192,7 @@ async def test_a_rehearsal_does_not_wait_for_a_first_backup_that_cannot_be_made(
 
 async def test_a_rehearsal_without_pgbackrest_fails(stage: Stage, tmp_path: Path) -> None:
     class Missing(MemoryArchive):
-        async def contents(self) -> Contents:
+        async def read_contents(self) -> RepositoryContents:
             raise ProgramMissing("pgbackrest is not installed")
 
     stage.server.write(1)

@@ -8,18 +8,16 @@ import pytest
 
 from flightmode.errors import NoSuchTransaction
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History, Switch
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.model.transaction import TransactionId
-from flightmode.parts.undo.operations.changes import Wal
-from flightmode.postgres.wal.retention import Written
+from flightmode.parts.undo.operations.changes import PrimaryWal
+from flightmode.postgres.wal.retention import WalWritePosition
 from tests.unit.postgres.sample_node import CONFIG
 
 
 @pytest.mark.parametrize("wanted", ["1-500", "1-600", "2-600", "3-400", "3-900"])
-async def test_an_id_of_another_history_never_finds_the_transaction_at_its_place(
-    wanted: str, tmp_path: Path
-) -> None:
+async def test_an_id_of_another_history_never_finds_the_transaction_at_its_place(wanted: str, tmp_path: Path) -> None:
     config = replace(CONFIG, socket_dir=tmp_path)
-    written = Written("7", Lsn(0x900), History(3, (Switch(1, Lsn(0x500)),)), 1 << 20)
+    written = WalWritePosition("7", Lsn(0x900), TimelineHistory(3, (TimelineSwitch(1, Lsn(0x500)),)), 1 << 20)
     with pytest.raises(NoSuchTransaction, match="not in the history of today's data"):
-        await Wal(config, Mock(), written).find(TransactionId.parse(wanted))
+        await PrimaryWal(config, Mock(), written).find_transaction(TransactionId.parse(wanted))

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from flightmode.errors import MomentUnreachable
-from flightmode.model.archive import Segment
-from flightmode.operations.backups.end_marker import have_marked
+from flightmode.model.backup_archive import WalSegment
+from flightmode.operations.backups.marker_commit import request_marker_commit
 from simulator.memory.store import MemoryStore
 from tests.unit.steward.test_duties import SIZE, Stage, stage
 
@@ -14,7 +14,7 @@ __all__ = ["stage"]
 
 
 async def asks(stage: Stage, within_s: float) -> None:
-    await have_marked(MemoryStore(stage.world.cluster), "main", within_s)
+    await request_marker_commit(MemoryStore(stage.world.cluster), "main", within_s)
 
 
 async def test_one_commit_is_made_and_told_only_once_it_is_stored(stage: Stage) -> None:
@@ -27,7 +27,7 @@ async def test_one_commit_is_made_and_told_only_once_it_is_stored(stage: Stage) 
     for _ in range(2):
         assert (await stage.stored()).wish is not None
     assert stage.server.transactions == 1
-    assert Segment(1, 1).name(SIZE) in stage.repository.stored
+    assert WalSegment(1, 1).file_name(SIZE) in stage.repository.stored
 
 
 async def test_a_problem_of_the_storage_is_named(stage: Stage) -> None:

@@ -7,64 +7,64 @@ from typing import cast
 import pytest
 
 from flightmode.errors import ArchiveTaken
-from flightmode.model.archive import ARCHIVE_DUTY, Branch, Lineage, WalReport
+from flightmode.model.backup_archive import ARCHIVE_DUTY, Lineage, LineageBranch, WalReport
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History, Switch
-from flightmode.operations.backups.end_marker import is_storage_taken, reported_lineage
-from flightmode.operations.backups.restore import Restoring
-from flightmode.operations.local.progress import ignore
-from flightmode.postgres.restore.server import Scratch
-from flightmode.postgres.wal.retention import Archiving, Written
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.operations.backups.marker_commit import is_storage_taken, read_reported_lineage
+from flightmode.operations.backups.restore import NodeRestore
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.postgres.wal.retention import LocalWal, WalWritePosition
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.steward.backups.fake_restore import SIZE, Storage, name_of
 
-THEIRS = History(2, (Switch(1, Lsn(2 * SIZE)),))
+THEIRS = TimelineHistory(2, (TimelineSwitch(1, Lsn(2 * SIZE)),))
 """A copy of the cluster's machines has failed over, and has recorded that in the storage."""
 
 
-async def lineage_on(primary: History, reported: History | None) -> Lineage:
-    async def written() -> Written:
-        return Written("1", Lsn(9 * SIZE), primary, SIZE)
+async def lineage_on(primary: TimelineHistory, reported: TimelineHistory | None) -> Lineage:
+    async def written() -> WalWritePosition:
+        return WalWritePosition("1", Lsn(9 * SIZE), primary, SIZE)
 
     async def report() -> Lineage | None:
-        return None if reported is None else Lineage((Branch(reported),), reported.timeline)
+        return None if reported is None else Lineage((LineageBranch(reported),), reported.timeline)
 
-    storage = Storage({name_of(1): []}, branches=(Branch(THEIRS, newest_wall_s=50.0),))
-    server = cast(Archiving, SimpleNamespace(written=written))
-    doing = Restoring(storage.archive, server, cast(Scratch, None), ignore, reported=report)
-    return (await doing.catalog()).lineage
+    storage = Storage({name_of(1): []}, branches=(LineageBranch(THEIRS, newest_wall_s=50.0),))
+    server = cast(LocalWal, SimpleNamespace(written=written))
+    doing = NodeRestore(storage.archive, server, cast(ScratchServer, None), ignore_progress, reported=report)
+    return (await doing.read_backup_catalog()).lineage
 
 
-@pytest.mark.parametrize("ours", [History(1), History(2, (Switch(1, Lsn(5 * SIZE)),))])
-async def test_the_history_that_a_copy_has_recorded_is_not_restored(ours: History) -> None:
-    assert await lineage_on(ours, ours) == Lineage((Branch(ours),), 2)
+@pytest.mark.parametrize("ours", [TimelineHistory(1), TimelineHistory(2, (TimelineSwitch(1, Lsn(5 * SIZE)),))])
+async def test_the_history_that_a_copy_has_recorded_is_not_restored(ours: TimelineHistory) -> None:
+    assert await lineage_on(ours, ours) == Lineage((LineageBranch(ours),), 2)
     with pytest.raises(ArchiveTaken, match="another history"):
         await lineage_on(ours, None)
 
 
 async def test_a_primary_that_was_replaced_restores_the_history_of_its_successor() -> None:
-    assert (await lineage_on(History(1), THEIRS)).live.history == THEIRS
+    assert (await lineage_on(TimelineHistory(1), THEIRS)).live_branch.history == THEIRS
 
 
 @pytest.mark.parametrize(
-    ("problem", "followed"), [(str(ArchiveTaken("timeline 2")), History(1)), (None, THEIRS)]
+    ("problem", "followed"), [(str(ArchiveTaken("timeline 2")), TimelineHistory(1)), (None, THEIRS)]
 )
 async def test_a_standby_does_not_follow_a_history_that_the_leader_disowns(
-    problem: str | None, followed: History
+    problem: str | None, followed: TimelineHistory
 ) -> None:
     async def written() -> None: ...
 
-    store, ours = MemoryStore(MemoryCluster()), Lineage((Branch(History(1)),))
+    store, ours = MemoryStore(MemoryCluster()), Lineage((LineageBranch(TimelineHistory(1)),))
     report = WalReport("ams", 60.0, "1", Lsn(9 * SIZE), problem=problem, lineage=ours)
-    await store.commit((), (Put(keys.report("main", ARCHIVE_DUTY), codec.dump(report)),))
-    doing = Restoring(
-        Storage({name_of(1): []}, branches=(Branch(THEIRS, newest_wall_s=50.0),)).archive,
-        cast(Archiving, SimpleNamespace(written=written)),
-        cast(Scratch, None),
-        ignore,
-        reported=partial(reported_lineage, store, "main"),
+    await store.commit((), (Put(keys.duty_report("main", ARCHIVE_DUTY), codec.dump(report)),))
+    doing = NodeRestore(
+        Storage({name_of(1): []}, branches=(LineageBranch(THEIRS, newest_wall_s=50.0),)).archive,
+        cast(LocalWal, SimpleNamespace(written=written)),
+        cast(ScratchServer, None),
+        ignore_progress,
+        reported=partial(read_reported_lineage, store, "main"),
         is_taken=partial(is_storage_taken, store, "main"),
     )
-    assert (await doing.catalog()).lineage.live.history == followed
+    assert (await doing.read_backup_catalog()).lineage.live_branch.history == followed

@@ -10,24 +10,23 @@ from typing import cast
 
 import pytest
 
-from flightmode.errors import (
-    ArchiveUnreachable,
-    MomentUnreachable,
-    RequestRefused,
-    RequestWrong,
-    StoreUnknown,
-)
-from flightmode.model.cluster import ClusterState, Mode, Pause
+from flightmode.errors import ArchiveUnreachable, MomentUnreachable, RequestRefused, RequestWrong, StoreUnknown
+from flightmode.model.cluster_state import ClusterPause, ClusterState, CommitMode
 from flightmode.model.lsn import NOWHERE
-from flightmode.model.timeline import History
-from flightmode.operations.backups.restore import Restoring
-from flightmode.operations.backups.restore_in_place import GoingBack, Terms, to_its_end, whole_at
-from flightmode.postgres.wal.retention import Written
+from flightmode.model.timeline import TimelineHistory
+from flightmode.operations.backups.restore import NodeRestore
+from flightmode.operations.backups.restore_in_place import (
+    InPlaceRestore,
+    RestoreTerms,
+    run_uninterrupted,
+    validate_in_place_options,
+)
+from flightmode.postgres.wal.retention import WalWritePosition
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Op, Put, Txn
 from simulator.memory.store import MemoryCluster, MemoryStore
 
-PAUSED = ClusterState("1", 7, "ams", Mode.SYNC, ("fra",), 1, "test", 0.0, pause=Pause(1e12, "ada"))
+PAUSED = ClusterState("1", 7, "ams", CommitMode.SYNC, ("fra",), 1, "test", 0.0, pause=ClusterPause(1e12, "ada"))
 RUNNING = replace(PAUSED, pause=None)
 
 
@@ -60,22 +59,20 @@ async def cluster_in(state: ClusterState) -> MemoryCluster:
 @pytest.mark.parametrize("carried_out", [True, False])
 async def test_an_unknown_outcome_begins_one_term_and_not_two(carried_out: bool) -> None:
     store = Doubtful(await cluster_in(PAUSED), carries_out=carried_out)
-    terms = Terms("ams", "main", ("ams", "fra"), store)
-    assert await terms.begin(7, 0.0) == 8
-    state, _ = await terms.now()
-    assert (state.term, state.mode, state.passed_over) == (8, Mode.SOLO, ("fra",))
+    terms = RestoreTerms("ams", "main", ("ams", "fra"), store)
+    assert await terms.begin_restored_term(7, 0.0) == 8
+    state, _ = await terms.read_cluster_state()
+    assert (state.term, state.mode, state.passed_over) == (8, CommitMode.SOLO, ("fra",))
 
 
-@pytest.mark.parametrize(
-    "found", [replace(PAUSED, leader="fra", term=8), replace(PAUSED, pause=None)]
-)
+@pytest.mark.parametrize("found", [replace(PAUSED, leader="fra", term=8), replace(PAUSED, pause=None)])
 async def test_nothing_is_changed_once_somebody_else_leads_or_the_pause_is_over(
     found: ClusterState,
 ) -> None:
-    terms = Terms("ams", "main", ("ams", "fra"), MemoryStore(await cluster_in(found)))
+    terms = RestoreTerms("ams", "main", ("ams", "fra"), MemoryStore(await cluster_in(found)))
     with pytest.raises(RequestRefused, match="nothing was changed"):
-        await terms.begin(7, 0.0)
-    assert (await terms.now())[0] == found
+        await terms.begin_restored_term(7, 0.0)
+    assert (await terms.read_cluster_state())[0] == found
 
 
 async def test_ctrl_c_does_not_leave_half_of_it() -> None:
@@ -86,7 +83,7 @@ async def test_ctrl_c_does_not_leave_half_of_it() -> None:
         await may_end.wait()
         return "done"
 
-    task = asyncio.create_task(to_its_end(work(), told.append))
+    task = asyncio.create_task(run_uninterrupted(work(), told.append))
     await began.wait()
     task.cancel()
     await asyncio.sleep(0)
@@ -98,11 +95,11 @@ async def test_ctrl_c_does_not_leave_half_of_it() -> None:
 
 def test_the_whole_cluster_goes_back_only_if_a_person_means_that() -> None:
     """A user who types `--in-place --table orders` wants to restore one table, not the cluster."""
-    assert whole_at(100.0, None) == 100.0
+    assert validate_in_place_options(100.0, None) == 100.0
     with pytest.raises(RequestWrong, match="to restore only orders"):
-        whole_at(100.0, ["orders"])
+        validate_in_place_options(100.0, ["orders"])
     with pytest.raises(RequestWrong, match="needs --at"):
-        whole_at(None, None)
+        validate_in_place_options(None, None)
 
 
 class Machine:
@@ -115,21 +112,21 @@ class Machine:
             check_can_replace=lambda: None,
             written=self._on(timeline),
             settle=self._notes("settled"),
-            replacing=self._replacing,
+            prepare_data_dir_swap=self._replacing,
             remove=self._notes("removed"),
         )
         restoring = SimpleNamespace(
             scratch=scratch,
             server=SimpleNamespace(written=self._on(2)),
-            bring_up=self._notes("restored"),
-            store_latest=self._store_latest,
+            start_scratch_server=self._notes("restored"),
+            archive_latest_wal=self._store_latest,
         )
-        self._restoring = cast(Restoring, restoring)
-        self.terms = Terms("ams", "main", ("ams", "fra"), MemoryStore(cluster))
+        self._restoring = cast(NodeRestore, restoring)
+        self.terms = RestoreTerms("ams", "main", ("ams", "fra"), MemoryStore(cluster))
 
-    def _on(self, timeline: int) -> Callable[[], Awaitable[Written]]:
-        async def written() -> Written:
-            return Written("1", NOWHERE, History(timeline), 1 << 20)
+    def _on(self, timeline: int) -> Callable[[], Awaitable[WalWritePosition]]:
+        async def written() -> WalWritePosition:
+            return WalWritePosition("1", NOWHERE, TimelineHistory(timeline), 1 << 20)
 
         return written
 
@@ -155,12 +152,12 @@ class Machine:
     async def resume(self) -> None:
         self.did.append("resumed")
 
-    async def serves(self, term: int) -> None:
+    async def wait_until_writable(self, term: int) -> None:
         self.did.append(f"serves {term}")
 
     async def go(self) -> Path:
         stop = self._notes("stopped")
-        return (await GoingBack(self.terms, self._restoring, self, stop, self.said.append).go(0))[1]
+        return (await InPlaceRestore(self.terms, self._restoring, self, stop, self.said.append).run(0))[1]
 
 
 async def test_the_exchange_is_prepared_and_the_latest_wal_is_stored_before_the_stop() -> None:

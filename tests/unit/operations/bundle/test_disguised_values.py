@@ -5,9 +5,9 @@ from collections import Counter
 
 import pytest
 
-from flightmode.parts.history.bundle.known_secrets import values_in
-from flightmode.parts.history.bundle.postgres_log import without_values
-from flightmode.parts.history.bundle.redact import redacted
+from flightmode.parts.history.bundle.known_secrets import extract_secrets
+from flightmode.parts.history.bundle.redact import redact_secrets
+from flightmode.parts.history.bundle.redact_postgres_log import redact_postgres_log
 
 PREFIX = "2026-12-21 03:00:00.000 UTC [38001] "
 
@@ -23,7 +23,7 @@ PREFIX = "2026-12-21 03:00:00.000 UTC [38001] "
 )
 def test_a_value_in_a_message_that_begins_like_a_known_one_is_removed(lines: list[str]) -> None:
     known = f"{PREFIX}00000 LOG:  recovery stopping before commit\n"
-    kept = without_values("".join(f"{PREFIX}{each}\n" for each in lines) + known, Counter())
+    kept = redact_postgres_log("".join(f"{PREFIX}{each}\n" for each in lines) + known, Counter())
     assert "bob" not in kept
     assert kept.endswith(known)
 
@@ -38,7 +38,7 @@ def test_a_value_in_a_message_that_begins_like_a_known_one_is_removed(lines: lis
     ],
 )
 def test_an_unknown_secret_is_found_by_the_word_before_it(line: str) -> None:
-    assert "hunter" not in redacted(line, (), Counter())
+    assert "hunter" not in redact_secrets(line, (), Counter())
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ def test_an_unknown_secret_is_found_by_the_word_before_it(line: str) -> None:
     ],
 )
 def test_a_value_that_looks_like_a_name_is_removed(lines: list[str]) -> None:
-    assert "bob" not in without_values("".join(f"{PREFIX}{each}\n" for each in lines), Counter())
+    assert "bob" not in redact_postgres_log("".join(f"{PREFIX}{each}\n" for each in lines), Counter())
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ def test_a_value_that_looks_like_a_name_is_removed(lines: list[str]) -> None:
     ],
 )
 def test_the_names_that_an_expert_needs_stay(line: str) -> None:
-    assert without_values(f"{PREFIX}{line}\n", Counter()) == f"{PREFIX}{line}\n"
+    assert redact_postgres_log(f"{PREFIX}{line}\n", Counter()) == f"{PREFIX}{line}\n"
 
 
 @pytest.mark.parametrize(
@@ -89,14 +89,12 @@ def test_the_names_that_an_expert_needs_stay(line: str) -> None:
     ],
 )
 def test_a_value_that_flightmode_s_own_logs_quote_is_removed(said: str) -> None:
-    assert redacted(f"{said}\nnext", (), Counter()).endswith("[***]\nnext")
-    kept = redacted(json.dumps({"what": said, "term": 7}), (), Counter(), is_json=True)
-    assert "bob" not in kept + redacted(said, (), Counter())
+    assert redact_secrets(f"{said}\nnext", (), Counter()).endswith("[***]\nnext")
+    kept = redact_secrets(json.dumps({"what": said, "term": 7}), (), Counter(), is_json=True)
+    assert "bob" not in kept + redact_secrets(said, (), Counter())
     assert json.loads(kept)["term"] == 7
 
 
-@pytest.mark.parametrize(
-    "content", ["KEY=hunter2222\r\n".encode("utf-16"), b'KEY={"id": "a", "k": "hunter2222"}']
-)
+@pytest.mark.parametrize("content", ["KEY=hunter2222\r\n".encode("utf-16"), b'KEY={"id": "a", "k": "hunter2222"}'])
 def test_a_secret_is_known_in_each_format_of_its_file(content: bytes) -> None:
-    assert "hunter2222" in values_in(".env", content)
+    assert "hunter2222" in extract_secrets(".env", content)

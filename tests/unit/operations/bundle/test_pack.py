@@ -15,14 +15,15 @@ from urllib.parse import quote, quote_plus
 import pytest
 import tomlkit
 
-from flightmode.errors import AlreadyThere, BundleUnsafe
-from flightmode.operations.local.cluster_dir import place
-from flightmode.parts.history.bundle import machines, pack
-from flightmode.parts.history.bundle.known_secrets import forms_of
-from flightmode.parts.history.bundle.machines import Found
-from flightmode.parts.history.bundle.postgres_log import without_values
-from flightmode.parts.history.bundle.redact import redacted
-from flightmode.remote.port import Ran
+from flightmode.errors import BundleUnsafe, FilesAlreadyExist
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.parts.history.bundle import archive as pack
+from flightmode.parts.history.bundle import collect_logs
+from flightmode.parts.history.bundle.collect_logs import CollectedLogs
+from flightmode.parts.history.bundle.known_secrets import all_encoded_forms
+from flightmode.parts.history.bundle.redact import redact_secrets
+from flightmode.parts.history.bundle.redact_postgres_log import redact_postgres_log
+from flightmode.remote.port import RemoteCommandResult
 from tests.unit.commands import flightmode
 
 NOON_S = 1_780_315_200.0
@@ -112,9 +113,7 @@ def home(made: Path) -> Path:
     toml["proxy"]["databases"] |= {"app": {}, "flightmode_jobs": {}}
     toml["postgres"]["parameters"] = {"app.licence": "PLANTED"}
     toml["jobs"] = {"night": {"schedule": "0 1 * * *", "command": "run PLANTED"}}
-    toml["websites"] = {
-        "shop": {"url": "https://shop.example/health?k=PLANTED", "contains": "PLANTED"}
-    }
+    toml["websites"] = {"shop": {"url": "https://shop.example/health?k=PLANTED", "contains": "PLANTED"}}
     toml["entry"] = {"domains": ["shop.example"], "certificate": "own"}
     (made / "flightmode.toml").write_text("# PLANTED\n" + tomlkit.dumps(toml))
     for node in toml["nodes"]:
@@ -127,8 +126,8 @@ def home(made: Path) -> Path:
 
 async def packed(home: Path, texts: dict[str, str]) -> dict[str, str]:
     """Pack without a certificate, so that no node is asked for its status."""
-    target, here = home / "out.tar.gz", place(home / "flightmode.toml")
-    await pack.pack(here, (home / "none", "client"), target, (NOON_S - 60, NOON_S + 60), texts, {})
+    target, here = home / "out.tar.gz", load_cluster_dir(home / "flightmode.toml")
+    await pack.create_bundle(here, (home / "none", "client"), target, (NOON_S - 60, NOON_S + 60), texts, {})
     with tarfile.open(target) as archive:
         return {
             each.name.partition("/")[2]: archive.extractfile(each).read().decode()  # type: ignore[union-attr]
@@ -167,22 +166,22 @@ async def test_no_planted_secret_is_in_the_bundle_and_the_rest_is(home: Path) ->
 
 
 def test_a_known_secret_is_found_in_each_encoding() -> None:
-    forms, raw = forms_of([ODD]), ODD.encode()
+    forms, raw = all_encoded_forms([ODD]), ODD.encode()
     encoded = [quote(ODD, safe=""), quote_plus(ODD), repr(ODD), repr(raw), raw.hex()]
     encoded += [json.dumps(json.dumps(ODD)), ODD.replace("'", "''")]
     for before in (b"", b"a:", b"app:"):
         encoded += [each(before + raw + b"!").decode() for each in (b64encode, urlsafe_b64encode)]
     for each in encoded:
-        assert len(redacted(each, forms, Counter()).replace("[***]", "")) < 12, each
+        assert len(redact_secrets(each, forms, Counter()).replace("[***]", "")) < 12, each
 
 
 def test_overlapping_secrets_leave_nothing_of_each_other() -> None:
-    forms = forms_of(["one two three", "three and four"])
-    assert redacted("a token=one two three and four.", forms, Counter()) == "a token=[***]."
+    forms = all_encoded_forms(["one two three", "three and four"])
+    assert redact_secrets("a token=one two three and four.", forms, Counter()) == "a token=[***]."
 
 
 def test_a_log_that_begins_inside_a_statement_shows_none_of_it() -> None:
-    assert without_values("\tLOG:  redo PLANTED\n\tPLANTED\n", Counter()) == "[***]\n"
+    assert redact_postgres_log("\tLOG:  redo PLANTED\n\tPLANTED\n", Counter()) == "[***]\n"
 
 
 async def test_only_the_period_is_read_also_from_rotated_logs(home: Path) -> None:
@@ -205,13 +204,13 @@ async def test_a_machine_whose_secrets_are_unknown_gives_no_logs(home: Path) -> 
 
 
 async def test_a_host_gives_its_own_secrets_and_no_log_of_the_application(made: Path) -> None:
-    scripts, found = [], Found()
+    scripts, found = [], CollectedLogs()
 
-    async def shell(script: str) -> Ran:
+    async def shell(script: str) -> RemoteCommandResult:
         scripts.append(script)
-        return Ran(0, "environment " + b64encode(b'A="pa\\$sword"\n').decode(), "")
+        return RemoteCommandResult(0, "environment " + b64encode(b'A="pa\\$sword"\n').decode(), "")
 
-    await machines.read(shell, place(made / "flightmode.toml"), "ams", (0, 1), found)
+    await collect_logs.read_secrets_and_logs(shell, load_cluster_dir(made / "flightmode.toml"), "ams", (0, 1), found)
     assert "pa$sword" in found.secrets
     assert "/etc/flightmode/app/environment" in scripts[0]
     assert {"ams/services.log", "ams/kernel.log"} <= found.files.keys()
@@ -223,10 +222,10 @@ async def test_a_secret_that_only_one_side_knows_is_removed_from_every_file(
 ) -> None:
     told = "saw PLANTEDams, PLANTEDfra and PLANTEDdns there"
 
-    async def collect(_: object, name: str, *__: float) -> Found:
-        return Found({f"{name}/a.log": told}, {f"{name}/b.log": told}, {f"PLANTED{name}"})
+    async def collect(_: object, name: str, *__: float) -> CollectedLogs:
+        return CollectedLogs({f"{name}/a.log": told}, {f"{name}/b.log": told}, {f"PLANTED{name}"})
 
-    monkeypatch.setattr(pack, "collect", collect)
+    monkeypatch.setattr(pack, "collect_from_machine", collect)
     files = await packed(home, {"timeline.json": told})
     missing = json.loads(files["manifest.json"])["missing"]
     found = {files["timeline.json"], files["ams/a.log"], files["fra/a.log"], missing["fra/b.log"]}
@@ -236,17 +235,17 @@ async def test_a_secret_that_only_one_side_knows_is_removed_from_every_file(
 def test_nothing_is_written_if_a_secret_survives(tmp_path: Path, monkeypatch) -> None:
     target = tmp_path / "out.tar.gz"
     with pytest.raises(BundleUnsafe, match="found none"):
-        pack.write(Found({"a.log": "text"}), target, 0, 1)
-    monkeypatch.setattr(pack, "redacted", lambda text, *_, **__: text)
+        pack.redact_and_write(CollectedLogs({"a.log": "text"}), target, 0, 1)
+    monkeypatch.setattr(pack, "redact_secrets", lambda text, *_, **__: text)
     with pytest.raises(BundleUnsafe, match=r"a\.log") as raised:
-        pack.write(Found({"a.log": "x PLANTED"}, secrets={"PLANTED"}), target, 0, 1)
+        pack.redact_and_write(CollectedLogs({"a.log": "x PLANTED"}, secrets={"PLANTED"}), target, 0, 1)
     assert "PLANTED" not in str(raised.value)
     assert list(tmp_path.iterdir()) == []
 
 
 async def test_an_existing_file_stays(home: Path) -> None:
     (home / "out.tar.gz").write_text("mine")
-    with pytest.raises(AlreadyThere):
+    with pytest.raises(FilesAlreadyExist):
         await packed(home, {})
     assert (home / "out.tar.gz").read_text() == "mine"
 
@@ -281,9 +280,9 @@ def test_the_command_packs_the_logs_when_no_node_answers(home: Path, capsys) -> 
     ],
 )
 def test_the_cause_of_an_outage_stays_in_the_log(message: str) -> None:
-    assert without_values(f"{AT}{message}\n", Counter()) == f"{AT}{message}\n"
+    assert redact_postgres_log(f"{AT}{message}\n", Counter()) == f"{AT}{message}\n"
 
 
 def test_a_client_s_wrong_option_loses_its_value() -> None:
     told = f'{AT}FATAL:  invalid value for parameter "TimeZone"'
-    assert without_values(f'{told}: "PLANTED"\n', Counter()) == f"{told} [***]\n"
+    assert redact_postgres_log(f'{told}: "PLANTED"\n', Counter()) == f"{told} [***]\n"

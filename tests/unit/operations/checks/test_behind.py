@@ -4,23 +4,23 @@ from typing import Any
 
 from rich.console import Console
 
-from flightmode.api.app import Access, make_app
-from flightmode.api.routes.processes import Processes
-from flightmode.api.routes.status import status_of
-from flightmode.cli.show import status_view
+from flightmode.api.app import AccessControl, make_app
+from flightmode.api.routes.process_releases import ProcessRoutes
+from flightmode.api.routes.status import build_cluster_status
+from flightmode.cli.output import render_status
 from flightmode.machine.processes import Installation
-from flightmode.model.processes import Process, of_a_node
-from flightmode.operations.checks.behind import compared, not_current
-from flightmode.operations.checks.not_green import concerns
-from flightmode.operations.clients.api import Answer
+from flightmode.model.processes import HostProcess, node_process_names
+from flightmode.operations.checks.outdated_processes import compare_releases, describe_outdated
+from flightmode.operations.checks.status_concerns import list_concerns
+from flightmode.operations.clients.api import NodeResponse
 from flightmode.store import keys
-from flightmode.store.wire import range_body
+from flightmode.store.etcd_messages import build_range_request
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.unit.asgi import call
 from tests.unit.views import NOW_S, view
 
-STATUS = status_of(view("ams"), None, NOW_S).model_dump(mode="json")
+STATUS = build_cluster_status(view("ams"), None, NOW_S).model_dump(mode="json")
 
 
 class Records:
@@ -32,53 +32,53 @@ class Node:
     """A node's API.  `runs`: the processes whose release is not the installed one."""
 
     def __init__(self, name: str, installed: str | None = "new", at_s: float = 2, **runs: str):
-        names = of_a_node(database=name != "wit")
-        found = tuple(Process("", each, runs.get(each, installed or "")) for each in names)
+        names = node_process_names(database=name != "wit")
+        found = tuple(HostProcess("", each, runs.get(each, installed or "")) for each in names)
         here = installed and Installation(installed, at_s, tuple(p for p in found if p.release))
-        self.name, self.face, access = name, Face(), Access(TOKEN, NAMES, apps=APPS)
-        processes = Processes(self.face.now_s, ("web",), lambda: here)
+        self.name, self.face, access = name, Face(), AccessControl(TOKEN, NAMES, apps=APPS)
+        processes = ProcessRoutes(self.face.now_s, ("web",), lambda: here)
         store = MemoryStore(MemoryCluster())
         self.app = make_app(self.face, store, "main", access, Records(), processes=processes)
 
     async def asked_by(self, user_agent: str, certificate: str = "web") -> "Node":
-        body, headers = range_body(keys.prefix("main")), {"user-agent": user_agent}
+        body, headers = build_range_request(keys.cluster_prefix("main")), {"user-agent": user_agent}
         path = "/v3/kv/range"
         reply = await call(self.app, "POST", path, body, certificate=certificate, headers=headers)
         assert reply.status == 200
         return self
 
-    async def answer(self) -> Answer:
+    async def answer(self) -> NodeResponse:
         reply = await call(self.app, "GET", "/processes", certificate="operator")
-        return Answer(self.name, reply.status, reply.json)
+        return NodeResponse(self.name, reply.status, reply.json)
 
 
-async def status(*nodes: Node | Answer) -> dict[str, Any]:
-    answers = [each if isinstance(each, Answer) else await each.answer() for each in nodes]
-    return STATUS | compared(answers, STATUS["nodes"])
+async def status(*nodes: Node | NodeResponse) -> dict[str, Any]:
+    answers = [each if isinstance(each, NodeResponse) else await each.answer() for each in nodes]
+    return STATUS | compare_releases(answers, STATUS["nodes"])
 
 
 def said(seen: dict[str, Any]) -> list[str]:
-    return [text for _, text, _ in not_current(seen)]
+    return [text for _, text, _ in describe_outdated(seen)]
 
 
 async def test_nothing_is_said_when_every_process_is_current() -> None:
     seen = await status(Node("ams"), Node("fra"), await Node("wit").asked_by("flightmode/new"))
     assert (seen["release"], len(seen["processes"])) == ("new", 12)
-    assert (said(seen), concerns(seen)) == ([], concerns(STATUS))
+    assert (said(seen), list_concerns(seen)) == ([], list_concerns(STATUS))
 
 
 async def test_a_process_that_is_behind_is_shown_and_fails_a_strict_status() -> None:
     wit = await Node("wit", steward="").asked_by("Python/3.11 aiohttp/3.9")
-    seen = await status(Node("ams", fence="old"), Answer("fra", 404, None), wit)
+    seen = await status(Node("ams", fence="old"), NodeResponse("fra", 404, None), wit)
     assert said(seen) == [
         "the fence of ams runs old, not new",
         "the agent of fra runs an older release, not new",
         "the release of the steward of wit is unknown: the process was not seen",
         "the proxy of web runs an older release, not new",
     ]
-    assert set(said(seen)) <= set(concerns(seen))
+    assert set(said(seen)) <= set(list_concerns(seen))
     console = Console(record=True, width=120)
-    console.print(status_view(seen))
+    console.print(render_status(seen))
     shown = "- the fence of ams runs old, not new\n    next: flightmode upgrade\n"
     assert shown in console.export_text()
 
@@ -92,7 +92,7 @@ async def test_a_replaced_proxy_is_shown_and_is_no_concern() -> None:
     fra = await Node("fra").asked_by("flightmode/old")
     seen = await status(Node("ams"), fra, await Node("wit").asked_by("flightmode/new"))
     assert said(seen) == ["web has a second proxy, of old: it exits after its last client"]
-    assert concerns(seen) == concerns(STATUS)
+    assert list_concerns(seen) == list_concerns(STATUS)
 
 
 async def test_a_silent_proxy_is_unknown_only_if_every_node_answers() -> None:
@@ -105,18 +105,18 @@ async def test_a_silent_proxy_is_unknown_only_if_every_node_answers() -> None:
 
 
 async def test_nodes_that_provision_did_not_install_add_nothing() -> None:
-    assert await status(Node("ams", None), Answer("fra", 404, None)) == STATUS
+    assert await status(Node("ams", None), NodeResponse("fra", 404, None)) == STATUS
 
 
 async def test_nodes_of_a_release_without_the_route_add_nothing() -> None:
-    assert await status(Answer("ams", 404, None), Answer("fra", 404, None)) == STATUS
+    assert await status(NodeResponse("ams", 404, None), NodeResponse("fra", 404, None)) == STATUS
 
 
 async def test_the_releases_are_unknown_when_no_node_could_be_asked() -> None:
-    seen = await status(Answer("ams", 503, None), Answer("fra", 404, None))
+    seen = await status(NodeResponse("ams", 503, None), NodeResponse("fra", 404, None))
     assert seen["release"] is None
     assert said(seen) == ["the release of the agent of ams is unknown: the node did not report it"]
-    assert set(said(seen)) <= set(concerns(seen))
+    assert set(said(seen)) <= set(list_concerns(seen))
 
 
 async def test_releases_are_not_for_strangers() -> None:

@@ -6,9 +6,9 @@ from typing import Any, cast
 import pytest
 
 from flightmode.errors import NodeUnreachable
-from flightmode.model.limits import LimitsReport
-from flightmode.operations.checks.limits import limit_findings
-from flightmode.operations.clients.api import Answer, Cluster
+from flightmode.model.resource_limits import LimitsReport
+from flightmode.operations.checks.resource_limits import fetch_limit_findings
+from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.store import codec
 
 NOW_S, LONG_S = 1e6, 301.0
@@ -23,14 +23,14 @@ class Nodes:
     """What ams adds to its answer, or its HTTP status.  None: it doesn't answer."""
     nodes: tuple[str, ...] = ("ams", "fra", "wit")
 
-    async def get(self, node: str, _: str) -> Answer:
+    async def get(self, node: str, _: str) -> NodeResponse:
         own = self.of_ams if node == "ams" else {"running_s": LONG_S}
         if own is None:
             raise NodeUnreachable("no answer")
         if isinstance(own, int):
-            return Answer(node, own, None)
+            return NodeResponse(node, own, None)
         reports = [codec.to_data(LimitsReport(each, NOW_S)) for each in self.reported]
-        return Answer(node, 200, {"wall_s": NOW_S, "reports": reports, **own})
+        return NodeResponse(node, 200, {"wall_s": NOW_S, "reports": reports, **own})
 
 
 async def found(nodes: Nodes, term_s: float = LONG_S) -> list[dict[str, Any]]:
@@ -41,7 +41,7 @@ async def found(nodes: Nodes, term_s: float = LONG_S) -> list[dict[str, Any]]:
         "state": {"leader": "ams", "since_wall_s": NOW_S - term_s},
         "nodes": [{"name": name, "heard": name != "fra"} for name in ("ams", "fra", "wit")],
     }
-    return await limit_findings(cast("Cluster", nodes), status)
+    return await fetch_limit_findings(cast("ClusterClient", nodes), status)
 
 
 async def test_each_missing_report_of_a_long_running_cluster_is_unknown() -> None:

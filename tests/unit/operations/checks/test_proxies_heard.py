@@ -4,18 +4,18 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.traffic import Traffic
-from flightmode.operations.checks.health import lacks
-from flightmode.operations.checks.proxies_heard import unheard
-from flightmode.preflight.evidence import Evidence, Heard
-from flightmode.provision.rollout.host_order import worse
-from tests.unit.preflight.test_customers import BUSY, WAITING, WEB, heard, status
+from flightmode.health.customer_evidence import CustomerEvidence, Heard
+from flightmode.model.proxy_traffic import ProxyTraffic
+from flightmode.operations.checks.health import list_health_problems
+from flightmode.operations.checks.wait_for_proxies import describe_missing_proxies
+from flightmode.provision.rollout.host_order import list_new_problems
+from tests.unit.health.test_customers import BUSY, WAITING, WEB, heard, status
 from tests.unit.views import WALL_S
 
 JUST_NOW = replace(WEB, provisioned_wall_s=WALL_S - 600)
 LONG_AGO = replace(WEB, provisioned_wall_s=WALL_S - 3600)
-CASES: dict[str, tuple[Evidence, str, bool]] = {
-    "it reports": (heard(JUST_NOW, Heard("web", 1, Traffic())), "served", False),
+CASES: dict[str, tuple[CustomerEvidence, str, bool]] = {
+    "it reports": (heard(JUST_NOW, Heard("web", 1, ProxyTraffic())), "served", False),
     "its clients wait": (heard(JUST_NOW, Heard("web", 1, WAITING)), "hurt", False),
     "this node has just started": (heard(WEB, listened_s=3), "unknown", True),
     "its turn has not come": (heard(JUST_NOW), "unknown", True),
@@ -46,6 +46,6 @@ def test_a_rollout_neither_rings_nor_stops_for_a_proxy(case: str) -> None:
     well = status(heard(WEB, Heard("web", 1, BUSY))).model_dump(mode="json")
     now = status(evidence).model_dump(mode="json")
     assert now["customers"] == customers
-    assert bool(unheard([well, now], ["web"])) == is_awaited
-    assert unheard([now], ["web2"]) == []
-    assert (lacks(now), worse(well, now)) == ((), ())
+    assert bool(describe_missing_proxies([well, now], ["web"])) == is_awaited
+    assert describe_missing_proxies([now], ["web2"]) == []
+    assert (list_health_problems(now), list_new_problems(well, now)) == ((), ())

@@ -4,18 +4,18 @@ from typing import Any
 
 import pytest
 
-from flightmode.api.routes.status import status_of
+from flightmode.api.routes.status import build_cluster_status
 from flightmode.errors import RequestRefused, RequestUnfinished
-from flightmode.operations.clients.api import Answer
-from flightmode.operations.clients.requests import Followed, all_of, freshness
+from flightmode.operations.clients.api import NodeResponse
+from flightmode.operations.clients.requests import DecisionReporter, await_all_requests, freshness_rank
 from flightmode.operations.local.progress import News
-from flightmode.operations.switchover import refuse_while_silent
+from flightmode.operations.switchover import refuse_if_leader_silent
 from tests.unit.views import NOW_S, member, seen, store, view
 
 
 def status(node: str, *, leader_silent_s: float, reachable: bool = True) -> dict[str, Any]:
     about = store(seen(member("ams"), leader_silent_s), seen(member("fra")), reachable=reachable)
-    told: dict[str, Any] = status_of(view(node, store=about), None, NOW_S).model_dump(mode="json")
+    told: dict[str, Any] = build_cluster_status(view(node, store=about), None, NOW_S).model_dump(mode="json")
     return told
 
 
@@ -30,7 +30,7 @@ async def test_a_node_that_is_down_keeps_no_other_one_from_what_was_asked_for() 
         done.append(node)
 
     with pytest.raises(RequestUnfinished, match=r"to ams was not(.|\n)*FM505: par refuses"):
-        await all_of(ask(each) for each in ("ams", "par", "fra"))
+        await await_all_requests(ask(each) for each in ("ams", "par", "fra"))
     assert done == ["fra"]
 
 
@@ -38,33 +38,33 @@ async def test_nothing_is_raised_when_all_is_done() -> None:
     async def ask() -> None:
         return None
 
-    await all_of(ask() for _ in range(2))
+    await await_all_requests(ask() for _ in range(2))
 
 
 def test_a_switchover_is_refused_while_nobody_could_hand_over() -> None:
     with pytest.raises(RequestRefused, match="ams is silent"):
-        refuse_while_silent(status("wit", leader_silent_s=60))
+        refuse_if_leader_silent(status("wit", leader_silent_s=60))
 
 
 def test_a_switchover_is_asked_for_while_the_leader_may_hear_it() -> None:
-    refuse_while_silent(status("wit", leader_silent_s=0))
-    refuse_while_silent(status("ams", leader_silent_s=60))
-    refuse_while_silent(status("fra", leader_silent_s=60, reachable=False))
+    refuse_if_leader_silent(status("wit", leader_silent_s=0))
+    refuse_if_leader_silent(status("ams", leader_silent_s=60))
+    refuse_if_leader_silent(status("fra", leader_silent_s=60, reachable=False))
 
 
 def test_nodes_that_are_heard_in_turns_say_each_thing_once() -> None:
     said: list[News] = []
-    followed = Followed(said.append)
+    followed = DecisionReporter(said.append)
     for node in ("fra", "wit") * 5:
-        followed.look({"node": node, "rule": "waits", "why": f"{node} waits"})
-    followed.look({"node": "fra", "rule": "claims", "why": "fra claims"})
+        followed.report_new_decision({"node": node, "rule": "waits", "why": f"{node} waits"})
+    followed.report_new_decision({"node": "fra", "rule": "claims", "why": "fra claims"})
     assert len(said) == 3
 
 
 def test_the_last_picture_of_a_leader_that_hangs_is_not_the_best() -> None:
-    def answer(node: str, age_s: float) -> Answer:
-        return Answer(node, 200, {**status(node, leader_silent_s=0), "age_s": age_s})
+    def answer(node: str, age_s: float) -> NodeResponse:
+        return NodeResponse(node, 200, {**status(node, leader_silent_s=0), "age_s": age_s})
 
     witness = answer("wit", 0.1)
-    assert min(answer("ams", 2.0), witness, key=freshness).node == "ams"
-    assert min(answer("ams", 600.0), witness, key=freshness).node == "wit"
+    assert min(answer("ams", 2.0), witness, key=freshness_rank).node == "ams"
+    assert min(answer("ams", 600.0), witness, key=freshness_rank).node == "wit"

@@ -7,10 +7,10 @@ import tomlkit
 from typer.testing import CliRunner
 
 from flightmode.cli.main import app
-from flightmode.operations.local.cluster_dir import ClusterDir, place
-from flightmode.operations.nodes.reinstall import host_of
-from flightmode.pki import make_secrets, write_private
-from flightmode.provision.desired import Wanted
+from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
+from flightmode.operations.nodes.reinstall import load_desired_host
+from flightmode.pki import create_missing_secrets, write_private
+from flightmode.provision.desired_state import DesiredHost
 
 _NODES = ("--database", "ams=10.0.0.1", "--database", "fra=10.0.0.2", "--witness", "wit=10.0.0.3")
 _MORE = """
@@ -48,11 +48,11 @@ def make_full_directory(home: Path, more: str = "") -> Path:
     toml = home / "flightmode.toml"
     settings = tomllib.loads(toml.read_text()) | tomllib.loads(_MORE) | tomllib.loads(more)
     toml.write_text(tomlkit.dumps(settings))
-    make_secrets(home / "secrets", ("backup-key-id", "backup-key", "status-key-id", "status-key"))
+    create_missing_secrets(home / "secrets", ("backup-key-id", "backup-key", "status-key-id", "status-key"))
     write_private(home / "secrets" / "people-jo", "ntfy://127.0.0.1/a-secret-word\n")
-    list_hosts(place(toml))
+    list_hosts(load_cluster_dir(toml))
     return toml
 
 
-def list_hosts(here: ClusterDir) -> list[Wanted]:
-    return [host_of(here, name) for name in here.machines]
+def list_hosts(here: ClusterDir) -> list[DesiredHost]:
+    return [load_desired_host(here, name) for name in here.machines]

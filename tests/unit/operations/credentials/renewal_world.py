@@ -11,21 +11,21 @@ from typing import Any
 
 from cryptography import x509
 
-from flightmode.backup.stanzas import born_from
-from flightmode.config.databases import secret_of
+from flightmode.backup.stanzas import new_cluster_ancestry
+from flightmode.config.databases import password_file_name
 from flightmode.model.cache import DIRECTORY
-from flightmode.model.stanza import Birth
-from flightmode.operations.clients.requests import Asking
-from flightmode.operations.credentials.passphrase import WORKER
+from flightmode.model.stanza import ClusterOrigin
+from flightmode.operations.clients.requests import OperatorRequest
+from flightmode.operations.credentials.backup_passphrase import WORKER
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.rollout.rolling import Planner
+from flightmode.operations.rollout.rolling_update import Planner
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.system.password_files import OWN
 from flightmode.provision import login_probe
-from flightmode.provision.desired import ETC, Wanted
-from flightmode.remote.port import Ran, Remote
+from flightmode.provision.desired_state import ETC, DesiredHost
+from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.repository import ancestry_file
-from flightmode.repository.passphrases import seal_passphrase
+from flightmode.repository.passphrases import encrypt_old_passphrase
 from tests.unit.operations.credentials.full_directory import list_hosts
 from tests.unit.operations.fake_cluster import Machine, World
 
@@ -56,28 +56,28 @@ class RenewalWorld(World):
         for host in list_hosts(here):
             self._keep_files(host, [*host.files], with_app=True)
         self._set_own_passwords()
-        self.verifiers["app"] = scram_verifier.of(self.read_secret("ams", "app"))
+        self.verifiers["app"] = scram_verifier.make_verifier(self.read_secret("ams", "app"))
 
     def read_secret(self, machine: str, name: str) -> str:
         return self.written[machine].get(f"{ETC}/secrets/{name}", b"").decode().strip()
 
-    async def ask(self, here: ClusterDir, wish: Asking) -> None:
+    async def submit_request(self, here: ClusterDir, wish: OperatorRequest) -> None:
         self._set_own_passwords()
 
     @asynccontextmanager
-    async def remotes(
-        self, here: ClusterDir, hosts: Sequence[Wanted]
-    ) -> AsyncIterator[Mapping[str, Remote]]:
-        async with super().remotes(here, hosts):
+    async def connect_to_hosts(
+        self, here: ClusterDir, hosts: Sequence[DesiredHost]
+    ) -> AsyncIterator[Mapping[str, RemoteHost]]:
+        async with super().connect_to_hosts(here, hosts):
             yield {host.name: _Machine(self, host) for host in hosts}
 
-    async def roll(self, here: ClusterDir, planner: Planner, *_: object, **options: Any) -> int:
+    async def roll_out(self, here: ClusterDir, planner: Planner, *_: object, **options: Any) -> int:
         self.passes.append(set())
         with_app = bool(options.get("with_app") or not options.get("goes_on"))
         self.switchovers += options.get("primary_last", False)
         hosts = {each.name: each for each in list_hosts(here)}
         for name in ("wit", "fra", "ams", "web"):
-            async with self.remotes(here, [hosts[name]]) as remotes:
+            async with self.connect_to_hosts(here, [hosts[name]]) as remotes:
                 (plan,) = await planner([hosts[name]], remotes)
             files = [file for step in plan.steps for file in step.files]
             self.passes[-1] |= {unit for file in files for unit in file.restarts}
@@ -87,14 +87,14 @@ class RenewalWorld(World):
             self.note(f"turn {len(self.told)}")
         return 0
 
-    def _keep_files(self, host: Wanted, files: Sequence[Any], *, with_app: bool) -> None:
+    def _keep_files(self, host: DesiredHost, files: Sequence[Any], *, with_app: bool) -> None:
         self.written.setdefault(host.name, {}).update({x.path: x.content for x in files})
         if with_app and host.app_files:
             self.written[host.name] |= {each.path: each.content for each in host.app_files}
 
     def _set_own_passwords(self) -> None:
         for role, name in OWN.items():
-            self.verifiers[role] = scram_verifier.of(self.read_secret("ams", name))
+            self.verifiers[role] = scram_verifier.make_verifier(self.read_secret("ams", name))
 
     def _check_certificates(self) -> None:
         """Each node trusts the issuer of every certificate, and everybody that of the nodes'."""
@@ -132,29 +132,25 @@ class RenewalWorld(World):
 class _Machine(Machine):
     world: RenewalWorld
 
-    async def run(
-        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-    ) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         world, name, given = self.world, self.host.name, (stdin or b"").decode()
         if command == login_probe.COMMAND:
             world.probes += (probes := json.loads(given))
             answers = [world.answers[x["protocol"]][at % 2] for at, x in enumerate(probes)]
-            return Ran(0, json.dumps(answers), "")
+            return RemoteCommandResult(0, json.dumps(answers), "")
         if WORKER in command:
             return self._work(json.loads(given))
         if changed := re.search(r"SCRAM-SHA-256\$\d+:[\w+/=$:]+", given):
             world.verifiers["app"] = changed[0]
-            return Ran(0, "", "")
+            return RemoteCommandResult(0, "", "")
         if "verifier" in given:
             roles = {role: {"verifier": each} for role, each in world.verifiers.items()}
-            return Ran(0, json.dumps({"roles": roles}), "")
+            return RemoteCommandResult(0, json.dumps({"roles": roles}), "")
         if "psycopg.connect(password=sys.stdin" in command:
-            known = (world.read_secret(name, secret_of("app") + end) for end in ("", ".both"))
-            return Ran(0, "accepted" if given in " ".join(known).split() else "refused", "")
+            known = (world.read_secret(name, password_file_name("app") + end) for end in ("", ".both"))
+            return RemoteCommandResult(0, "accepted" if given in " ".join(known).split() else "refused", "")
         if "fsync" in command:
-            world.facts[name] = "".join(
-                map(self._describe, (*self.host.files, *self.host.app_files))
-            )
+            world.facts[name] = "".join(map(self._describe, (*self.host.files, *self.host.app_files)))
             world.facts[name] += "release /opt/flightmode/0.1.0\n" * (name not in world.alive)
         return await super().run(command, stdin=stdin)
 
@@ -165,13 +161,13 @@ class _Machine(Machine):
         digest = hashlib.sha256(content).hexdigest()
         return f"held {file.owned.mode:o} {file.owned.owner} {digest} {file.path}\n"
 
-    def _work(self, request: dict[str, Any]) -> Ran:
+    def _work(self, request: dict[str, Any]) -> RemoteCommandResult:
         if request["step"] == self.world.worker_fails:
-            return Ran(1, "", "the backup storage did not answer")
+            return RemoteCommandResult(1, "", "the backup storage did not answer")
         self.world.note(request["step"])
         if request["step"] != "prepare":
-            return Ran(0, "", "")
+            return RemoteCommandResult(0, "", "")
         old = self.world.read_secret(self.host.name, "backup-passphrase")
-        first, birth = born_from((Birth("main"),), request["began_wall_s"], 0.0, None)
-        birth = replace(birth, sealed_passphrase=seal_passphrase(old, request["passphrase"]))
-        return Ran(0, ancestry_file.dump((first, birth)), "")
+        first, birth = new_cluster_ancestry((ClusterOrigin("main"),), request["began_wall_s"], 0.0, None)
+        birth = replace(birth, sealed_passphrase=encrypt_old_passphrase(old, request["passphrase"]))
+        return RemoteCommandResult(0, ancestry_file.dump((first, birth)), "")

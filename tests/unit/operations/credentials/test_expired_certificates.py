@@ -11,9 +11,9 @@ import tomlkit
 
 from flightmode.errors import StepFailed
 from flightmode.operations.credentials.certificates import renew_certificates
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.local.progress import ignore
-from flightmode.pki import Authority, check_certificate
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.pki import CertificateAuthority, check_certificate
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import World
 
@@ -27,7 +27,7 @@ def over(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Iterator[Path]:
     home = tmp_path / "cluster"
     words = ["--database", "ams=127.0.0.1", "--database", "fra=127.0.0.2"]
     assert flightmode(capsys, "init", home, *words, "--witness", "wit=127.0.0.3").status == 0
-    old = Authority.load(home / "ca").issue_node("ams", ["127.0.0.1"], days=-1)
+    old = CertificateAuthority.load(home / "ca").issue_node("ams", ["127.0.0.1"], days=-1)
     old.save(tmp_path / "old", "node")
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(tmp_path / "old" / "node.crt", tmp_path / "old" / "node.key")
@@ -61,7 +61,7 @@ def _show(listener: socket.socket, tls: ssl.SSLContext) -> None:
 async def test_a_renewal_that_was_cut_off_goes_on_when_it_is_typed_again(over: Path) -> None:
     world = World()
     before = (over.parent / "nodes/fra/tls/node.crt").read_bytes()
-    done = await renew_certificates(place(over), wait_s=0.5, report=ignore, access=world)
+    done = await renew_certificates(load_cluster_dir(over), wait_s=0.5, report=ignore_progress, access=world)
     assert (done, world.told) == (None, ["provision ams fra wit"])
     assert (over.parent / "nodes/fra/tls/node.crt").read_bytes() != before
     assert check_certificate(over.parent / "operator", "client").days_left > 800
@@ -72,7 +72,7 @@ async def test_a_machine_that_is_dead_by_then_keeps_no_other_from_its_certificat
 ) -> None:
     news: list[object] = []
     world = World(alive={"ams", "fra"}, away={"wit"})
-    await renew_certificates(place(over), wait_s=0.5, report=news.append, access=world)
+    await renew_certificates(load_cluster_dir(over), wait_s=0.5, report=news.append, access=world)
     assert world.told == ["provision ams fra"]
     assert any("skipped wit; update it later" in str(each) for each in news)
 
@@ -84,5 +84,5 @@ async def test_after_a_step_that_fails_the_same_command_goes_on(over: Path) -> N
         raise StepFailed(event)
 
     with pytest.raises(StepFailed) as failed:
-        await renew_certificates(place(over), wait_s=0.5, report=ignore, access=World(when=fails))
+        await renew_certificates(load_cluster_dir(over), wait_s=0.5, report=ignore_progress, access=World(when=fails))
     assert failed.value.hint_text == f"flightmode certs renew --config {over}"

@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import HostUnreachable, RequestWrong
-from flightmode.operations.credentials.passwords import renew_passwords
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.local.progress import ignore
+from flightmode.operations.credentials.internal_passwords import renew_passwords
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.local.progress import ignore_progress
 from flightmode.pki.password_changes import CHANGES
 from flightmode.postgres.system.password_files import OWN
 from tests.unit.commands import flightmode
@@ -28,7 +28,7 @@ def secrets(home: Path) -> dict[str, str]:
 
 async def test_each_node_has_them_before_the_primary_goes_by_them(made: Path) -> None:
     before, world = secrets(made), World()
-    roles = await renew_passwords(place(made / "flightmode.toml"), world, wait_s=1.0, report=ignore)
+    roles = await renew_passwords(load_cluster_dir(made / "flightmode.toml"), world, wait_s=1.0, report=ignore_progress)
     assert set(roles) == set(OWN)
     names = ("ams", "fra")
     assert sorted(world.told) == [f"{name} has new passwords" for name in names]
@@ -41,9 +41,9 @@ async def test_each_node_has_them_before_the_primary_goes_by_them(made: Path) ->
 
 
 async def test_while_a_node_is_away_nothing_changes(made: Path) -> None:
-    before, here = secrets(made), place(made / "flightmode.toml")
+    before, here = secrets(made), load_cluster_dir(made / "flightmode.toml")
     with pytest.raises(HostUnreachable):
-        await renew_passwords(here, World(away={"fra"}), wait_s=1.0, report=ignore)
+        await renew_passwords(here, World(away={"fra"}), wait_s=1.0, report=ignore_progress)
     with pytest.raises(RequestWrong, match="not healthy"):
-        await renew_passwords(here, World(alive={"ams", "wit"}), wait_s=1.0, report=ignore)
+        await renew_passwords(here, World(alive={"ams", "wit"}), wait_s=1.0, report=ignore_progress)
     assert secrets(made) == before

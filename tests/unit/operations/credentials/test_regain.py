@@ -7,20 +7,20 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.errors import AlreadyThere, FileMissing, RequestWrong
-from flightmode.operations.credentials.certificates import issue
-from flightmode.operations.credentials.regain import _read_proxy_copy, regain
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.local.pending_changes import authority_before, nothing_is_unfinished
+from flightmode.errors import FileMissing, FilesAlreadyExist, RequestWrong
+from flightmode.operations.credentials.certificates import issue_certificates
+from flightmode.operations.credentials.regain_directory import _read_proxy_secret, rebuild_cluster_dir
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.local.pending_changes import old_ca_path, require_nothing_pending
 from flightmode.pki import (
     SECRETS,
-    Authority,
+    CertificateAuthority,
     check_certificate,
-    keys_of,
-    private_text,
+    extract_public_keys,
+    read_private_text,
     write_private,
 )
-from flightmode.provision.bundle import bundle_of
+from flightmode.provision.host_file_bundle import load_host_bundle
 from tests.unit.cli.test_local_commands import local
 from tests.unit.commands import flightmode
 
@@ -40,9 +40,7 @@ def node(tmp_path: Path, capsys: Capsys) -> Path:
     return path
 
 
-def test_a_new_directory_is_made_of_what_a_node_has(
-    node: Path, tmp_path: Path, capsys: Capsys
-) -> None:
+def test_a_new_directory_is_made_of_what_a_node_has(node: Path, tmp_path: Path, capsys: Capsys) -> None:
     made = tmp_path / "found"
     ran = flightmode(capsys, "regain", made, "--config", node, "--node", "ams", "--json")
     assert ran.status == 0, ran.err
@@ -59,45 +57,43 @@ def test_a_new_directory_is_made_of_what_a_node_has(
 
 
 def test_the_files_that_flightmode_toml_names_are_saved(node: Path, tmp_path: Path) -> None:
-    node.write_text(
-        node.read_text().replace("\n[proxy]\n", '\n[proxy]\nusers_file = "own/users"\n')
-    )
+    node.write_text(node.read_text().replace("\n[proxy]\n", '\n[proxy]\nusers_file = "own/users"\n'))
     (node.parent / "own").mkdir()
     write_private(node.parent / "own/users", '"shop" "word"')
-    regain(place(node), "ams", tmp_path / "found")
-    assert private_text(tmp_path / "found/own/users") == '"shop" "word"'
+    rebuild_cluster_dir(load_cluster_dir(node), "ams", tmp_path / "found")
+    assert read_private_text(tmp_path / "found/own/users") == '"shop" "word"'
 
 
-def test_both_authorities_are_trusted_until_every_machine_has_a_new_certificate(
-    node: Path, tmp_path: Path
-) -> None:
-    here = regain(place(node), "ams", tmp_path / "found")
-    old = keys_of((node.parent / "nodes/ams/tls/ca.crt").read_bytes())
+def test_both_authorities_are_trusted_until_every_machine_has_a_new_certificate(node: Path, tmp_path: Path) -> None:
+    here = rebuild_cluster_dir(load_cluster_dir(node), "ams", tmp_path / "found")
+    old = extract_public_keys((node.parent / "nodes/ams/tls/ca.crt").read_bytes())
     ours = here.path.parent / "nodes" / "ams" / "tls" / "ca.crt"
-    assert old < keys_of(ours.read_bytes())
+    assert old < extract_public_keys(ours.read_bytes())
     with pytest.raises(RequestWrong, match="lost authority") as caught:
-        nothing_is_unfinished(here)
+        require_nothing_pending(here)
     assert caught.value.hint_text == f"flightmode certs renew --config {here.path}"
-    authority_before(here.path).unlink()
-    issue(here)
-    nothing_is_unfinished(here)
-    assert not old & keys_of(ours.read_bytes())
+    old_ca_path(here.path).unlink()
+    issue_certificates(here)
+    require_nothing_pending(here)
+    assert not old & extract_public_keys(ours.read_bytes())
 
 
 def test_clients_of_an_adopted_server_stay_trusted(node: Path, tmp_path: Path) -> None:
     tls, theirs = node.parent / "nodes" / "ams" / "tls", tmp_path / "theirs"
-    Authority.create("of the old server").save(theirs)
+    CertificateAuthority.create("of the old server").save(theirs)
     theirs_pem = (theirs / "ca.crt").read_bytes()
     (tls / "clients.crt").write_bytes((tls / "ca.crt").read_bytes() + theirs_pem)
-    here = regain(place(node), "ams", tmp_path / "found")
-    authority_before(here.path).unlink()
-    issue(here)
-    files = bundle_of(here.config, here.path, "fra").files
-    assert keys_of(files["tls/clients.crt"]) == keys_of(files["tls/ca.crt"]) | keys_of(theirs_pem)
+    here = rebuild_cluster_dir(load_cluster_dir(node), "ams", tmp_path / "found")
+    old_ca_path(here.path).unlink()
+    issue_certificates(here)
+    files = load_host_bundle(here.config, here.path, "fra").files
+    assert extract_public_keys(files["tls/clients.crt"]) == extract_public_keys(
+        files["tls/ca.crt"]
+    ) | extract_public_keys(theirs_pem)
 
 
 def test_old_and_new_certificates_trust_each_other_meanwhile(node: Path, tmp_path: Path) -> None:
-    here = regain(place(node), "ams", tmp_path / "found")
+    here = rebuild_cluster_dir(load_cluster_dir(node), "ams", tmp_path / "found")
     both = here.path.parent / "nodes" / "fra" / "tls" / "ca.crt"
     for home in (node.parent, here.path.parent):
         tls = home / "nodes" / "fra" / "tls"
@@ -108,9 +104,7 @@ def test_old_and_new_certificates_trust_each_other_meanwhile(node: Path, tmp_pat
 
 def _believes(authorities: Path, tls: Path) -> bool:
     """Whether a client with these CAs accepts the node's certificate, in an in-memory handshake."""
-    server, client = (
-        ssl.SSLContext(kind) for kind in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT)
-    )
+    server, client = (ssl.SSLContext(kind) for kind in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT))
     server.load_cert_chain(tls / "node.crt", tls / "node.key")
     client.load_verify_locations(authorities)
     there, here = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -128,14 +122,14 @@ def _believes(authorities: Path, tls: Path) -> bool:
 
 
 def test_nothing_is_written_over_and_a_half_node_is_no_source(node: Path, tmp_path: Path) -> None:
-    here = place(node)
-    with pytest.raises(AlreadyThere):
-        regain(here, "ams", node.parent)
+    here = load_cluster_dir(node)
+    with pytest.raises(FilesAlreadyExist):
+        rebuild_cluster_dir(here, "ams", node.parent)
     with pytest.raises(RequestWrong, match="witness"):
-        regain(here, "wit", tmp_path / "found")
+        rebuild_cluster_dir(here, "wit", tmp_path / "found")
     (node.parent / "nodes" / "ams" / "secrets" / "rewind").unlink()
     with pytest.raises(FileMissing, match="rewind"):
-        regain(here, "ams", tmp_path / "found")
+        rebuild_cluster_dir(here, "ams", tmp_path / "found")
     assert not (tmp_path / "found").exists()
 
 
@@ -144,7 +138,7 @@ def test_the_key_of_a_proxy_with_its_own_user_is_found(tmp_path: Path) -> None:
     for path in (old, own):
         path.parent.mkdir(parents=True)
     own.write_bytes(b"marker")
-    assert _read_proxy_copy(old, tmp_path) == b"marker"
+    assert _read_proxy_secret(old, tmp_path) == b"marker"
     old.write_bytes(b"from before the upgrade")
     os.utime(old, (0, 0))
-    assert _read_proxy_copy(old, tmp_path) == b"marker"
+    assert _read_proxy_secret(old, tmp_path) == b"marker"

@@ -10,13 +10,13 @@ import pytest
 from flightmode.cli.commands import secrets as command
 from flightmode.errors import HostUnreachable, OldSecretWorks, PasswordChangeOpen, RequestWrong
 from flightmode.model import cache
-from flightmode.operations.credentials.renew_secrets import NotRenewed, Renewal
+from flightmode.operations.credentials.renew_secrets import SecretRenewal, UnrenewedSecret
 from flightmode.operations.credentials.renewal_record import load_record
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.local.progress import ignore
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.local.progress import ignore_progress
 from flightmode.pki import write_private
-from flightmode.provision.desired import AGENT, ETCD, STEWARD
-from flightmode.provision.secret_list import RENEWAL_RECORD, find_secret
+from flightmode.provision.desired_state import AGENT, ETCD, STEWARD
+from flightmode.provision.secret_catalog import RENEWAL_RECORD, find_secret
 from tests.unit.commands import flightmode
 from tests.unit.operations.credentials.full_directory import make_full_directory
 from tests.unit.operations.credentials.renewal_world import RenewalWorld
@@ -29,14 +29,14 @@ Start = Callable[..., tuple[Path, RenewalWorld]]
 def start(tmp_path: Path) -> Start:
     def start(more: str = "") -> tuple[Path, RenewalWorld]:
         toml, world = make_full_directory(tmp_path / "cluster", more), RenewalWorld()
-        world.install(place(toml))
+        world.install(load_cluster_dir(toml))
         return toml, world
 
     return start
 
 
-async def renew(toml: Path, world: RenewalWorld, *, finish: bool = False) -> list[NotRenewed]:
-    return await Renewal(place(toml), world, 1.0, ignore, clients_are_ready=finish).run()
+async def renew(toml: Path, world: RenewalWorld, *, finish: bool = False) -> list[UnrenewedSecret]:
+    return await SecretRenewal(load_cluster_dir(toml), world, 1.0, ignore_progress, clients_are_ready=finish).run()
 
 
 def read_all(toml: Path) -> dict[Path, bytes]:
@@ -48,8 +48,7 @@ def list_own_secrets(toml: Path, world: RenewalWorld) -> set[bytes]:
     found = {
         content.strip()
         for path, content in read_all(toml).items()
-        if path.suffix in (".key", ".crt")
-        or ((kind := find_secret(path.name)) and not kind.by_hand)
+        if path.suffix in (".key", ".crt") or ((kind := find_secret(path.name)) and not kind.by_hand)
     }
     settings = json.loads(world.written["ams"]["/etc/flightmode/cache/settings.json"])
     return found | {password.encode() for _, password in settings["passwords"]}
@@ -108,7 +107,7 @@ def test_clients_that_we_do_not_run_keep_their_passwords_until_the_operator_says
 
     toml, world = start("[app]\n")
     monkeypatch.setattr(command, "NETWORK", world)
-    monkeypatch.setattr(command, "nobody_flies", do_nothing)
+    monkeypatch.setattr(command, "require_no_flight", do_nothing)
     monkeypatch.setattr("flightmode.parts.drills.operations.hold.send_hold", lambda *_: None)
     old, password = list_own_secrets(toml, world), world.read_secret("web", "app")
     ran = flightmode(capsys, "secrets", "renew", "--config", toml)

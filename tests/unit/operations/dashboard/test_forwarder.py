@@ -9,14 +9,18 @@ from urllib.parse import urlsplit
 import pytest
 
 from flightmode.api.endpoints import ENDPOINTS
-from flightmode.api.server.auth import Kind
+from flightmode.api.server.auth import CallerKind
 from flightmode.errors import NodeTooOld, NodeUnreachable, NotAllowed, PortTaken
-from flightmode.operations.clients.api import Answer
-from flightmode.operations.clients.https import NotSent, Reply
-from flightmode.parts.dashboard.operations.forwarder import BUTTONS, forwarder
-from flightmode.parts.dashboard.operations.nodes import Forwarded, Nodes
-from flightmode.parts.dashboard.operations.serve import check_page, link_file, listening
-from flightmode.parts.dashboard.operations.session import TOKEN_S, Session
+from flightmode.operations.clients.api import NodeResponse
+from flightmode.operations.clients.https import HttpsReply, RequestNotSent
+from flightmode.parts.dashboard.operations.browser_session import TOKEN_S, BrowserSession
+from flightmode.parts.dashboard.operations.forwarder import BUTTONS, build_forwarder_app
+from flightmode.parts.dashboard.operations.local_server import (
+    check_page_is_served,
+    listen_on_loopback,
+    private_link_file,
+)
+from flightmode.parts.dashboard.operations.node_pool import DashboardNodePool, ForwardedRequest
 from tests.unit.asgi import call
 
 HOST = "127.0.0.1:7000"
@@ -29,29 +33,29 @@ class Port:
 
     def __init__(self, **does: object) -> None:
         self.now_s, self.does, self.cookie = 0.0, does, ""
-        self.sent: list[tuple[str, Forwarded]] = []
-        self.session = Session(7000, lambda: self.now_s)
-        self.nodes = Nodes(["a", "b", "c"], self.send, patience_s=0.01)
-        self.app = forwarder(self.session, self.nodes)
+        self.sent: list[tuple[str, ForwardedRequest]] = []
+        self.session = BrowserSession(7000, lambda: self.now_s)
+        self.nodes = DashboardNodePool(["a", "b", "c"], self.send, patience_s=0.01)
+        self.app = build_forwarder_app(self.session, self.nodes)
 
-    async def send(self, node: str, request: Forwarded) -> Reply:
+    async def send(self, node: str, request: ForwardedRequest) -> HttpsReply:
         self.sent.append((node, request))
         what = self.does.get(node, 200)
         if what == HANGS:
             await asyncio.Event().wait()
         if isinstance(what, Exception):
             raise what
-        if isinstance(what, Reply):
+        if isinstance(what, HttpsReply):
             return what
         assert isinstance(what, int)
         headers = {"content-security-policy": "the node's", "set-cookie": "a=b"}
-        return Reply(what, headers, node.encode())
+        return HttpsReply(what, headers, node.encode())
 
     async def follow(self, link: str, host: str = HOST):
         return await call(self.app, "GET", "/", query=urlsplit(link).query, headers={"host": host})
 
     async def logged_in(self) -> "Port":
-        reply = await self.follow(self.session.new_link())
+        reply = await self.follow(self.session.new_login_link())
         self.cookie = reply.headers["set-cookie"].partition(";")[0]
         return self
 
@@ -67,7 +71,7 @@ class Port:
 
 async def test_a_link_works_once_and_gives_a_cookie_for_the_secret_path_only() -> None:
     port = Port()
-    link = port.session.new_link()
+    link = port.session.new_login_link()
     assert port.session.prefix not in link
     assert (await port.follow(link + "x")).status == 403
     first = await port.follow(link)
@@ -82,7 +86,7 @@ async def test_a_link_works_once_and_gives_a_cookie_for_the_secret_path_only() -
 
 async def test_a_link_expires_and_a_new_one_replaces_it() -> None:
     port = Port()
-    replaced, link = port.session.new_link(), port.session.new_link()
+    replaced, link = port.session.new_login_link(), port.session.new_login_link()
     assert (await port.follow(replaced)).status == 403
     assert (await port.follow(link, host="rebound.test:7000")).status == 403
     port.now_s = TOKEN_S
@@ -93,12 +97,12 @@ async def test_the_page_is_forwarded_with_its_policy_and_without_the_cookie() ->
     port = await Port().logged_in()
     headers = {"if-none-match": "x", "authorization": "y", "origin": f"http://{HOST}"}
     reply = await port.ask("GET", "/dashboard/series", headers, query="from=1")
-    sent = Forwarded("GET", "/dashboard/series?from=1", {"if-none-match": "x"})
+    sent = ForwardedRequest("GET", "/dashboard/series?from=1", {"if-none-match": "x"})
     assert port.sent == [("a", sent)]
     assert (reply.body, reply.headers["content-security-policy"]) == (b"a", "the node's")
     assert "set-cookie" not in reply.headers
     assert (await port.ask("POST", "/pause", BUTTON, b"{}")).status == 200
-    assert port.sent[1] == ("a", Forwarded("POST", "/pause", body=b"{}"))
+    assert port.sent[1] == ("a", ForwardedRequest("POST", "/pause", body=b"{}"))
 
 
 @pytest.mark.parametrize(
@@ -134,11 +138,11 @@ async def test_a_huge_body_reaches_no_node() -> None:
 
 
 def test_every_button_is_one_that_a_deputy_may_press() -> None:
-    allowed = {e.path for e in ENDPOINTS if e.method == "POST" and Kind.DEPUTY in e.admits}
+    allowed = {e.path for e in ENDPOINTS if e.method == "POST" and CallerKind.DEPUTY in e.admits}
     assert allowed >= BUTTONS
 
 
-@pytest.mark.parametrize("fault", [HANGS, NotSent("refused"), ValueError("cut off"), 503, 404])
+@pytest.mark.parametrize("fault", [HANGS, RequestNotSent("refused"), ValueError("cut off"), 503, 404])
 async def test_reads_move_to_the_next_node_and_stay_there(fault: object) -> None:
     port = await Port(a=fault, c=HANGS).logged_in()
     assert (await port.ask("GET", "/dashboard/now")).body == b"b"
@@ -148,7 +152,7 @@ async def test_reads_move_to_the_next_node_and_stay_there(fault: object) -> None
 
 
 async def test_a_button_moves_on_only_if_nothing_was_sent() -> None:
-    port = await Port(a=NotSent("refused"), b=503).logged_in()
+    port = await Port(a=RequestNotSent("refused"), b=503).logged_in()
     assert (await port.ask("POST", "/switchover", BUTTON)).status == 503
     assert port.asked == ["a", "b"]
 
@@ -160,7 +164,7 @@ async def test_first_aid_is_followed_at_a_node_that_can_have_taken_it() -> None:
 
 
 async def test_a_button_passes_over_the_witness() -> None:
-    port = await Port(a=Reply(503, {}, b'{"error":{"code":"FM510"}}')).logged_in()
+    port = await Port(a=HttpsReply(503, {}, b'{"error":{"code":"FM510"}}')).logged_in()
     assert (await port.ask("POST", "/switchover", BUTTON)).body == b"b"
 
 
@@ -174,43 +178,43 @@ async def test_a_button_with_an_unknown_outcome_is_never_repeated(fault: object)
 
 
 async def test_the_browser_hears_that_no_node_answers() -> None:
-    port = await Port(**dict.fromkeys("abc", NotSent("<b>"))).logged_in()
+    port = await Port(**dict.fromkeys("abc", RequestNotSent("<b>"))).logged_in()
     assert (await port.ask("GET", "/dashboard/now")).json["error"]["code"] == NodeUnreachable.code
     page = await port.ask("GET", "/dashboard", {"accept": "text/html"})
     assert (page.status, b"c: &lt;b&gt;" in page.body) == (502, True)
 
 
 def test_a_node_that_knows_nothing_new_is_left() -> None:
-    def status(node: str, age_s: float = 0.0, store: bool = True) -> Answer:
+    def status(node: str, age_s: float = 0.0, store: bool = True) -> NodeResponse:
         body = {"node": node, "age_s": age_s, "store_reachable": store, "state": None}
-        return Answer(node, 200, body)
+        return NodeResponse(node, 200, body)
 
     nodes = Port().nodes
-    nodes.avoid_stale([status("b"), status("a", 1.0)])
-    nodes.avoid_stale([status("b", store=False)])
+    nodes.skip_stale_node([status("b"), status("a", 1.0)])
+    nodes.skip_stale_node([status("b", store=False)])
     assert nodes.order[0] == "a"
-    nodes.avoid_stale([status("a", store=False), status("b", 60.0), status("c")])
+    nodes.skip_stale_node([status("a", store=False), status("b", 60.0), status("c")])
     assert nodes.order[0] == "c"
 
 
 async def test_the_command_tells_an_older_release_from_a_refused_certificate() -> None:
-    await check_page(Port(a=404).nodes)
+    await check_page_is_served(Port(a=404).nodes)
     with pytest.raises(NodeTooOld):
-        await check_page(Port(a=404, b=404, c=NotSent()).nodes)
+        await check_page_is_served(Port(a=404, b=404, c=RequestNotSent()).nodes)
     with pytest.raises(NotAllowed):
-        await check_page(Port(**dict.fromkeys("abc", 403)).nodes)
+        await check_page_is_served(Port(**dict.fromkeys("abc", 403)).nodes)
 
 
 def test_the_port_is_on_loopback_and_a_taken_one_is_an_error() -> None:
-    with listening(0) as first:
+    with listen_on_loopback(0) as first:
         host, port = first.getsockname()
         assert host == "127.0.0.1"
         with pytest.raises(PortTaken, match="in use"):
-            listening(port)
+            listen_on_loopback(port)
 
 
 def test_the_browser_s_argument_is_a_private_file_without_the_token() -> None:
-    with link_file() as hide:
+    with private_link_file() as hide:
         url = hide("http://127.0.0.1:1/?token=SECRET")
         path = Path(urlsplit(url).path)
         assert "SECRET" not in url
@@ -221,9 +225,9 @@ def test_the_browser_s_argument_is_a_private_file_without_the_token() -> None:
 
 def test_a_browser_that_is_a_snap_can_read_the_file(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setenv("HOME", str(tmp_path))
-    with link_file() as hide:
+    with private_link_file() as hide:
         assert not hide("x").startswith(tmp_path.as_uri())
     (tmp_path / "snap").mkdir()
-    with link_file() as hide:
+    with private_link_file() as hide:
         assert hide("x").startswith(f"{tmp_path.as_uri()}/flightmode-")
     assert [each.name for each in tmp_path.iterdir()] == ["snap"]

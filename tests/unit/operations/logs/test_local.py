@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.logs import local
 from flightmode.operations.logs.sources import LogPeriod, find_source
 from tests.unit.operations.logs.test_machines import TOML
@@ -25,17 +25,15 @@ def test_a_file_is_read_from_a_time_on(tmp_path: Path) -> None:
         assert local.tail(tmp_path / "log", LogPeriod(count, since_s)) == wanted
 
 
-def test_a_node_never_shows_its_own_log_as_another_s(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_node_never_shows_its_own_log_as_another_s(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "flightmode.toml").write_text(TOML.format(port=22))
-    here = place(tmp_path / "flightmode.toml")
+    here = load_cluster_dir(tmp_path / "flightmode.toml")
     source = find_source(here.config, "proxy")
     assert local.is_operator_machine(here, source, None)
     own = "flightmode.operations.local.cluster_dir._own_addresses"
     monkeypatch.setattr(own, lambda: {"127.0.0.1"})
     assert not local.is_operator_machine(here, source, "fra")
-    local.refuse_absent(here, source, "ams")
+    local.refuse_missing_log(here, source, "ams")
     with pytest.raises(RequestWrong) as refused:
-        local.refuse_absent(here, source, "fra")
+        local.refuse_missing_log(here, source, "fra")
     assert refused.value.hint_text.endswith("logs --proxy")

@@ -12,10 +12,10 @@ import psutil
 import pytest
 
 from flightmode.errors import LogsIncomplete
-from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress import News
-from flightmode.operations.logs import machines
-from flightmode.operations.logs.machines import LogLine, MachineLog, show_logs
+from flightmode.operations.logs import remote
+from flightmode.operations.logs.remote import LogLine, MachineLog, show_logs
 from flightmode.operations.logs.sources import LogPeriod, find_source
 from tests.integration.ssh_server import ssh_server
 from tests.unit.commands import Ran, flightmode
@@ -80,7 +80,7 @@ class Servers:
 
     @contextmanager
     def follow(self, name: str, *nodes: str) -> Iterator[tuple[list[LogLine], list[News]]]:
-        here, lines, told = place(self.toml), list[LogLine](), list[News]()
+        here, lines, told = load_cluster_dir(self.toml), list[LogLine](), list[News]()
         logs = [MachineLog(here, find_source(here.config, name), e, told.append) for e in nodes]
         self.task = asyncio.create_task(show_logs(logs, LogPeriod(9), lines.append, follow=True))
         try:
@@ -91,8 +91,8 @@ class Servers:
 
 @pytest.fixture
 async def servers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Servers]:
-    monkeypatch.setattr(machines, "RETRY_S", 0.01)
-    monkeypatch.setattr(machines, "_GATHER_S", 0.01)
+    monkeypatch.setattr(remote, "RETRY_S", 0.01)
+    monkeypatch.setattr(remote, "_GATHER_S", 0.01)
     made, others = Servers(tmp_path), {*psutil.Process().children()}
     async with ssh_server(tmp_path / "key", made.rewrite, ("127.0.0.1", "127.0.0.2")) as port:
         made.toml.write_text(TOML.format(port=port))
@@ -104,9 +104,7 @@ async def servers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncItera
 
 async def test_lines_are_merged_by_time_across_time_zones(servers: Servers, capsys: Capsys) -> None:
     servers.write_postgres("ams", "2020-01-01 10:00:01.000 UTC a", "2020-01-01 10:00:03.000 UTC c")
-    servers.write_postgres(
-        "fra", "2020-01-01 15:30:02.000 +0530 b", "\tb2", "2020-01-01 07:00:04.000 -03 d"
-    )
+    servers.write_postgres("fra", "2020-01-01 15:30:02.000 +0530 b", "\tb2", "2020-01-01 07:00:04.000 -03 d")
     for words, wanted in (
         (("--lines", "4"), ["b", "b2", "c", "d"]),
         (("--since", "2020-01-01 10:00:03 UTC"), ["c", "d"]),
@@ -118,9 +116,7 @@ async def test_lines_are_merged_by_time_across_time_zones(servers: Servers, caps
         assert datetime.fromisoformat(lines[-1]["time"]) == datetime(2020, 1, 1, 10, 0, 4, 0, UTC)
 
 
-async def test_a_silent_machine_is_named_and_text_is_harmless(
-    servers: Servers, capsys: Capsys
-) -> None:
+async def test_a_silent_machine_is_named_and_text_is_harmless(servers: Servers, capsys: Capsys) -> None:
     servers.write_journal(1, list(b"\x1b[2J\xff\nforged"))
     ran = await servers.type_logs(capsys)
     assert ran.status == LogsIncomplete.exit_status

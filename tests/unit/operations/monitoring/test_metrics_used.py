@@ -7,20 +7,21 @@ import pytest
 import yaml
 
 from flightmode.api.routes import metrics
-from flightmode.operations.explain import page
-from flightmode.operations.monitoring.grafana import dashboard
-from flightmode.operations.monitoring.prometheus import rules
+from flightmode.operations.explain import read_runbook_page
+from flightmode.operations.monitoring.grafana import build_dashboard
+from flightmode.operations.monitoring.prometheus import render_alert_rules
 from flightmode.proxy import metrics as of_proxy
 from tests.house.typable import is_a_command
 
-RULES = yaml.safe_load(rules())["groups"][0]["rules"]
-TARGETS = [each for panel in dashboard()["panels"] for each in panel.get("targets", ())]
+RULES = yaml.safe_load(render_alert_rules())["groups"][0]["rules"]
+TARGETS = [each for panel in build_dashboard()["panels"] for each in panel.get("targets", ())]
 
 
 def labels_by_metric() -> dict[str, set[str]]:
     found = {"up": set[str]()}
     listed = re.findall(
-        r"(?m)^- `(\w+)`(?: \((.*?)\))?:", metrics.reference() + of_proxy.reference()
+        r"(?m)^- `(\w+)`(?: \((.*?)\))?:",
+        metrics.render_metrics_docs() + of_proxy.render_metrics_docs(),
     )
     for name, about in listed:
         labels = set(re.findall(r"\w+", about.rpartition(";")[2])) - {"gauge", "counter"}
@@ -63,7 +64,7 @@ def test_the_rules_use_what_exists() -> None:
         command = rule["annotations"]["command"].replace("{{ $labels.code }}", "FM602")
         assert is_a_command(command)
         if command.startswith("flightmode explain"):
-            assert page(command.split()[-1])
+            assert read_runbook_page(command.split()[-1])
 
 
 def test_the_dashboard_uses_what_exists_and_only_of_the_chosen_cluster() -> None:
@@ -74,12 +75,12 @@ def test_the_dashboard_uses_what_exists_and_only_of_the_chosen_cluster() -> None
 
 
 def test_no_panel_covers_another_and_no_figure_outlives_its_data() -> None:
-    panels = dashboard()["panels"]
+    panels = build_dashboard()["panels"]
     for a, b in combinations((each["gridPos"] for each in panels), 2):
         assert a["x"] + a["w"] <= b["x"] or a["y"] + a["h"] <= b["y"]
     assert all(each["targets"][0]["instant"] for each in panels if each["type"] == "stat")
 
 
 def test_a_figure_that_shows_a_name_always_has_one() -> None:
-    (panel,) = (e for e in dashboard()["panels"] if e.get("options", {}).get("textMode") == "name")
+    (panel,) = (e for e in build_dashboard()["panels"] if e.get("options", {}).get("textMode") == "name")
     assert "or on () label_replace(vector(0)" in panel["targets"][0]["expr"]

@@ -9,16 +9,12 @@ from pathlib import Path
 import pytest
 import tomlkit
 
-from flightmode.cli.commands.node import take_down, tell_end
+from flightmode.cli.commands.node import destroy_cluster, print_destroy_leftovers
 from flightmode.errors import HostUnfit, HostUnreachable
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.local.pending_changes import (
-    nothing_is_unfinished,
-    replace_record,
-    write_down,
-)
-from flightmode.operations.local.progress import ignore
-from flightmode.pki import Authority
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.local.pending_changes import replace_record_path, require_nothing_pending, write_record
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.pki import CertificateAuthority
 from tests.unit.commands import Ran, flightmode
 from tests.unit.operations.fake_cluster import World
 
@@ -73,9 +69,7 @@ def everything(home: Path) -> dict[str, bytes]:
     return {str(path): path.read_bytes() for path in home.rglob("*") if path.is_file()}
 
 
-def typed(
-    made: Path, capsys: Capsys, monkeypatch: pytest.MonkeyPatch, said: str, *words: str
-) -> Ran:
+def typed(made: Path, capsys: Capsys, monkeypatch: pytest.MonkeyPatch, said: str, *words: str) -> Ran:
     monkeypatch.setattr("sys.stdin", io.StringIO(said))
     return flightmode(capsys, "destroy", *words, "--config", made)
 
@@ -124,9 +118,7 @@ def test_no_flag_stands_for_the_name(
     assert door.knocks == 0
 
 
-@pytest.mark.parametrize(
-    ("said", "words"), [("shop\n", []), (" shop \n", []), ("", ["--name=shop"])]
-)
+@pytest.mark.parametrize(("said", "words"), [("shop\n", []), (" shop \n", []), ("", ["--name=shop"])])
 def test_its_name_lets_it_begin(
     said: str,
     words: list[str],
@@ -157,7 +149,7 @@ async def test_machines_that_do_not_answer_are_named_all_at_once_with_what_leave
 ) -> None:
     world = World(away={"fra", "wit"})
     with pytest.raises(HostUnreachable, match="nothing was done") as refused:
-        await take_down(place(made), world, without=[], report=ignore)
+        await destroy_cluster(load_cluster_dir(made), world, without=[], report=ignore_progress)
     assert "fra (127.0.0.2)" in refused.value.message
     assert "wit (127.0.0.3)" in refused.value.message
     hint = f"flightmode destroy --without fra --without wit --config {made}"
@@ -169,8 +161,11 @@ async def test_when_no_machine_answers_none_is_taken_for_dead(made: Path, door: 
     """The likely cause is the operator's network or ssh key."""
     for without in ([], ["ams"]):
         with pytest.raises(HostUnreachable, match="nothing was done") as refused:
-            await take_down(
-                place(made), World(away={"ams", "fra", "wit"}), without=without, report=ignore
+            await destroy_cluster(
+                load_cluster_dir(made),
+                World(away={"ams", "fra", "wit"}),
+                without=without,
+                report=ignore_progress,
             )
         first = "127.0.0.2" if without else "127.0.0.1"
         assert refused.value.hint_text == f"ssh -p {door.port} root@{first}"
@@ -188,9 +183,9 @@ def test_not_all_machines_can_be_left_out(
 
 async def test_what_is_on_a_machine_that_was_left_out_is_said(made: Path, capsys: Capsys) -> None:
     world = World(away={"fra"})
-    done = await take_down(place(made), world, without=["fra"], report=ignore)
+    done = await destroy_cluster(load_cluster_dir(made), world, without=["fra"], report=ignore_progress)
     assert sorted(world.told) == ["ams is taken off", "wit is taken off"]
-    tell_end(place(made), done.left_out)
+    print_destroy_leftovers(load_cluster_dir(made), done.left_out)
     told = " ".join(capsys.readouterr().out.split())
     assert "fra (127.0.0.2) was left out, and still has everything: " in told
     assert "flightmode-fence.service" in told
@@ -198,34 +193,32 @@ async def test_what_is_on_a_machine_that_was_left_out_is_said(made: Path, capsys
     assert "when it is back: flightmode destroy --config" in told
 
 
-async def test_a_directory_of_the_same_name_and_addresses_is_no_proof(
-    made: Path, tmp_path: Path
-) -> None:
-    world = World(authority=Authority.create("shop").pem)
+async def test_a_directory_of_the_same_name_and_addresses_is_no_proof(made: Path, tmp_path: Path) -> None:
+    world = World(authority=CertificateAuthority.create("shop").pem)
     with pytest.raises(HostUnfit, match="nothing was done") as refused:
-        await take_down(place(made), world, without=[], report=ignore)
+        await destroy_cluster(load_cluster_dir(made), world, without=[], report=ignore_progress)
     assert "ams (127.0.0.1) trusts a different certificate authority" in refused.value.message
     assert refused.value.hint_text == f"flightmode destroy --lost-directory --config {made}"
     assert world.told == []
-    await take_down(place(made), world, without=[], directory_is_lost=True, report=ignore)
+    await destroy_cluster(load_cluster_dir(made), world, without=[], directory_is_lost=True, report=ignore_progress)
     assert len(world.told) == 3
 
 
 async def test_the_directory_that_a_cluster_was_made_with_is_proof(made: Path) -> None:
     world = World(authority=(made.parent / "ca" / "ca.crt").read_bytes())
-    await take_down(place(made), world, without=[], report=ignore)
+    await destroy_cluster(load_cluster_dir(made), world, without=[], report=ignore_progress)
     assert len(world.told) == 3
 
 
 async def test_with_all_machines_there_nothing_is_left_out(made: Path, capsys: Capsys) -> None:
-    done = await take_down(place(made), World(), without=[], report=ignore)
-    tell_end(place(made), done.left_out)
+    done = await destroy_cluster(load_cluster_dir(made), World(), without=[], report=ignore_progress)
+    print_destroy_leftovers(load_cluster_dir(made), done.left_out)
     assert "Flightmode no longer runs; the kept directories" in capsys.readouterr().out
 
 
 async def test_an_exchange_that_was_open_does_not_keep_out_the_next_cluster(made: Path) -> None:
-    write_down(replace_record(made, "par"), "the file as it was before")
+    write_record(replace_record_path(made, "par"), "the file as it was before")
     news: list[object] = []
-    await take_down(place(made), World(), without=[], report=news.append)
-    nothing_is_unfinished(place(made))
+    await destroy_cluster(load_cluster_dir(made), World(), without=[], report=news.append)
+    require_nothing_pending(load_cluster_dir(made))
     assert any("par was being replaced" in str(each) for each in news)

@@ -4,33 +4,33 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config.edit import with_node_exchanged
+from flightmode.config.edit import replace_node
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import ConfigInvalid, HostUnfit, RequestWrong, StepFailed
 from flightmode.model.member import NodeKind
-from flightmode.operations.local.cluster_dir import place, text_of
-from flightmode.operations.local.progress import ignore
-from flightmode.operations.nodes.move import move_to
-from flightmode.operations.nodes.replace import replace_text
-from flightmode.pki import Authority
+from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.operations.nodes.move import move_cluster
+from flightmode.operations.nodes.replace import replace_file_text
+from flightmode.pki import CertificateAuthority
 from tests.unit.operations.fake_cluster import Cut, World
 
 
 def elsewhere(text: str) -> str:
-    text = with_node_exchanged(text, "fra", "vie", NodeSettings(host="10.9.0.2"))
+    text = replace_node(text, "fra", "vie", NodeSettings(host="10.9.0.2"))
     witness = NodeSettings(kind=NodeKind.WITNESS, host="10.9.0.3")
-    return with_node_exchanged(text, "wit", "ber", witness)
+    return replace_node(text, "wit", "ber", witness)
 
 
 async def move(toml: Path, text: str, world: World) -> None:
-    await move_to(place(toml), text, "elsewhere.toml", world, wait_s=0.5, report=ignore)
+    await move_cluster(load_cluster_dir(toml), text, "elsewhere.toml", world, wait_s=0.5, report=ignore_progress)
 
 
 async def test_it_ends_with_the_text_that_was_read_at_first(toml: Path) -> None:
     """The file of --to may be changed, or gone, an hour later."""
-    text, world = elsewhere(text_of(toml)), World()
+    text, world = elsewhere(read_config_text(toml)), World()
     await move(toml, text, world)
-    assert text_of(toml) == text
+    assert read_config_text(toml) == text
     brought = [each for each in world.told if each.startswith("provision ")]
     assert [set(each.split()[1:]) for each in brought] == [
         {"ams", "fra", "vie"},
@@ -40,29 +40,27 @@ async def test_it_ends_with_the_text_that_was_read_at_first(toml: Path) -> None:
 
 
 async def test_no_node_is_removed_before_the_release_for_its_successor_is_ready(toml: Path) -> None:
-    before, world = text_of(toml), World(build_fails=True)
+    before, world = read_config_text(toml), World(build_fails=True)
     with pytest.raises(StepFailed, match="could not compile"):
         await move(toml, elsewhere(before), world)
     assert world.told == []
-    assert text_of(toml) == before
+    assert read_config_text(toml) == before
 
 
 async def test_no_node_is_removed_while_its_successor_cannot_reach_the_others(toml: Path) -> None:
-    before = text_of(toml)
+    before = read_config_text(toml)
     world = World(port_check="new\nsees\nready\ntried 10.0.0.1/tcp/2380 silent\nend\n")
     with pytest.raises(HostUnfit, match=r"vie .* can't reach ams .* on 2380/tcp"):
         await move(toml, elsewhere(before), world)
     assert world.told == []
-    assert text_of(toml) == before
+    assert read_config_text(toml) == before
 
 
 async def test_no_node_is_removed_while_the_application_cannot_reach_its_successor(
     toml: Path,
 ) -> None:
-    replace_text(toml, before := f'{text_of(toml)}\n[provision.apps.web]\nhost = "10.0.0.9"\n')
-    Authority.load(toml.parent / "ca").issue_client("web").save(
-        toml.parent / "apps/web/tls", "client"
-    )
+    replace_file_text(toml, before := f'{read_config_text(toml)}\n[provision.apps.web]\nhost = "10.0.0.9"\n')
+    CertificateAuthority.load(toml.parent / "ca").issue_client("web").save(toml.parent / "apps/web/tls", "client")
     world = World(port_check="new\nsees\nready\ntried 10.9.0.2/tcp/5432 silent\nend\n")
     with pytest.raises(HostUnfit, match=r"web .* can't reach vie .* on 5432/tcp"):
         await move(toml, elsewhere(before), world)
@@ -70,31 +68,29 @@ async def test_no_node_is_removed_while_the_application_cannot_reach_its_success
 
 
 async def test_a_move_that_was_cut_off_goes_on(toml: Path) -> None:
-    text, world = elsewhere(text_of(toml)), World()
+    text, world = elsewhere(read_config_text(toml)), World()
     world.cut_at("wit is taken off")
     with pytest.raises(Cut):
         await move(toml, text, world)
     await move(toml, text, world)
-    assert text_of(toml) == text
+    assert read_config_text(toml) == text
 
 
 async def test_a_text_that_is_wrong_or_another_clusters_changes_nothing(toml: Path) -> None:
-    before, world = text_of(toml), World()
+    before, world = read_config_text(toml), World()
     other = elsewhere(before).replace('name = "main"', 'name = "other"')
     for text, error in (("[nodes", ConfigInvalid), (other, RequestWrong)):
         with pytest.raises(error):
             await move(toml, text, world)
-    assert (world.told, text_of(toml)) == ([], before)
+    assert (world.told, read_config_text(toml)) == ([], before)
 
 
 @pytest.mark.parametrize(
     ("address", "more"),
     [("10.9.0.3", ""), ("10.0.0.9", '\n[provision.apps.web]\nhost = "10.0.0.9"\n')],
 )
-async def test_what_only_a_later_step_would_refuse_changes_nothing(
-    address: str, more: str, toml: Path
-) -> None:
-    before, world = text_of(toml), World(debian={address: "9"})
+async def test_what_only_a_later_step_would_refuse_changes_nothing(address: str, more: str, toml: Path) -> None:
+    before, world = read_config_text(toml), World(debian={address: "9"})
     with pytest.raises(HostUnfit, match="runs debian 9"):
         await move(toml, elsewhere(before) + more, world)
-    assert (world.told, text_of(toml), [*toml.parent.glob(".move-*")]) == ([], before, [])
+    assert (world.told, read_config_text(toml), [*toml.parent.glob(".move-*")]) == ([], before, [])

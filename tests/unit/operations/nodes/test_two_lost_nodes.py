@@ -8,11 +8,11 @@ from flightmode.config.schema import NodeSettings
 from flightmode.errors import HostUnfit, HostUnreachable, RequestWrong
 from flightmode.model.member import NodeKind
 from flightmode.operations import explain
-from flightmode.operations.local.cluster_dir import place, text_of
-from flightmode.operations.local.pending_changes import nothing_is_unfinished
+from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
+from flightmode.operations.local.pending_changes import require_nothing_pending
 from flightmode.operations.local.progress import Caution
 from flightmode.operations.nodes.reinstall import begin_reinstall
-from flightmode.provision.rollout.move_order import Exchange
+from flightmode.provision.rollout.node_replacement_order import NodeExchange
 from tests.unit.operations.fake_cluster import Cut, World
 from tests.unit.operations.nodes.test_replace import FOLLOW, anew, by, exchanging, numbers
 from tests.unit.provision.rollout.test_etcd_members import Members, three
@@ -45,7 +45,7 @@ async def test_two_lost_machines_come_back_one_after_the_other(
     await anew(toml, world, first)
     both = " ".join(name for name in ("ams", "fra", "wit") if name != second)
     assert world.told == [FOLLOW, f"provision {both}"]
-    nothing_is_unfinished(place(toml))
+    require_nothing_pending(load_cluster_dir(toml))
     world.away.clear()
     await anew(toml, world, second)
     assert world.told[2:] == [FOLLOW, "provision ams fra wit"]
@@ -54,43 +54,39 @@ async def test_two_lost_machines_come_back_one_after_the_other(
         (100, False),
         (101, False),
     ]
-    nothing_is_unfinished(place(toml))
+    require_nothing_pending(load_cluster_dir(toml))
 
 
 async def test_a_person_is_told_who_is_still_lost(toml: Path) -> None:
     news: list[object] = []
     world = one_left({"wit"})
-    await begin_reinstall(place(toml), "fra", world, force=False, wait_s=0.5, report=news.append)
+    await begin_reinstall(load_cluster_dir(toml), "fra", world, force=False, wait_s=0.5, report=news.append)
     assert isinstance(news[-1], Caution)
     assert f"flightmode node replace wit --config {toml}" in news[-1].text
 
 
 @pytest.mark.parametrize("event", [FOLLOW, "provision ams fra"])
-async def test_one_that_was_cut_off_is_finished_while_another_is_lost(
-    toml: Path, event: str
-) -> None:
+async def test_one_that_was_cut_off_is_finished_while_another_is_lost(toml: Path, event: str) -> None:
     world = one_left({"wit"})
     world.cut_at(event)
     with pytest.raises(Cut):
         await anew(toml, world)
     assert world.etcd_decides
-    await exchanging(toml, world).finish()
+    await exchanging(toml, world).finish_pending()
     assert world.told[-1] == "provision ams fra"
     assert numbers(world) == [1, 100]
-    nothing_is_unfinished(place(toml))
+    require_nothing_pending(load_cluster_dir(toml))
 
 
 async def test_two_lost_machines_give_way_to_others_one_after_the_other(toml: Path) -> None:
     world = one_left({"fra", "wit"})
-    await exchanging(toml, world).exchange(by("10.0.0.4", out="fra"))
+    await exchanging(toml, world).replace_node(by("10.0.0.4", out="fra"))
     assert world.told == [FOLLOW, "ams hears of it", "provision ams par"]
     settings = NodeSettings(kind=NodeKind.WITNESS, host="10.0.0.5")
-    await exchanging(toml, world).exchange(Exchange("wit", "osl", settings))
+    await exchanging(toml, world).replace_node(NodeExchange("wit", "osl", settings))
     assert world.told[-1] == "provision ams par osl"
-    assert {each.peer_urls[0] for each in world.members.known} == {
-        f"https://10.0.0.{n}:2380" for n in (1, 4, 5)
-    }
-    nothing_is_unfinished(place(toml))
+    assert {each.peer_urls[0] for each in world.members.known} == {f"https://10.0.0.{n}:2380" for n in (1, 4, 5)}
+    require_nothing_pending(load_cluster_dir(toml))
 
 
 async def test_a_machine_that_does_not_answer_hears_of_the_new_one_later(toml: Path) -> None:
@@ -98,7 +94,7 @@ async def test_a_machine_that_does_not_answer_hears_of_the_new_one_later(toml: P
     world = World(alive={"ams", "wit"}, away={"wit"})
     await anew(toml, world)
     assert world.told == [FOLLOW, "provision ams fra"]
-    nothing_is_unfinished(place(toml))
+    require_nothing_pending(load_cluster_dir(toml))
 
 
 @pytest.mark.parametrize(
@@ -115,16 +111,16 @@ async def test_what_the_others_are_not_ready_for_is_refused_before_etcd_hears_of
     with pytest.raises(error, match=told):
         await anew(toml, world, force=True)
     assert (world.told, numbers(world)) == ([], [1, 2, 3])
-    nothing_is_unfinished(place(toml))
+    require_nothing_pending(load_cluster_dir(toml))
 
 
 async def test_an_exchange_is_refused_while_a_machine_that_stays_does_not_answer(
     toml: Path,
 ) -> None:
-    world, before = World(away={"wit"}), text_of(toml)
+    world, before = World(away={"wit"}), read_config_text(toml)
     with pytest.raises(HostUnreachable, match="wit"):
-        await exchanging(toml, world).exchange(by("10.0.0.4"))
-    assert (world.told, text_of(toml)) == ([], before)
+        await exchanging(toml, world).replace_node(by("10.0.0.4"))
+    assert (world.told, read_config_text(toml)) == ([], before)
 
 
 @pytest.mark.parametrize("writes", ["fra", None])
@@ -134,4 +130,4 @@ async def test_while_nobody_decides_the_way_out_is_named(toml: Path, writes: str
     with pytest.raises(RequestWrong, match="fra and wit are silent") as refused:
         await anew(toml, world)
     page = refused.value.hint_text.removeprefix("flightmode explain ")
-    assert "ETCD_FORCE_NEW_CLUSTER" in explain.page(page)
+    assert "ETCD_FORCE_NEW_CLUSTER" in explain.read_runbook_page(page)

@@ -9,37 +9,35 @@ from typing import Any, cast
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.errors import AppChangeFailed, BuildFailed, DeployUnfinished, ReleaseUnhealthy
-from flightmode.model.app import WEB_UNIT
+from flightmode.model.app_paths import WEB_UNIT
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News
-from flightmode.operations.rollout import provision, rolling
-from flightmode.parts.app.operations import rollout_steps as application
+from flightmode.operations.rollout import provision, rolling_update
+from flightmode.parts.app.operations import settings_update
 from flightmode.parts.app.operations.restart import Act
-from flightmode.parts.app.operations.rollout_steps import AppUpdate
-from flightmode.parts.app.provision import commands as app_commands
-from flightmode.parts.app.provision import firewall as app_firewall
-from flightmode.parts.app.provision import worker_part
-from flightmode.provision.desired import Wanted
-from flightmode.provision.parts import wanted
-from flightmode.provision.plan import Plan
+from flightmode.parts.app.operations.settings_update import AppUpdate
+from flightmode.parts.app.provision import commands, firewall, worker_monitoring
+from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import AppWork
-from flightmode.remote.port import Ran
+from flightmode.remote.port import RemoteCommandResult
 from tests.unit.config.test_entry_edit import TEXT
 from tests.unit.provision.test_plan import BUNDLE
 
-CONFIG = parse(f'{TEXT}[app]\ncommand = "serve"\n')
+CONFIG = parse_config(f'{TEXT}[app]\ncommand = "serve"\n')
 HERE = cast(ClusterDir, SimpleNamespace(config=CONFIG, path=Path("/c/flightmode.toml")))
 RESTART, RELEASE, REMOVE = AppWork.RESTART, AppWork.RELEASE, AppWork.REMOVE
 NAMES = {
-    app_commands.BEGIN: "save",
-    app_commands.install_from(app_commands.NEXT): "new",
-    app_commands.install_from(app_commands.BEFORE): "old",
-    app_commands.RESTART: "restart",
-    app_commands.END: "end",
-    app_commands.STOP_ALL + worker_part.REMOVAL + app_firewall.REMOVAL: "stop",
+    commands.BEGIN: "save",
+    commands.install_files_command(commands.NEXT): "new",
+    commands.install_files_command(commands.BEFORE): "old",
+    commands.RESTART: "restart",
+    commands.END: "end",
+    commands.STOP_ALL + worker_monitoring.REMOVAL + firewall.REMOVAL: "stop",
 }
 
 
@@ -55,7 +53,7 @@ class World:
     catches_up: list[str] | Exception = field(default_factory=list)
 
     def update(self, **work: AppWork) -> AppUpdate:
-        planned = [(wanted(CONFIG, n, BUNDLE), Plan(n, (), (), app=w)) for n, w in work.items()]
+        planned = [(build_desired_host(CONFIG, n, BUNDLE), HostPlan(n, (), (), app=w)) for n, w in work.items()]
         return AppUpdate(HERE, planned, self.news.append)
 
     @property
@@ -67,18 +65,18 @@ class World:
         return str([each for each in self.news if isinstance(each, Caution)])
 
     def link(self, name: str) -> object:
-        async def run(command: str, **_: object) -> Ran:
+        async def run(command: str, **_: object) -> RemoteCommandResult:
             self.events += [NAMES[command]] if command in NAMES else []
-            return Ran(int(name == self.down and "Flightmode-probe" in command), "", "")
+            return RemoteCommandResult(int(name == self.down and "Flightmode-probe" in command), "", "")
 
         async def put(path: str, _: bytes, *, mode: int, owner: str) -> None:
-            assert path.startswith(app_commands.NEXT)
+            assert path.startswith(commands.NEXT)
             assert mode == (0o600 if "environment" in path else 0o644)
 
         return SimpleNamespace(run=run, put=put)
 
     @asynccontextmanager
-    async def remotes_of(self, _: object, hosts: Sequence[Wanted]) -> AsyncIterator[object]:
+    async def remotes_of(self, _: object, hosts: Sequence[DesiredHost]) -> AsyncIterator[object]:
         yield {each.name: self.link(each.name) for each in hosts}
 
     async def restart(self, _: object, name: str, act: Act, **how: object) -> None:
@@ -100,7 +98,7 @@ class World:
 def world(monkeypatch: pytest.MonkeyPatch) -> World:
     made = World()
     for name in ("remotes_of", "restart", "catch_up"):
-        monkeypatch.setattr(application, name, getattr(made, name))
+        monkeypatch.setattr(settings_update, name, getattr(made, name))
     return made
 
 
@@ -113,39 +111,39 @@ async def test_machines_change_one_by_one_and_a_failing_one_first(
     world: World, down: str, order: tuple[str, str]
 ) -> None:
     world.down = down
-    assert await world.update(ams=RESTART, fra=RESTART).bring() == 2
+    assert await world.update(ams=RESTART, fra=RESTART).update_machines() == 2
     assert world.told == f"{turn(order[0])} {turn(order[1])} catch-up"
 
 
 async def test_a_bad_change_is_taken_back_and_goes_no_further(world: World) -> None:
     world.checks = [ReleaseUnhealthy("KeyError: SECRET_KEY")]
     with pytest.raises(AppChangeFailed, match=r"(?s)SECRET_KEY.*is healthy.*Not changed: fra"):
-        await world.update(ams=RESTART, fra=RESTART).bring()
+        await world.update(ams=RESTART, fra=RESTART).update_machines()
     assert world.told == "drain-ams save new restart drain-ams old restart end undrain-ams"
 
 
 async def test_a_machine_that_stays_drained_is_named(world: World) -> None:
     world.checks = [ReleaseUnhealthy("new"), ReleaseUnhealthy("ams is down")]
     with pytest.raises(AppChangeFailed, match=r"failed too: ams is down\. It may still be drained"):
-        await world.update(ams=RESTART).bring()
+        await world.update(ams=RESTART).update_machines()
 
 
 async def test_trouble_with_the_entries_is_not_blamed_on_the_settings(world: World) -> None:
     world.checks = [DeployUnfinished("not seen to get requests")]
     with pytest.raises(DeployUnfinished):
-        await world.update(ams=RESTART).bring()
+        await world.update(ams=RESTART).update_machines()
     assert "old" not in world.events
 
 
 async def test_a_new_machine_serves_before_the_old_one_restarts(world: World) -> None:
     world.catches_up, update = ["fra"], world.update(ams=RESTART, fra=RELEASE)
-    assert await update.bring() == 2
-    assert (world.told, update.what_is_next()) == (f"catch-up {turn('ams')} catch-up", [])
+    assert await update.update_machines() == 2
+    assert (world.told, update.suggest_next_commands()) == (f"catch-up {turn('ams')} catch-up", [])
 
 
 async def test_nothing_about_the_application_holds_up_a_replacement(world: World) -> None:
     world.catches_up = BuildFailed("no index")
-    assert await world.update(ams=RESTART, fra=RELEASE).bring_to_successor() == 0
+    assert await world.update(ams=RESTART, fra=RELEASE).update_replacement_node() == 0
     assert world.told == "catch-up"
     assert "keeps its previous settings" in world.cautions
     assert "no index" in world.cautions
@@ -153,17 +151,17 @@ async def test_nothing_about_the_application_holds_up_a_replacement(world: World
 
 async def test_the_last_machine_with_a_release_keeps_it(world: World) -> None:
     update = world.update(ams=RELEASE, fra=RELEASE, wit=REMOVE)
-    assert "flightmode deploy --config /c/flightmode.toml" in update.what_is_next()[0]
-    assert await update.remove(keep=()) == 0
+    assert "flightmode deploy --config /c/flightmode.toml" in update.suggest_next_commands()[0]
+    assert await update.remove_from_old_machines(keep=()) == 0
     update.caught_up = ["ams"]
-    assert await update.remove(keep=["wit"]) == 0
+    assert await update.remove_from_old_machines(keep=["wit"]) == 0
     assert world.told == ""
-    assert await update.remove(keep=()) > 0
+    assert await update.remove_from_old_machines(keep=()) > 0
     assert world.told == "stop"
 
 
 async def test_a_machine_that_was_not_looked_at_may_have_no_release(world: World) -> None:
-    assert await world.update(wit=REMOVE).remove(keep=()) == 0
+    assert await world.update(wit=REMOVE).remove_from_old_machines(keep=()) == 0
     assert "stays on wit" in world.cautions
 
 
@@ -178,18 +176,18 @@ def returning(value: object) -> Callable[..., Any]:
 async def test_a_rolling_change_restarts_the_application_only_if_asked(
     world: World, monkeypatch: pytest.MonkeyPatch, with_app: bool
 ) -> None:
-    async def planner(hosts: list[Wanted], _: object) -> list[Plan]:
+    async def planner(hosts: list[DesiredHost], _: object) -> list[HostPlan]:
         work = {"ams": RESTART, "wit": REMOVE}.get(hosts[0].name, AppWork.NOTHING)
-        return [Plan(hosts[0].name, (), (), app=work)]
+        return [HostPlan(hosts[0].name, (), (), app=work)]
 
     for name in ("nobody_has_moved", "wait_for_entries", "primary_of"):
-        monkeypatch.setattr(rolling, name, returning("ams"))
-    monkeypatch.setattr(rolling, "nothing_is_unfinished", lambda *_: None)
-    monkeypatch.setattr(rolling, "bundle_of", lambda *_: BUNDLE)
-    monkeypatch.setattr(rolling, "remotes_of", world.remotes_of)
-    await rolling.Rolling(
+        monkeypatch.setattr(rolling_update, name, returning("ams"))
+    monkeypatch.setattr(rolling_update, "require_nothing_pending", lambda *_: None)
+    monkeypatch.setattr(rolling_update, "load_host_bundle", lambda *_: BUNDLE)
+    monkeypatch.setattr(rolling_update, "connect_to_hosts", world.remotes_of)
+    await rolling_update.RollingUpdate(
         HERE, planner, NOTHING_NEW, wait_s=0, report=world.news.append, with_app=with_app
-    ).all(primary_last=False)
+    ).update_all(primary_last=False)
     assert world.told == (f"{turn('ams')} catch-up stop" if with_app else "")
 
 
@@ -207,11 +205,11 @@ async def test_provision_brings_the_application_and_says_what_is_next(
     async def nobody_flies(*_: object, **__: object) -> None:
         world.events.append("no-flight")
 
-    monkeypatch.setattr(provision, "_updated", updated)
-    monkeypatch.setattr(provision, "nobody_flies", nobody_flies)
+    monkeypatch.setattr(provision, "_plan_with_os_updates", updated)
+    monkeypatch.setattr(provision, "require_no_flight", nobody_flies)
     for name in WAITS:
         monkeypatch.setattr(provision, name, returning(0))
-    monkeypatch.setattr(provision, "etcd_through", lambda *_: store())
+    monkeypatch.setattr(provision, "tunnel_to_etcd", lambda *_: store())
     await provision.provision(
         HERE,
         ["ams", "fra", "wit"],

@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.operations.local.cluster_dir import ClusterDir, place
+from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress import Caution, News
-from flightmode.operations.rollout.close_etcd import certified_anew
-from flightmode.pki import Authority, applications
+from flightmode.operations.rollout.close_etcd_to_apps import reissue_app_certificates
+from flightmode.pki import CertificateAuthority, app_certificates
 from tests.unit.commands import flightmode
 
 APPS = ("web", "shop", "new")
@@ -19,14 +19,12 @@ def here(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> ClusterDir:
     home = tmp_path / "cluster"
     assert flightmode(capsys, "init", home).status == 0
     toml = home / "flightmode.toml"
-    tables = "".join(
-        f'\n[provision.apps.{name}]\nhost = "10.0.0.{9 + at}"\n' for at, name in enumerate(APPS)
-    )
+    tables = "".join(f'\n[provision.apps.{name}]\nhost = "10.0.0.{9 + at}"\n' for at, name in enumerate(APPS))
     toml.write_text(toml.read_text() + tables)
     for name in APPS[:2]:
-        Authority.load(home / "ca").issue_client(name).save(home / "apps" / name / "tls", "client")
-    applications.issue_app(home, "new")
-    return place(toml)
+        CertificateAuthority.load(home / "ca").issue_client(name).save(home / "apps" / name / "tls", "client")
+    app_certificates.renew_app_certificate(home, "new")
+    return load_cluster_dir(toml)
 
 
 async def test_who_follows_the_nodes_is_shut_out_of_etcd_and_who_does_not_is_named(
@@ -38,9 +36,9 @@ async def test_who_follows_the_nodes_is_shut_out_of_etcd_and_who_does_not_is_nam
         asked.append(name)
         return ("wit does not tell who leads: no answer",) if name == "shop" else ()
 
-    assert await certified_anew(here, look, said.append) == ("web",)
+    assert await reissue_app_certificates(here, look, said.append) == ("web",)
     assert asked == ["web", "shop"], "who never had a way into etcd is not asked"
-    assert {name: applications.reaches_etcd(home, name) for name in APPS} == {
+    assert {name: app_certificates.has_etcd_access(home, name) for name in APPS} == {
         "web": False,
         "shop": True,
         "new": False,
@@ -51,8 +49,8 @@ async def test_who_follows_the_nodes_is_shut_out_of_etcd_and_who_does_not_is_nam
     async def all_follow(_: str) -> tuple[str, ...]:
         return ()
 
-    assert await certified_anew(here, all_follow, said.append) == ("shop",)
-    assert await certified_anew(here, all_follow, said.append) == ()
+    assert await reissue_app_certificates(here, all_follow, said.append) == ("shop",)
+    assert await reissue_app_certificates(here, all_follow, said.append) == ()
 
 
 async def test_without_the_authority_nothing_changes(here: ClusterDir) -> None:
@@ -61,4 +59,4 @@ async def test_without_the_authority_nothing_changes(here: ClusterDir) -> None:
     async def look(_: str) -> tuple[str, ...]:
         raise AssertionError("nobody could issue another certificate")
 
-    assert await certified_anew(here, look, lambda _: None) == ()
+    assert await reissue_app_certificates(here, look, lambda _: None) == ()

@@ -7,14 +7,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import ignore
-from flightmode.operations.rollout import apply_config, databases, provision
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.operations.rollout import apply_config, create_databases, provision
 from tests.unit.config.test_parsing import GOOD
 from tests.unit.operations.fake_cluster import Cut
 
-HERE = ClusterDir(parse(f"{GOOD}\n[databases.shop]"), Path("flightmode.toml"))
+HERE = ClusterDir(parse_config(f"{GOOD}\n[databases.shop]"), Path("flightmode.toml"))
 
 
 def noting(told: list[str], word: str, value: object = 0) -> Callable[..., Awaitable[object]]:
@@ -33,9 +33,9 @@ async def planned(*_: object) -> AsyncIterator[SimpleNamespace]:
 @pytest.fixture
 def told(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     events: list[str] = []
-    monkeypatch.setattr(databases, "quiet", noting([], "", {"writes": "ams"}))
-    monkeypatch.setattr(databases, "_servers", planned)
-    monkeypatch.setattr(databases, "create", noting(events, "databases"))
+    monkeypatch.setattr(create_databases, "wait_until_stable", noting([], "", {"writes": "ams"}))
+    monkeypatch.setattr(create_databases, "_connect_database_nodes", planned)
+    monkeypatch.setattr(create_databases, "create_on_primary", noting(events, "databases"))
     return events
 
 
@@ -53,21 +53,21 @@ async def test_provision_creates_them_once(
     async def cut(*_: object) -> None:
         raise Cut
 
-    monkeypatch.setattr(databases, "_healthy_primary", noting([], "", primary))
-    monkeypatch.setattr(provision, "_updated", planned)
-    monkeypatch.setattr(provision, "bring", noting(told, "machines"))
-    monkeypatch.setattr(provision, "_settled", noting([], ""))
+    monkeypatch.setattr(create_databases, "_find_healthy_primary", noting([], "", primary))
+    monkeypatch.setattr(provision, "_plan_with_os_updates", planned)
+    monkeypatch.setattr(provision, "execute_plans", noting(told, "machines"))
+    monkeypatch.setattr(provision, "_reload_and_await_health", noting([], ""))
     monkeypatch.setattr(provision, "wait_until_serving", cut)
     with pytest.raises(Cut):
-        await provision.provision(HERE, [name], during_flight=False, wait_s=1.0, report=ignore)
+        await provision.provision(HERE, [name], during_flight=False, wait_s=1.0, report=ignore_progress)
     assert told == order
 
 
 async def test_the_plan_of_a_new_cluster_names_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(databases, "_healthy_primary", noting([], "", None))
-    monkeypatch.setattr(provision, "_planned", planned)
-    (plan,) = await provision.plans_of(HERE, ["ams"], ignore)
-    assert plan.titles == ["create the database shop, unless it exists"]
+    monkeypatch.setattr(create_databases, "_find_healthy_primary", noting([], "", None))
+    monkeypatch.setattr(provision, "_connect_and_plan", planned)
+    (plan,) = await provision.preview_plans(HERE, ["ams"], ignore_progress)
+    assert plan.step_titles == ["create the database shop, unless it exists"]
 
 
 @pytest.mark.parametrize("primary", ["ams", None])
@@ -82,7 +82,7 @@ async def test_config_apply_creates_them_once(
         status=noting([], "", {"nodes": []}),
         removed=SimpleNamespace(check=lambda _: None),
     )
-    monkeypatch.setattr(databases, "_healthy_primary", noting([], "", primary))
-    monkeypatch.setattr(apply_config, "files_only", lambda *_, **__: rolling)
-    await apply_config.apply_settings(HERE, wait_s=1.0, report=ignore)
+    monkeypatch.setattr(create_databases, "_find_healthy_primary", noting([], "", primary))
+    monkeypatch.setattr(apply_config, "config_only_rollout", lambda *_, **__: rolling)
+    await apply_config.apply_settings(HERE, wait_s=1.0, report=ignore_progress)
     assert told == (["databases", "machines"] if primary else ["machines", "databases"])

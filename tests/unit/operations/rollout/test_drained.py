@@ -8,26 +8,26 @@ from typing import Any
 
 import pytest
 
-from flightmode.config import parse
-from flightmode.config.site import site_of
+from flightmode.config import parse_config
+from flightmode.config.entry_site import site_of
 from flightmode.errors import EntryUnfinished, RequestRefused, StepFailed
-from flightmode.model.entry import AppState, Drain, EntryReport, Maintenance, Site, Wishes
-from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, HeardEntry
+from flightmode.model.entry import AppState, EntryReport, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
+from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, LatestEntryReport
 from flightmode.model.entry_settings import DIRECTORY, EntrySettings
-from flightmode.operations.clients.api import Answer
+from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News
-from flightmode.operations.nodes.destroy import removal_of
-from flightmode.operations.rollout import restarts, rolling
-from flightmode.operations.rollout.provision import starts_entry, what_is_next
-from flightmode.operations.rollout.rolling import Rolling
-from flightmode.parts.entry.operations import drain, drained, remove_entries
-from flightmode.parts.entry.rules import wishes as rules
-from flightmode.provision.desired import Wanted
-from flightmode.provision.parts import wanted
-from flightmode.provision.plan import Plan, Step, agent_restart, plan, proxy_takeover
+from flightmode.operations.nodes.destroy import plan_host_removal
+from flightmode.operations.rollout import restarts, rolling_update
+from flightmode.operations.rollout.provision import describe_entry_next_steps, starts_web_entry
+from flightmode.operations.rollout.rolling_update import RollingUpdate
+from flightmode.parts.entry.operations import drain, remove_entries, temporary_drain
+from flightmode.parts.entry.rules import drain_requests
+from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.plan import HostPlan, ProvisionStep, agent_restart_step, plan_host_steps, proxy_takeover_step
 from flightmode.provision.release.wheels import NOTHING_NEW
-from flightmode.remote.port import Ran
+from flightmode.remote.port import RemoteCommandResult
 from flightmode.store import codec
 from tests.unit.config.test_entry_edit import TEXT
 from tests.unit.provision.test_plan import BARE, BUNDLE, NOW_S, RELEASE
@@ -40,8 +40,8 @@ class World:
     """Nodes whose entries obey at once, and machines that record what is done to them."""
 
     here: ClusterDir
-    site: Site
-    wishes: Wishes = field(default_factory=Wishes)
+    site: EntrySite
+    wishes: EntryRequests = field(default_factory=EntryRequests)
     down: set[str] = field(default_factory=set)
     outdated: set[str] = field(default_factory=lambda: {"wit", "fra", "ams"})
     web_sockets: int = 0
@@ -51,28 +51,28 @@ class World:
     wall_s: float = 1000.0
     events: list[str] = field(default_factory=list)
     news: list[News] = field(default_factory=list)
-    says: dict[str, Ran] = field(default_factory=dict)
+    says: dict[str, RemoteCommandResult] = field(default_factory=dict)
 
     def seen(self) -> EntryOverview:
         out, names = {each.machine for each in self.wishes.drains}, ("ams", "fra")
         apps = tuple(AppState(n, n not in self.down, n in out, self.web_sockets) for n in names)
-        heard = tuple(HeardEntry(0.0, EntryReport(name, obeys=1, apps=apps)) for name in names)
+        heard = tuple(LatestEntryReport(0.0, EntryReport(name, obeys=1, apps=apps)) for name in names)
         return EntryOverview(self.site, self.wall_s, 60.0, heard, 0.0, 1, self.wishes)
 
-    async def all(self, _: str) -> tuple[list[Answer], dict[str, object]]:
-        return [Answer("wit", 200, codec.to_data(self.seen()))], {}
+    async def all(self, _: str) -> tuple[list[NodeResponse], dict[str, object]]:
+        return [NodeResponse("wit", 200, codec.to_data(self.seen()))], {}
 
-    async def post_to(self, node: str, path: str, body: dict[str, Any]) -> Answer:
+    async def post_to(self, node: str, path: str, body: dict[str, Any]) -> NodeResponse:
         if path == DRAIN_PATH:
-            wish = Drain(body["machine"], wall_s=self.wall_s, app_only=body["app_only"])
-            self.wishes = rules.drain(self.wishes, wish, self.seen())
+            wish = MachineDrain(body["machine"], wall_s=self.wall_s, app_only=body["app_only"])
+            self.wishes = drain_requests.add_drain(self.wishes, wish, self.seen())
         else:
-            self.wishes = rules.undrain(self.wishes, body["machine"], self.site)
+            self.wishes = drain_requests.remove_drain(self.wishes, body["machine"], self.site)
         self.events.append(f"{path.rpartition('/')[2]} {body['machine']}")
-        return Answer(node, 202, {"revision": 1})
+        return NodeResponse(node, 202, {"revision": 1})
 
-    async def run(self, command: str, **_: object) -> Ran:
-        return self.says.get(command.split(maxsplit=1)[0], Ran(0, "end", ""))
+    async def run(self, command: str, **_: object) -> RemoteCommandResult:
+        return self.says.get(command.split(maxsplit=1)[0], RemoteCommandResult(0, "end", ""))
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
         raise AssertionError(path)
@@ -84,14 +84,14 @@ class World:
         yield self
 
     @asynccontextmanager
-    async def remotes(self, _: object, hosts: Sequence[Wanted]) -> AsyncIterator[dict[str, Any]]:
+    async def remotes(self, _: object, hosts: Sequence[DesiredHost]) -> AsyncIterator[dict[str, Any]]:
         yield {each.name: self for each in hosts}
 
-    async def plans(self, hosts: list[Wanted], _: Mapping[str, object]) -> list[Plan]:
-        steps = (Step("upgrade"),)
-        return [Plan(each.name, (), steps if each.name in self.outdated else ()) for each in hosts]
+    async def plans(self, hosts: list[DesiredHost], _: Mapping[str, object]) -> list[HostPlan]:
+        steps = (ProvisionStep("upgrade"),)
+        return [HostPlan(each.name, (), steps if each.name in self.outdated else ()) for each in hosts]
 
-    async def carry_out(self, plans: Sequence[Plan], *_: object) -> None:
+    async def carry_out(self, plans: Sequence[HostPlan], *_: object) -> None:
         (plan,) = plans
         if plan.name == self.fails:
             raise StepFailed("apt failed")
@@ -102,9 +102,9 @@ class World:
     async def upgrade(self) -> str:
         self.events.clear()
         report = self.news.append
-        await Rolling(
-            self.here, self.plans, NOTHING_NEW, wait_s=0, report=report, drains_as=AGAIN
-        ).all(primary_last=True)
+        await RollingUpdate(self.here, self.plans, NOTHING_NEW, wait_s=0, report=report, drains_as=AGAIN).update_all(
+            primary_last=True
+        )
         return ", ".join(self.events)
 
     @property
@@ -114,46 +114,45 @@ class World:
 
 @pytest.fixture
 def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
-    config = parse(TEXT, name="it")
+    config = parse_config(TEXT, name="it")
     site = site_of(config)
     assert site is not None
     made = World(ClusterDir(config, tmp_path / "flightmode.toml"), site)
 
     async def nothing(*_: object) -> None: ...
 
-    async def primary(_: Rolling) -> str:
+    async def primary(_: RollingUpdate) -> str:
         return made.primary
 
-    async def switch_over(_: Rolling, name: str) -> None:
+    async def switch_over(_: RollingUpdate, name: str) -> None:
         made.primary = "fra"
         made.events.append(f"switch {name}")
 
     for name in ("nobody_has_moved", "quiet", "wait_until_agent_answers", "wait_for_entries"):
-        monkeypatch.setattr(rolling, name, nothing)
-    for module in (rolling, remove_entries):
+        monkeypatch.setattr(rolling_update, name, nothing)
+    for module in (rolling_update, remove_entries):
         monkeypatch.setattr(module, "remotes_of", made.remotes)
-        monkeypatch.setattr(module, "carry_out", made.carry_out)
-    for module in (drained, remove_entries):
+        monkeypatch.setattr(module, "swap_directories", made.carry_out)
+    for module in (temporary_drain, remove_entries):
         monkeypatch.setattr(module, "by_operator", made.client)
-    monkeypatch.setattr(rolling, "bundle_of", lambda *_: BUNDLE)
-    monkeypatch.setattr(Rolling, "primary", primary)
-    monkeypatch.setattr(Rolling, "switch_over", switch_over)
-    monkeypatch.setattr(ClusterDir, "tls", lambda *_: (tmp_path, "client"))
+    monkeypatch.setattr(rolling_update, "load_host_bundle", lambda *_: BUNDLE)
+    monkeypatch.setattr(RollingUpdate, "find_healthy_primary", primary)
+    monkeypatch.setattr(RollingUpdate, "switch_over", switch_over)
+    monkeypatch.setattr(ClusterDir, "find_operator_cert", lambda *_: (tmp_path, "client"))
     monkeypatch.setattr(drain, "USUAL_S", 0)
     return made
 
 
 async def test_each_entry_machine_is_drained_for_its_turn(world: World) -> None:
     assert await world.upgrade() == (
-        "upgrade wit, drain fra, upgrade fra, undrain fra, "
-        "drain ams, switch ams, upgrade ams, undrain ams"
+        "upgrade wit, drain fra, upgrade fra, undrain fra, drain ams, switch ams, upgrade ams, undrain ams"
     )
     assert await world.upgrade() == ""
 
 
 @pytest.mark.parametrize("app_only", [True, False])
 async def test_the_user_s_drain_is_kept(world: World, app_only: bool) -> None:
-    world.outdated, world.wishes = {"fra"}, Wishes((Drain("fra", app_only=app_only),))
+    world.outdated, world.wishes = {"fra"}, EntryRequests((MachineDrain("fra", app_only=app_only),))
     assert (await world.upgrade()).startswith("drain fra, upgrade fra")
     assert [each.app_only for each in world.wishes.drains] == [app_only]
 
@@ -163,7 +162,7 @@ async def test_the_only_machine_that_serves_is_left_alone(world: World) -> None:
     with pytest.raises(RequestRefused, match=r"(?s)ams was not changed.*maintenance on"):
         await world.upgrade()
     assert world.events == ["upgrade wit", "drain fra", "upgrade fra", "undrain fra"]
-    world.wishes = Wishes(maintenance=Maintenance())
+    world.wishes = EntryRequests(maintenance=MaintenanceMode())
     assert await world.upgrade() == "switch ams, upgrade ams"
 
 
@@ -185,7 +184,7 @@ async def test_a_repeated_upgrade_keeps_a_drain_that_the_user_has_made_since(wor
     world.fails, world.outdated = "fra", {"fra"}
     with pytest.raises(StepFailed):
         await world.upgrade()
-    world.fails, world.wishes = "", Wishes((Drain("fra", wall_s=9000.0),))
+    world.fails, world.wishes = "", EntryRequests((MachineDrain("fra", wall_s=9000.0),))
     assert await world.upgrade() == "drain fra, upgrade fra"
 
 
@@ -208,56 +207,61 @@ async def test_web_sockets_only_delay_the_upgrade(world: World) -> None:
 @pytest.mark.parametrize(
     ("state", "resolved", "why"),
     [
-        ("runs", Ran(0, "10.0.0.1 STREAM\n10.0.0.2 STREAM\n", ""), "still has 10.0.0.2"),
-        ("runs", Ran(2, "", ""), "could not be looked up"),
-        ("runs", Ran(0, "198.51.100.9 STREAM\n", ""), "a CDN in front"),
-        ("damaged", Ran(0, "10.0.0.1 STREAM\n", ""), "addresses are unknown"),
-        ("runs", Ran(0, "10.0.0.1 STREAM\n", ""), ""),
-        ("stopped", Ran(2, "", ""), ""),
+        (
+            "runs",
+            RemoteCommandResult(0, "10.0.0.1 STREAM\n10.0.0.2 STREAM\n", ""),
+            "still has 10.0.0.2",
+        ),
+        ("runs", RemoteCommandResult(2, "", ""), "could not be looked up"),
+        ("runs", RemoteCommandResult(0, "198.51.100.9 STREAM\n", ""), "a CDN in front"),
+        ("damaged", RemoteCommandResult(0, "10.0.0.1 STREAM\n", ""), "addresses are unknown"),
+        ("runs", RemoteCommandResult(0, "10.0.0.1 STREAM\n", ""), ""),
+        ("stopped", RemoteCommandResult(2, "", ""), ""),
     ],
 )
 async def test_a_former_entry_stays_while_customers_may_come(
-    world: World, state: str, resolved: Ran, why: str
+    world: World, state: str, resolved: RemoteCommandResult, why: str
 ) -> None:
-    config = parse(f'{TEXT}machines = ["ams"]\n', name="it")
+    config = parse_config(f'{TEXT}machines = ["ams"]\n', name="it")
     settings = codec.dump(EntrySettings("fra", world.site, ())).decode()
-    world.says = {"case": Ran(0, settings if state == "runs" else state, ""), "getent": resolved}
+    world.says = {
+        "case": RemoteCommandResult(0, settings if state == "runs" else state, ""),
+        "getent": resolved,
+    }
     world.site = replace(world.site, machines=world.site.machines[:1])
-    here, host = replace(world.here, config=config), wanted(config, "fra", BUNDLE)
+    here, host = replace(world.here, config=config), build_desired_host(config, "fra", BUNDLE)
     removed = await remove_entries.remove_entries(here, [host], wait_s=0, report=world.news.append)
     assert why in world.cautions
     with pytest.raises(EntryUnfinished, match="entry on fra") if why else nullcontext():
-        removed.check(here)
+        removed.raise_if_unfinished(here)
     assert world.events == ([] if why else ["stop the web entry and the proxy fra"])
 
 
 async def test_destroy_removes_an_entry_that_the_file_no_longer_names(world: World) -> None:
-    host = wanted(parse(f'{TEXT}machines = ["ams"]\n', name="it"), "fra", BUNDLE)
-    assert "remove the web entry" not in (await removal_of(host, world)).titles
-    world.says = {"ls": Ran(0, f"{DIRECTORY}\n", "")}
-    assert "remove the web entry" in (await removal_of(host, world)).titles
+    host = build_desired_host(parse_config(f'{TEXT}machines = ["ams"]\n', name="it"), "fra", BUNDLE)
+    assert "remove the web entry" not in (await plan_host_removal(host, world)).step_titles
+    world.says = {"ls": RemoteCommandResult(0, f"{DIRECTORY}\n", "")}
+    assert "remove the web entry" in (await plan_host_removal(host, world)).step_titles
 
 
-async def test_the_nodes_proxies_are_replaced_after_all_agents(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_the_nodes_proxies_are_replaced_after_all_agents(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     async def nothing(*_: object) -> None: ...
 
-    async def does(plans: Sequence[Plan]) -> None:
+    async def does(plans: Sequence[HostPlan]) -> None:
         world.events += [f"{each.name} {step.title}" for each in plans for step in each.steps]
 
-    monkeypatch.setattr(restarts, "as_found", nothing)
+    monkeypatch.setattr(restarts, "poll_for_primary", nothing)
     monkeypatch.setattr(restarts, "wait_until_agent_answers", nothing)
-    steps = (agent_restart(), proxy_takeover())
-    plans = [Plan(name, (), steps) for name in ("ams", "fra")]
-    await restarts.in_turn(world.here, plans, does, world.news.append, wait_s=0)
+    steps = (agent_restart_step(), proxy_takeover_step())
+    plans = [HostPlan(name, (), steps) for name in ("ams", "fra")]
+    await restarts.restart_hosts_in_turn(world.here, plans, does, world.news.append, wait_s=0)
     assert world.events == [f"{name} {step.title}" for step in steps for name in ("ams", "fra")]
 
 
 def test_a_new_entry_ends_with_what_to_do_next(world: World) -> None:
     config = world.here.config
-    plans = (plan(config, wanted(config, n, BUNDLE), BARE, RELEASE, NOW_S) for n in config.nodes)
-    told = what_is_next(world.here, [each.name for each in plans if starts_entry(each)])
+    plans = (plan_host_steps(config, build_desired_host(config, n, BUNDLE), BARE, RELEASE, NOW_S) for n in config.nodes)
+    told = describe_entry_next_steps(world.here, [each.name for each in plans if starts_web_entry(each)])
     assert "on ams and fra, listening on 127.0.0.1:8000" in told
     assert "Point the DNS records" in told
     assert "3. flightmode entry --config" in told

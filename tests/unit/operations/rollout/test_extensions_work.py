@@ -11,12 +11,12 @@ import pytest
 
 from flightmode.errors import RequestRefused
 from flightmode.operations.checks.extensions import UNLOADABLE
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.local.progress import ignore
-from flightmode.operations.rollout import rolling
-from flightmode.operations.rollout.apply_config import files_only
-from flightmode.provision.desired import Wanted
-from flightmode.remote.port import Ran
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+from flightmode.operations.local.progress import ignore_progress
+from flightmode.operations.rollout import rolling_update
+from flightmode.operations.rollout.apply_config import config_only_rollout
+from flightmode.provision.desired_state import DesiredHost
+from flightmode.remote.port import RemoteCommandResult
 
 
 class SwitchesOver(Exception):
@@ -25,16 +25,19 @@ class SwitchesOver(Exception):
 
 @dataclass
 class Node:
-    in_shop: Ran
+    in_shop: RemoteCommandResult
 
-    async def run(self, command: str, *, stdin: bytes) -> Ran:
+    async def run(self, command: str, *, stdin: bytes) -> RemoteCommandResult:
         if stdin != UNLOADABLE.encode():
-            return Ran(0, json.dumps(["postgres", "shop"]), "")
+            return RemoteCommandResult(0, json.dumps(["postgres", "shop"]), "")
         return self.in_shop if "PGDATABASE=shop" in command else WELL
 
 
-WELL, OLDER = Ran(0, "[]", ""), Ran(0, '["no function halfvec_in"]', "")
-BROKEN = Ran(3, "", "ERROR:  no file timescaledb-2.19.2")
+WELL, OLDER = (
+    RemoteCommandResult(0, "[]", ""),
+    RemoteCommandResult(0, '["no function halfvec_in"]', ""),
+)
+BROKEN = RemoteCommandResult(3, "", "ERROR:  no file timescaledb-2.19.2")
 
 
 @pytest.mark.parametrize(
@@ -49,7 +52,11 @@ BROKEN = Ran(3, "", "ERROR:  no file timescaledb-2.19.2")
     ],
 )
 async def test_only_an_error_that_the_primary_lacks_stops_it(
-    toml: Path, monkeypatch: pytest.MonkeyPatch, primary: Ran, standby: Ran, refusal: str
+    toml: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    primary: RemoteCommandResult,
+    standby: RemoteCommandResult,
+    refusal: str,
 ) -> None:
     nodes = {"ams": Node(primary), "fra": Node(standby)}
 
@@ -58,14 +65,14 @@ async def test_only_an_error_that_the_primary_lacks_stops_it(
         return {"nodes": [{"name": n, "heard": True, "streaming": n == "fra"} for n in names]}
 
     @asynccontextmanager
-    async def remotes(_: object, hosts: Sequence[Wanted]) -> AsyncIterator[Mapping[str, Node]]:
+    async def remotes(_: object, hosts: Sequence[DesiredHost]) -> AsyncIterator[Mapping[str, Node]]:
         yield {each.name: nodes[each.name] for each in hosts}
 
     def by_operator(*_: object) -> NoReturn:
         raise SwitchesOver
 
-    monkeypatch.setattr(rolling, "status_of", status)
-    monkeypatch.setattr(rolling, "remotes_of", remotes)
-    monkeypatch.setattr(rolling, "by_operator", by_operator)
+    monkeypatch.setattr(rolling_update, "fetch_status", status)
+    monkeypatch.setattr(rolling_update, "connect_to_hosts", remotes)
+    monkeypatch.setattr(rolling_update, "operator_client", by_operator)
     with pytest.raises(RequestRefused if refusal else SwitchesOver, match=refusal or None):
-        await files_only(place(toml), wait_s=1, report=ignore).switch_over("ams")
+        await config_only_rollout(load_cluster_dir(toml), wait_s=1, report=ignore_progress).switch_over("ams")

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.model.processes import CURRENT
-from flightmode.operations.rollout.fresh_machines import IS_FRESH, may_be_fresh, pending
-from flightmode.provision.apt_upgrade import Age
+from flightmode.operations.rollout.initial_os_updates import IS_FRESH, describe_pending_updates, list_fresh_candidates
+from flightmode.provision.apt_upgrade import OutdatedSoftware
 from tests.unit.provision.test_plan import want
 
 
@@ -24,17 +24,18 @@ def test_a_machine_with_flightmode_or_postgres_is_not_fresh(
     if installed:
         (tmp_path / "current").symlink_to("a-release")
     script = IS_FRESH.replace(CURRENT, f"{tmp_path}/current").replace("/proc", str(tmp_path))
-    assert (
-        subprocess.run(["sh", "-c", script], env={"PATH": os.defpath}).returncode == 0
-    ) == is_fresh
+    assert (subprocess.run(["sh", "-c", script], env={"PATH": os.defpath}).returncode == 0) == is_fresh
 
 
 def test_an_applications_machine_is_never_fresh() -> None:
     hosts = [want("ams"), want("wit"), want("web")]
-    found = may_be_fresh(hosts, {want("web").host, want("wit").host})
+    found = list_fresh_candidates(hosts, {want("web").host, want("wit").host})
     assert [(each.name, each.units) for each in found] == [("ams", ())]
 
 
 def test_the_question_names_what_each_machine_lacks() -> None:
-    ages = {"ams": Age((), frozenset(), False, 32), "wit": Age((), frozenset(), True)}
-    assert pending(ages) == "ams is missing 32 security updates; wit needs a reboot"
+    ages = {
+        "ams": OutdatedSoftware((), frozenset(), False, 32),
+        "wit": OutdatedSoftware((), frozenset(), True),
+    }
+    assert describe_pending_updates(ages) == "ams is missing 32 security updates; wit needs a reboot"

@@ -7,10 +7,14 @@ import pytest
 
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.rollout import provision, restarts
-from flightmode.provision.step import Plan, Step
+from flightmode.provision.step import HostPlan, ProvisionStep
 from tests.unit.provision.test_plan import CONFIG
 
-STEPS = (Step("mask"), Step("install", standbys_first=True), Step("write"))
+STEPS = (
+    ProvisionStep("mask"),
+    ProvisionStep("install", standbys_first=True),
+    ProvisionStep("write"),
+)
 
 
 @pytest.mark.parametrize(
@@ -29,12 +33,12 @@ async def test_only_a_serving_cluster_takes_turns(
     async def status(*_: object, **__: object) -> dict[str, str | None]:
         return {"writes": primary}
 
-    async def does(plans: Sequence[Plan]) -> None:
-        seen.append("; ".join(f"{each.name}: {' '.join(each.titles)}" for each in plans))
+    async def does(plans: Sequence[HostPlan]) -> None:
+        seen.append("; ".join(f"{each.name}: {' '.join(each.step_titles)}" for each in plans))
 
-    monkeypatch.setattr(restarts, "as_found", status)
-    monkeypatch.setattr(provision, "nobody_flies", status)
-    plans = [Plan(name, (), STEPS, has_database=serves) for name in ("ams", "fra")]
+    monkeypatch.setattr(restarts, "poll_for_primary", status)
+    monkeypatch.setattr(provision, "require_no_flight", status)
+    plans = [HostPlan(name, (), STEPS, has_database=serves) for name in ("ams", "fra")]
     here = ClusterDir(CONFIG, Path("flightmode.toml"))
-    await provision.bring(here, plans, does, print, during_flight=False, wait_s=0)
+    await provision.execute_plans(here, plans, does, print, during_flight=False, wait_s=0)
     assert seen == rounds

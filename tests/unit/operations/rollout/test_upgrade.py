@@ -5,17 +5,17 @@ from dataclasses import dataclass, replace
 import pytest
 
 from flightmode.cli.commands.provision import show_rolling_plan
-from flightmode.model.processes import Process
-from flightmode.operations.rollout.close_etcd import obstacles
-from flightmode.operations.rollout.upgrade import stranded
-from flightmode.parts.app.operations.release_check import cautions
-from flightmode.provision.desired import AGENT, FENCE, PROXY
-from flightmode.provision.plan import Plan, Step, summary
-from flightmode.provision.processes import Running
-from flightmode.remote.port import Ran
+from flightmode.model.processes import HostProcess
+from flightmode.operations.rollout.close_etcd_to_apps import find_reasons_to_keep_etcd
+from flightmode.operations.rollout.upgrade import plan_proxy_takeovers
+from flightmode.parts.app.operations.release_check import list_release_warnings
+from flightmode.provision.desired_state import AGENT, FENCE, PROXY
+from flightmode.provision.plan import HostPlan, ProvisionStep, summarize_plans
+from flightmode.provision.process_releases import HostProcesses
+from flightmode.remote.port import RemoteCommandResult
 from tests.unit.provision.test_plan import BARE, planned, titles, want
 
-OLD_PROXY = Process(PROXY, "proxy", "one")
+OLD_PROXY = HostProcess(PROXY, "proxy", "one")
 
 
 @pytest.mark.parametrize(
@@ -25,13 +25,13 @@ OLD_PROXY = Process(PROXY, "proxy", "one")
 def test_only_a_proxy_that_an_upgrade_left_behind_is_replaced_before_the_nodes(
     agent: str, installed: str, first: list[str]
 ) -> None:
-    node = Running(agent, (Process(AGENT, "agent", agent),))
-    plans = stranded({"ams": node, "web": Running(installed, (OLD_PROXY,))})
+    node = HostProcesses(agent, (HostProcess(AGENT, "agent", agent),))
+    plans = plan_proxy_takeovers({"ams": node, "web": HostProcesses(installed, (OLD_PROXY,))})
     assert [each.name for each in plans] == first
 
 
-def plan(name: str, *steps: str) -> Plan:
-    return Plan(name, (), tuple(map(Step, steps)))
+def plan(name: str, *steps: str) -> HostPlan:
+    return HostPlan(name, (), tuple(map(ProvisionStep, steps)))
 
 
 def test_a_plan_lists_its_steps_as_they_run(capsys: pytest.CaptureFixture[str]) -> None:
@@ -50,7 +50,7 @@ def test_a_plan_lists_its_steps_as_they_run(capsys: pytest.CaptureFixture[str]) 
 
 @pytest.mark.parametrize("names", [("ams", "wit", "web"), ("web", "wit", "ams")])
 def test_the_summary_keeps_the_order_of_a_database_node_s_steps(names: tuple[str, ...]) -> None:
-    lines = [line.rpartition(": ") for line in summary([planned(name, BARE) for name in names])]
+    lines = [line.rpartition(": ") for line in summarize_plans([planned(name, BARE) for name in names])]
     assert [title for title, _, hosts in lines if "ams" in hosts] == titles("ams", BARE)
 
 
@@ -61,10 +61,10 @@ def test_a_primary_without_steps_is_not_switched_over(capsys: pytest.CaptureFixt
 
 def test_processes_that_may_stay_behind_are_named() -> None:
     running = {
-        "ams": Running("two", (Process(FENCE, "fence", "one"),)),
-        "web": Running("two", (replace(OLD_PROXY, replaced=True), Process(PROXY, "proxy", "two"))),
+        "ams": HostProcesses("two", (HostProcess(FENCE, "fence", "one"),)),
+        "web": HostProcesses("two", (replace(OLD_PROXY, replaced=True), HostProcess(PROXY, "proxy", "two"))),
     }
-    fence, proxy = cautions(running, "two", ["fence"], "flightmode upgrade")
+    fence, proxy = list_release_warnings(running, "two", ["fence"], "flightmode upgrade")
     assert fence == "ams: its fence still runs one. To replace it: flightmode upgrade"
     assert proxy.startswith("web: a proxy of one still serves clients")
 
@@ -74,16 +74,16 @@ class Web:
     """An application's machine that gives these answers."""
 
     processes: str
-    nodes: Ran
+    nodes: RemoteCommandResult
 
-    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
         if "pids_of" in command:
-            return Ran(0, f"installed /opt/flightmode/two\n{self.processes}", "")
+            return RemoteCommandResult(0, f"installed /opt/flightmode/two\n{self.processes}", "")
         return self.nodes
 
 
 NEW = f"process {PROXY} 1 /opt/flightmode/two/bin/python3\n"
-REACHES = Ran(0, "end\n", "")
+REACHES = RemoteCommandResult(0, "end\n", "")
 
 
 @pytest.mark.parametrize(
@@ -94,10 +94,16 @@ REACHES = Ran(0, "end\n", "")
         (Web(f"{NEW.replace('two', 'one')}end", REACHES), "its proxy runs one, not two"),
         (Web(f"unknown {PROXY}\nend", REACHES), "the release of its proxy is unknown"),
         (Web(NEW, REACHES), "the release of its proxy is unknown"),
-        (Web(f"{NEW}end", Ran(1, "", "No module")), "it is unknown whether it reaches the nodes"),
-        (Web(f"{NEW}end", Ran(0, "wit is silent\nend\n", "")), "wit is silent. Make sure"),
+        (
+            Web(f"{NEW}end", RemoteCommandResult(1, "", "No module")),
+            "it is unknown whether it reaches the nodes",
+        ),
+        (
+            Web(f"{NEW}end", RemoteCommandResult(0, "wit is silent\nend\n", "")),
+            "wit is silent. Make sure",
+        ),
     ],
 )
 async def test_etcd_stays_open_for_the_real_reason(web: Web, said: str | None) -> None:
-    found = await obstacles(web, want("web"), within_s=0)
+    found = await find_reasons_to_keep_etcd(web, want("web"), within_s=0)
     assert [each[: len(said or "")] for each in found] == ([] if said is None else [said])

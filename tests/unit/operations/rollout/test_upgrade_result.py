@@ -8,16 +8,16 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import StepFailed
-from flightmode.operations.local.cluster_dir import ClusterDir, place
-from flightmode.operations.local.progress import ignore
+from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
+from flightmode.operations.local.progress import ignore_progress
 from flightmode.operations.rollout import upgrade
-from flightmode.operations.rollout.rolling import Rolling
-from flightmode.parts.app.operations import release_check as releases
-from flightmode.pki import applications
-from flightmode.provision.desired import Wanted
-from flightmode.provision.plan import Plan, proxy_takeover
+from flightmode.operations.rollout.rolling_update import RollingUpdate
+from flightmode.parts.app.operations import release_check
+from flightmode.pki import app_certificates
+from flightmode.provision.desired_state import DesiredHost
+from flightmode.provision.plan import HostPlan, proxy_takeover_step
 from flightmode.provision.release.wheels import NOTHING_NEW
-from flightmode.remote.port import Ran
+from flightmode.remote.port import RemoteCommandResult
 
 NODE = ("agent", "API", "steward")
 PROCESSES = {"ams": (*NODE, "fence"), "fra": (*NODE, "fence"), "wit": NODE, "web": ("proxy",)}
@@ -31,16 +31,16 @@ class Host:
     """The release of each process."""
     installed: str = "new"
 
-    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> Ran:
-        if command == proxy_takeover().command:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
+        if command == proxy_takeover_step().command:
             self.runs["proxy"] = self.installed
-            return Ran(0, "", "")
+            return RemoteCommandResult(0, "", "")
         lines = [f"installed /opt/flightmode/{self.installed}"]
         for name, release in self.runs.items():
             unit, words = ("agent", "-m flightmode.daemon.api") if name == "API" else (name, "")
             argv = f"/opt/flightmode/{release}/bin/python3 {words}"
             lines.append(f"process flightmode-{unit}.service 1 {argv}")
-        return Ran(0, "\n".join([*lines, "end"]), "")
+        return RemoteCommandResult(0, "\n".join([*lines, "end"]), "")
 
 
 @dataclass
@@ -52,8 +52,8 @@ class Cluster:
     proxy_when_rolling: list[str] = field(default_factory=list)
 
     @asynccontextmanager
-    async def remotes(
-        self, here: ClusterDir, hosts: Sequence[Wanted]
+    async def connect_to_hosts(
+        self, here: ClusterDir, hosts: Sequence[DesiredHost]
     ) -> AsyncIterator[Mapping[str, Host]]:
         yield {each.name: self.hosts[each.name] for each in hosts}
 
@@ -65,30 +65,28 @@ class Cluster:
         return 0
 
     async def upgrade(self) -> int:
-        async def no_plans(*_: object) -> list[Plan]:
+        async def no_plans(*_: object) -> list[HostPlan]:
             return []
 
-        rolling = Rolling(self.here, no_plans, NOTHING_NEW, wait_s=1, report=ignore)
-        return await upgrade.carry_out_upgrade(self.here, rolling, "new", wait_s=1, report=ignore)
+        rolling = RollingUpdate(self.here, no_plans, NOTHING_NEW, wait_s=1, report=ignore_progress)
+        return await upgrade.upgrade_and_verify(self.here, rolling, "new", wait_s=1, report=ignore_progress)
 
 
 @pytest.fixture
 def cluster(toml: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     toml.write_text(f'{toml.read_text()}\n[provision.apps.web]\nhost = "127.0.0.9"\n')
-    applications.issue_app(toml.parent, "web")
+    app_certificates.renew_app_certificate(toml.parent, "web")
     hosts = {name: Host(dict.fromkeys(names, "new")) for name, names in PROCESSES.items()}
-    made = Cluster(place(toml), hosts)
-    monkeypatch.setattr(upgrade, "remotes_of", made.remotes)
-    monkeypatch.setattr(releases, "remotes_of", made.remotes)
-    monkeypatch.setattr(upgrade, "nobody_has_moved", made.nobody_has_moved)
-    monkeypatch.setattr(Rolling, "all", made.roll)
+    made = Cluster(load_cluster_dir(toml), hosts)
+    monkeypatch.setattr(upgrade, "connect_to_hosts", made.connect_to_hosts)
+    monkeypatch.setattr(release_check, "connect_to_hosts", made.connect_to_hosts)
+    monkeypatch.setattr(upgrade, "check_no_node_moved", made.nobody_has_moved)
+    monkeypatch.setattr(RollingUpdate, "update_all", made.roll)
     return made
 
 
 @pytest.mark.parametrize("name", PROCESSES)
-async def test_it_fails_and_names_each_process_of_a_host_that_stayed_behind(
-    cluster: Cluster, name: str
-) -> None:
+async def test_it_fails_and_names_each_process_of_a_host_that_stayed_behind(cluster: Cluster, name: str) -> None:
     cluster.hosts[name] = Host(dict.fromkeys(PROCESSES[name], "old"), installed="old")
     with pytest.raises(StepFailed, match="not every process was seen to run new") as failed:
         await cluster.upgrade()

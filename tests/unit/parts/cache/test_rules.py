@@ -4,38 +4,38 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cache import CacheSeen, CacheSettings, ServerSeen
-from flightmode.parts.cache.rules.sentinels import (
-    Start,
-    Wait,
+from flightmode.model.cache import CacheObservation, CacheServerState, CacheSettings
+from flightmode.parts.cache.rules.startup import (
+    DelayCacheStart,
+    StartCacheServer,
+    decide_server_start,
     may_be_promoted,
-    sentinel_state,
-    server_start,
+    render_sentinel_state,
 )
 from tests.unit.caches import AMS, CACHE, FRA, PRIMARY, REPLICA, WIT, seen
 
-RESTARTED = ServerSeen(FRA, follows=AMS)
-STARTS: dict[str, tuple[CacheSeen, bool, float, Start | None]] = {
+RESTARTED = CacheServerState(FRA, follows=AMS)
+STARTS: dict[str, tuple[CacheObservation, bool, float, StartCacheServer | None]] = {
     "one Sentinel is no majority": (seen(names=(AMS,)), True, 999, None),
-    "an old primary follows": (seen(names=(AMS, FRA, FRA)), True, 0, Start(FRA)),
+    "an old primary follows": (seen(names=(AMS, FRA, FRA)), True, 0, StartCacheServer(FRA)),
     "a Sentinel knows of a failover": (seen(names=(AMS, AMS, FRA)), True, 999, None),
     "a failover has begun": (seen(is_failing_over=True), True, 999, None),
-    "the other is a primary": (seen(ServerSeen(FRA)), True, 999, None),
+    "the other is a primary": (seen(CacheServerState(FRA)), True, 999, None),
     "the survivor goes first": (seen(REPLICA), True, 29, None),
-    "but not for ever": (seen(REPLICA), True, 30, Start()),
-    "both have restarted": (seen(RESTARTED), True, 0, Start()),
-    "the last one with data": (seen(names=(AMS, AMS)), True, 0, Start()),
+    "but not for ever": (seen(REPLICA), True, 30, StartCacheServer()),
+    "both have restarted": (seen(RESTARTED), True, 0, StartCacheServer()),
+    "the last one with data": (seen(names=(AMS, AMS)), True, 0, StartCacheServer()),
     "emptied, beside data": (seen(RESTARTED), False, 999, None),
     "emptied, and the other is silent": (seen(), False, 999, None),
-    "a new cache": (seen(replace(RESTARTED, is_empty=True)), False, 0, Start()),
+    "a new cache": (seen(replace(RESTARTED, is_empty=True)), False, 0, StartCacheServer()),
 }
 
 
 @pytest.mark.parametrize("case", STARTS)
 def test_a_server_is_the_primary_only_if_it_is_named_and_wipes_nobody(case: str) -> None:
     now, has_data, waited_s, expected = STARTS[case]
-    found = server_start(AMS, now, has_data=has_data, waited_s=waited_s)
-    assert found == expected or (expected is None and isinstance(found, Wait))
+    found = decide_server_start(AMS, now, has_data=has_data, waited_s=waited_s)
+    assert found == expected or (expected is None and isinstance(found, DelayCacheStart))
 
 
 @pytest.mark.parametrize(
@@ -51,18 +51,18 @@ def test_a_server_is_the_primary_only_if_it_is_named_and_wipes_nobody(case: str)
     ],
 )
 def test_a_replica_can_be_promoted_only_with_data(
-    server: ServerSeen, had_data: bool, waited_s: float, expected: bool
+    server: CacheServerState, had_data: bool, waited_s: float, expected: bool
 ) -> None:
     assert may_be_promoted(server, had_data=had_data, waited_s=waited_s) is expected
 
 
 def test_a_sentinel_keeps_the_latest_primary_and_forgets_removed_peers() -> None:
-    def state(before: str, now: CacheSeen) -> str:
-        return sentinel_state(CacheSettings(WIT, "redis-server", CACHE, ()), before, now)
+    def state(before: str, now: CacheObservation) -> str:
+        return render_sentinel_state(CacheSettings(WIT, "redis-server", CACHE, ()), before, now)
 
     alone = seen(names=())
     assert f"monitor cache {AMS} 6380 2\n" in state("", alone)
-    assert f"monitor cache {FRA} " in state("", seen(ServerSeen(FRA), names=()))
+    assert f"monitor cache {FRA} " in state("", seen(CacheServerState(FRA), names=()))
     before = state("", seen(names=(FRA,), epoch=4)).replace("current-epoch 4", "current-epoch 6")
     before = before.replace("leader-epoch cache 0", "leader-epoch cache 5")
     assert f"monitor cache {FRA} " in before

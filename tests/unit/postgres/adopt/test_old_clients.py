@@ -6,16 +6,16 @@ from pathlib import Path
 from psycopg.conninfo import conninfo_to_dict
 
 from flightmode.postgres import settings
-from flightmode.postgres.adopt.old_clients import cron_jobs
-from flightmode.postgres.settings import Changing, PostgresConfig
-from flightmode.postgres.system.environment import environment_in, environment_of, environment_text
+from flightmode.postgres.adopt.old_clients import find_postgres_cron_jobs
+from flightmode.postgres.settings import PostgresConfig, ReplicationSettings
+from flightmode.postgres.system.environment import parse_environment_file, render_environment_file, server_environment
 from tests.unit.postgres.sample_node import CONFIG
 
 SOCKETS, PORT = "unix_socket_directories", "listen_addresses"
 
 
 def told(config: PostgresConfig) -> dict[str, str]:
-    return dict(settings.parameters_of(settings.conf(config, Changing(None, ()), 512)))
+    return dict(settings.parse_conf_settings(settings.render_conf(config, ReplicationSettings(None, ()), 512)))
 
 
 def test_old_sockets_and_addresses_stay_beside_ours() -> None:
@@ -50,18 +50,18 @@ def test_statistics_are_where_every_starter_finds_a_directory() -> None:
 
 def test_certificates_in_the_home_of_postgres_are_for_somebody_else() -> None:
     """libpq reads ~/.postgresql unless it gets other paths.  Debian never has /nonexistent."""
-    where = conninfo_to_dict(settings.conninfo(CONFIG, "fra"))
+    where = conninfo_to_dict(settings.peer_conninfo(CONFIG, "fra"))
     for name in ("sslcert", "sslcrl"):
         assert Path(str(where[name])).is_relative_to("/nonexistent")
 
 
 def test_variables_of_debian_s_starter_reach_the_new_server(tmp_path: Path) -> None:
     config = replace(CONFIG, secrets_dir=tmp_path)
-    assert dict(environment_of(config))["LC_ALL"] == "C.UTF-8"
+    assert dict(server_environment(config))["LC_ALL"] == "C.UTF-8"
     variables = {"KEY": "it's = #1", "LC_ALL": "de_DE.UTF-8", "PATH": "/opt/wal-g:/usr/bin"}
-    (tmp_path / "environment").write_text(f"# made by hand\n{environment_text(variables)}")
-    assert environment_in((tmp_path / "environment").read_text()) == variables
-    assert dict(environment_of(config)) == {**variables, "LC_ALL": "C.UTF-8"}
+    (tmp_path / "environment").write_text(f"# made by hand\n{render_environment_file(variables)}")
+    assert parse_environment_file((tmp_path / "environment").read_text()) == variables
+    assert dict(server_environment(config)) == {**variables, "LC_ALL": "C.UTF-8"}
 
 
 def test_cron_jobs_that_use_it_are_found(tmp_path: Path) -> None:
@@ -73,4 +73,4 @@ def test_cron_jobs_that_use_it_are_found(tmp_path: Path) -> None:
         (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / path).write_text(text)
     found = [str(tmp_path / name) for name in ("etc/cron.d/dump", "etc/cron.daily/vacuum")]
-    assert cron_jobs(tmp_path) == found
+    assert find_postgres_cron_jobs(tmp_path) == found

@@ -7,9 +7,9 @@ import pytest
 
 from flightmode import process
 from flightmode.model.lsn import Lsn
-from flightmode.parts.undo.changes import scan
-from flightmode.parts.undo.changes.catalogs import Catalogs
-from flightmode.parts.undo.changes.tally import Committed
+from flightmode.parts.undo.changes import wal_scan
+from flightmode.parts.undo.changes.catalogs import CatalogHistory
+from flightmode.parts.undo.changes.waldump_parser import CommittedTransaction
 from tests.unit.postgres.changes.test_tally import AT, FILE, line
 from tests.unit.postgres.sample_node import CONFIG
 
@@ -24,32 +24,38 @@ WAL = {
 
 async def waldump(
     argv: Sequence[str], _: object, take: Callable[[bytes], None], *, user: object
-) -> process.Ended:
+) -> process.ProgramResult:
     """Print the records that lie wholly in the range, in pieces that end within a line."""
     options = dict(each.split("=") for each in argv[1:])
     start, end = Lsn.parse(options["--start"]), Lsn.parse(options["--end"])
     output = b"".join(text for at, text in WAL.items() if start <= at <= end - RECORD)
     for at in range(0, len(output), 100):
         take(output[at : at + 100])
-    return process.Ended(0, "", "")
+    return process.ProgramResult(0, "", "")
 
 
 @pytest.mark.parametrize("segments", [1, 2, 4])
 async def test_each_record_counts_once_however_large_a_batch_is(
     segments: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(process, "stream", waldump)
-    monkeypatch.setattr(scan, "_BATCH_BYTES", segments * SIZE)
-    found = list[Committed]()
+    monkeypatch.setattr(process, "stream_program", waldump)
+    monkeypatch.setattr(wal_scan, "_BATCH_BYTES", segments * SIZE)
+    found = list[CommittedTransaction]()
 
     async def provide(_: int, into: Path) -> None:
         return None
 
-    reading = scan.Scan(
-        CONFIG, tmp_path, SIZE, Catalogs(15), provide, lambda x, _: found.append(x), lambda _: None
+    reading = wal_scan.WalScan(
+        CONFIG,
+        tmp_path,
+        SIZE,
+        CatalogHistory(15),
+        provide,
+        lambda x, _: found.append(x),
+        lambda _: None,
     )
-    await reading.read(0, Lsn(4 * SIZE))
-    assert [list(each.rows()) for each in found] == [[((5, 16384), "deleted", 9)]]
+    await reading.read_segments(0, Lsn(4 * SIZE))
+    assert [list(each.list_row_counts()) for each in found] == [[((5, 16384), "deleted", 9)]]
 
 
 async def test_a_damaged_record_is_a_hole_and_later_wal_is_still_read(
@@ -57,20 +63,26 @@ async def test_a_damaged_record_is_a_hole_and_later_wal_is_still_read(
 ) -> None:
     async def failing(
         argv: Sequence[str], _: object, take: Callable[[bytes], None], *, user: object
-    ) -> process.Ended:
+    ) -> process.ProgramResult:
         if f"--start={Lsn(0)}" not in argv:
             return await waldump(argv, _, take, user=user)
         take(WAL[0] + WAL[RECORD])
-        return process.Ended(1, "", "incorrect checksum\n")
+        return process.ProgramResult(1, "", "incorrect checksum\n")
 
     async def provide(_: int, into: Path) -> None:
         return None
 
-    monkeypatch.setattr(process, "stream", failing)
-    found = list[Committed]()
-    reading = scan.Scan(
-        CONFIG, tmp_path, SIZE, Catalogs(15), provide, lambda x, _: found.append(x), lambda _: None
+    monkeypatch.setattr(process, "stream_program", failing)
+    found = list[CommittedTransaction]()
+    reading = wal_scan.WalScan(
+        CONFIG,
+        tmp_path,
+        SIZE,
+        CatalogHistory(15),
+        provide,
+        lambda x, _: found.append(x),
+        lambda _: None,
     )
-    await reading.read(0, Lsn(4 * SIZE))
-    assert reading.holes == [scan.Hole(Lsn(RECORD), Lsn(SIZE), "incorrect checksum")]
-    assert [list(each.rows()) for each in found] == [[((5, 16384), "deleted", 6)]]
+    await reading.read_segments(0, Lsn(4 * SIZE))
+    assert reading.holes == [wal_scan.WalGap(Lsn(RECORD), Lsn(SIZE), "incorrect checksum")]
+    assert [list(each.list_row_counts()) for each in found] == [[((5, 16384), "deleted", 6)]]

@@ -3,10 +3,10 @@
 from typing import NoReturn
 
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History
-from flightmode.parts.undo.changes.catalogs import Catalogs, Relation
-from flightmode.parts.undo.changes.ranking import Question, Ranking
-from flightmode.parts.undo.changes.tally import Tally
+from flightmode.model.timeline import TimelineHistory
+from flightmode.parts.undo.changes.catalogs import CatalogHistory, PgClassRow
+from flightmode.parts.undo.changes.ranking import ChangesQuery, TransactionRanking
+from flightmode.parts.undo.changes.waldump_parser import TransactionTally
 
 AT = "2026-12-21 14:03:07.000000 UTC"
 FILE = "blkref #0: rel 1663/5/16384 blk 0"
@@ -23,14 +23,17 @@ def no_record(_: Lsn) -> NoReturn:
 
 def answer(*pieces: bytes, limit: int = 10) -> tuple[list[tuple[int, bool]], set[int]]:
     """Return `rows` and `whole` of each listed transaction, and `needs_before`."""
-    orders = Relation(16384, b"orders", 2200, 16384, 0, "r")
-    catalogs = Catalogs(15, relations={(5, 16384): orders}, files={(5, 16384): 16384})
-    tally, ranking = Tally(catalogs, Lsn(0), no_record), Ranking(Question(0, limit=limit), catalogs)
+    orders = PgClassRow(16384, b"orders", 2200, 16384, 0, "r")
+    catalogs = CatalogHistory(15, relations={(5, 16384): orders}, files={(5, 16384): 16384})
+    tally, ranking = (
+        TransactionTally(catalogs, Lsn(0), no_record),
+        TransactionRanking(ChangesQuery(0, limit=limit), catalogs),
+    )
     for piece in pieces:
         for each in tally.feed(piece):
-            ranking.offer(each, tally)
-    found = ranking.transactions(History(1))
-    return [(each.changes[0].rows, each.whole) for each in found], ranking.needs_before
+            ranking.consider_commit(each, tally)
+    found = ranking.list_transactions(TimelineHistory(1))
+    return [(each.changes[0].row_count, each.whole) for each in found], ranking.needs_before
 
 
 def running(next_xid: int) -> bytes:
@@ -54,9 +57,7 @@ def test_equal_records_add_up_across_subtransactions_and_pieces() -> None:
     assert answer(running(7), piece, piece, commit)[0] == [(8, True)]
 
 
-def test_a_transaction_that_was_open_at_the_beginning_asks_for_older_wal_across_wraparound() -> (
-    None
-):
+def test_a_transaction_that_was_open_at_the_beginning_asks_for_older_wal_across_wraparound() -> None:
     last = (1 << 32) - 1
     for xid, expected in ((last - 1, ([(2, False)], {0})), (3, ([(2, True)], set()))):
         commit = line("Transaction", xid, f"COMMIT {AT}")

@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from flightmode.postgres import settings
-from flightmode.postgres.conf.hba import Access
+from flightmode.postgres.conf.hba import HbaFile
 from flightmode.postgres.system import files
 from tests.unit.postgres.sample_node import CONFIG
 
 
 def test_a_running_server_gets_the_rule_that_an_older_release_lacked(tmp_path: Path) -> None:
-    access = Access(replace(CONFIG, data_dir=tmp_path))
-    lines = settings.hba(access.config, admit=True).splitlines(keepends=True)
+    access = HbaFile(replace(CONFIG, data_dir=tmp_path))
+    lines = settings.render_hba(access.config, admit=True).splitlines(keepends=True)
     access.path.write_text("".join(lines))
     assert not access.waits()
     access.path.write_text("".join(each for each in lines if settings.READERS not in each))
@@ -23,20 +23,18 @@ def test_a_running_server_gets_the_rule_that_an_older_release_lacked(tmp_path: P
 
 def test_the_map_of_users_comes_with_the_rules_that_need_it(tmp_path: Path) -> None:
     """A server of an older release can be closed to clients before its rules are looked at."""
-    access = Access(replace(CONFIG, data_dir=tmp_path, uid=os.getuid(), gid=os.getgid()))
+    access = HbaFile(replace(CONFIG, data_dir=tmp_path, uid=os.getuid(), gid=os.getgid()))
     access.write(admit=False)
     assert settings.RESTORER in (tmp_path / settings.IDENT).read_text()
 
 
-def test_a_rewrite_admits_clients_at_every_moment(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_rewrite_admits_clients_at_every_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The agent looks at the file while a slow disk syncs its directory."""
-    access = Access(replace(CONFIG, data_dir=tmp_path, uid=os.getuid(), gid=os.getgid()))
+    access = HbaFile(replace(CONFIG, data_dir=tmp_path, uid=os.getuid(), gid=os.getgid()))
     access.write(admit=True)
     os.utime(access.path, (1000, 1000))
     seen: list[bool] = []
-    monkeypatch.setattr(files, "sync_directory", lambda _: seen.append(access.admits(1001)))
-    access._write_for_judging()
-    access._heed({})
+    monkeypatch.setattr(files, "sync_directory", lambda _: seen.append(access.admits_clients(1001)))
+    access._write_unchecked_rules()
+    access._apply_or_revert_rules({})
     assert seen == [True, True]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.postgres.conf.safety_settings import NAMES, strays
+from flightmode.postgres.conf.safety_settings import NAMES, find_unsafe_settings
 from tests.unit.postgres.sample_node import CONFIG
 
 RIGHT = {
@@ -25,15 +25,15 @@ RIGHT = {
 
 def test_what_is_as_it_must_be_is_not_told() -> None:
     assert set(RIGHT) == set(NAMES)
-    assert strays(CONFIG, RIGHT) == ()
-    assert strays(CONFIG, {**RIGHT, "wal_level": "logical"}) == ()
+    assert find_unsafe_settings(CONFIG, RIGHT) == ()
+    assert find_unsafe_settings(CONFIG, {**RIGHT, "wal_level": "logical"}) == ()
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_each_setting_is_looked_at(name: str) -> None:
     wrong = "-1" if name == "max_slot_wal_keep_size" else "something else"
-    assert strays(CONFIG, {**RIGHT, name: wrong}) == (f"{name} = {wrong}",)
+    assert find_unsafe_settings(CONFIG, {**RIGHT, name: wrong}) == (f"{name} = {wrong}",)
 
 
 def test_a_setting_that_this_version_does_not_have_is_not_told() -> None:
-    assert strays(CONFIG, {}) == ()
+    assert find_unsafe_settings(CONFIG, {}) == ()

@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from flightmode.postgres.conf.dry_run import told
-from flightmode.postgres.conf.validate import in_files
-from flightmode.postgres.settings import Changing, conf, parameters_of
+from flightmode.postgres.conf.validate import format_file_errors
+from flightmode.postgres.settings import ReplicationSettings, parse_conf_settings, render_conf
 from tests.unit.postgres.sample_node import CONFIG
 
 SAID = """postgres ended with 1: 2026-11-27 06:38:35.123 GMT [10914] LOG:  skipping missing \
@@ -34,7 +34,7 @@ def test_what_waits_for_a_restart_is_not_wrong() -> None:
         ("postgresql.conf", 9, "", "syntax error"),
         (None, None, "", 'parameter "wal_buffers" cannot be changed without restarting the server'),
     ]
-    assert in_files(rows, ["max_connections", "wal_buffers"]) == (
+    assert format_file_errors(rows, ["max_connections", "wal_buffers"]) == (
         "work_mem: setting could not be applied (postgresql.auto.conf, line 3)",
         "syntax error (postgresql.conf, line 9)",
     )
@@ -42,5 +42,5 @@ def test_what_waits_for_a_restart_is_not_wrong() -> None:
 
 def test_settings_are_found_again_in_the_file_that_was_written() -> None:
     hard = (("archive_command", "cp '%p' \\\\srv = 'x'"), ("work_mem", "8MB"))
-    found = dict(parameters_of(conf(replace(CONFIG, parameters=hard), Changing(None, ()), 9)))
+    found = dict(parse_conf_settings(render_conf(replace(CONFIG, parameters=hard), ReplicationSettings(None, ()), 9)))
     assert {name: found[name] for name, _ in hard} == dict(hard)

@@ -4,7 +4,7 @@ import pytest
 
 from flightmode.errors import DataUnreadable
 from flightmode.model.lsn import Lsn
-from flightmode.model.server import DataDirectory
+from flightmode.model.postgres_state import DataDirectory
 from flightmode.postgres.conf import standby_minimums
 from flightmode.postgres.datadir import controldata
 
@@ -43,7 +43,7 @@ def test_a_primary_is_at_its_checkpoint() -> None:
     assert (data.position, data.timeline) == (Lsn(0x2000060), 1)
     assert data.system_identifier == "7711301732193116262"
     assert data.was_primary
-    assert not data.shut_down_cleanly
+    assert not data.is_cleanly_shut_down
 
 
 def test_a_standby_is_where_its_recovery_has_to_end_on_that_timeline() -> None:
@@ -58,7 +58,7 @@ def test_an_older_end_of_recovery_does_not_count() -> None:
 
 @pytest.mark.parametrize("state", ["shut down", "shut down in recovery"])
 def test_a_clean_stop_is_known(state: str) -> None:
-    assert parsed(state).shut_down_cleanly
+    assert parsed(state).is_cleanly_shut_down
 
 
 @pytest.mark.parametrize("missing", ["Latest checkpoint location", "Database system identifier"])
@@ -70,7 +70,7 @@ def test_what_is_not_told_is_an_error_that_names_it(missing: str) -> None:
 
 
 def test_the_floors_of_a_standby_are_told() -> None:
-    assert standby_minimums.told(TEXT) == {
+    assert standby_minimums.parse_primary_minimums(TEXT) == {
         "max_connections": 30,
         "max_worker_processes": 8,
         "max_wal_senders": 10,

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.postgres.datadir.free_space import is_outdated, keep_mb
+from flightmode.postgres.datadir.free_space import is_wal_limit_outdated, slot_wal_limit_mb
 from flightmode.postgres.settings import CONF
 
 
@@ -12,6 +12,6 @@ from flightmode.postgres.settings import CONF
 def test_a_limit_is_outdated_when_there_was_far_more_or_less_room(
     tmp_path: Path, of_now: float, outdated: bool
 ) -> None:
-    limit_mb = int(keep_mb(tmp_path) * of_now)
+    limit_mb = int(slot_wal_limit_mb(tmp_path) * of_now)
     (tmp_path / CONF).write_text(f"max_slot_wal_keep_size = '{limit_mb}MB'\n")
-    assert is_outdated(tmp_path) is outdated
+    assert is_wal_limit_outdated(tmp_path) is outdated

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.postgres.datadir.recovery_sync_method import method
+from flightmode.postgres.datadir.recovery_sync_method import choose_sync_method
 
 MOUNTS = """\
 22 1 254:0 / / rw,relatime shared:1 - {root} /dev/vda1 rw
@@ -23,13 +23,11 @@ MOUNTS = """\
         ("unknown", "ext4", "ext4", "fsync"),
     ],
 )
-def test_only_where_an_error_is_reported(
-    tmp_path: Path, release: str, root: str, data: str, expected: str
-) -> None:
+def test_only_where_an_error_is_reported(tmp_path: Path, release: str, root: str, data: str, expected: str) -> None:
     disk = tmp_path / "my data"
     (disk / "main").mkdir(parents=True)
     mounts = MOUNTS.format(root=root, data=data, at=str(disk).replace(" ", r"\040"))
-    assert method(disk / "main", release, mounts) == expected
+    assert choose_sync_method(disk / "main", release, mounts) == expected
 
 
 def test_all_its_places_have_to_be_usual(tmp_path: Path) -> None:
@@ -37,6 +35,6 @@ def test_all_its_places_have_to_be_usual(tmp_path: Path) -> None:
     (data / "pg_tblspc").mkdir(parents=True)
     other.mkdir()
     mounts = MOUNTS.format(root="ext4", data="zfs", at=other)
-    assert method(data, "6.1.0", mounts) == "syncfs"
+    assert choose_sync_method(data, "6.1.0", mounts) == "syncfs"
     (data / "pg_tblspc" / "16400").symlink_to(other)
-    assert method(data, "6.1.0", mounts) == "fsync"
+    assert choose_sync_method(data, "6.1.0", mounts) == "fsync"

@@ -5,25 +5,25 @@ import struct
 import pytest
 
 from flightmode.errors import DataUnreadable
-from flightmode.postgres.datadir.system_identifier import checksums, with_identifier
+from flightmode.postgres.datadir.system_identifier import prefix_checksums, replace_identifier
 
 
 def test_checksums_are_those_of_postgres() -> None:
     """The check value of CRC-32C (RFC 3720, B.4 has more)."""
-    assert checksums(b"123456789")[-1] == 0xE3069283
+    assert prefix_checksums(b"123456789")[-1] == 0xE3069283
 
 
 def test_the_identifier_changes_and_nothing_else_does() -> None:
     body = struct.pack("=Q", 7) + bytes(range(200)) + bytes(80)
-    control = body + struct.pack("=I", checksums(body)[-1]) + bytes(8192 - len(body) - 4)
-    changed = with_identifier(control, 9)
+    control = body + struct.pack("=I", prefix_checksums(body)[-1]) + bytes(8192 - len(body) - 4)
+    changed = replace_identifier(control, 9)
     assert len(changed) == 8192
     assert changed[:8] == struct.pack("=Q", 9)
     assert changed[8 : len(body)] == body[8:]
-    assert changed[len(body) :][:4] == struct.pack("=I", checksums(changed[: len(body)])[-1])
-    assert with_identifier(changed, 7) == control
+    assert changed[len(body) :][:4] == struct.pack("=I", prefix_checksums(changed[: len(body)])[-1])
+    assert replace_identifier(changed, 7) == control
 
 
 def test_a_file_that_is_damaged_is_left_as_it_is() -> None:
     with pytest.raises(DataUnreadable):
-        with_identifier(b"x" * 8192, 9)
+        replace_identifier(b"x" * 8192, 9)

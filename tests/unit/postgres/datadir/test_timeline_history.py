@@ -7,45 +7,41 @@ from pathlib import Path
 import pytest
 
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.timeline import History, Switch
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.postgres.datadir import timeline_history
 from flightmode.postgres.settings import PostgresConfig
 from tests.unit.postgres.sample_node import CONFIG
 
-TEXT = (
-    "1\t0/3000148\tno recovery target specified\n\n# a remark\n2\t1/0\tbefore 2000-01-01 00:00:00\n"
-)
+TEXT = "1\t0/3000148\tno recovery target specified\n\n# a remark\n2\t1/0\tbefore 2000-01-01 00:00:00\n"
 MIB = 1 << 20
 
 
 def test_a_history_file_is_read() -> None:
-    expected = (Switch(1, Lsn(0x3000148)), Switch(2, Lsn(1 << 32)))
-    assert timeline_history.parse(3, TEXT) == History(3, expected)
+    expected = (TimelineSwitch(1, Lsn(0x3000148)), TimelineSwitch(2, Lsn(1 << 32)))
+    assert timeline_history.parse_history_file(3, TEXT) == TimelineHistory(3, expected)
 
 
 def test_the_first_timeline_has_no_file(tmp_path: Path) -> None:
-    assert timeline_history.read(tmp_path, 1) == History(1)
+    assert timeline_history.read_history(tmp_path, 1) == TimelineHistory(1)
 
 
 def test_a_file_that_is_not_there_yet_is_no_history(tmp_path: Path) -> None:
-    assert timeline_history.read(tmp_path, 2) is None
+    assert timeline_history.read_history(tmp_path, 2) is None
 
 
 def test_positions_up_to_the_switch_belong_to_it_and_no_other() -> None:
-    known = timeline_history.parse(3, TEXT)
-    assert known.contains(1, Lsn(0x3000148))
-    assert not known.contains(1, Lsn(0x3000149))
-    assert known.contains(3, Lsn(9 << 32))
-    assert not known.contains(4, Lsn(1))
+    known = timeline_history.parse_history_file(3, TEXT)
+    assert known.contains_position(1, Lsn(0x3000148))
+    assert not known.contains_position(1, Lsn(0x3000149))
+    assert known.contains_position(3, Lsn(9 << 32))
+    assert not known.contains_position(4, Lsn(1))
 
 
 @pytest.mark.parametrize(
     ("position", "timeline"),
     [("0/3000148", 2), ("0/4000000", 2), ("0/4000001", 1), ("0/2800000", 1), ("7/0", 0)],
 )
-def test_the_timeline_of_received_wal_is_that_of_its_segment(
-    tmp_path: Path, position: str, timeline: int
-) -> None:
+def test_the_timeline_of_received_wal_is_that_of_its_segment(tmp_path: Path, position: str, timeline: int) -> None:
     wal = tmp_path / "pg_wal"
     wal.mkdir()
     for name in (
@@ -57,14 +53,14 @@ def test_the_timeline_of_received_wal_is_that_of_its_segment(
         "00000009.history",
     ):
         (wal / name).touch()
-    assert timeline_history.received(tmp_path, Lsn.parse(position), 16 * MIB) == timeline
+    assert timeline_history.received_timeline(tmp_path, Lsn.parse(position), 16 * MIB) == timeline
 
 
 def test_segments_may_have_another_size(tmp_path: Path) -> None:
     (tmp_path / "pg_wal").mkdir()
     (tmp_path / "pg_wal" / "000000050000000100000003").touch()
-    assert timeline_history.received(tmp_path, Lsn((1 << 32) + 3 * 64 * MIB + 9), 64 * MIB) == 5
-    assert timeline_history.received(tmp_path, NOWHERE, 64 * MIB) == 0
+    assert timeline_history.received_timeline(tmp_path, Lsn((1 << 32) + 3 * 64 * MIB + 9), 64 * MIB) == 5
+    assert timeline_history.received_timeline(tmp_path, NOWHERE, 64 * MIB) == 0
 
 
 def with_real_files(data_dir: Path, *timelines: int) -> PostgresConfig:
@@ -82,8 +78,8 @@ def placeholders(data_dir: Path) -> list[int]:
 def test_a_placeholder_is_no_history_and_replaces_no_real_file(tmp_path: Path) -> None:
     timeline_history.add_placeholders(with_real_files(tmp_path, 10), (9, 10, 11))
     assert placeholders(tmp_path) == [9, 11]
-    assert timeline_history.read(tmp_path, 11) is None
-    assert timeline_history.newest(tmp_path) == 10
+    assert timeline_history.read_history(tmp_path, 11) is None
+    assert timeline_history.newest_timeline(tmp_path) == 10
 
 
 def test_only_placeholders_that_lead_to_a_real_file_stay(tmp_path: Path) -> None:
@@ -97,5 +93,5 @@ def test_a_primary_gets_placeholders_for_skipped_numbers_and_not_for_ancestors(
 ) -> None:
     config = with_real_files(tmp_path, 4, 6)
     timeline_history.add_placeholders(config, (7,))
-    timeline_history.complete(config, 6)
+    timeline_history.sync_placeholders(config, 6)
     assert placeholders(tmp_path) == [3, 5]

@@ -3,8 +3,8 @@
 import io
 from typing import Any
 
-from flightmode.parts.imports.exports.facts import Facts, parse_facts
-from flightmode.parts.imports.exports.script import ScriptRewriter
+from flightmode.parts.exports.dump_rewriter import ScriptRewriter
+from flightmode.parts.exports.facts import ExportFacts, parse_facts
 from flightmode.parts.imports.postgres.settings import MEANING
 from tests.unit.postgres.imports.test_dump_text import build_dump, build_entry
 
@@ -34,7 +34,7 @@ ANSWER: dict[str, Any] = {
 }
 
 
-def rewrite(facts: Facts, *entries: str) -> str:
+def rewrite(facts: ExportFacts, *entries: str) -> str:
     rewriter = ScriptRewriter(facts, io.BytesIO())
     return b"".join((*rewriter.feed(build_dump(*entries)), *rewriter.close())).decode()
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.postgres.health.log_errors import LogErrors, LoggedError
+from flightmode.postgres.health.log_errors import LogErrorReader, LoggedError
 
 WALL_S = 1_800_000_000.0
 """08:00:00 UTC."""
@@ -22,10 +22,8 @@ AT = "2027-01-15 13:29:58.500 IST [7]"
         (f"{AT} app@shop ERROR:  x\n{AT} app@shop STATEMENT:  PANIC:  \n", [(0, "ERROR", "")]),
     ],
 )
-def test_the_errors_of_a_log(
-    tmp_path: Path, text: str, found: list[tuple[float, str, str]]
-) -> None:
-    log = LogErrors(tmp_path / "log")
+def test_the_errors_of_a_log(tmp_path: Path, text: str, found: list[tuple[float, str, str]]) -> None:
+    log = LogErrorReader(tmp_path / "log")
     log.read(WALL_S)
     (tmp_path / "log").write_text(text)
     assert log.read(WALL_S) == ([LoggedError(WALL_S + s, *rest) for s, *rest in found], 0)
@@ -33,7 +31,7 @@ def test_the_errors_of_a_log(
 
 def test_it_follows_half_lines_a_rotation_and_a_flood(tmp_path: Path) -> None:
     path, line = tmp_path / "log", f"{AT} 23505 ERROR:  x\n"
-    log, counts = LogErrors(path), []
+    log, counts = LogErrorReader(path), []
     for text in (line, line * 2 + line[:45], line * 3, line, line + "x" * (1 << 20) + line * 2):
         path.write_text(text)
         errors, skipped = log.read(WALL_S)

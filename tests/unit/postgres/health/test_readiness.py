@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from flightmode.postgres.health.readiness import LibraryPath, digests, missing
+from flightmode.postgres.health.promotion_readiness import LibraryPath, find_missing_libraries, setting_digests
 from tests.unit.postgres.sample_node import CONFIG
 
 
@@ -13,17 +13,17 @@ def test_a_library_is_looked_for_where_postgresql_does(tmp_path: Path) -> None:
         path.touch()
     place = LibraryPath(own, f"$libdir:{tmp_path}/more", data)
     there = ("$libdir/ltree", "ltree", "mine", "mine.so", "here/x", f"{own}/ltree.so")
-    assert missing({"shop": there}, place) == []
-    gone = missing({"shop": ("$libdir/ip4r", "$libdir/mine"), "till": ("$libdir/ip4r",)}, place)
+    assert find_missing_libraries({"shop": there}, place) == []
+    gone = find_missing_libraries({"shop": ("$libdir/ip4r", "$libdir/mine"), "till": ("$libdir/ip4r",)}, place)
     assert gone == ["ip4r (shop)", "mine (shop)"]
     since_18 = LibraryPath(own, place.path, data, searches_for_all=True)
-    assert missing({"shop": ("$libdir/mine",)}, since_18) == []
+    assert find_missing_libraries({"shop": ("$libdir/mine",)}, since_18) == []
 
 
 def test_settings_are_told_apart_without_their_values() -> None:
-    one = digests(CONFIG, [("Work_Mem", "64MB"), ("archive_command", "secret"), ("port", "1")])
-    same = digests(CONFIG, [("archive_command", "secret"), ("work_mem", "65536kB"), ("port", "2")])
-    other = digests(CONFIG, [("archive_command", "Secret"), ("work_mem", "64MB")])
+    one = setting_digests(CONFIG, [("Work_Mem", "64MB"), ("archive_command", "secret"), ("port", "1")])
+    same = setting_digests(CONFIG, [("archive_command", "secret"), ("work_mem", "65536kB"), ("port", "2")])
+    other = setting_digests(CONFIG, [("archive_command", "Secret"), ("work_mem", "64MB")])
     assert one == same, "a size in another unit is the same, and a port is ours"
     assert set(one) ^ set(other) == {one[0], other[0]}
     assert not any("secret" in each for each in one)
@@ -32,14 +32,13 @@ def test_settings_are_told_apart_without_their_values() -> None:
 def test_of_very_many_settings_the_rest_is_told_as_one() -> None:
     many = [(f"app.s{number:03}", "1") for number in range(200)]
     changed = [*many[:-1], ("app.s199", "2")]
-    assert len(digests(CONFIG, many)) == 41
-    assert set(digests(CONFIG, many)) ^ set(digests(CONFIG, changed))
+    assert len(setting_digests(CONFIG, many)) == 41
+    assert set(setting_digests(CONFIG, many)) ^ set(setting_digests(CONFIG, changed))
 
 
 def test_a_setting_of_this_machine_is_never_among_the_rest() -> None:
     many = [(f"app.s{number:03}", "1") for number in range(200)]
     one, other = (
-        set(digests(CONFIG, [*many, ("recovery_init_sync_method", each)]))
-        for each in ("fsync", "syncfs")
+        set(setting_digests(CONFIG, [*many, ("recovery_init_sync_method", each)])) for each in ("fsync", "syncfs")
     )
     assert {each.partition("=")[0] for each in one ^ other} == {"recovery_init_sync_method"}

@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.model.server import Run, Slot
-from flightmode.model.timeline import History
-from flightmode.postgres.health import status
-from flightmode.postgres.settings import conninfo
+from flightmode.model.postgres_state import PhysicalSlot, PostgresRunState
+from flightmode.model.timeline import TimelineHistory
+from flightmode.postgres.health import parse_status
+from flightmode.postgres.settings import peer_conninfo
 from tests.unit.postgres.sample_node import CONFIG
 
 RECEIVER = {
@@ -43,7 +43,7 @@ def answer(**changed: Any) -> str:
 
 
 def standby(**changed: Any) -> str:
-    to = conninfo(CONFIG, "fra")
+    to = peer_conninfo(CONFIG, "fra")
     names = {"primary_conninfo": to, "synchronous_standby_names": ""}
     return answer(**{"recovery": True, "settings": names} | changed)
 
@@ -69,9 +69,13 @@ def test_a_primary_with_a_replica_and_a_slot() -> None:
         settings=names,
         pending_restart=["port"],
     )
-    seen = status.server(text, CONFIG, History)
-    assert (seen.run, seen.position, seen.sync_names) == (Run.PRIMARY, Lsn(9), ("fra",))
-    assert seen.slots == (Slot("fra", True, "reserved"),)
+    seen = parse_status.parse_server_state(text, CONFIG, TimelineHistory)
+    assert (seen.run, seen.position, seen.sync_names) == (
+        PostgresRunState.PRIMARY,
+        Lsn(9),
+        ("fra",),
+    )
+    assert seen.slots == (PhysicalSlot("fra", True, "reserved"),)
     assert [replica.name for replica in seen.replicas] == ["fra"]
     assert seen.replicas[0].flushed == Lsn(8)
     assert seen.replicas[0].replayed == NOWHERE
@@ -80,8 +84,8 @@ def test_a_primary_with_a_replica_and_a_slot() -> None:
 
 
 def test_a_standby_names_the_member_it_follows() -> None:
-    seen = status.server(standby(receiver=RECEIVER, receiving=True), CONFIG, History)
-    assert (seen.run, seen.following) == (Run.STANDBY, "fra")
+    seen = parse_status.parse_server_state(standby(receiver=RECEIVER, receiving=True), CONFIG, TimelineHistory)
+    assert (seen.run, seen.following) == (PostgresRunState.STANDBY, "fra")
     assert seen.receiver is not None
     assert seen.receiver.streaming
     assert seen.data is not None
@@ -99,26 +103,26 @@ def test_a_standby_names_the_member_it_follows() -> None:
 def test_a_stranger_is_told_by_its_address(conninfo: str, address: str) -> None:
     """No `primary_conninfo` may break the observation, or the standby could not take over."""
     names = {"primary_conninfo": conninfo, "synchronous_standby_names": ""}
-    assert status.server(standby(settings=names), CONFIG, History).following == address
+    assert parse_status.parse_server_state(standby(settings=names), CONFIG, TimelineHistory).following == address
 
 
 def test_a_receiver_without_a_row_is_still_one() -> None:
-    seen = status.server(standby(receiving=True), CONFIG, History)
+    seen = parse_status.parse_server_state(standby(receiving=True), CONFIG, TimelineHistory)
     assert seen.receiver is not None
     assert not seen.receiver.streaming
 
 
 def test_without_a_receiver_the_timeline_is_that_of_the_wal() -> None:
     text = standby()
-    assert status.alone(text) == status.Alone(Lsn(9), 16 << 20)
-    seen = status.server(text, CONFIG, History, received=3)
-    assert (seen.data and seen.data.timeline, seen.history) == (3, History(3))
+    assert parse_status.parse_detached_standby(text) == parse_status.DetachedStandby(Lsn(9), 16 << 20)
+    seen = parse_status.parse_server_state(text, CONFIG, TimelineHistory, received=3)
+    assert (seen.data and seen.data.timeline, seen.history) == (3, TimelineHistory(3))
 
 
 @pytest.mark.parametrize("text", [answer(), standby(receiver=RECEIVER, receiving=True)])
 def test_who_tells_a_timeline_is_not_alone(text: str) -> None:
-    assert status.alone(text) is None
+    assert parse_status.parse_detached_standby(text) is None
 
 
 def test_a_history_that_is_not_there_yet_is_not_invented() -> None:
-    assert status.server(answer(timeline=2), CONFIG, lambda _: None).history is None
+    assert parse_status.parse_server_state(answer(timeline=2), CONFIG, lambda _: None).history is None

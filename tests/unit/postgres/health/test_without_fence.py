@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.server import FenceView, Run
+from flightmode.model.postgres_state import FenceView, PostgresRunState
 from flightmode.postgres.server import PostgresServer
 from tests.unit.postgres.sample_node import CONFIG
 from tests.wait import WAIT_S
@@ -20,6 +20,6 @@ async def test_a_new_node_has_no_data_also_before_its_fence_is_up(
     places = {"data_dir": tmp_path / "data", "socket_dir": tmp_path, "log": tmp_path / "log"}
     new = PostgresServer(replace(CONFIG, **places))
     try:
-        assert (await new.observe(FenceView(reachable=False))).run is Run.ABSENT
+        assert (await new.observe(FenceView(reachable=False))).run is PostgresRunState.ABSENT
     finally:
         await new.close()

@@ -7,39 +7,42 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.errors import CopyDiffers, ImportFailed
-from flightmode.parts.imports.operations.steps import Contents, Steps, check_generated
-from flightmode.parts.imports.postgres.archive import Stages, plan_stages, replace_path
-from flightmode.parts.imports.postgres.checks import list_kept_paths, notes, obstacles
-from flightmode.parts.imports.postgres.definitions import (
-    Definition,
+from flightmode.parts.imports.operations.steps import ContentHashes, ImportSteps, check_generated_columns
+from flightmode.parts.imports.postgres.checks import find_import_obstacles, list_import_notes, list_path_bound_functions
+from flightmode.parts.imports.postgres.code_analysis import (
+    CodeDefinition,
     LoadOrder,
-    find_helpers,
     find_load_order,
+    find_path_inheritors,
     list_custom_settings,
 )
-from flightmode.parts.imports.postgres.facts import Ours, Policy, Request, Role, Table, Theirs
-from flightmode.parts.imports.postgres.search_path import move_path
-from flightmode.parts.imports.postgres.settings import (
-    changes_answers,
-    may_set_unknown,
-    parse_stored,
+from flightmode.parts.imports.postgres.dump_archive import RestoreStages, plan_stages, replace_toc_search_path
+from flightmode.parts.imports.postgres.facts import (
+    ImportedTable,
+    ImportRequest,
+    SourceFacts,
+    SourceRole,
+    SourceRowPolicy,
+    TargetFacts,
 )
-from flightmode.parts.imports.postgres.target import Record
+from flightmode.parts.imports.postgres.search_path import translate_path_for_owners
+from flightmode.parts.imports.postgres.settings import can_affect_results, may_set_unknown, parse_stored_settings
+from flightmode.parts.imports.postgres.target import ImportRecord
 
-FORCED = Table("public", "notes", has_row_security=True, is_forced=True)
-WEB = Role("web")
-THEIRS = Theirs(15, role=WEB, schemas=["public"], tables=[FORCED], visible=["day", "="])
-OURS = Ours(18, 2**30, 2**30, roles=["app", "web"], owner_roles=["app"])
-REQUEST = Request("plan", "shop", "app")
-
-
-def define(kind: str, name: str, text: str, runs_as: str | None = None) -> Definition:
-    return Definition(kind, name, name, text, text if kind == "function" else "", runs_as)
+FORCED = ImportedTable("public", "notes", has_row_security=True, is_forced=True)
+WEB = SourceRole("web")
+THEIRS = SourceFacts(15, role=WEB, schemas=["public"], tables=[FORCED], visible=["day", "="])
+OURS = TargetFacts(18, 2**30, 2**30, roles=["app", "web"], owner_roles=["app"])
+REQUEST = ImportRequest("plan", "shop", "app")
 
 
-def list_obstacles(owner: str = "app", ours: Ours = OURS, **theirs: Any) -> str:
+def define(kind: str, name: str, text: str, runs_as: str | None = None) -> CodeDefinition:
+    return CodeDefinition(kind, name, name, text, text if kind == "function" else "", runs_as)
+
+
+def list_obstacles(owner: str = "app", ours: TargetFacts = OURS, **theirs: Any) -> str:
     request = replace(REQUEST, owner=owner)
-    return " ".join(obstacles(replace(THEIRS, **theirs), ours, request))
+    return " ".join(find_import_obstacles(replace(THEIRS, **theirs), ours, request))
 
 
 @pytest.mark.parametrize(
@@ -55,7 +58,7 @@ def list_obstacles(owner: str = "app", ours: Ours = OURS, **theirs: Any) -> str:
 def test_the_new_owner_finds_the_schemas_that_the_old_role_found(
     text: str, schemas: list[str], closed: list[str], moved: str
 ) -> None:
-    assert move_path(text, "web", ["app"], schemas, closed) == moved
+    assert translate_path_for_owners(text, "web", ["app"], schemas, closed) == moved
 
 
 @pytest.mark.parametrize(
@@ -89,14 +92,14 @@ def test_a_missing_locale_is_an_obstacle_unless_the_nodes_generate_it_or_c_does_
         assert ("lacks the locale" in list_obstacles(ours=ours, settings=settings)) != is_like_c
         ours = replace(ours, recipes={"en_US.UTF-8": ("en_US", "UTF-8")})
         theirs = replace(THEIRS, settings=settings)
-        assert list(obstacles(theirs, ours, REQUEST)) == []
-        assert "generates the locale en_US.UTF-8" in " ".join(notes(theirs, ours, REQUEST))
+        assert list(find_import_obstacles(theirs, ours, REQUEST)) == []
+        assert "generates the locale en_US.UTF-8" in " ".join(list_import_notes(theirs, ours, REQUEST))
 
 
 @pytest.mark.parametrize(("applies", "is_member"), [(True, False), (False, True)])
 def test_a_policy_must_apply_to_both_roles_or_to_neither(applies: bool, is_member: bool) -> None:
     ours = replace(OURS, owner_roles=["app", "team"] if is_member else ["app"])
-    policy = Policy("p", "public.notes", ["team"], applies)
+    policy = SourceRowPolicy("p", "public.notes", ["team"], applies)
     assert "p on public.notes" in list_obstacles(ours=ours, role=replace(WEB, policies=[policy]))
     same = replace(policy, applies=is_member)
     assert list_obstacles(ours=ours, role=replace(WEB, policies=[same])) == ""
@@ -110,8 +113,8 @@ def test_a_policy_must_apply_to_both_roles_or_to_neither(applies: bool, is_membe
             {},
             "FORCE ROW LEVEL SECURITY",
         ),
-        ({"role": Role("web", is_login=False, bypasses=True)}, {}, "… BYPASSRLS"),
-        ({"role": Role("web", bypasses=True)}, {}, "BYPASSRLS IN ROLE web"),
+        ({"role": SourceRole("web", is_login=False, bypasses=True)}, {}, "… BYPASSRLS"),
+        ({"role": SourceRole("web", bypasses=True)}, {}, "BYPASSRLS IN ROLE web"),
         ({}, {"owner_bypasses": True}, "NOBYPASSRLS"),
         (
             {
@@ -145,8 +148,8 @@ def test_only_functions_that_maintenance_runs_keep_a_path_and_only_from_17_on() 
         define("function", "unused", "SELECT day($1)"),
     ]
     theirs = replace(THEIRS, definitions=definitions)
-    assert list_kept_paths(theirs, 17) == ["Inner", "compares"]
-    assert list_kept_paths(theirs, 16) == list_kept_paths(replace(theirs, major=17), 18) == []
+    assert list_path_bound_functions(theirs, 17) == ["Inner", "compares"]
+    assert list_path_bound_functions(theirs, 16) == list_path_bound_functions(replace(theirs, major=17), 18) == []
 
 
 @pytest.mark.parametrize(
@@ -163,10 +166,10 @@ def test_a_helper_keeps_the_path_of_its_caller(setting: str, is_other: bool) -> 
         define("function", "pinned", f"{setting}\nSELECT public.helper()"),
         define("function", "helper", "SELECT day($1)"),
     ]
-    helpers = find_helpers(definitions, ["app", "public"], "app", ["public", "vault"])
+    helpers = find_path_inheritors(definitions, ["app", "public"], "app", ["public", "vault"])
     assert helpers == (["helper"] if is_other else [])
     theirs = replace(THEIRS, definitions=definitions, helpers=helpers)
-    assert ("helper" in list_kept_paths(theirs, 17)) != is_other
+    assert ("helper" in list_path_bound_functions(theirs, 17)) != is_other
     assert list_obstacles(definitions=definitions, helpers=helpers) == ""
     shared = [*definitions, define("index", "j", "public.helper()")]
     assert ("schema: helper." in list_obstacles(definitions=shared, helpers=helpers)) == is_other
@@ -182,18 +185,21 @@ def test_the_superuser_stores_only_settings_that_the_application_has_made_up() -
 async def test_a_setting_that_the_code_reads_must_arrive() -> None:
     target: Any = AsyncMock()
     target.carry_over.return_value = {"pgcrypto.key": "permission denied"}
-    steps, record = Steps(target, lambda _: None, 1), Record("copy", "shop", "app", "there")
-    await steps.carry_over(record, THEIRS, of_answers=True)
+    steps, record = (
+        ImportSteps(target, lambda _: None, 1),
+        ImportRecord("copy", "shop", "app", "there"),
+    )
+    await steps.copy_settings(record, THEIRS, of_answers=True)
     reads = [define("function", "f", "current_setting('pgcrypto.key', true)")]
     with pytest.raises(ImportFailed, match=r"reads the setting pgcrypto\.key"):
-        await steps.carry_over(record, replace(THEIRS, definitions=reads), of_answers=True)
+        await steps.copy_settings(record, replace(THEIRS, definitions=reads), of_answers=True)
 
 
 def test_the_strongest_setting_wins_and_those_of_extensions_change_answers() -> None:
     stored = ["TimeZone=UTC", "synchronous_commit=off", "Shop.Rate=a=b", "TimeZone=CET"]
-    assert parse_stored(stored) == {"TimeZone": "CET", "shop.rate": "a=b"}
-    assert changes_answers("pg_trgm.similarity_threshold")
-    assert not changes_answers("statement_timeout")
+    assert parse_stored_settings(stored) == {"TimeZone": "CET", "shop.rate": "a=b"}
+    assert can_affect_results("pg_trgm.similarity_threshold")
+    assert not can_affect_results("statement_timeout")
     assert list_custom_settings([define("view", "v", "current_setting('a.b'::text)")]) == {"a.b"}
 
 
@@ -201,10 +207,8 @@ def test_the_restore_pauses_after_functions_and_enables_row_security_last() -> N
     kinds = ("FUNCTION", "COMMENT", "FUNCTION", "TABLE", "VIEW", "ROW SECURITY", "INDEX")
     lines = [f"{at}; 0 0 {kind} public x me" for at, kind in enumerate(kinds)]
     late, early = (f"9; 0 0 TABLE DATA public {name} me" for name in "ab")
-    stages = plan_stages(
-        ["; a remark", *lines, late, early], lines[:5], LoadOrder(late=["public.a"])
-    )
-    assert stages == Stages([lines[:3], lines[3:5]], [[early], [late], lines[6:]], lines[5:6])
+    stages = plan_stages(["; a remark", *lines, late, early], lines[:5], LoadOrder(late=["public.a"]))
+    assert stages == RestoreStages([lines[:3], lines[3:5]], [[early], [late], lines[6:]], lines[5:6])
 
 
 def test_a_table_that_a_generated_column_reads_is_created_before_it() -> None:
@@ -222,12 +226,12 @@ def test_a_table_that_a_generated_column_reads_is_created_before_it() -> None:
 
 def test_a_dump_gets_another_path_or_the_import_stops() -> None:
     packed = b"\x008\0\0\0SELECT pg_catalog.set_config('search_path', '', false);\n"
-    assert replace_path(b"a" + packed + b"z", b"SET") == b"a\0\3\0\0\0SETz"
+    assert replace_toc_search_path(b"a" + packed + b"z", b"SET") == b"a\0\3\0\0\0SETz"
     with pytest.raises(ImportFailed):
-        replace_path(packed[1:], b"SET")
+        replace_toc_search_path(packed[1:], b"SET")
 
 
 def test_generated_columns_are_blamed_only_if_the_other_columns_are_equal() -> None:
-    source = Contents({"a": (1, 2, 3), "b": (1, 2, 3)}, {})
+    source = ContentHashes({"a": (1, 2, 3), "b": (1, 2, 3)}, {})
     with pytest.raises(CopyDiffers, match="generated columns of a get"):
-        check_generated(source, Contents({"a": (1, 2, 4), "b": (1, 5, 4)}, {}))
+        check_generated_columns(source, ContentHashes({"a": (1, 2, 4), "b": (1, 5, 4)}, {}))

@@ -5,34 +5,34 @@ from typing import Any
 
 import pytest
 
-from flightmode.parts.imports.postgres.checks import changed, notes, obstacles
-from flightmode.parts.imports.postgres.definitions import Definition
+from flightmode.parts.imports.postgres.checks import find_import_obstacles, list_changed_keys, list_import_notes
+from flightmode.parts.imports.postgres.code_analysis import CodeDefinition
+from flightmode.parts.imports.postgres.excluded_objects import find_referring_functions
 from flightmode.parts.imports.postgres.facts import (
-    Extension,
-    Offer,
-    Ours,
-    Request,
-    Table,
+    ImportedTable,
+    ImportRequest,
+    OfferedExtension,
+    SourceExtension,
+    SourceFacts,
+    TargetFacts,
     TextSample,
-    Theirs,
 )
-from flightmode.parts.imports.postgres.locales import Locale, choose_locale, find_recipe
-from flightmode.parts.imports.postgres.omissions import find_mentions
-from flightmode.parts.imports.postgres.source import provider_of
-from flightmode.parts.imports.postgres.target import in_order
+from flightmode.parts.imports.postgres.locales import ImportLocale, choose_locale, find_localedef_recipe
+from flightmode.parts.imports.postgres.source import detect_provider
+from flightmode.parts.imports.postgres.target import sort_by_dependencies
 
 GIB = 2**30
-ORDERS = Table("public", "orders", 2 * GIB)
-THEIRS = Theirs(17, tables=[ORDERS], extensions=[Extension("citext", "public", "1.6")])
-OURS = Ours(17, 5 * GIB, 20 * GIB, {"citext": Offer("1.6")}, ["app"], ["und-x-icu"])
-REQUEST = Request("plan", "shop", "app", follow=True)
+ORDERS = ImportedTable("public", "orders", 2 * GIB)
+THEIRS = SourceFacts(17, tables=[ORDERS], extensions=[SourceExtension("citext", "public", "1.6")])
+OURS = TargetFacts(17, 5 * GIB, 20 * GIB, {"citext": OfferedExtension("1.6")}, ["app"], ["und-x-icu"])
+REQUEST = ImportRequest("plan", "shop", "app", follow=True)
 
 
 def test_a_source_of_our_version_that_just_fits_has_no_obstacle_and_no_surprise() -> None:
     plain = replace(REQUEST, follow=False)
-    assert list(obstacles(THEIRS, OURS, REQUEST)) == []
-    assert list(obstacles(replace(THEIRS, major=12, cannot_follow=["no"]), OURS, plain)) == []
-    assert list(notes(THEIRS, OURS, plain)) == []
+    assert list(find_import_obstacles(THEIRS, OURS, REQUEST)) == []
+    assert list(find_import_obstacles(replace(THEIRS, major=12, cannot_follow=["no"]), OURS, plain)) == []
+    assert list(list_import_notes(THEIRS, OURS, plain)) == []
 
 
 @pytest.mark.parametrize(
@@ -45,7 +45,11 @@ def test_a_source_of_our_version_that_just_fits_has_no_obstacle_and_no_surprise(
         ({}, {"owner_is_superuser": True}, "can act as a superuser"),
         ({}, {"free_bytes": 5 * GIB - 1}, "needs 5.0 GiB"),
         ({}, {"offered": {}}, "lacks the extension citext"),
-        ({}, {"offered": {"citext": Offer("1.6", is_trusted=False)}}, "databases.shop.extensions"),
+        (
+            {},
+            {"offered": {"citext": OfferedExtension("1.6", is_trusted=False)}},
+            "databases.shop.extensions",
+        ),
         ({"unreadable": ["public.orders"]}, {}, "BYPASSRLS"),
         ({"need_superuser": ["public.f()"]}, {}, "public.f()"),
         ({"policy_roles": ["app", "anon"]}, {}, "lacks: anon."),
@@ -55,18 +59,22 @@ def test_a_source_of_our_version_that_just_fits_has_no_obstacle_and_no_surprise(
         ({"dependents": ["view v needs auth.users"]}, {}, "leaves out: view v needs auth.users"),
         ({"mentions": ["function f() needs auth.uid"]}, {}, "add --accept omissions"),
         ({"skipped": ["event trigger audit", "publication p"]}, {}, "the event trigger audit,"),
-        ({"cannot_follow": ["no"], "provider": provider_of(["rds_superuser"])}, {}, "rds.logical"),
+        (
+            {"cannot_follow": ["no"], "provider": detect_provider(["rds_superuser"])},
+            {},
+            "rds.logical",
+        ),
         ({}, {"free_workers": 0}, "max_logical_replication_workers"),
     ],
 )
 def test_each_obstacle_is_named(theirs: Any, ours: Any, words: str) -> None:
-    (found,) = obstacles(replace(THEIRS, **theirs), replace(OURS, **ours), REQUEST)
+    (found,) = find_import_obstacles(replace(THEIRS, **theirs), replace(OURS, **ours), REQUEST)
     assert words in found
 
 
 def test_flightmode_toml_allows_an_extension_that_needs_a_superuser() -> None:
-    ours = replace(OURS, offered={"citext": Offer("1.6", is_trusted=False)})
-    assert list(obstacles(THEIRS, ours, replace(REQUEST, extensions=["citext"]))) == []
+    ours = replace(OURS, offered={"citext": OfferedExtension("1.6", is_trusted=False)})
+    assert list(find_import_obstacles(THEIRS, ours, replace(REQUEST, extensions=["citext"]))) == []
 
 
 @pytest.mark.parametrize(
@@ -81,9 +89,9 @@ def test_flightmode_toml_allows_an_extension_that_needs_a_superuser() -> None:
 )
 def test_a_table_that_is_unsafe_to_publish_is_left_for_finish(trait: Any) -> None:
     table = replace(ORDERS, **trait)
-    assert ORDERS.is_followed
-    assert not table.is_followed
-    told = " ".join(notes(replace(THEIRS, tables=[table]), OURS, REQUEST))
+    assert ORDERS.is_replicated
+    assert not table.is_replicated
+    told = " ".join(list_import_notes(replace(THEIRS, tables=[table]), OURS, REQUEST))
     assert "(2048 MiB): public.orders" in told
 
 
@@ -92,16 +100,19 @@ def test_a_table_that_is_unsafe_to_publish_is_left_for_finish(trait: Any) -> Non
     [
         ({"is_replica": True}, "read replica"),
         ({"tables": [replace(ORDERS, is_logged=False)]}, "empties the unlogged tables public."),
-        ({"extensions": [Extension("cron", "cron", "1", [["cron", "job"]])]}, "lost: cron.job"),
+        (
+            {"extensions": [SourceExtension("cron", "cron", "1", [["cron", "job"]])]},
+            "lost: cron.job",
+        ),
     ],
 )
 def test_what_the_copy_can_lose_is_said_before(theirs: Any, words: str) -> None:
-    assert words in " ".join(notes(replace(THEIRS, **theirs), OURS, REQUEST))
+    assert words in " ".join(list_import_notes(replace(THEIRS, **theirs), OURS, REQUEST))
 
 
 def test_a_slot_without_a_limit_and_row_security_are_pointed_out() -> None:
     theirs = replace(THEIRS, limits_slots=False, tables=[replace(ORDERS, has_row_security=True)])
-    told = " ".join(notes(theirs, OURS, REQUEST))
+    told = " ".join(list_import_notes(theirs, OURS, REQUEST))
     assert "max_slot_wal_keep_size" in told
     assert "app will see all rows of public.orders" in told
 
@@ -130,18 +141,18 @@ def test_the_copy_gets_the_rules_of_the_source_or_the_operator_must_accept_other
     theirs: Any, ours: Any, locale: Any, is_same: bool
 ) -> None:
     facts = replace(THEIRS, **theirs), replace(OURS, **ours)
-    assert choose_locale(*facts) == Locale(*locale)
-    assert bool(list(obstacles(*facts, REQUEST))) != is_same
-    assert list(obstacles(*facts, replace(REQUEST, accept=["locale"]))) == []
+    assert choose_locale(*facts) == ImportLocale(*locale)
+    assert bool(list(find_import_obstacles(*facts, REQUEST))) != is_same
+    assert list(find_import_obstacles(*facts, replace(REQUEST, accept=["locale"]))) == []
 
 
 def test_only_a_locale_of_the_c_librarys_list_is_generated() -> None:
     supported = "de_DE.UTF-8 UTF-8\nde_DE ISO-8859-1\nde_DE@euro ISO-8859-15\n"
-    assert find_recipe("de_DE.utf8", supported) == ("de_DE", "UTF-8")
-    assert find_recipe("de_DE", supported) == ("de_DE", "ISO-8859-1")
-    assert find_recipe("de_DE.iso885915@euro", supported) == ("de_DE@euro", "ISO-8859-15")
+    assert find_localedef_recipe("de_DE.utf8", supported) == ("de_DE", "UTF-8")
+    assert find_localedef_recipe("de_DE", supported) == ("de_DE", "ISO-8859-1")
+    assert find_localedef_recipe("de_DE.iso885915@euro", supported) == ("de_DE@euro", "ISO-8859-15")
     for name in ("de_DE.KOI8-R", "../de_DE", "de_DE.UTF-8\n", "German_Germany.1252"):
-        assert find_recipe(name, supported) is None
+        assert find_localedef_recipe(name, supported) is None
 
 
 @pytest.mark.parametrize(
@@ -155,16 +166,16 @@ def test_only_a_locale_of_the_c_librarys_list_is_generated() -> None:
 )
 def test_a_function_that_names_what_is_left_out_is_found(text: str, is_named: bool) -> None:
     names = [("auth", "uid", True), ("ext", "verify", True), ("ext", "sign", True)]
-    function = Definition("function", "f", "f()", text)
-    found = find_mentions([function], [*names, ("pg_catalog", "sign", False)], ["ext"])
+    function = CodeDefinition("function", "f", "f()", text)
+    found = find_referring_functions([function], [*names, ("pg_catalog", "sign", False)], ["ext"])
     assert bool(found) == is_named
 
 
 def test_what_was_added_removed_or_changed_is_a_difference() -> None:
     before, after = {"same": 1, "gone": 1, "other": 1}, {"same": 1, "new": 1, "other": 2}
-    assert changed(before, after) == ["gone", "new", "other"]
+    assert list_changed_keys(before, after) == ["gone", "new", "other"]
 
 
 def test_an_extension_comes_once_and_after_those_that_it_requires() -> None:
-    offered = {"earth": Offer("1", requires=["cube", "plpgsql"])}
-    assert in_order(["earth", "cube", "earth"], offered) == ["cube", "earth"]
+    offered = {"earth": OfferedExtension("1", requires=["cube", "plpgsql"])}
+    assert sort_by_dependencies(["earth", "cube", "earth"], offered) == ["cube", "earth"]

@@ -2,15 +2,13 @@
 
 import pytest
 
-from flightmode.parts.imports.postgres.checks import changed
-from flightmode.parts.imports.postgres.dump_text import DumpSplitter, Entry, hash_entries
+from flightmode.parts.imports.postgres.checks import list_changed_keys
+from flightmode.parts.imports.postgres.dump_splitter import DumpSection, DumpSplitter, hash_entries
 
 
 def build_entry(kind: str, name: str, statement: str) -> str:
     title = "Data for Name" if kind.endswith("DATA") else "Name"
-    return (
-        f"--\n-- {title}: {name}; Type: {kind}; Schema: public; Owner: -\n--\n\n{statement}\n\n\n"
-    )
+    return f"--\n-- {title}: {name}; Type: {kind}; Schema: public; Owner: -\n--\n\n{statement}\n\n\n"
 
 
 def build_dump(*entries: str, key: str = "a") -> bytes:
@@ -34,17 +32,17 @@ def test_no_byte_is_lost_and_no_body_or_row_passes_for_a_header(size: int) -> No
     splitter = DumpSplitter()
     pieces = [one for at in range(0, len(DUMP), size) for one in splitter.feed(DUMP[at:][:size])]
     pieces.append(splitter.close())
-    assert b"".join(each.text if isinstance(each, Entry) else each for each in pieces) == DUMP
-    names = [each.name for each in pieces if isinstance(each, Entry) and each.name]
+    assert b"".join(each.text if isinstance(each, DumpSection) else each for each in pieces) == DUMP
+    names = [each.name for each in pieces if isinstance(each, DumpSection) and each.name]
     assert names == [b"f()", b"x", b"t", b"u", b"i"]
 
 
 def test_any_change_of_a_statement_is_named_and_the_random_key_is_none() -> None:
     table, view = (build_entry(kind, "x", f"CREATE {kind} x;") for kind in ("TABLE", "VIEW"))
     before = hash_entries(build_dump(table, view))
-    assert changed(before, hash_entries(build_dump(table, view, key="b"))) == []
+    assert list_changed_keys(before, hash_entries(build_dump(table, view, key="b"))) == []
     other = view.replace("x;\n", "x WITH (security_invoker);\n")
-    assert changed(before, hash_entries(build_dump(table, other))) == ["view public.x"]
+    assert list_changed_keys(before, hash_entries(build_dump(table, other))) == ["view public.x"]
 
 
 def test_a_new_object_before_the_first_table_does_not_change_its_neighbour() -> None:

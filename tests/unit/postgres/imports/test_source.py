@@ -3,18 +3,18 @@
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.parts.imports.postgres.archive import dump_arguments, wanted
-from flightmode.parts.imports.postgres.facts import Theirs
-from flightmode.parts.imports.postgres.source import Source
+from flightmode.parts.imports.postgres.dump_archive import dump_arguments, filter_restore_list
+from flightmode.parts.imports.postgres.facts import SourceFacts
+from flightmode.parts.imports.postgres.source import ImportSource
 
 URL = "postgres://me:hunter2@db.example.com/shop"
 
 
 def test_the_password_is_only_in_the_secret_connection_string() -> None:
-    source = Source.parse(URL)
-    arguments = dump_arguments(source, Theirs(17, excluded_schemas=['A*"']), "3-1", 4)
-    assert "hunter2" not in f"{source} {source!r} {source.public} {arguments}"
-    assert Source.parse(source.secret) == source
+    source = ImportSource.parse(URL)
+    arguments = dump_arguments(source, SourceFacts(17, excluded_schemas=['A*"']), "3-1", 4)
+    assert "hunter2" not in f"{source} {source!r} {source.conninfo_without_password} {arguments}"
+    assert ImportSource.parse(source.conninfo_with_password) == source
     assert {"--snapshot=3-1", "--jobs=4", '--exclude-schema="A*"""'} <= set(arguments)
 
 
@@ -28,7 +28,7 @@ def test_the_password_is_only_in_the_secret_connection_string() -> None:
     ],
 )
 def test_tls_is_required_unless_it_is_switched_off(query: str, mode: str) -> None:
-    assert Source.parse(URL + query).words["sslmode"] == mode
+    assert ImportSource.parse(URL + query).words["sslmode"] == mode
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_tls_is_required_unless_it_is_switched_off(query: str, mode: str) -> Non
 )
 def test_a_wrong_url_is_refused_without_quoting_its_password(url: str) -> None:
     with pytest.raises(RequestWrong) as refusal:
-        Source.parse(url)
+        ImportSource.parse(url)
     assert "hunter2" not in str(refusal.value)
 
 
@@ -64,8 +64,8 @@ def test_a_wrong_url_is_refused_without_quoting_its_password(url: str) -> None:
     ],
 )
 def test_a_pooler_is_recognised(host: str, has_other_pid: bool, pools: bool) -> None:
-    source = Source.parse(f"postgres://me@{host}/shop")
-    assert source.pools_transactions(has_other_pid=has_other_pid) is pools
+    source = ImportSource.parse(f"postgres://me@{host}/shop")
+    assert source.is_transaction_pooler(has_other_pid=has_other_pid) is pools
 
 
 def test_the_owner_restores_all_but_what_exists_or_needs_a_superuser() -> None:
@@ -77,4 +77,4 @@ def test_the_owner_restores_all_but_what_exists_or_needs_a_superuser() -> None:
         "4; 3466 9 EVENT TRIGGER - theirs admin",
         "5; 0 8 MATERIALIZED VIEW DATA public total me",
     ]
-    assert list(wanted("\n".join(skipped + kept), ["heroku ext"])) == kept
+    assert list(filter_restore_list("\n".join(skipped + kept), ["heroku ext"])) == kept

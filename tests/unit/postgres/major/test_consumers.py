@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import UpgradeFailed
-from flightmode.model.major_directory import Progress, Stage
-from flightmode.postgres.major.directories import Directories
-from flightmode.postgres.major.pg_upgrade import PgUpgrade
-from flightmode.postgres.major.workspace import Notes, Workspace
+from flightmode.model.upgrade_disk_state import UpgradeDiskState, UpgradeStage
+from flightmode.postgres.major_upgrade.pg_upgrade import PgUpgrade
+from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
+from flightmode.postgres.major_upgrade.workspace import MajorUpgradeNotes, UpgradeWorkspace
 from tests.unit.postgres.major.made_up import config_in, fill
 
 BEFORE, END = "0/3000028", "0/3000100"
@@ -22,8 +22,10 @@ Latest checkpoint location: {END}
 Latest checkpoint's TimeLineID: 2
 Bytes per WAL segment: 16777216"""
 INSERT = "desc: INSERT off 2 flags 0x08, blkref #0: rel 1663/5/16384 blk 0"
-NOTED = Notes(
-    Progress(Stage.PREPARED, 15, 18), slots=(("feed", "shop", "pgoutput", False),), consumed=BEFORE
+NOTED = MajorUpgradeNotes(
+    UpgradeDiskState(UpgradeStage.PREPARED, 15, 18),
+    slots=(("feed", "shop", "pgoutput", False),),
+    consumed=BEFORE,
 )
 
 
@@ -37,10 +39,10 @@ def _no_pg_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
         raise Links
 
     monkeypatch.setattr("psutil.process_iter", tuple)
-    monkeypatch.setattr(PgUpgrade, "serve_old", serve_old)
+    monkeypatch.setattr(PgUpgrade, "run_old_server", serve_old)
 
 
-def stopped_primary(home: Path, notes: Notes, last_record: str) -> Directories:
+def stopped_primary(home: Path, notes: MajorUpgradeNotes, last_record: str) -> LocalMajorUpgrade:
     """A primary with the slot `feed`, and with this record between BEFORE and END."""
     config, span = config_in(home), f"--timeline=2 --start={BEFORE} --end={END}"
     programs = {
@@ -52,21 +54,19 @@ def stopped_primary(home: Path, notes: Notes, last_record: str) -> Directories:
         (config.bin_dir / name).chmod(0o755)
     state = "\0" * 16 + "feed".ljust(64, "\0") + "\5\0\0\0"
     fill(config.data_dir, {"PG_VERSION": "15\n", "pg_replslot/feed/state": state})
-    fill(Workspace(config).beside, {"PG_VERSION": "18\n"})
-    Workspace(config).write(notes)
-    return Directories(config, lambda _: config.bin_dir)
+    fill(UpgradeWorkspace(config).beside, {"PG_VERSION": "18\n"})
+    UpgradeWorkspace(config).write_notes(notes)
+    return LocalMajorUpgrade(config, lambda _: config.bin_dir)
 
 
-@pytest.mark.parametrize(
-    ("notes", "why"), [(NOTED, "has changed a table"), (replace(NOTED, slots=()), "feed is new")]
-)
+@pytest.mark.parametrize(("notes", "why"), [(NOTED, "has changed a table"), (replace(NOTED, slots=()), "feed is new")])
 async def test_a_consumer_that_may_lack_a_change_keeps_its_slot_and_the_old_version(
-    tmp_path: Path, notes: Notes, why: str
+    tmp_path: Path, notes: MajorUpgradeNotes, why: str
 ) -> None:
     node = stopped_primary(tmp_path, notes, INSERT)
     with pytest.raises(UpgradeFailed, match=why):
         await node.upgrade()
-    assert Workspace(config_in(tmp_path)).read() == notes
+    assert UpgradeWorkspace(config_in(tmp_path)).read_notes() == notes
     assert (tmp_path / "data/pg_replslot/feed/state").exists()
 
 
@@ -77,5 +77,5 @@ async def test_pg_upgrade_begins_without_the_slot_of_a_consumer_that_has_every_c
     node = stopped_primary(tmp_path, replace(NOTED, consumed=consumed), record)
     with pytest.raises(Links):
         await node.upgrade()
-    assert Workspace(config_in(tmp_path)).read().is_linked
+    assert UpgradeWorkspace(config_in(tmp_path)).read_notes().is_linked
     assert not list((tmp_path / "data/pg_replslot").iterdir())

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import DataUnreadable, UpgradeFailed
-from flightmode.model.major_directory import Progress, Stage
-from flightmode.postgres.major.directories import Directories
-from flightmode.postgres.major.old_wal import OldWal
-from flightmode.postgres.major.workspace import Notes, Workspace, major_in
+from flightmode.model.upgrade_disk_state import UpgradeDiskState, UpgradeStage
+from flightmode.postgres.major_upgrade.old_wal import OldWal
+from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
+from flightmode.postgres.major_upgrade.workspace import MajorUpgradeNotes, UpgradeWorkspace, find_data_dir_major
 from flightmode.postgres.system import files, postmaster
 from tests.unit.postgres.major.made_up import config_in, contents_of, fill
 
@@ -28,14 +28,14 @@ def _no_processes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("psutil.process_iter", tuple)
 
 
-def node_at(home: Path, stage: Stage, *, is_primary: bool = True) -> Directories:
+def node_at(home: Path, stage: UpgradeStage, *, is_primary: bool = True) -> LocalMajorUpgrade:
     config = config_in(home)
-    space = Workspace(config)
+    space = UpgradeWorkspace(config)
     fill(config.data_dir, OLD)
     fill(space.beside, {"PG_VERSION": "18\n", "pg_wal/first": ""})
-    is_linked = is_primary and stage is not Stage.PREPARED
-    space.write(Notes(Progress(stage, 15, 18), is_linked=is_linked))
-    return Directories(config, lambda _: home)
+    is_linked = is_primary and stage is not UpgradeStage.PREPARED
+    space.write_notes(MajorUpgradeNotes(UpgradeDiskState(stage, 15, 18), is_linked=is_linked))
+    return LocalMajorUpgrade(config, lambda _: home)
 
 
 async def is_cut_off(step: Callable[[], Awaitable[None]], flushes: int) -> bool:
@@ -58,95 +58,95 @@ async def is_cut_off(step: Callable[[], Awaitable[None]], flushes: int) -> bool:
 async def test_a_switch_that_is_cut_off_is_never_undone_by_its_repetition(tmp_path: Path) -> None:
     for flushes in count():
         home = tmp_path / str(flushes)
-        node = node_at(home, Stage.BUILT)
-        was_cut = await is_cut_off(node.switch, flushes)
-        assert ((await node.look()).stage, major_in(home / "data")) == (Stage.SWITCHED, 18)
-        await node.switch()
-        assert major_in(home / "data") == 18
+        node = node_at(home, UpgradeStage.BUILT)
+        was_cut = await is_cut_off(node.switch_data_dir, flushes)
+        assert ((await node.read_progress()).stage, find_data_dir_major(home / "data")) == (
+            UpgradeStage.SWITCHED,
+            18,
+        )
+        await node.switch_data_dir()
+        assert find_data_dir_major(home / "data") == 18
         assert contents_of(home / "data.upgrade/data") == OLD
         if not was_cut:
             break
     assert flushes >= 2
 
 
-@pytest.mark.parametrize("stage", [Stage.PREPARED, Stage.BUILDING])
-async def test_an_incomplete_directory_is_not_switched_to(tmp_path: Path, stage: Stage) -> None:
+@pytest.mark.parametrize("stage", [UpgradeStage.PREPARED, UpgradeStage.BUILDING])
+async def test_an_incomplete_directory_is_not_switched_to(tmp_path: Path, stage: UpgradeStage) -> None:
     with pytest.raises(UpgradeFailed):
-        await node_at(tmp_path, stage).switch()
+        await node_at(tmp_path, stage).switch_data_dir()
     assert contents_of(tmp_path / "data") == OLD
 
 
-async def test_nothing_is_moved_under_a_running_server(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("flightmode.postgres.major.directories.end_strays", lambda *_: None)
-    monkeypatch.setattr(postmaster, "processes", lambda _: ["postgres"])
-    node = node_at(tmp_path, Stage.BUILT)
-    for step in (node.switch, node.go_back):
+async def test_nothing_is_moved_under_a_running_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("flightmode.postgres.major_upgrade.upgrade_steps.kill_leftover_processes", lambda *_: None)
+    monkeypatch.setattr(postmaster, "list_processes", lambda _: ["postgres"])
+    node = node_at(tmp_path, UpgradeStage.BUILT)
+    for step in (node.switch_data_dir, node.roll_back):
         with pytest.raises(UpgradeFailed, match="still runs"):
             await step()
     assert contents_of(tmp_path / "data") == OLD
 
 
-@pytest.mark.parametrize("stage", [Stage.BUILDING, Stage.BUILT, Stage.SWITCHED])
-async def test_a_primary_that_goes_back_has_no_data_but_keeps_its_wal(
-    tmp_path: Path, stage: Stage
-) -> None:
+@pytest.mark.parametrize("stage", [UpgradeStage.BUILDING, UpgradeStage.BUILT, UpgradeStage.SWITCHED])
+async def test_a_primary_that_goes_back_has_no_data_but_keeps_its_wal(tmp_path: Path, stage: UpgradeStage) -> None:
     for flushes in count():
         home = tmp_path / str(flushes)
-        node = node_at(home, Stage.BUILT if stage is Stage.SWITCHED else stage)
-        if stage is Stage.SWITCHED:
-            assert await is_cut_off(node.switch, 0)
-        was_cut = await is_cut_off(node.go_back, flushes)
-        assert (await node.look()).stage is not Stage.NONE or not (home / "data").exists()
-        await node.go_back()
-        kept = [home / each for each in files.replaced(home / "data")]
+        node = node_at(home, UpgradeStage.BUILT if stage is UpgradeStage.SWITCHED else stage)
+        if stage is UpgradeStage.SWITCHED:
+            assert await is_cut_off(node.switch_data_dir, 0)
+        was_cut = await is_cut_off(node.roll_back, flushes)
+        assert (await node.read_progress()).stage is not UpgradeStage.NONE or not (home / "data").exists()
+        await node.roll_back()
+        kept = [home / each for each in files.list_replaced_data_dirs(home / "data")]
         assert set(home.iterdir()) == set(kept)
-        assert len(kept) == (2 if stage is Stage.SWITCHED else 1)
+        assert len(kept) == (2 if stage is UpgradeStage.SWITCHED else 1)
         assert OLD in map(contents_of, kept)
         if not was_cut:
             break
 
 
 @pytest.mark.parametrize(
-    ("stage", "is_primary"), [(Stage.PREPARED, True), (Stage.BUILDING, False), (Stage.BUILT, False)]
+    ("stage", "is_primary"),
+    [(UpgradeStage.PREPARED, True), (UpgradeStage.BUILDING, False), (UpgradeStage.BUILT, False)],
 )
 async def test_data_that_pg_upgrade_has_not_touched_stay_when_a_node_goes_back(
-    tmp_path: Path, stage: Stage, is_primary: bool
+    tmp_path: Path, stage: UpgradeStage, is_primary: bool
 ) -> None:
     node = node_at(tmp_path, stage, is_primary=is_primary)
-    await node.go_back()
+    await node.roll_back()
     assert contents_of(tmp_path) == {f"data/{name}": text for name, text in OLD.items()}
-    assert await node.look() == Progress()
+    assert await node.read_progress() == UpgradeDiskState()
 
 
 async def test_the_old_directory_goes_only_after_the_switch_and_leaves_its_wal(
     tmp_path: Path,
 ) -> None:
-    node, wal = node_at(tmp_path, Stage.BUILT), OldWal(config_in(tmp_path))
+    node, wal = node_at(tmp_path, UpgradeStage.BUILT), OldWal(config_in(tmp_path))
     with pytest.raises(UpgradeFailed):
-        await node.remove_old()
-    assert not wal.is_undecided()
-    await node.switch()
-    assert wal.is_undecided()
-    assert [each.name for each in await node.obstacles(18)] == ["earlier_upgrade"]
+        await node.remove_old_directory()
+    assert not wal.is_upgrade_uncommitted()
+    await node.switch_data_dir()
+    assert wal.is_upgrade_uncommitted()
+    assert [each.name for each in await node.find_obstacles(18)] == ["earlier_upgrade"]
 
-    assert await is_cut_off(node.remove_old, 0)
+    assert await is_cut_off(node.remove_old_directory, 0)
     with pytest.raises(UpgradeFailed, match="has accepted"):
-        await node.go_back()
-    assert await is_cut_off(node.remove_old, 0)
-    await node.remove_old()
+        await node.roll_back()
+    assert await is_cut_off(node.remove_old_directory, 0)
+    await node.remove_old_directory()
 
     assert {x.partition("/")[0] for x in contents_of(tmp_path)} == {"data", wal.path.name}
-    assert (contents_of(wal.path), wal.is_undecided()) == ({"last": "commits"}, False)
-    assert "not archived yet" in (await node.obstacles(18))[0].problem
+    assert (contents_of(wal.path), wal.is_upgrade_uncommitted()) == ({"last": "commits"}, False)
+    assert "not archived yet" in (await node.find_obstacles(18))[0].problem
 
 
 async def test_damaged_notes_are_not_taken_for_no_upgrade(tmp_path: Path) -> None:
-    node = node_at(tmp_path, Stage.BUILT)
+    node = node_at(tmp_path, UpgradeStage.BUILT)
     (tmp_path / "data.upgrade/notes.json").write_text("{")
     with pytest.raises(DataUnreadable):
-        await node.go_back()
+        await node.roll_back()
 
 
 async def test_the_old_programs_must_be_sound_too(tmp_path: Path) -> None:
@@ -156,5 +156,5 @@ async def test_the_old_programs_must_be_sound_too(tmp_path: Path) -> None:
         said = f"#!/bin/sh\necho 'pg_upgrade (PostgreSQL) {release}'"
         fill(tmp_path / str(major), {"pg_upgrade": said})
         (tmp_path / str(major) / "pg_upgrade").chmod(0o755)
-    (found,) = await Directories(config, lambda major: tmp_path / str(major)).obstacles(18)
+    (found,) = await LocalMajorUpgrade(config, lambda major: tmp_path / str(major)).find_obstacles(18)
     assert (found.name, "17.5" in found.problem) == ("minor_version", True)

@@ -4,29 +4,34 @@ from dataclasses import fields, replace
 
 import pytest
 
-from flightmode.postgres.major.catalogs import stages
-from flightmode.postgres.major.consumers import changes_tables
-from flightmode.postgres.major.obstacles import Facts, of_facts, of_programs, of_versions
-from flightmode.postgres.major.survey import locale_options
+from flightmode.postgres.major_upgrade.catalogs import analyze_stages
+from flightmode.postgres.major_upgrade.gather_facts import initdb_locale_options
+from flightmode.postgres.major_upgrade.logical_slots import has_table_changes
+from flightmode.postgres.major_upgrade.obstacles import (
+    MajorUpgradeFacts,
+    check_new_programs,
+    check_upgrade_path,
+    list_obstacles,
+)
 
-FINE = Facts(18, free_bytes=556 << 20, catalog_bytes=100 << 20)
+FINE = MajorUpgradeFacts(18, free_bytes=556 << 20, catalog_bytes=100 << 20)
 
 
-@pytest.mark.parametrize("name", [each.name for each in fields(Facts) if each.default == ()])
+@pytest.mark.parametrize("name", [each.name for each in fields(MajorUpgradeFacts) if each.default == ()])
 def test_each_kind_of_thing_in_the_way_is_an_obstacle(name: str) -> None:
-    (found,) = of_facts(replace(FINE, **{name: tuple("abcdefg")}))
+    (found,) = list_obstacles(replace(FINE, **{name: tuple("abcdefg")}))
     assert (found.name, found.problem[-26:]) == (name, ": a, b, c, d, e and 2 more")
     assert "{" not in found.problem + found.remedy
 
 
 def test_the_disk_needs_room_for_the_catalogs_and_not_for_the_tables() -> None:
-    assert list(of_facts(FINE)) == []
-    assert [x.name for x in of_facts(replace(FINE, free_bytes=555 << 20))] == ["disk_space"]
+    assert list(list_obstacles(FINE)) == []
+    assert [x.name for x in list_obstacles(replace(FINE, free_bytes=555 << 20))] == ["disk_space"]
 
 
 def test_only_a_later_version_that_is_known_is_accepted() -> None:
     pairs = [(old, new) for old in range(14, 19) for new in range(14, 20)]
-    accepted = [each for each in pairs if not of_versions(*each)]
+    accepted = [each for each in pairs if not check_upgrade_path(*each)]
     assert accepted == [(15, 16), (15, 17), (15, 18), (16, 17), (16, 18), (17, 18)]
 
 
@@ -44,7 +49,7 @@ def test_only_a_later_version_that_is_known_is_accepted() -> None:
 def test_the_new_programs_must_be_there_and_sound(
     major: int, release: tuple[int, int] | None, names: list[str]
 ) -> None:
-    assert [each.name for each in of_programs(major, "/opt", release)] == names
+    assert [each.name for each in check_new_programs(major, "/opt", release)] == names
 
 
 @pytest.mark.parametrize(
@@ -61,15 +66,15 @@ def test_the_new_programs_must_be_there_and_sound(
     ],
 )
 def test_a_consumer_only_misses_changes_of_users_tables(record: str, changes: bool) -> None:
-    assert changes_tables(f"rmgr: Heap len (rec/tot): 59/59, desc: {record}\n") is changes
+    assert has_table_changes(f"rmgr: Heap len (rec/tot): 59/59, desc: {record}\n") is changes
 
 
 @pytest.mark.parametrize("column", ["daticulocale", "datlocale"])
 def test_an_icu_locale_is_kept(column: str) -> None:
     row = {"datcollate": "C", "datctype": "POSIX", "datlocprovider": "i", column: "de"}
     wanted = "--lc-collate=C --lc-ctype=POSIX --locale-provider=icu --icu-locale=de"
-    assert locale_options(row) == wanted.split()
+    assert initdb_locale_options(row) == wanted.split()
 
 
 def test_statistics_come_in_stages_where_pg_upgrade_drops_them() -> None:
-    assert [len(stages(major)) for major in (16, 17, 18)] == [3, 3, 1]
+    assert [len(analyze_stages(major)) for major in (16, 17, 18)] == [3, 3, 1]

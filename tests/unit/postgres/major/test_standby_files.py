@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import StandbyDiffers, UpgradeFailed
-from flightmode.postgres.major.standby_files import COMPARED, PACK, pack, unpack
+from flightmode.postgres.major_upgrade.standby_files import COMPARED, PACK, build_dir_from_pack, pack_standby_files
 from tests.unit.postgres.major.made_up import config_in, contents_of, fill
 
 CONTROL = dict.fromkeys(COMPARED, "1")
@@ -25,16 +25,14 @@ def packed(tmp_path: Path) -> Path:
     (new / "pg_twophase").mkdir()
     for name in LINKED:
         os.link(primary.data_dir / name, new / name)
-    pack(primary, new, CONTROL)
+    pack_standby_files(primary, new, CONTROL)
     fill(tmp_path / "data", STANDBY | UNUSED)
     return new / PACK
 
 
-def test_tables_are_the_standbys_own_and_unlogged_ones_have_no_rows(
-    tmp_path: Path, packed: Path
-) -> None:
+def test_tables_are_the_standbys_own_and_unlogged_ones_have_no_rows(tmp_path: Path, packed: Path) -> None:
     for _ in range(2):
-        unpack(config_in(tmp_path), packed, tmp_path / "new", CONTROL)
+        build_dir_from_pack(config_in(tmp_path), packed, tmp_path / "new", CONTROL)
     assert contents_of(tmp_path / "new") == SENT | STANDBY
     assert (tmp_path / "new/base/5/20").samefile(tmp_path / "data/base/5/20")
     assert (tmp_path / "new/pg_twophase").is_dir()
@@ -43,38 +41,32 @@ def test_tables_are_the_standbys_own_and_unlogged_ones_have_no_rows(
 
 
 @pytest.mark.parametrize("field", ["identifier", "checkpoint location", "TimeLineID", "checksum"])
-def test_a_standby_with_another_control_file_is_refused(
-    tmp_path: Path, packed: Path, field: str
-) -> None:
+def test_a_standby_with_another_control_file_is_refused(tmp_path: Path, packed: Path, field: str) -> None:
     ours = {name: "2" if field in name else "1" for name in CONTROL}
     with pytest.raises(StandbyDiffers, match=field):
-        unpack(config_in(tmp_path), packed, tmp_path / "new", ours)
+        build_dir_from_pack(config_in(tmp_path), packed, tmp_path / "new", ours)
 
 
 def test_a_standby_that_lacks_a_table_is_refused(tmp_path: Path, packed: Path) -> None:
     (tmp_path / "data/base/5/20").unlink()
     with pytest.raises(StandbyDiffers, match="base/5/20"):
-        unpack(config_in(tmp_path), packed, tmp_path / "new", CONTROL)
+        build_dir_from_pack(config_in(tmp_path), packed, tmp_path / "new", CONTROL)
 
 
 @pytest.mark.parametrize("lost", [4, 100, 10_000])
 def test_a_pack_that_is_cut_off_is_refused(tmp_path: Path, packed: Path, lost: int) -> None:
     packed.write_bytes(packed.read_bytes()[:-lost])
     with pytest.raises(UpgradeFailed, match="damaged"):
-        unpack(config_in(tmp_path), packed, tmp_path / "new", CONTROL)
+        build_dir_from_pack(config_in(tmp_path), packed, tmp_path / "new", CONTROL)
 
 
-@pytest.mark.parametrize(
-    ("name", "kind"), [("../stray", tarfile.REGTYPE), ("link", tarfile.SYMTYPE)]
-)
-def test_only_plain_files_inside_the_directory_are_taken(
-    tmp_path: Path, packed: Path, name: str, kind: bytes
-) -> None:
+@pytest.mark.parametrize(("name", "kind"), [("../stray", tarfile.REGTYPE), ("link", tarfile.SYMTYPE)])
+def test_only_plain_files_inside_the_directory_are_taken(tmp_path: Path, packed: Path, name: str, kind: bytes) -> None:
     with tarfile.open(packed) as good, tarfile.open(tmp_path / "bad", "w:gz") as bad:
         first, other = good.getmembers()[0], tarfile.TarInfo(name)
         other.type, other.linkname = kind, "PG_VERSION"
         bad.addfile(first, good.extractfile(first))
         bad.addfile(other)
     with pytest.raises(UpgradeFailed, match="the primary has sent"):
-        unpack(config_in(tmp_path), tmp_path / "bad", tmp_path / "new", CONTROL)
+        build_dir_from_pack(config_in(tmp_path), tmp_path / "bad", tmp_path / "new", CONTROL)
     assert not (tmp_path / "stray").exists()

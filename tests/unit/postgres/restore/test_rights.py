@@ -4,15 +4,15 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.postgres.restore.rights import ALL_DATA, Owner, choose_roles
-from flightmode.postgres.restore.tables.contents import RELATIONS, Entry
-from flightmode.postgres.restore.tables.names import propose_names
-from flightmode.postgres.restore.tables.selection import select
-from flightmode.postgres.restore.tables.step_rights import choose_rights, may_check_domain
+from flightmode.postgres.restore.rights import ALL_DATA, OwnerRole, choose_roles
+from flightmode.postgres.restore.tables.dump_contents import RELATIONS, DumpEntry
+from flightmode.postgres.restore.tables.name_conflicts import propose_names
+from flightmode.postgres.restore.tables.selection import select_with_dependencies
+from flightmode.postgres.restore.tables.step_rights import choose_rights, may_run_domain_check
 
-SHOP, CLERK, ROOT = Owner("shop", False), Owner("clerk", False), Owner("postgres", True)
-TABLE = Entry(3, "TABLE", "s.t", "CREATE TABLE", (2,), (RELATIONS, 3), 'ALTER x OWNER TO "a b";')
-INDEX = Entry(4, "INDEX", "s.i", "CREATE INDEX", (3,), (RELATIONS, 4), host=3)
+SHOP, CLERK, ROOT = OwnerRole("shop", False), OwnerRole("clerk", False), OwnerRole("postgres", True)
+TABLE = DumpEntry(3, "TABLE", "s.t", "CREATE TABLE", (2,), (RELATIONS, 3), 'ALTER x OWNER TO "a b";')
+INDEX = DumpEntry(4, "INDEX", "s.i", "CREATE INDEX", (3,), (RELATIONS, 4), host=3)
 
 
 @pytest.mark.parametrize(
@@ -27,7 +27,7 @@ INDEX = Entry(4, "INDEX", "s.i", "CREATE INDEX", (3,), (RELATIONS, 4), host=3)
     ],
 )
 def test_a_statement_gets_no_more_than_its_owners_rights(
-    acting: list[Owner], others: list[Owner], roles: set[str]
+    acting: list[OwnerRole], others: list[OwnerRole], roles: set[str]
 ) -> None:
     assert choose_roles(acting, others) == roles
 
@@ -50,10 +50,10 @@ def test_the_superuser_runs_only_what_has_no_expression() -> None:
 
 
 def test_what_the_users_functions_call_and_index_is_there_before_the_rows() -> None:
-    helper = Entry(1, "FUNCTION", "s.helper()", "helper() ...", address=(1255, 1))
-    day = Entry(2, "FUNCTION", "s.day()", "day() AS 'SELECT Helper ()'", address=(1255, 2))
+    helper = DumpEntry(1, "FUNCTION", "s.helper()", "helper() ...", address=(1255, 1))
+    day = DumpEntry(2, "FUNCTION", "s.day()", "day() AS 'SELECT Helper ()'", address=(1255, 2))
     calling = replace(INDEX, number=5, sql="CREATE INDEX day()", calls_user_code=True)
-    chosen = select([helper, day, replace(TABLE, owning=""), INDEX, calling], [3])
+    chosen = select_with_dependencies([helper, day, replace(TABLE, owning=""), INDEX, calling], [3])
     assert [each.sql for each in chosen.before_rows] == [helper.sql, day.sql, TABLE.sql]
     assert [each.sql for each in chosen.with_rows] == [calling.sql]
     assert [each.sql for each in chosen.after_rows] == [INDEX.sql]
@@ -66,5 +66,5 @@ def test_a_part_of_a_renamed_table_is_named_after_that_table() -> None:
 
 def test_only_a_compound_constant_of_a_users_type_may_check_a_domain() -> None:
     checked = ("'{1}'::s.size[]", """'(1)'::"a b".pair""", "'[1,2]'::s.span")
-    assert all(map(may_check_domain, checked))
-    assert not any(map(may_check_domain, ("'{1}'::integer[], t.id", "'open'::s.state")))
+    assert all(map(may_run_domain_check, checked))
+    assert not any(map(may_run_domain_check, ("'{1}'::integer[], t.id", "'open'::s.state")))

@@ -13,7 +13,7 @@ import psutil
 import pytest
 
 from flightmode.errors import NoRoomForCopy, PostgresError, RequestOpen
-from flightmode.postgres.restore.server import Scratch
+from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import files, postmaster
 from tests.unit.postgres.sample_node import CONFIG
@@ -28,9 +28,9 @@ async def test_a_restore_gives_way_before_the_cluster_has_no_room(tmp_path: Path
         finally:
             ended.append("cut off")
 
-    full = Scratch(CONFIG, tmp_path / "restored", least_free=1.1)
+    full = ScratchServer(CONFIG, tmp_path / "restored", least_free=1.1)
     with pytest.raises(NoRoomForCopy, match="the cluster needs the last"):
-        await full.with_room(fills_the_disk())
+        await full.run_with_disk_guard(fills_the_disk())
     assert ended == ["cut off"]
 
 
@@ -38,16 +38,16 @@ async def test_with_room_it_comes_to_its_end(tmp_path: Path) -> None:
     async def work() -> str:
         return "done"
 
-    assert await Scratch(CONFIG, tmp_path / "restored", least_free=0.0).with_room(work()) == "done"
+    assert await ScratchServer(CONFIG, tmp_path / "restored", least_free=0.0).run_with_disk_guard(work()) == "done"
 
 
 def test_a_second_restore_does_not_take_the_place_of_the_first(tmp_path: Path) -> None:
     config = replace(CONFIG, uid=os.getuid(), gid=os.getgid())
-    first, second = (Scratch(config, tmp_path / "restored") for _ in range(2))
-    first.claim()
+    first, second = (ScratchServer(config, tmp_path / "restored") for _ in range(2))
+    first.lock_directory()
     with pytest.raises(RequestOpen, match="another restore is running"):
-        second.claim()
-    Scratch(config, tmp_path / "restored.rehearsal").claim()
+        second.lock_directory()
+    ScratchServer(config, tmp_path / "restored.rehearsal").lock_directory()
 
 
 @pytest.fixture
@@ -60,8 +60,8 @@ def node(tmp_path: Path) -> PostgresConfig:
     return replace(CONFIG, uid=os.geteuid(), gid=os.getegid(), **places)
 
 
-def scratch_of(node: PostgresConfig) -> Scratch:
-    return Scratch(node, node.data_dir.with_name("restored"))
+def scratch_of(node: PostgresConfig) -> ScratchServer:
+    return ScratchServer(node, node.data_dir.with_name("restored"))
 
 
 @contextmanager
@@ -92,27 +92,28 @@ def test_a_start_of_the_server_comes_after_the_exchange_or_prevents_it(
     node: PostgresConfig, monkeypatch: pytest.MonkeyPatch, starts: str, is_atomic: bool
 ) -> None:
     if not is_atomic:
-        monkeypatch.setattr("flightmode.postgres.datadir.exchange.swap", lambda *_: False)
+        monkeypatch.setattr("flightmode.postgres.datadir.exchange.swap_atomically", lambda *_: False)
     scratch = scratch_of(node)
-    with scratch.replacing() as replace_database:
+    with scratch.prepare_data_dir_swap() as replace_database:
         if starts == "before the exchange":
-            postmaster.make_place(node)
+            postmaster.create_runtime_dirs(node)
         kept = replace_database()
         if starts == "after it":
-            postmaster.make_place(node)
+            postmaster.create_runtime_dirs(node)
     found = {each.parent: each.read_text() for each in node.data_dir.parent.rglob("rows")}
     if starts == "before the exchange":
         assert (kept, found) == (None, {node.data_dir: "current", scratch.data_dir: "restored"})
     else:
         assert kept is not None
         assert found == {node.data_dir: "restored", kept: "current"}
-        assert files.replaced(node.data_dir) == (kept.name,)
+        assert files.list_replaced_data_dirs(node.data_dir) == (kept.name,)
 
 
-def test_a_running_server_keeps_its_directory_whoever_has_started_it(
-    node: PostgresConfig, tmp_path: Path
-) -> None:
-    with scratch_of(node).replacing() as replace_database, server_in(node.data_dir, tmp_path):
+def test_a_running_server_keeps_its_directory_whoever_has_started_it(node: PostgresConfig, tmp_path: Path) -> None:
+    with (
+        scratch_of(node).prepare_data_dir_swap() as replace_database,
+        server_in(node.data_dir, tmp_path),
+    ):
         assert replace_database() is None
     assert (node.data_dir / "rows").read_text() == "current"
 

@@ -1,6 +1,6 @@
 """Tests whether a SCRAM verifier matches a password, with the example of RFC 7677."""
 
-from flightmode.postgres.sql.scram_verifier import is_of
+from flightmode.postgres.sql.scram_verifier import matches_password
 
 PENCIL = (
     "SCRAM-SHA-256$4096:W22ZaJ0SNY7soEsUEjb6gQ==$"
@@ -9,10 +9,10 @@ PENCIL = (
 
 
 def test_a_verifier_is_of_its_password_alone() -> None:
-    assert is_of(PENCIL, "pencil")
-    assert not is_of(PENCIL, "Pencil")
+    assert matches_password(PENCIL, "pencil")
+    assert not matches_password(PENCIL, "Pencil")
 
 
 def test_a_role_without_a_password_or_with_an_older_kind_of_it_has_another_one() -> None:
-    assert not is_of(None, "pencil")
-    assert not is_of("md5b0c6e4a0e4ac6ab9d4e6a5e5c0a1a7d3", "pencil")
+    assert not matches_password(None, "pencil")
+    assert not matches_password("md5b0c6e4a0e4ac6ab9d4e6a5e5c0a1a7d3", "pencil")

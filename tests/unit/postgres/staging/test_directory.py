@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from flightmode.parts.staging.postgres.directory import empty, keep_only_data
+from flightmode.parts.staging.postgres.directory import empty_directory, keep_only_data
 
 
 def test_only_the_storage_of_postgres_stays(tmp_path: Path) -> None:
@@ -20,6 +20,6 @@ def test_emptying_follows_no_link(tmp_path: Path) -> None:
         each.mkdir()
     (other / "postmaster.pid").touch()
     (home / "data").symlink_to(other)
-    empty(home)
+    empty_directory(home)
     assert list(home.iterdir()) == []
     assert (other / "postmaster.pid").exists()

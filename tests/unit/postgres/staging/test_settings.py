@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.parts.staging.postgres.settings import admitted, is_kept, opened
+from flightmode.parts.staging.postgres.settings import client_access_settings, derive_hba_rules, is_safe_to_keep
 
 
 def test_everybody_comes_encrypted_and_with_a_password() -> None:
-    found = admitted(
+    found = derive_hba_rules(
         (
             "local all all scram-sha-256",
             "host all all 10.0.0.0/8 md5",
@@ -38,11 +38,9 @@ def test_everybody_comes_encrypted_and_with_a_password() -> None:
         ("vacuum_defer_cleanup_age", "100", "integer", False),
     ],
 )
-def test_a_setting_stays_only_if_it_cannot_be_a_secret(
-    name: str, value: str, kind: str | None, kept: bool
-) -> None:
-    assert is_kept(name, value, kind) is kept
+def test_a_setting_stays_only_if_it_cannot_be_a_secret(name: str, value: str, kind: str | None, kept: bool) -> None:
+    assert is_safe_to_keep(name, value, kind) is kept
 
 
 def test_no_scheduler_of_an_extension_can_start() -> None:
-    assert opened(Path("/copy"), "10.0.0.1", 5433)["max_worker_processes"] == "0"
+    assert client_access_settings(Path("/copy"), "10.0.0.1", 5433)["max_worker_processes"] == "0"

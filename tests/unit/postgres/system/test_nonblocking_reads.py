@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import DataUnreadable
-from flightmode.postgres.system.nonblocking_reads import WITHIN_S, Disk
+from flightmode.postgres.system.nonblocking_reads import WITHIN_S, NonblockingReader
 from tests.wait import until
 
 
@@ -23,24 +23,24 @@ async def hanging(tmp_path: Path) -> AsyncIterator[Path]:
 
 async def test_what_answers_is_told(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("here")
-    assert await answer(Disk(), "a file", (tmp_path / "file").read_text) == "here"
+    assert await answer(NonblockingReader(), "a file", (tmp_path / "file").read_text) == "here"
 
 
 async def test_what_hangs_is_left_and_not_asked_again_before_it_has_answered(
     hanging: Path,
 ) -> None:
-    disk, asked = Disk(), []
+    disk, asked = NonblockingReader(), []
 
     def read() -> str:
         asked.append(1)
         return hanging.read_text()
 
     with pytest.raises(DataUnreadable, match=f"did not answer within {WITHIN_S:g} s"):
-        await disk.ask("a file", read)
+        await disk.read("a file", read)
     await until(lambda: asked, "the thread reads")
     for _ in range(2):
         with pytest.raises(DataUnreadable, match="has not answered yet"):
-            await disk.ask("a file", read)
+            await disk.read("a file", read)
     assert len(asked) == 1
     assert await answer(disk, "another", lambda: "there") == "there"
 
@@ -49,11 +49,11 @@ async def test_what_hangs_is_left_and_not_asked_again_before_it_has_answered(
     assert answered == "now", "the late answer is of a question of before"
 
 
-async def answer(disk: Disk, what: str, call: Callable[[], str]) -> str:
+async def answer(disk: NonblockingReader, what: str, call: Callable[[], str]) -> str:
     """Ask again after silence, as the agent does: a busy machine may be late to run the thread."""
-    return await until(lambda: disk.ask(what, call), f"{what} answers", not_yet=DataUnreadable)
+    return await until(lambda: disk.read(what, call), f"{what} answers", not_yet=DataUnreadable)
 
 
 async def test_what_goes_wrong_is_told(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
-        await answer(Disk(), "a file", (tmp_path / "none").read_text)
+        await answer(NonblockingReader(), "a file", (tmp_path / "none").read_text)

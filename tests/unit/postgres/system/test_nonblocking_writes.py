@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from flightmode.errors import DiskSilent
-from flightmode.postgres.system.nonblocking_writes import Writing
+from flightmode.postgres.system.nonblocking_writes import NonblockingWriter
 from tests.wait import NEVER_S
 
 SOON_S = 0.05
@@ -24,37 +24,37 @@ class File:
 
 
 async def test_what_is_written_in_time_is_done_and_its_errors_are_told() -> None:
-    writing, file = Writing(), File()
+    writing, file = NonblockingWriter(), File()
     file.answers.set()
-    await writing.at_once("a file", file.late)
+    await writing.write_with_timeout("a file", file.late)
     assert file.lines == ["late"]
 
     async def fails() -> None:
         raise OSError("No space left on device")
 
     with pytest.raises(OSError, match="No space"):
-        await writing.at_once("a file", fails)
+        await writing.write_with_timeout("a file", fails)
 
 
 async def test_what_is_late_holds_up_the_loop_no_longer_and_is_done_before_a_job_writes() -> None:
-    writing, file = Writing(), File()
+    writing, file = NonblockingWriter(), File()
     with pytest.raises(DiskSilent, match=f"within {SOON_S:g} s"):
-        await writing.at_once("a file", file.late, SOON_S)
+        await writing.write_with_timeout("a file", file.late, SOON_S)
     for _ in range(2):
         with pytest.raises(DiskSilent, match="an earlier write"):
-            await writing.at_once("a file", file.late, NEVER_S)
-    job = asyncio.create_task(writing.over())
+            await writing.write_with_timeout("a file", file.late, NEVER_S)
+    job = asyncio.create_task(writing.wait_for_pending_write())
     await asyncio.sleep(0)
     assert not job.done()
     file.answers.set()
     await job
     assert file.lines == ["late"], "what had to wait behind it was never begun"
-    await writing.at_once("a file", file.late)
+    await writing.write_with_timeout("a file", file.late)
 
 
 async def test_an_agent_that_ends_leaves_nothing_that_is_still_written() -> None:
-    writing, file = Writing(), File()
-    act = asyncio.create_task(writing.at_once("a file", file.late))
+    writing, file = NonblockingWriter(), File()
+    act = asyncio.create_task(writing.write_with_timeout("a file", file.late))
     await asyncio.sleep(0)
     act.cancel()
     await asyncio.sleep(0)

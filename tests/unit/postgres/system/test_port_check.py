@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import PostgresPortTaken
-from flightmode.model.server import Role
+from flightmode.model.postgres_state import PostgresRole
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system.port_check import check_port_free
 from tests.unit.postgres.sample_node import CONFIG
@@ -52,4 +52,4 @@ async def test_such_a_server_does_not_start_on_half_of_its_addresses(
         config = replace(config, host="127.0.0.2", port=other.getsockname()[1])
         server = PostgresServer(replace(config, behind_nat=behind_nat, also_at=also_at))
         with pytest.raises(PostgresPortTaken):
-            await server.configure(Role.STANDBY, following="fra", admit=True)
+            await server.write_start_config(PostgresRole.STANDBY, following="fra", admit=True)

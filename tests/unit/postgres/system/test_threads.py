@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from flightmode.postgres.system.threads import in_thread
+from flightmode.postgres.system.threads import run_in_thread
 from tests.wait import WAIT_S
 
 
@@ -17,7 +17,7 @@ async def test_who_is_cancelled_waits_until_the_thread_has_ended() -> None:
         go_on.wait(WAIT_S)
         done.set()
 
-    job = asyncio.create_task(in_thread(rename))
+    job = asyncio.create_task(run_in_thread(rename))
     await asyncio.to_thread(begun.wait, 10)
     for _ in range(2):
         job.cancel()
@@ -30,6 +30,6 @@ async def test_who_is_cancelled_waits_until_the_thread_has_ended() -> None:
 
 
 async def test_what_it_returns_and_raises_is_passed_on() -> None:
-    assert await in_thread(divmod, 7, 2) == (3, 1)
+    assert await run_in_thread(divmod, 7, 2) == (3, 1)
     with pytest.raises(ZeroDivisionError):
-        await in_thread(divmod, 7, 0)
+        await run_in_thread(divmod, 7, 0)

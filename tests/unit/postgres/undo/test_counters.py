@@ -1,27 +1,34 @@
 """When an undo moves a sequence back to its old position."""
 
-from flightmode.parts.undo.repair.counters import OldCounter
-from flightmode.postgres.restore.tables.sequences import Counter, Position
+from flightmode.parts.undo.repair.sequences import OldSequence
+from flightmode.postgres.restore.tables.sequences import RestoredSequence, SequencePosition
 
-THEN = Counter("ids", Position(33, True, 1, 1, 999), False, ())
-NOW = Position(2, True, 1, 1, 999)
+THEN = RestoredSequence("ids", SequencePosition(33, True, 1, 1, 999), False, ())
+NOW = SequencePosition(2, True, 1, 1, 999)
 
 
 def test_only_a_restart_proves_that_a_sequence_went_back() -> None:
-    assert OldCounter(THEN, 7, was_restarted=False).list_used(7, NOW) == []
-    assert OldCounter(THEN, 7, was_restarted=False).list_used(8, NOW) == [33]
-    assert OldCounter(THEN, 7, was_restarted=True).list_used(7, NOW) == [33]
+    assert OldSequence(THEN, 7, was_restarted=False).list_last_used_ids(7, NOW) == []
+    assert OldSequence(THEN, 7, was_restarted=False).list_last_used_ids(8, NOW) == [33]
+    assert OldSequence(THEN, 7, was_restarted=True).list_last_used_ids(7, NOW) == [33]
 
 
 def test_a_sequence_that_was_set_but_never_used_gets_its_next_id_back() -> None:
     def list_used(next_id: int) -> list[int]:
-        unused = Counter("ids", Position(next_id, False, 1, 1, 999), False, ())
-        return OldCounter(unused, 7, was_restarted=True).list_used(8, NOW)
+        unused = RestoredSequence("ids", SequencePosition(next_id, False, 1, 1, 999), False, ())
+        return OldSequence(unused, 7, was_restarted=True).list_last_used_ids(8, NOW)
 
     assert (list_used(40), list_used(1)) == ([39], [])
 
 
 def test_a_restarted_sequence_goes_on_in_its_old_steps() -> None:
-    rising, falling = Position(1, False, 5, 1, 999), Position(-1, False, -5, -999, -1)
-    assert [rising.beyond(used, 40) for used in ([40], [40, 6], [40, 47])] == [40, 40, 45]
-    assert falling.beyond([-40, -47], -40) == -45
+    rising, falling = (
+        SequencePosition(1, False, 5, 1, 999),
+        SequencePosition(-1, False, -5, -999, -1),
+    )
+    assert [rising.value_past_used_ids(used, 40) for used in ([40], [40, 6], [40, 47])] == [
+        40,
+        40,
+        45,
+    ]
+    assert falling.value_past_used_ids([-40, -47], -40) == -45

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from flightmode.errors import ArchiveError, ArchiveUnreachable, FlightmodeError, PostgresError
-from flightmode.model.archive import Segment, StoredFile
+from flightmode.model.backup_archive import StoredFile, WalSegment
 from flightmode.model.lsn import Lsn
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import password_files
-from flightmode.postgres.wal.fetch_from_backup import FromBackups
+from flightmode.postgres.wal.fetch_from_backup import BackupWalRefiller
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.unit.postgres.sample_node import CONFIG
 
@@ -57,8 +57,8 @@ class Archive(MemoryArchive):
         super().__init__(*others)
         self._late = late
 
-    async def segments(self, folder: str = "") -> dict[str, StoredFile]:
-        found = await super().segments(folder)
+    async def list_segments(self, folder: str = "") -> dict[str, StoredFile]:
+        found = await super().list_segments(folder)
         self._shared.stored.update(self._late)
         return found
 
@@ -81,7 +81,7 @@ class Scene:
         return self.config.data_dir / "pg_wal"
 
     def path(self, number: int) -> Path:
-        return self.wal / Segment(TIMELINE, number).name(SIZE)
+        return self.wal / WalSegment(TIMELINE, number).file_name(SIZE)
 
     def store(self, number: int, content: bytes, came_s: float) -> None:
         self.repository.stored[self.path(number).name] = (content, came_s)
@@ -89,15 +89,15 @@ class Scene:
     def files(self) -> dict[str, bytes]:
         return {each.name: each.read_bytes() for each in self.wal.iterdir()}
 
-    async def refill(self, within_s: float = 0.0) -> None:
+    async def fetch_missing_wal(self, within_s: float = 0.0) -> None:
         archive = Archive(self.late, self.repository, "1", self.config.data_dir, lambda: 0.0)
-        hand = FromBackups(self.config, lambda: archive, lambda *_: self, stored_within_s=within_s)
-        await hand.refill("fra")
+        hand = BackupWalRefiller(self.config, lambda: archive, lambda *_: self, stored_within_s=within_s)
+        await hand.fetch_missing_wal("fra")
 
-    async def timeline(self) -> int:
+    async def read_timeline(self) -> int:
         return self.written
 
-    async def new_slot(self) -> Lsn:
+    async def recreate_slot(self) -> Lsn:
         self.slots += 1
         return Lsn(self.held * SIZE + 500)
 
@@ -128,7 +128,7 @@ def scene(tmp_path: Path) -> Scene:
 
 async def test_what_is_missing_comes_behind_what_is_there(scene: Scene) -> None:
     before = scene.files()
-    await scene.refill()
+    await scene.fetch_missing_wal()
     after = scene.files()
     for number in range(LAST, HELD):
         assert after.pop(scene.path(number).name) == segment(number)
@@ -142,14 +142,14 @@ async def test_where_the_leader_still_has_it_nothing_is_fetched(scene: Scene) ->
     scene.held = LAST
     scene.repository.answers = False
     before = scene.files()
-    await scene.refill()
+    await scene.fetch_missing_wal()
     assert scene.files() == before
 
 
 async def test_a_segment_that_is_on_its_way_to_the_storage_is_waited_for(scene: Scene) -> None:
     name = scene.path(HELD - 1).name
     scene.late[name] = scene.repository.stored.pop(name)
-    await scene.refill(within_s=20.0)
+    await scene.fetch_missing_wal(within_s=20.0)
     assert scene.path(HELD - 1).read_bytes() == segment(HELD - 1)
 
 
@@ -157,7 +157,7 @@ async def test_a_storage_that_is_empty_is_not_waited_for(scene: Scene) -> None:
     """The storage's disk may not be mounted.  The cluster would have no standby during the wait."""
     scene.late, scene.repository.stored = scene.repository.stored, {}
     with pytest.raises(ArchiveError, match="is not in the backups"):
-        await scene.refill(within_s=20.0)
+        await scene.fetch_missing_wal(within_s=20.0)
 
 
 def _away(scene: Scene) -> None:
@@ -239,7 +239,7 @@ async def test_if_anything_is_not_as_it_should_be_nothing_is_changed(
     happens(scene)
     before = scene.files()
     with pytest.raises(error):
-        await scene.refill()
+        await scene.fetch_missing_wal()
     assert scene.files() == before
     assert list(scene.config.data_dir.parent.glob("*.wal")) == []
 
@@ -248,5 +248,5 @@ async def test_data_of_another_timeline_leave_the_lost_slot_as_it_is(scene: Scen
     """The lost slot shows that WAL is missing, even after the agent restarts."""
     scene.written = 4
     with pytest.raises(PostgresError):
-        await scene.refill()
+        await scene.fetch_missing_wal()
     assert scene.slots == 0

@@ -3,7 +3,7 @@
 import pytest
 
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.wal.idle import Trail
+from flightmode.postgres.wal.idle_detection import WalChangeTracker
 
 PROBE = ("LogicalMessage", 7, 'MESSAGE transactional, prefix "flightmode"; payload (0 bytes): ')
 COMMIT = ("Transaction", 7, "COMMIT 2026-12-21 14:03:07.123456 UTC")
@@ -19,10 +19,10 @@ def dump(first: int, *records: tuple[str, int, str]) -> str:
 
 
 def test_probes_change_nothing_also_if_a_look_falls_between_their_records() -> None:
-    trail = Trail(Lsn(1))
-    assert trail.follow(dump(1, RUNNING, PROBE))
-    assert trail.follow(dump(2, PROBE, COMMIT, RUNNING))
-    assert trail.follow(dump(4, RUNNING))
+    trail = WalChangeTracker(Lsn(1))
+    assert trail.consume_waldump(dump(1, RUNNING, PROBE))
+    assert trail.consume_waldump(dump(2, PROBE, COMMIT, RUNNING))
+    assert trail.consume_waldump(dump(4, RUNNING))
     assert (trail.change, trail.start, trail.probes) == (1, 4, set())
 
 
@@ -36,11 +36,11 @@ def test_probes_change_nothing_also_if_a_look_falls_between_their_records() -> N
     ],
 )
 def test_everything_else_of_a_transaction_is_a_change(record: tuple[str, int, str]) -> None:
-    trail = Trail(Lsn(1))
-    assert trail.follow(dump(1, RUNNING, PROBE, record, COMMIT))
+    trail = WalChangeTracker(Lsn(1))
+    assert trail.consume_waldump(dump(1, RUNNING, PROBE, record, COMMIT))
     assert trail.change == 3
 
 
 def test_output_that_is_cut_off_or_unknown_proves_nothing() -> None:
-    assert not Trail(Lsn(1)).follow(dump(1, *[RUNNING] * 1000))
-    assert not Trail(Lsn(1)).follow("rmgr: in the words of a later version\n")
+    assert not WalChangeTracker(Lsn(1)).consume_waldump(dump(1, *[RUNNING] * 1000))
+    assert not WalChangeTracker(Lsn(1)).consume_waldump("rmgr: in the words of a later version\n")

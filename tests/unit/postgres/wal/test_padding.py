@@ -5,22 +5,22 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from flightmode.model.cluster import ClusterState, Mode
+from flightmode.model.cluster_state import ClusterState, CommitMode
 from flightmode.model.heartbeat import RoundTrip
-from flightmode.postgres.wal.padding import STEP_S, Ending, step_bytes
+from flightmode.postgres.wal.padding import STEP_S, SegmentDeadline, padding_bytes_due
 from flightmode.steward.backups import pad_wal
 from flightmode.steward.duty import DutyContext
 
 KB, MB = 1 << 10, 1 << 20
-ENDING = Ending(7, 1000.0, 1055.0)
-STATE = ClusterState("1", 1, "ams", Mode.SYNC, ("fra",), 0, "bootstrap", 0.0)
+ENDING = SegmentDeadline(7, 1000.0, 1055.0)
+STATE = ClusterState("1", 1, "ams", CommitMode.SYNC, ("fra",), 0, "bootstrap", 0.0)
 
 
 def filled(size: int, from_s: float, per_s: int) -> tuple[list[int], float]:
     """Return the steps beside clients that write `per_s` bytes, and how early it is full."""
     steps, free, at_s = [], size, ENDING.opened_s + from_s
     while at_s < ENDING.due_s and free > 0:
-        steps.append(step_bytes(ENDING, at_s, size, free, 0))
+        steps.append(padding_bytes_due(ENDING, at_s, size, free, 0))
         free -= steps[-1] + int(per_s * STEP_S)
         at_s += STEP_S
     return steps, ENDING.due_s - at_s
@@ -45,8 +45,8 @@ def test_clients_that_fill_the_segment_in_time_get_no_padding() -> None:
 
 
 def test_a_standby_that_is_behind_gets_no_more() -> None:
-    assert step_bytes(ENDING, 1030.0, 4 * MB, 4 * MB, 100 * KB) > 0
-    assert step_bytes(ENDING, 1030.0, 4 * MB, 4 * MB, 200 * KB) == 0
+    assert padding_bytes_due(ENDING, 1030.0, 4 * MB, 4 * MB, 100 * KB) > 0
+    assert padding_bytes_due(ENDING, 1030.0, 4 * MB, 4 * MB, 200 * KB) == 0
 
 
 @pytest.mark.parametrize(
@@ -55,14 +55,14 @@ def test_a_standby_that_is_behind_gets_no_more() -> None:
         (STATE, 30, ENDING, True),
         (STATE, 1, ENDING, False),
         (STATE, 30, None, False),
-        (replace(STATE, mode=Mode.SOLO, sync=()), 30, ENDING, False),
+        (replace(STATE, mode=CommitMode.SOLO, sync=()), 30, ENDING, False),
         (replace(STATE, leader="par"), 30, ENDING, False),
     ],
 )
 async def test_only_a_leader_with_a_distant_standby_pads(
-    state: ClusterState, to_standby_ms: int, ending: Ending | None, pads: bool
+    state: ClusterState, to_standby_ms: int, ending: SegmentDeadline | None, pads: bool
 ) -> None:
     me = Mock(round_trips=(RoundTrip("fra", to_standby_ms), RoundTrip("wit", 90)))
     me.name, pad = "ams", AsyncMock()
-    await pad_wal.work(lambda: ending, pad, DutyContext("ams", 1010.0, state, (me,), Mock()))
+    await pad_wal.pad_ending_segment(lambda: ending, pad, DutyContext("ams", 1010.0, state, (me,), Mock()))
     assert [each.args for each in pad.await_args_list] == [(ENDING,)] * pads

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import PostgresCommandFailed
-from flightmode.model.archive import Commit
+from flightmode.model.backup_archive import WalCommit
 from flightmode.model.lsn import Lsn
 from flightmode.postgres.wal.waldump import SegmentReader
 from tests.unit.postgres.sample_node import CONFIG
@@ -30,10 +30,10 @@ async def test_commits_and_rollbacks_are_found_although_the_last_record_is_cut_o
     lines = (f"{head}, lsn: 0/0000000{at}, prev 0/0, desc: {x}" for at, x in enumerate(RECORDS))
     segment.write_text("\n".join(lines))
     with pytest.raises(PostgresCommandFailed):
-        await reader.commits(segment)
+        await reader.read_commits(segment)
     program = tmp_path / "pg_waldump"
     program.write_text('#!/bin/sh\n/bin/cat "$2"; exit 1\n')
     program.chmod(0o755)
-    found = await reader.commits(segment)
-    assert found == [Commit(Lsn(0), 1.5), Commit(Lsn(2), 3.0), Commit(Lsn(4), 4.0)]
+    found = await reader.read_commits(segment)
+    assert found == [WalCommit(Lsn(0), 1.5), WalCommit(Lsn(2), 3.0), WalCommit(Lsn(4), 4.0)]
     assert not segment.exists()

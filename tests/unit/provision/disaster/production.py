@@ -1,7 +1,7 @@
 """A production cluster with every part that could act on the world, and a drill's copy of it."""
 
-from flightmode.config import parse
-from flightmode.parts.drills.disaster.copy_config import copy_toml
+from flightmode.config import parse_config
+from flightmode.parts.drills.disaster.copy_config import render_copy_toml
 
 TOML = """
 [cluster]
@@ -55,5 +55,5 @@ url = "https://shop.example/"
 """
 NAME = "drill-20261228-0300-ab12"
 HOSTS = ("10.9.0.1", "10.9.0.2", "10.9.0.3")
-PRODUCTION = parse(TOML)
-COPY = parse(copy_toml(PRODUCTION, NAME, HOSTS))
+PRODUCTION = parse_config(TOML)
+COPY = parse_config(render_copy_toml(PRODUCTION, NAME, HOSTS))

@@ -5,16 +5,16 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.config import Config, locations_of, parse
+from flightmode.config import Config, locations_of, parse_config
 from flightmode.errors import RequestWrong
 from flightmode.parts.drills.disaster.copy_config import (
     KEPT,
     LEFT_OUT,
     REPLACED,
-    copy_toml,
-    is_name_of_copy,
-    name_of_copy,
-    restore_toml,
+    is_copy_name,
+    make_copy_name,
+    render_copy_toml,
+    render_restore_toml,
 )
 from tests.unit.provision.disaster.production import COPY, HOSTS, NAME, PRODUCTION
 
@@ -41,7 +41,7 @@ def test_the_copy_has_these_settings_and_no_others() -> None:
         "max_logical_replication_workers": "0",
         "cron.launch_active_jobs": "off",
     }
-    assert tomllib.loads(copy_toml(PRODUCTION, NAME, HOSTS)) == {
+    assert tomllib.loads(render_copy_toml(PRODUCTION, NAME, HOSTS)) == {
         "api": {"token": False, "public_status": False},
         "cluster": {"name": NAME, "postgres_major": 16},
         "postgres": {"data_dir": "/srv/pg data/{node}", "parameters": parameters},
@@ -56,12 +56,12 @@ def test_the_copy_has_these_settings_and_no_others() -> None:
 
 def test_another_spelling_does_not_bring_a_silenced_parameter_back() -> None:
     postgres = PRODUCTION.postgres.model_copy(update={"parameters": {"Archive_Mode": "on"}})
-    copy = parse(copy_toml(PRODUCTION.model_copy(update={"postgres": postgres}), NAME, HOSTS))
+    copy = parse_config(render_copy_toml(PRODUCTION.model_copy(update={"postgres": postgres}), NAME, HOSTS))
     assert "on" not in copy.postgres.parameters.values()
 
 
 def test_only_the_restore_knows_the_storage_and_it_keeps_the_keys_in_its_room() -> None:
-    restore = parse(restore_toml(PRODUCTION, COPY, Path("/run/room")))
+    restore = parse_config(render_restore_toml(PRODUCTION, COPY, Path("/run/room")))
     assert (restore.cluster.name, restore.backup) == ("main", PRODUCTION.backup)
     assert (restore.nodes, restore.postgres) == (COPY.nodes, COPY.postgres)
     places = locations_of(restore, "spare1")
@@ -72,9 +72,9 @@ def test_only_the_restore_knows_the_storage_and_it_keeps_the_keys_in_its_room() 
 @pytest.mark.parametrize("count", [0, 2, 4])
 def test_each_node_needs_one_spare(count: int) -> None:
     with pytest.raises(RequestWrong, match=f"needs 3 spare machines.*found {count}"):
-        copy_toml(PRODUCTION, NAME, [f"10.9.0.{each + 1}" for each in range(count)])
+        render_copy_toml(PRODUCTION, NAME, [f"10.9.0.{each + 1}" for each in range(count)])
 
 
 def test_a_copy_is_known_by_its_name() -> None:
-    assert is_name_of_copy(name_of_copy(0.0, "ab12"))
-    assert not any(map(is_name_of_copy, ("main", "drill", f"../{NAME}", f"{NAME}/..")))
+    assert is_copy_name(make_copy_name(0.0, "ab12"))
+    assert not any(map(is_copy_name, ("main", "drill", f"../{NAME}", f"{NAME}/..")))

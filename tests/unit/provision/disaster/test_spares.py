@@ -4,17 +4,22 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.config import parse
-from flightmode.parts.drills.disaster.copy_config import copy_toml
-from flightmode.parts.drills.disaster.spares import Spare, named_wrongly, obstacles, read
+from flightmode.config import parse_config
+from flightmode.parts.drills.disaster.copy_config import render_copy_toml
+from flightmode.parts.drills.disaster.spare_checks import (
+    SpareFacts,
+    find_address_conflicts,
+    list_obstacles,
+    parse_spare_facts,
+)
 from tests.unit.provision.disaster.production import NAME, PRODUCTION
 
 KNOWN = "10.0.0.1 ssh-ed25519 AMS\n[10.0.0.2]:2222 ssh-ed25519 FRA\n\n10.0.0.8 ssh-ed25519 OLD\n"
-BARE = Spare("one", frozenset({"127.0.0.1", "10.9.0.1"}), frozenset({"NEW"}))
+BARE = SpareFacts("one", frozenset({"127.0.0.1", "10.9.0.1"}), frozenset({"NEW"}))
 
 
-def against(spare: Spare) -> list[str]:
-    return obstacles(PRODUCTION, KNOWN, {"it": spare}, "laptop")
+def against(spare: SpareFacts) -> list[str]:
+    return list_obstacles(PRODUCTION, KNOWN, {"it": spare}, "laptop")
 
 
 @pytest.mark.parametrize(
@@ -38,7 +43,7 @@ def against(spare: Spare) -> list[str]:
     ],
 )
 def test_one_sign_is_enough_to_refuse_a_machine(lines: str, said: str) -> None:
-    spare = read(f"boot one\n{lines}\nend\n")
+    spare = parse_spare_facts(f"boot one\n{lines}\nend\n")
     assert spare is not None
     assert against(spare) == [f"it {said}"]
 
@@ -50,20 +55,20 @@ def test_a_bare_machine_is_a_spare_even_if_it_once_was_a_node() -> None:
 
 
 def test_the_machines_must_differ_from_each_other_and_from_the_operators() -> None:
-    found = obstacles(PRODUCTION, "", {"a": BARE, "b": BARE}, "")
+    found = list_obstacles(PRODUCTION, "", {"a": BARE, "b": BARE}, "")
     assert found == ["b is the same machine as a"]
     assert against(replace(BARE, boot_id="laptop")) == ["it is the machine on which you type this"]
     assert against(replace(BARE, boot_id="")) == ["it does not say which machine it is"]
 
 
 def test_an_answer_that_was_cut_off_is_no_answer() -> None:
-    assert read("boot one\n") is None
-    assert read("") is None
+    assert parse_spare_facts("boot one\n") is None
+    assert parse_spare_facts("") is None
 
 
 def test_an_address_of_production_is_refused_in_any_spelling() -> None:
-    copy = parse(copy_toml(PRODUCTION, NAME, ["10.9.0.1", "::ffff:10.0.0.2", "203.0.113.7"]))
-    assert named_wrongly(PRODUCTION, copy) == [
+    copy = parse_config(render_copy_toml(PRODUCTION, NAME, ["10.9.0.1", "::ffff:10.0.0.2", "203.0.113.7"]))
+    assert find_address_conflicts(PRODUCTION, copy) == [
         "::ffff:10.0.0.2 is production's machine fra",
         "203.0.113.7 is production's machine web",
     ]

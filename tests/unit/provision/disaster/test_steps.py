@@ -6,36 +6,36 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.config.backup import Backup
-from flightmode.config.storage import Kind
-from flightmode.model.named_file import FileReader, NamedFile
-from flightmode.parts.drills.disaster.steps import (
+from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.model.configured_file import FileReader, NamedFile
+from flightmode.parts.drills.disaster.provision_steps import (
     RESTORE,
     ROOM,
-    removal_with_data,
-    rules,
-    with_drill,
+    add_drill_steps,
+    plan_copy_removal,
+    render_firewall_rules,
 )
-from flightmode.provision.desired import FENCE, Bundle
-from flightmode.provision.from_backup import FromBackup
-from flightmode.provision.parts import wanted
-from flightmode.provision.safe_paths import render_beside_data
-from flightmode.provision.step import Plan, Step
+from flightmode.provision.desired_state import FENCE, HostBundle
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.from_backup import BackupStartPoint
+from flightmode.provision.step import HostPlan, ProvisionStep
+from flightmode.provision.symlink_safe_commands import render_in_data_parent
 from tests.unit.provision.disaster.production import COPY, HOSTS, PRODUCTION
 
-USUAL = (Step("install"), Step("enable at boot"), Step(f"start {FENCE}"))
-PLANS = with_drill(
+USUAL = (ProvisionStep("install"), ProvisionStep("enable at boot"), ProvisionStep(f"start {FENCE}"))
+PLANS = add_drill_steps(
     PRODUCTION,
     COPY,
     {"backup-key": "sesame"},
-    FromBackup(None, "main--20261221T140307Z"),
-    [Plan(name, (), USUAL) for name in COPY.nodes],
+    BackupStartPoint(None, "main--20261221T140307Z"),
+    [HostPlan(name, (), USUAL) for name in COPY.nodes],
 )
 (STEP,) = (step for plan in PLANS for step in plan.steps if step.title == RESTORE)
 
 
-def packed(name: str, step: Step = STEP) -> str:
+def packed(name: str, step: ProvisionStep = STEP) -> str:
     with tarfile.open(fileobj=io.BytesIO(step.stdin)) as archive:
         assert archive.getmember(name).mode == 0o600
         file = archive.extractfile(name)
@@ -53,9 +53,9 @@ def test_the_restore_trusts_the_ca_file_of_the_operator_and_of_the_spare() -> No
     backup = PRODUCTION.backup.model_copy(update={"ca_file": Path("/srv/ca.pem")})
     production = PRODUCTION.model_copy(update={"backup": backup})
     file = NamedFile(("backup", "ca_file"), "/srv/ca.pem", FileReader.BACKUPS, "", b"PEM")
-    plans = with_drill(production, COPY, {}, FromBackup(None), [Plan("spare1", (), USUAL)], file)
+    plans = add_drill_steps(production, COPY, {}, BackupStartPoint(None), [HostPlan("spare1", (), USUAL)], file)
     (step,) = (each for each in plans[0].steps if each.title == RESTORE)
-    path = parse(packed("flightmode.toml", step)).backup.ca_file
+    path = parse_config(packed("flightmode.toml", step)).backup.ca_file
     assert path is not None
     assert packed(str(path.relative_to(ROOM)), step) == "PEM\n"
     assert f"cat /srv/ca.pem >> {path}" in packed("restore.sh", step)
@@ -64,20 +64,20 @@ def test_the_restore_trusts_the_ca_file_of_the_operator_and_of_the_spare() -> No
 def test_postgres_starts_behind_the_firewall_on_each_node_and_after_the_restore() -> None:
     first, second, witness = PLANS
     for plan in (first, second):
-        assert plan.steps[0].stdin.decode() == rules(COPY)
+        assert plan.steps[0].stdin.decode() == render_firewall_rules(COPY)
         assert f"{FENCE}.d/drill.conf" in plan.steps[0].command
         assert "ExecStartPre=+/usr/sbin/nft -f /etc/flightmode/drill.nft" in plan.steps[0].command
-    assert first.titles[-3:] == ["install pgbackrest", RESTORE, f"start {FENCE}"]
+    assert first.step_titles[-3:] == ["install pgbackrest", RESTORE, f"start {FENCE}"]
     assert witness.steps == USUAL
 
 
 def test_postgres_may_call_only_the_copy_and_during_the_restore_the_storage() -> None:
     own = ["ct direction reply", 'oifname "lo"', *(f"ip daddr {each}" for each in HOSTS)]
-    assert allowed_by(rules(COPY)) == own
+    assert allowed_by(render_firewall_rules(COPY)) == own
     assert allowed_by(packed("rules.nft")) == [*own, "udp dport 53", "tcp dport { 53, 9000 }"]
-    assert allowed_by(rules(COPY, Backup(kind=Kind.DIRECTORY))) == own
-    assert "{ 53, 443 }" in rules(COPY, Backup(kind=Kind.S3, endpoint="s3.example"))
-    assert "{ 53, 23 }" in rules(COPY, Backup(kind=Kind.SFTP, port=23))
+    assert allowed_by(render_firewall_rules(COPY, Backup(kind=BackupStorageKind.DIRECTORY))) == own
+    assert "{ 53, 443 }" in render_firewall_rules(COPY, Backup(kind=BackupStorageKind.S3, endpoint="s3.example"))
+    assert "{ 53, 23 }" in render_firewall_rules(COPY, Backup(kind=BackupStorageKind.SFTP, port=23))
 
 
 def test_the_key_is_in_no_command_and_goes_when_the_restore_ends() -> None:
@@ -107,16 +107,14 @@ def test_the_restore_overrides_what_production_has_set_with_alter_system() -> No
 
 
 def test_the_removal_stops_everything_then_deletes_the_data_and_the_mark_last() -> None:
-    plan = removal_with_data(wanted(COPY, "spare1", Bundle({})))
-    place = plan.titles.index("delete the data")
-    assert {"stop the restore", "stop everything"} <= set(plan.titles[:place])
+    plan = plan_copy_removal(build_desired_host(COPY, "spare1", HostBundle({})))
+    place = plan.step_titles.index("delete the data")
+    assert {"stop the restore", "stop everything"} <= set(plan.step_titles[:place])
     remove = 'rm -rf --one-file-system "$data" "$data".*'
-    assert (
-        render_beside_data("/srv/pg data/spare1", "postgres", remove) in plan.steps[place].command
-    )
+    assert render_in_data_parent("/srv/pg data/spare1", "postgres", remove) in plan.steps[place].command
     assert [each for each in plan.steps if " /etc/flightmode " in each.command] == [plan.steps[-1]]
 
 
 def test_a_witness_has_no_data_directory_to_delete() -> None:
-    plan = removal_with_data(wanted(COPY, "spare3", Bundle({})))
-    assert plan.steps[plan.titles.index("delete the data")].command.endswith("restore.service")
+    plan = plan_copy_removal(build_desired_host(COPY, "spare3", HostBundle({})))
+    assert plan.steps[plan.step_titles.index("delete the data")].command.endswith("restore.service")

@@ -3,12 +3,12 @@
 import zipfile
 from pathlib import Path
 
-from flightmode.provision.release.binaries import Binaries, Kind
-from flightmode.provision.release.lock import LOCK
-from flightmode.provision.release.source import Source
+from flightmode.provision.release.binaries import Binaries, HostPlatform
+from flightmode.provision.release.package_lock import LOCK
+from flightmode.provision.release.source import ReleaseSource
 
-INTEL, ARM = Kind("12", "x86_64", "3.11"), Kind("12", "aarch64", "3.11")
-TRIXIE = Kind("13", "x86_64", "3.13")
+INTEL, ARM = HostPlatform("12", "x86_64", "3.11"), HostPlatform("12", "aarch64", "3.11")
+TRIXIE = HostPlatform("13", "x86_64", "3.13")
 _LOADERS = {62: "/lib64/ld-linux-x86-64.so.2", 183: "/lib/ld-linux-aarch64.so.1"}
 
 
@@ -22,16 +22,14 @@ def binaries(machine: int = 62, needs: str = "GLIBC_2.34") -> Binaries:
     return Binaries(elf(machine, needs) + b"proxy", elf(machine, needs) + b"fence")
 
 
-def source(
-    code: str = "", rust: str = "", compiled: Binaries | None = None, lock: str = ""
-) -> Source:
+def source(code: str = "", rust: str = "", compiled: Binaries | None = None, lock: str = "") -> ReleaseSource:
     """A Flightmode, by default without dependencies."""
     number = "0.2.0.dev202601020304+g0123abcd"
     package = {"flightmode/__init__.py": code, "flightmode/_rust/Cargo.toml": rust}
     package[f"flightmode/{LOCK}"] = lock
     package["flightmode/version.txt"] = f"{number}\n"
     about = {"METADATA": f"Metadata-Version: 2.1\nName: flightmode\nVersion: {number}\n".encode()}
-    return Source(number, {name: text.encode() for name, text in package.items()}, about, compiled)
+    return ReleaseSource(number, {name: text.encode() for name, text in package.items()}, about, compiled)
 
 
 def wheel(index: Path, file: str, *fields: str) -> None:

@@ -9,8 +9,8 @@ import pytest
 from flightmode.errors import StepFailed, WheelRefused
 from flightmode.provision.release import cache, dependencies
 from flightmode.provision.release.binaries import tar
-from flightmode.provision.release.lock import LockedPackage
-from flightmode.provision.release.wheels import Release, release_of
+from flightmode.provision.release.package_lock import LockedPackage
+from flightmode.provision.release.wheels import FlightmodeRelease, release_from_source
 from requirements.write_lock import render_package
 from tests.unit.provision.release.parts import ARM, INTEL, TRIXIE, source, wheel
 
@@ -34,8 +34,8 @@ def publish(index: Path, *files: str) -> LockedPackage:
     return LockedPackage(name, version, hashes)
 
 
-def lock_release(*packages: LockedPackage) -> Release:
-    return release_of(source(lock="".join(render_package("dependencies", e) for e in packages)))
+def lock_release(*packages: LockedPackage) -> FlightmodeRelease:
+    return release_from_source(source(lock="".join(render_package("dependencies", e) for e in packages)))
 
 
 @pytest.mark.slow
@@ -57,7 +57,7 @@ def test_a_wheel_with_another_hash_is_refused_and_not_kept(index: Path) -> None:
     wheel(index, PURE, "Summary: changed")
     with pytest.raises(WheelRefused, match="download of lib==1 for Debian 12 on x86_64 does not"):
         release.dependencies_for(INTEL)
-    assert not cache.cache().exists()
+    assert not cache.cache_dir().exists()
 
 
 def test_only_the_locked_content_counts_from_pip_and_from_the_cache(
@@ -68,7 +68,7 @@ def test_only_the_locked_content_counts_from_pip_and_from_the_cache(
     downloads = [b"changed", right, right]
     monkeypatch.setattr(
         dependencies,
-        "_run_pip",
+        "_run_pip_download",
         lambda listed, _: listed.with_name(name).write_bytes(downloads.pop(0)),
     )
     with pytest.raises(WheelRefused, match=name):
@@ -76,7 +76,7 @@ def test_only_the_locked_content_counts_from_pip_and_from_the_cache(
     for _ in range(2):
         assert release.dependencies_for(INTEL) == {name: right}
     assert len(downloads) == 1
-    (entry,) = cache.cache().iterdir()
-    cache.store(entry.stem, tar({name: b"changed"}))
+    (entry,) = cache.cache_dir().iterdir()
+    cache.store_archive(entry.stem, tar({name: b"changed"}))
     assert release.dependencies_for(INTEL) == {name: right}
     assert lock_release().name != release.name

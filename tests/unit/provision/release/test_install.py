@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.provision.facts import CURRENT, RELEASES, Facts, read, script
+from flightmode.provision.host_facts import CURRENT, RELEASES, HostFacts, parse_facts, render_facts_script
 from flightmode.provision.release.install import LOCK, unpack_command
 from tests.unit.provision.test_plan import RELEASE, want
 from tests.wait import WAIT_S
@@ -78,10 +78,10 @@ class Host:
     def runs_of_pip(self) -> int:
         return len((self.here / "installs").read_text().splitlines())
 
-    def looked(self) -> Facts:
-        text = self.local(script(want("web")))
+    def looked(self) -> HostFacts:
+        text = self.local(render_facts_script(want("web")))
         done = subprocess.run(["sh", "-c", text], capture_output=True, text=True, check=False)
-        facts = read(done.stdout)
+        facts = parse_facts(done.stdout)
         assert facts is not None, done.stderr
         return facts
 
@@ -114,9 +114,7 @@ def test_a_release_is_current_when_it_is_whole_and_on_the_disk(host: Host) -> No
 
 
 @pytest.mark.parametrize("part", ["flightmode._native", "fence"])
-def test_a_release_whose_proxy_or_fence_does_not_run_is_never_current(
-    host: Host, part: str
-) -> None:
+def test_a_release_whose_proxy_or_fence_does_not_run_is_never_current(host: Host, part: str) -> None:
     assert host.installs("before") == 0
     assert host.installs(LACKS=part) != 0
     assert host.current == "before"
@@ -140,9 +138,7 @@ def test_one_that_was_cut_off_is_no_release_and_the_next_run_makes_it(host: Host
 
 
 @pytest.mark.parametrize("damage", [".complete", "flightmode"])
-def test_a_current_one_that_is_not_whole_is_made_anew_beside_what_may_run(
-    host: Host, damage: str
-) -> None:
+def test_a_current_one_that_is_not_whole_is_made_anew_beside_what_may_run(host: Host, damage: str) -> None:
     host.installs()
     (host.opt / RELEASE / damage).unlink()
     left = sorted(path.name for path in (host.opt / RELEASE).iterdir())
@@ -189,10 +185,10 @@ def test_the_way_back_to_a_whole_release_makes_nothing_anew(host: Host) -> None:
 
 
 def test_a_fence_of_a_release_that_was_made_anew_is_of_that_release() -> None:
-    facts = read(f"fence {RELEASES}/{RELEASE}.again/bin/flightmode-fence\nend\n")
+    facts = parse_facts(f"fence {RELEASES}/{RELEASE}.again/bin/flightmode-fence\nend\n")
     assert facts is not None
     assert facts.fence == RELEASE
-    assert f"readlink {CURRENT}" in script(want("web"))
+    assert f"readlink {CURRENT}" in render_facts_script(want("web"))
 
 
 def test_of_many_upgrades_the_last_two_stay_and_what_still_runs(host: Host) -> None:

@@ -10,16 +10,16 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import HostUnfit, HostUnreachable, StepFailed
-from flightmode.model.progress import Progress
-from flightmode.provision.apply import carry_out, prepare_for_plans
-from flightmode.provision.desired import Role
-from flightmode.provision.plan import Plan, Step
-from flightmode.provision.release.cargo import compile_here
-from flightmode.provision.release.host_build import BUILDS, JOB_MB, LOOK, Builder, look_at
-from flightmode.provision.release.prepare import Say, choose_builder, prepare
+from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.provision.apply import prepare_release_for_plans, run_plans
+from flightmode.provision.desired_state import HostRole
+from flightmode.provision.plan import HostPlan, ProvisionStep
+from flightmode.provision.release.cargo import compile_locally
+from flightmode.provision.release.host_build import BUILDS, JOB_MB, LOOK, BuildHost, inspect_build_host
+from flightmode.provision.release.prepare import Say, choose_builder, prepare_release_wheels
 from flightmode.provision.release.source import RUST
-from flightmode.provision.release.wheels import Release, release_of
-from flightmode.remote.port import Ran
+from flightmode.provision.release.wheels import FlightmodeRelease, release_from_source
+from flightmode.remote.port import RemoteCommandResult
 from tests.unit.provision.release.parts import ARM, INTEL, TRIXIE, binaries, source
 
 PROGRAMS = {
@@ -64,19 +64,17 @@ class Host:
         log = self.here / program
         return log.read_text().splitlines() if log.exists() else []
 
-    async def run(
-        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
-    ) -> Ran:
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         self.ran.append(command)
         if command == LOOK:
-            return Ran(0, self.facts, "")
+            return RemoteCommandResult(0, self.facts, "")
         local = command.replace(BUILDS, f"{self.here}/builds").replace("/run/", f"{self.here}/")
         assert "/opt/" not in local
         environment = {"PATH": f"{self.here}/bin:{os.environ['PATH']}", "HERE": str(self.here)}
         pipe = asyncio.subprocess.PIPE
         shell = await asyncio.create_subprocess_shell(local, pipe, pipe, pipe, env=environment)
         out, err = await shell.communicate(stdin or b"")
-        return Ran(await shell.wait(), out.decode(), err.decode())
+        return RemoteCommandResult(await shell.wait(), out.decode(), err.decode())
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
         raise AssertionError(f"{path} was written")
@@ -85,16 +83,16 @@ class Host:
         """There is no connection."""
 
 
-ROLES = {"wit": Role.WITNESS, "web": Role.APP}
+ROLES = {"wit": HostRole.WITNESS, "web": HostRole.APP}
 """Hosts of other names are database nodes."""
 
 
-def name_roles(names: Iterable[str]) -> dict[str, Role]:
-    return {name: ROLES.get(name, Role.DATABASE) for name in names}
+def name_roles(names: Iterable[str]) -> dict[str, HostRole]:
+    return {name: ROLES.get(name, HostRole.DATABASE) for name in names}
 
 
-async def prepare_all(release: Release, hosts: Mapping[str, Host], say: Say) -> None:
-    await prepare(release, hosts, name_roles(hosts), hosts, say)
+async def prepare_all(release: FlightmodeRelease, hosts: Mapping[str, Host], say: Say) -> None:
+    await prepare_release_wheels(release, hosts, name_roles(hosts), hosts, say)
 
 
 async def test_one_host_of_each_processor_compiles_and_the_next_run_reuses_it(
@@ -107,10 +105,10 @@ async def test_one_host_of_each_processor_compiles_and_the_next_run_reuses_it(
         "arm": Host(tmp_path / "arm", "aarch64", "13"),
     }
     for _ in range(2):
-        release = release_of(source())
+        release = release_from_source(source())
         await prepare_all(release, hosts, lambda _: None)
         assert [len(host.calls("cargo")) for host in hosts.values()] == [0, 1, 0, 1]
-        assert release.binaries_for(ARM, Role.DATABASE) == binaries(183)
+        assert release.binaries_for(ARM, HostRole.DATABASE) == binaries(183)
     assert hosts["ams"].calls("cargo")[0].endswith("--jobs 2")
     assert "--no-remove cargo-web rustc-web gcc" in hosts["ams"].calls("apt")[-1]
     assert "--no-remove cargo rustc gcc" in hosts["arm"].calls("apt")[-1]
@@ -126,23 +124,21 @@ async def test_one_host_of_each_processor_compiles_and_the_next_run_reuses_it(
         ("rustc (signal: 9, SIGKILL: kill)", "probably for lack of memory"),
     ],
 )
-async def test_a_failed_build_says_why_and_no_step_begins(
-    tmp_path: Path, error: str, why: str
-) -> None:
+async def test_a_failed_build_says_why_and_no_step_begins(tmp_path: Path, error: str, why: str) -> None:
     hosts = {name: Host(tmp_path / name) for name in ("ams", "fra")}
     (tmp_path / "ams" / "error").write_text(error)
-    steps = (Step("first", "echo first"), Step("install", release=True))
+    steps = (ProvisionStep("first", "echo first"), ProvisionStep("install", release=True))
     with pytest.raises(StepFailed, match=f"ams could not compile Flightmode: .*{why}") as failed:
-        await carry_out(
-            [Plan(n, (), steps, role=Role.DATABASE) for n in hosts],
+        await run_plans(
+            [HostPlan(n, (), steps, role=HostRole.DATABASE) for n in hosts],
             hosts,
-            release_of(source()),
+            release_from_source(source()),
             print,
         )
     assert failed.value.message.endswith(f"there:\n{error}")
     assert set(hosts["fra"].ran) == {LOOK}
     assert "echo first" not in hosts["ams"].ran
-    assert release_of(source()).binaries_for(INTEL, Role.DATABASE) is None
+    assert release_from_source(source()).binaries_for(INTEL, HostRole.DATABASE) is None
 
 
 async def test_a_build_goes_on_without_the_connection_and_the_next_run_joins_it(
@@ -151,25 +147,25 @@ async def test_a_build_goes_on_without_the_connection_and_the_next_run_joins_it(
     host, hold = Host(tmp_path / "ams"), tmp_path / "ams" / "hold"
     hold.touch()
 
-    def loses_the_link(step: Progress) -> None:
+    def loses_the_link(step: ProvisionProgress) -> None:
         if step.title.startswith("compiling"):
             raise HostUnreachable("lost")
 
-    def lets_it_end(step: Progress) -> None:
+    def lets_it_end(step: ProvisionProgress) -> None:
         if step.title.endswith("7 of 120 parts are compiled"):
             hold.unlink()
 
     with pytest.raises(HostUnreachable):
-        await prepare_all(release_of(source()), {"ams": host}, loses_the_link)
-    await prepare_all(release_of(source()), {"ams": host}, lets_it_end)
+        await prepare_all(release_from_source(source()), {"ams": host}, loses_the_link)
+    await prepare_all(release_from_source(source()), {"ams": host}, lets_it_end)
     assert not hold.exists()
     assert len(host.calls("cargo")) == 1
 
 
 async def test_nothing_is_compiled_for_a_host_that_has_the_release(tmp_path: Path) -> None:
     host = Host(tmp_path / "ams")
-    plans = [Plan("ams", (), (Step("first", "echo first"),))]
-    await carry_out(plans, {"ams": host}, release_of(source()), print)
+    plans = [HostPlan("ams", (), (ProvisionStep("first", "echo first"),))]
+    await run_plans(plans, {"ams": host}, release_from_source(source()), print)
     assert host.ran == ["echo first"]
 
 
@@ -189,7 +185,7 @@ async def test_a_checkout_with_cargo_compiles_here_and_a_failure_is_not_passed_o
     if fails:
         (here.here / "error").write_text("error: mismatched types")
     with pytest.raises(StepFailed, match="mismatched types") if fails else nullcontext():
-        await prepare_all(release_of(mine), {"ams": host}, print)
+        await prepare_all(release_from_source(mine), {"ams": host}, print)
     assert len(here.calls("cargo")) == 1
     assert host.ran == [LOOK]
 
@@ -204,50 +200,50 @@ def test_the_output_of_an_earlier_build_is_not_taken_for_this_one_s(
     sources = dict.fromkeys(("Cargo.toml", "Cargo.lock"), b"")
     for name in sources:
         (here / name).touch()
-    assert compile_here(here, sources, "release") == binaries(62)
+    assert compile_locally(here, sources, "release") == binaries(62)
     (here / "bin" / "cargo").write_text("#!/bin/sh\n")
     with pytest.raises(StepFailed, match="CARGO_BUILD_TARGET"):
-        compile_here(here, sources, "release")
+        compile_locally(here, sources, "release")
 
 
 async def test_binaries_that_do_not_fit_are_not_kept(tmp_path: Path) -> None:
     host = Host(tmp_path / "ams")
     (host.here / "made" / "lib_native.so").write_bytes(b"")
     with pytest.raises(StepFailed, match="do not fit Debian 12 on x86_64"):
-        await prepare_all(release_of(source()), {"ams": host}, print)
-    assert release_of(source()).binaries_for(INTEL, Role.DATABASE) is None
+        await prepare_all(release_from_source(source()), {"ams": host}, print)
+    assert release_from_source(source()).binaries_for(INTEL, HostRole.DATABASE) is None
 
 
 @pytest.mark.parametrize(("machine", "debian"), [("riscv64", "13"), ("x86_64", "22.04")])
 async def test_an_unsupported_host_is_refused(tmp_path: Path, machine: str, debian: str) -> None:
     with pytest.raises(HostUnfit, match=f"ams does not answer like a supported host .*{debian}"):
-        await look_at("ams", Host(tmp_path, machine, debian))
+        await inspect_build_host("ams", Host(tmp_path, machine, debian))
 
 
-def choose(*hosts: Builder, role: Role = Role.DATABASE) -> Builder:
+def choose(*hosts: BuildHost, role: HostRole = HostRole.DATABASE) -> BuildHost:
     return choose_builder(hosts, name_roles(each.name for each in hosts), INTEL, role)
 
 
 def test_the_host_with_the_most_memory_compiles_and_the_primary_only_if_it_must() -> None:
-    primary = Builder("ams", INTEL, 4, 8000, 0, 9000, is_primary=True)
-    standby = Builder("fra", INTEL, 4, 4000, 0, 9000)
-    small = Builder("lon", INTEL, 1, JOB_MB - 1, 0, 9000)
+    primary = BuildHost("ams", INTEL, 4, 8000, 0, 9000, is_primary=True)
+    standby = BuildHost("fra", INTEL, 4, 4000, 0, 9000)
+    small = BuildHost("lon", INTEL, 1, JOB_MB - 1, 0, 9000)
     with_swap, full = replace(small, swap_mb=1024), replace(standby, disk_mb=100)
     assert choose(primary, with_swap, standby) == standby
     assert choose(primary, with_swap) == with_swap
     assert choose(small, full, primary) == primary
     assert choose(standby, replace(small, compiles=True)).name == "lon"
     assert choose(primary, replace(standby, kind=ARM), replace(standby, kind=TRIXIE)) == primary
-    assert [each.jobs for each in (primary, with_swap)] == [4, 1]
+    assert [each.max_parallel_jobs for each in (primary, with_swap)] == [4, 1]
     with pytest.raises(HostUnfit, match=r"lon has \d+ MB of free memory.*\n  fra has 100 MB free"):
         choose(small, full)
 
 
 def test_the_witness_and_an_application_s_machine_compile_only_for_their_own_role() -> None:
-    node = Builder("ams", INTEL, 1, JOB_MB, 0, 9000)
+    node = BuildHost("ams", INTEL, 1, JOB_MB, 0, 9000)
     full = replace(node, disk_mb=0)
-    wit, web = (Builder(name, INTEL, 8, 8000, 0, 9000) for name in ROLES)
-    assert [choose(node, wit, web, role=role) for role in Role] == [node] * 3
+    wit, web = (BuildHost(name, INTEL, 8, 8000, 0, 9000) for name in ROLES)
+    assert [choose(node, wit, web, role=role) for role in HostRole] == [node] * 3
     assert [choose(full, wit, web, role=role) for role in ROLES.values()] == [wit, web]
     with pytest.raises(HostUnfit, match="ams has 0 MB free"):
         choose(full, replace(wit, compiles=True), web)
@@ -257,20 +253,20 @@ async def test_a_node_compiles_for_itself_although_a_witness_with_an_older_glibc
     tmp_path: Path,
 ) -> None:
     hosts = {"wit": Host(tmp_path / "wit"), "ams": Host(tmp_path / "ams", debian="13")}
-    newer, release = binaries(needs="GLIBC_2.39"), release_of(source())
+    newer, release = binaries(needs="GLIBC_2.39"), release_from_source(source())
     (tmp_path / "ams/made/lib_native.so").write_bytes(newer.extension)
     (tmp_path / "ams/made/flightmode-fence").write_bytes(newer.fence)
     await prepare_all(release, hosts, print)
-    assert release.binaries_for(TRIXIE, Role.DATABASE) == newer
-    assert release.binaries_for(INTEL, Role.WITNESS) == binaries()
-    assert release.binaries_for(INTEL, Role.DATABASE) is None
+    assert release.binaries_for(TRIXIE, HostRole.DATABASE) == newer
+    assert release.binaries_for(INTEL, HostRole.WITNESS) == binaries()
+    assert release.binaries_for(INTEL, HostRole.DATABASE) is None
 
 
 async def test_a_node_that_has_the_release_compiles_for_a_new_witness(tmp_path: Path) -> None:
     hosts = {name: Host(tmp_path / name) for name in ("wit", "ams")}
-    plans = [Plan("wit", (), (Step("install", release=True),), role=Role.WITNESS)]
-    plans += [Plan("ams", (), (), role=Role.DATABASE)]
-    await prepare_for_plans(plans, hosts, release_of(source()), print)
+    plans = [HostPlan("wit", (), (ProvisionStep("install", release=True),), role=HostRole.WITNESS)]
+    plans += [HostPlan("ams", (), (), role=HostRole.DATABASE)]
+    await prepare_release_for_plans(plans, hosts, release_from_source(source()), print)
     assert [len(host.calls("cargo")) for host in hosts.values()] == [0, 1]
 
 
@@ -279,7 +275,7 @@ async def test_a_link_in_place_of_a_result_is_not_followed(tmp_path: Path) -> No
     (host.here / "bin/cp").write_text('#!/bin/sh\nln -s "$HERE"/made/* "$3"\n')
     (host.here / "bin/cp").chmod(0o755)
     with pytest.raises(StepFailed, match="did not leave two plain files"):
-        await prepare_all(release_of(source()), {"ams": host}, print)
+        await prepare_all(release_from_source(source()), {"ams": host}, print)
 
 
 async def test_ubuntu_compiles_with_its_newer_rust_for_hosts_with_a_newer_glibc(
@@ -288,6 +284,6 @@ async def test_ubuntu_compiles_with_its_newer_rust_for_hosts_with_a_newer_glibc(
     hosts = {name: Host(tmp_path / name, debian=name) for name in ("13", "26.04", "24.04")}
     programs = tmp_path / "24.04" / "bin"
     (programs / "cargo").rename(programs / "cargo-1.85")
-    await prepare_all(release_of(source()), hosts, lambda _: None)
+    await prepare_all(release_from_source(source()), hosts, lambda _: None)
     assert [len(host.calls("cargo")) for host in hosts.values()] == [0, 0, 1]
     assert "--no-remove cargo-1.85 rustc-1.85 gcc" in hosts["24.04"].calls("apt")[-1]

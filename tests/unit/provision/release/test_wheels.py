@@ -10,22 +10,22 @@ from pathlib import Path
 import pytest
 
 from flightmode import _native
-from flightmode.daemon.fence import find_fence
+from flightmode.daemon.fence_launcher import find_fence_binary
 from flightmode.errors import RequestWrong, StepFailed
-from flightmode.provision.desired import Role
+from flightmode.provision.desired_state import HostRole
 from flightmode.provision.release import cache
 from flightmode.provision.release.binaries import Binaries, untar
 from flightmode.provision.release.cargo import PROFILE
 from flightmode.provision.release.source import read_source
-from flightmode.provision.release.wheels import READY, release_of
-from flightmode.version import exact
+from flightmode.provision.release.wheels import READY, release_from_source
+from flightmode.version import version_with_commit
 from tests.operator_machine import ROOT
 from tests.unit.provision.release.parts import ARM, INTEL, TRIXIE, binaries, elf, source
 
 
 def test_binaries_fit_hosts_with_their_processor_and_their_glibc() -> None:
     def fits(these: Binaries) -> list[bool]:
-        return [these.fit(kind) for kind in (INTEL, TRIXIE, ARM)]
+        return [these.can_run_on(kind) for kind in (INTEL, TRIXIE, ARM)]
 
     assert fits(binaries()) == [True, True, False]
     assert fits(binaries(183)) == [False, False, True]
@@ -38,8 +38,8 @@ def test_binaries_fit_hosts_with_their_processor_and_their_glibc() -> None:
 
 
 def test_the_real_binaries_fit_this_processor_and_no_other() -> None:
-    real = Binaries(Path(_native.__file__).read_bytes(), find_fence().read_bytes())
-    fitting = [name for name in ("x86_64", "aarch64") if real.fit(replace(TRIXIE, machine=name))]
+    real = Binaries(Path(_native.__file__).read_bytes(), find_fence_binary().read_bytes())
+    fitting = [name for name in ("x86_64", "aarch64") if real.can_run_on(replace(TRIXIE, machine=name))]
     assert fitting == [os.uname().machine]
 
 
@@ -53,7 +53,7 @@ def test_pip_installs_the_wheel_and_hosts_get_the_same_from_that_install(tmp_pat
     kind = INTEL if os.uname().machine == "x86_64" else ARM
     mine = source("print('up')", compiled=binaries(62 if kind == INTEL else 183))
     wheel, site = (
-        own_wheel(tmp_path, release_of(mine).archive_for(kind, Role.DATABASE)),
+        own_wheel(tmp_path, release_from_source(mine).archive_for(kind, HostRole.DATABASE)),
         tmp_path / "site",
     )
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-index", "--target", str(site)]
@@ -67,74 +67,71 @@ def test_pip_installs_the_wheel_and_hosts_get_the_same_from_that_install(tmp_pat
 @pytest.mark.parametrize("installed", [None, binaries(183)], ids=["none", "another processor's"])
 def test_no_wheel_is_packed_without_binaries_that_fit(installed: Binaries | None) -> None:
     with pytest.raises(StepFailed, match="not compiled for Debian 12 on x86_64"):
-        release_of(source(compiled=installed)).archive_for(INTEL, Role.DATABASE)
+        release_from_source(source(compiled=installed)).archive_for(INTEL, HostRole.DATABASE)
 
 
 def test_binaries_are_reused_until_the_rust_sources_or_the_profile_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    first = release_of(source())
-    first.keep(binaries(), INTEL, Role.DATABASE)
-    assert release_of(source()).name == first.name
-    later = release_of(source(code="edited"))
+    first = release_from_source(source())
+    first.cache_binaries(binaries(), INTEL, HostRole.DATABASE)
+    assert release_from_source(source()).name == first.name
+    later = release_from_source(source(code="edited"))
     assert later.name != first.name
-    assert (
-        later.binaries_for(INTEL, Role.DATABASE)
-        == later.binaries_for(TRIXIE, Role.DATABASE)
-        == binaries()
-    )
-    assert later.binaries_for(ARM, Role.DATABASE) is None
-    assert release_of(source(rust="edited")).binaries_for(INTEL, Role.DATABASE) is None
+    assert later.binaries_for(INTEL, HostRole.DATABASE) == later.binaries_for(TRIXIE, HostRole.DATABASE) == binaries()
+    assert later.binaries_for(ARM, HostRole.DATABASE) is None
+    assert release_from_source(source(rust="edited")).binaries_for(INTEL, HostRole.DATABASE) is None
     monkeypatch.setenv(PROFILE, "dev")
-    assert release_of(source()).binaries_for(INTEL, Role.DATABASE) is None
-    assert release_of(source()).name != first.name
+    assert release_from_source(source()).binaries_for(INTEL, HostRole.DATABASE) is None
+    assert release_from_source(source()).name != first.name
     monkeypatch.setenv(PROFILE, "fast")
     with pytest.raises(RequestWrong, match="set it to `release` or `dev`"):
-        release_of(source())
+        release_from_source(source())
 
 
 def test_a_named_wheel_supplies_the_binaries_if_it_has_the_same_rust_sources(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     wheel = own_wheel(
-        tmp_path, release_of(source(compiled=binaries(183))).archive_for(ARM, Role.DATABASE)
+        tmp_path,
+        release_from_source(source(compiled=binaries(183))).archive_for(ARM, HostRole.DATABASE),
     )
     monkeypatch.setenv(READY, str(wheel))
-    assert release_of(source(code="edited")).binaries_for(ARM, Role.DATABASE) == binaries(183)
+    assert release_from_source(source(code="edited")).binaries_for(ARM, HostRole.DATABASE) == binaries(183)
     with pytest.raises(RequestWrong, match="was built from other Rust sources"):
-        release_of(source(rust="edited"))
+        release_from_source(source(rust="edited"))
     wheel.write_bytes(wheel.read_bytes().replace(b"_native.abi3", b"_others.abi3"))
     with pytest.raises(RequestWrong, match="lacks the compiled proxy and fence"):
-        release_of(source())
+        release_from_source(source())
     wheel.write_text("no zip")
     with pytest.raises(RequestWrong, match="can't be read as a wheel"):
-        release_of(source())
+        release_from_source(source())
 
 
 def test_a_checkout_gives_its_commit_and_its_sources_but_not_its_binaries() -> None:
     found = read_source(ROOT / "flightmode", distribution("flightmode"))
-    assert (found.checkout, found.binaries, found.version) == (ROOT, None, exact())
+    assert (found.checkout, found.binaries, found.version) == (ROOT, None, version_with_commit())
     assert f"\nVersion: {found.version}\n" in found.about["METADATA"].decode()
-    assert {"Cargo.lock", "rust/fence/src/main.rs"} <= found.rust.keys()
+    assert {"Cargo.lock", "rust/fence/src/main.rs"} <= found.rust_files.keys()
     assert "flightmode/runbook/FM680.md" in found.package
     assert [name for name in found.package if name.endswith((".so", ".pyc"))] == []
 
 
-@pytest.mark.parametrize("compiler", Role)
-def test_only_a_database_node_s_binaries_serve_other_roles(compiler: Role) -> None:
-    first = release_of(source())
-    first.keep(binaries(), INTEL, compiler)
+@pytest.mark.parametrize("compiler", HostRole)
+def test_only_a_database_node_s_binaries_serve_other_roles(compiler: HostRole) -> None:
+    first = release_from_source(source())
+    first.cache_binaries(binaries(), INTEL, compiler)
     first.archive_for(INTEL, compiler)
-    for release in (first, release_of(source())):
+    for release in (first, release_from_source(source())):
         assert release.binaries_for(INTEL, compiler)
-        served = {role for role in Role if release.binaries_for(INTEL, role)}
-        assert served == ({*Role} if compiler is Role.DATABASE else {compiler})
-    for role in {*Role} - served:
+        served = {role for role in HostRole if release.binaries_for(INTEL, role)}
+        assert served == ({*HostRole} if compiler is HostRole.DATABASE else {compiler})
+    for role in {*HostRole} - served:
         with pytest.raises(StepFailed, match="not compiled"):
             first.archive_for(INTEL, role)
 
 
 def test_cached_binaries_that_name_no_compiler_are_not_used() -> None:
-    release = release_of(source())
-    cache.store(f"binaries-{release.build_id}-debian12-x86_64", binaries().packed())
-    assert not any(release.binaries_for(INTEL, role) for role in Role)
+    release = release_from_source(source())
+    cache.store_archive(f"binaries-{release.build_id}-debian12-x86_64", binaries().to_tar())
+    assert not any(release.binaries_for(INTEL, role) for role in HostRole)

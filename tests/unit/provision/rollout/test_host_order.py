@@ -9,19 +9,19 @@ from typing import Any
 
 import pytest
 
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.errors import FlightmodeError, HostUnreachable, RequestUnfinished, StepFailed
-from flightmode.provision.plan import Plan, agent_restart, proxy_takeover
+from flightmode.provision.plan import HostPlan, agent_restart_step, proxy_takeover_step
 from flightmode.provision.restart_commands import NOT_YET, TAKEN_OVER_S
 from flightmode.provision.rollout.host_order import (
-    etcd_apart,
-    in_two,
-    one_by_one,
-    order,
+    list_new_problems,
+    order_nodes,
     restarts_etcd,
-    worse,
+    run_host_by_host,
+    split_off_etcd_restart,
+    split_off_restarts,
 )
-from flightmode.provision.units import PROGRAM
+from flightmode.provision.systemd_units import PROGRAM
 from tests.unit.provision.test_plan import BARE, CONFIG, TEXT, done, planned, want
 from tests.unit.provision.test_service_check import node, status, with_node
 from tests.wait import WAIT_S
@@ -32,14 +32,14 @@ HEIR = "flightmode-proxy.service: hand the clients over to a new process"
 NODES = ("ams", "fra", "wit")
 
 
-def edited(*names: str) -> list[Plan]:
+def edited(*names: str) -> list[HostPlan]:
     """The plans of machines that have everything but an older Flightmode."""
     return [planned(name, replace(done(want(name)), release="0.0.9-old")) for name in names]
 
 
 def test_what_restarts_agents_and_etcd_comes_after_all_else() -> None:
     (plan,) = edited("ams")
-    at_once, later = in_two(plan)
+    at_once, later = split_off_restarts(plan)
     assert [step.title for step in at_once.steps] == ["install 0.1.0-abc", STEWARD]
     assert [step.title for step in later.steps] == [AGENT]
     assert (at_once.done, at_once.of) == (0, 3), "they are numbered through"
@@ -48,14 +48,14 @@ def test_what_restarts_agents_and_etcd_comes_after_all_else() -> None:
 
 def test_a_cluster_that_does_not_exist_yet_is_made_on_all_machines_at_once() -> None:
     for name in (*NODES, "web"):
-        at_once, later = in_two(planned(name, BARE))
+        at_once, later = split_off_restarts(planned(name, BARE))
         assert later.steps == ()
         assert at_once.steps == planned(name, BARE).steps
 
 
 def test_a_proxy_is_followed_by_another_when_the_nodes_are_back() -> None:
     """The new proxy can't ask the nodes for the primary while they use old certificates."""
-    at_once, later = in_two(*edited("web"))
+    at_once, later = split_off_restarts(*edited("web"))
     assert [step.title for step in at_once.steps] == ["install 0.1.0-abc"]
     assert [step.title for step in later.steps] == [HEIR]
 
@@ -67,7 +67,7 @@ def test_a_firewall_waits_for_nobody() -> None:
         written_s={"/etc/flightmode/firewall.nft": 9.0},
         began_s={"flightmode-firewall.service": 1.0},
     )
-    at_once, later = in_two(planned("ams", facts))
+    at_once, later = split_off_restarts(planned("ams", facts))
     assert [step.title for step in at_once.steps] == ["reload flightmode-firewall.service"]
     assert later.steps == ()
 
@@ -76,9 +76,9 @@ def test_a_restart_of_etcd_is_known_as_one() -> None:
     host = want("fra")
     copy = "/etc/flightmode/etcd-tls/node.crt"
     facts = replace(done(host), held={p: h for p, h in done(host).held.items() if p != copy})
-    _, later = in_two(planned("fra", facts))
+    _, later = split_off_restarts(planned("fra", facts))
     assert restarts_etcd(later)
-    assert not restarts_etcd(in_two(*edited("fra"))[1])
+    assert not restarts_etcd(split_off_restarts(*edited("fra"))[1])
     assert not restarts_etcd(planned("fra", BARE)), "its first start waits for nobody"
 
 
@@ -86,8 +86,8 @@ def test_where_etcd_does_not_answer_its_members_restart_apart_from_the_agents() 
     host = want("fra")
     old = ("/etc/flightmode/etcd-tls/node.crt", "/etc/flightmode/tls/node.crt")
     facts = replace(done(host), held={p: h for p, h in done(host).held.items() if p not in old})
-    at_once, later = in_two(planned("fra", facts))
-    etcd, others = etcd_apart(later)
+    at_once, later = split_off_restarts(planned("fra", facts))
+    etcd, others = split_off_etcd_restart(later)
     assert at_once.steps[-2].title == "reload PostgreSQL's certificates"
     assert [step.title for step in etcd.steps] == ["restart flightmode-etcd.service"]
     assert [step.title for step in others.steps] == [AGENT]
@@ -96,11 +96,11 @@ def test_where_etcd_does_not_answer_its_members_restart_apart_from_the_agents() 
 
 
 def test_the_primary_is_last_and_without_one_the_order_is_that_of_the_file() -> None:
-    assert order(CONFIG, "ams") == ["wit", "fra", "ams"]
-    assert order(CONFIG, "fra") == ["wit", "ams", "fra"]
-    assert order(CONFIG, None) == ["wit", "ams", "fra"]
-    three = parse(TEXT.replace('kind = "witness"\n', ""), name="it")
-    assert order(three, "fra") == ["ams", "wit", "fra"]
+    assert order_nodes(CONFIG, "ams") == ["wit", "fra", "ams"]
+    assert order_nodes(CONFIG, "fra") == ["wit", "ams", "fra"]
+    assert order_nodes(CONFIG, None) == ["wit", "ams", "fra"]
+    three = parse_config(TEXT.replace('kind = "witness"\n', ""), name="it")
+    assert order_nodes(three, "fra") == ["ams", "wit", "fra"]
 
 
 # ---------------------------------------------------------------------- each at its turn
@@ -115,7 +115,7 @@ class Run:
     async def ordered(self) -> Sequence[str]:
         return self.orders.pop(0) if len(self.orders) > 1 else self.orders[0]
 
-    async def bring(self, plan: Plan) -> None:
+    async def bring(self, plan: HostPlan) -> None:
         self.told += [f"{plan.name}: {step.title}" for step in plan.steps]
         if isinstance(failure := self.lost.get(plan.name), StepFailed | HostUnreachable):
             raise failure
@@ -126,8 +126,8 @@ class Run:
         self.told.append(f"{name} is back")
 
     async def over(self, *names: str) -> list[str]:
-        plans = [in_two(plan)[1] for plan in edited(*names)]
-        await one_by_one(plans, self.ordered, self.bring, self.back)
+        plans = [split_off_restarts(plan)[1] for plan in edited(*names)]
+        await run_host_by_host(plans, self.ordered, self.bring, self.back)
         return self.told
 
 
@@ -154,9 +154,7 @@ async def test_a_primary_that_became_it_meanwhile_is_last_as_well() -> None:
 
 
 async def test_after_one_that_does_not_come_back_nothing_restarts_and_the_error_says_so() -> None:
-    lost = RequestUnfinished(
-        "the cluster is not healthy after 120 s: fra is silent", hint="flightmode status"
-    )
+    lost = RequestUnfinished("the cluster is not healthy after 120 s: fra is silent", hint="flightmode status")
     run = Run(["wit", "fra", "ams"], lost={"fra": lost})
     with pytest.raises(RequestUnfinished) as failure:
         await run.over(*NODES)
@@ -193,31 +191,34 @@ async def test_after_a_restart_that_fails_nothing_restarts_either(
     ],
 )
 def test_what_the_cluster_had_it_has_again(now: dict[str, Any], words: tuple[str, ...]) -> None:
-    assert worse(status(), now) == words
+    assert list_new_problems(status(), now) == words
 
 
 def test_what_it_lacked_before_is_not_waited_for() -> None:
     without = with_node("fra", heard=False, streaming=False, sync=False)
-    assert worse(without, without) == ()
+    assert list_new_problems(without, without) == ()
     both = with_node("fra", heard=False, streaming=False, sync=False)
     both["nodes"][2]["heard"] = False
-    assert worse(without, both) == ("wit is silent",)
+    assert list_new_problems(without, both) == ("wit is silent",)
     for before in (None, status(writes=None)):
-        assert worse(before, status(writes=None)) == ()
+        assert list_new_problems(before, status(writes=None)) == ()
 
 
 def test_after_a_failover_the_old_primary_follows_before_the_next_one_restarts() -> None:
     over = status(writes="fra")
-    assert worse(status(), over) == ("ams is not streaming", "no standby holds every commit")
+    assert list_new_problems(status(), over) == (
+        "ams is not streaming",
+        "no standby holds every commit",
+    )
     over["nodes"][0] = node("ams", streaming=True, sync=True)
-    assert worse(status(), over) == ()
+    assert list_new_problems(status(), over) == ()
 
 
 def test_a_machine_that_is_just_coming_is_not_waited_for() -> None:
     """The new node may be unable to join until the others have restarted."""
     now = status()
     now["nodes"].append(node("ber", heard=False))
-    assert worse(status(), now) == ()
+    assert list_new_problems(status(), now) == ()
 
 
 # -------------------------------------------------------------------- replacing a proxy
@@ -238,7 +239,7 @@ def test_a_proxy_s_step_ends_when_another_one_is_the_service_or_says_that_none_i
     (tmp_path / "systemctl").chmod(0o755)
     (tmp_path / "pid").write_text("1\n")
     (tmp_path / "flightmode").write_text("#!/usr/bin/python3\n")
-    command = proxy_takeover().command.replace(PROGRAM, str(tmp_path / "flightmode"))
+    command = proxy_takeover_step().command.replace(PROGRAM, str(tmp_path / "flightmode"))
     assert f"timeout {TAKEN_OVER_S} " in command
     within_s = 1 if heir == "none" else WAIT_S
     told = subprocess.run(
@@ -285,7 +286,7 @@ def test_an_agent_restarts_only_when_another_process_can_stand_in(
     (tmp_path / "systemctl").write_text(UNITS)
     (tmp_path / "systemctl").chmod(0o755)
     ran = subprocess.run(
-        ["sh", "-c", agent_restart().command.replace("sleep 0.2", "true")],
+        ["sh", "-c", agent_restart_step().command.replace("sleep 0.2", "true")],
         capture_output=True,
         text=True,
         env={

@@ -7,7 +7,7 @@ import pytest
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import RequestWrong
 from flightmode.model.member import NodeKind
-from flightmode.provision.rollout.move_order import Exchange, next_exchange
+from flightmode.provision.rollout.node_replacement_order import NodeExchange, next_exchange
 
 DATABASE, WITNESS = NodeKind.DATABASE, NodeKind.WITNESS
 TWO = (DATABASE, DATABASE, WITNESS)
@@ -15,13 +15,10 @@ THREE = (DATABASE, DATABASE, DATABASE)
 
 
 def cluster(names: str, kinds: tuple[NodeKind, ...]) -> dict[str, NodeSettings]:
-    return {
-        name: NodeSettings(kind=kind, host=f"{name}.example")
-        for name, kind in zip(names, kinds, strict=True)
-    }
+    return {name: NodeSettings(kind=kind, host=f"{name}.example") for name, kind in zip(names, kinds, strict=True)}
 
 
-def after(nodes: dict[str, NodeSettings], exchange: Exchange) -> dict[str, NodeSettings]:
+def after(nodes: dict[str, NodeSettings], exchange: NodeExchange) -> dict[str, NodeSettings]:
     left = {name: each for name, each in nodes.items() if name != exchange.out}
     return {**left, exchange.name: exchange.settings}
 

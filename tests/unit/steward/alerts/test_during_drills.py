@@ -8,13 +8,13 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from flightmode.alert.stretches import Got
-from flightmode.model.drill import DRILL_DUTY, Drills, Kind, Phase, Verdict
+from flightmode.alert.service_periods import ServiceLevel
+from flightmode.health.finding_codes import StatementsFail
+from flightmode.model.drill import DRILL_DUTY, DrillKind, DrillPhase, DrillsRecord, DrillVerdict
 from flightmode.model.status import Status, StatusFinding
 from flightmode.parts.drills.rules.alerts import OVERDUE_S, WARNS_FOR_S, drill_signals
-from flightmode.parts.drills.steward.copy import DrillCopy
-from flightmode.preflight.shortfalls import StatementsFail
-from flightmode.steward.alerts.outside_heartbeat import duty_of
+from flightmode.parts.drills.steward.local_copy import DrillCopy
+from flightmode.steward.alerts.outside_heartbeat import build_heartbeat_duty
 from tests.contract.test_alerting import OUTAGE, Cluster, no_waiting
 from tests.unit.drill_values import NOW, PHASE_S, plan, result, running
 from tests.unit.steward.alerts.test_several_failures import Night
@@ -28,7 +28,7 @@ class Drilled(Cluster):
 
     is_cut_off: bool = False
 
-    def have(self, drills: Drills) -> None:
+    def have(self, drills: DrillsRecord) -> None:
         self.spoken[DRILL_DUTY] = drills  # type: ignore[assignment]
 
     def wall_s(self) -> float:
@@ -56,35 +56,33 @@ async def test_a_drills_failover_is_quiet_but_an_outage_beyond_its_limit_rings(
     await night.outage(one)
     await night.looks(one, after_s=12)
     assert (night.jo.notes, night.book.alerts) == ([], ())
-    assert night.book.stretches[-1].got is Got.STOPPED, "what customers got stays on record"
+    assert night.book.stretches[-1].got is ServiceLevel.STOPPED, "what customers got stays on record"
     await night.looks(one, after_s=10)
     assert [each.loud for each in night.jo.notes] == [True]
 
 
-async def test_the_cut_off_target_remembers_its_drill_but_not_for_ever(
-    tmp_path: Path, cluster: Drilled
-) -> None:
+async def test_the_cut_off_target_remembers_its_drill_but_not_for_ever(tmp_path: Path, cluster: Drilled) -> None:
     night = Night(tmp_path, cluster)
-    cluster.have(running(Kind.LINK, phase=Phase.READY, fault_wall_s=None))
+    cluster.have(running(DrillKind.LINK, phase=DrillPhase.READY, fault_wall_s=None))
     one = night.steward("ams")
     await one.upload_offline_book(cluster.scene(), cluster.put)
-    DrillCopy(tmp_path).keep(running(Kind.LINK))
+    DrillCopy(tmp_path).save(running(DrillKind.LINK))
     cluster.is_cut_off, cluster.findings = True, [OUTAGE]
     for after_s, rings in ((30, 0), (30, 0), (300, 1)):
         cluster.wall += after_s
-        await one.alone()
+        await one.work_without_etcd()
         assert len(night.jo.notes) == rings
 
 
 def test_the_targets_copy_does_not_hide_that_its_drill_has_failed(tmp_path: Path) -> None:
-    DrillCopy(tmp_path).keep(running())
-    failed = running(ending=Verdict.FAILED)
-    assert DrillCopy(tmp_path).or_newer(failed) == failed
+    DrillCopy(tmp_path).save(running())
+    failed = running(ending=DrillVerdict.FAILED)
+    assert DrillCopy(tmp_path).choose_newer(failed) == failed
 
 
 async def test_a_failed_drill_rings(tmp_path: Path, cluster: Drilled) -> None:
     night = Night(tmp_path, cluster)
-    cluster.have(Drills(recent=(result(verdict=Verdict.FAILED),)))
+    cluster.have(DrillsRecord(recent=(result(verdict=DrillVerdict.FAILED),)))
     await night.looks(night.steward(), after_s=61)
     (note,) = night.jo.notes
     assert note.loud
@@ -93,18 +91,18 @@ async def test_a_failed_drill_rings(tmp_path: Path, cluster: Drilled) -> None:
 
 def test_which_outcomes_alert_and_for_how_long() -> None:
     def told(after_s: float = 0, **how: Any) -> list[tuple[str, str]]:
-        found = drill_signals(Drills(recent=(result(**how),)), NOW + 60 + after_s)
+        found = drill_signals(DrillsRecord(recent=(result(**how),)), NOW + 60 + after_s)
         return [(each.code, each.level) for each in found]
 
-    assert told(verdict=Verdict.FAILED) == [("FM687", "alarm")]
-    assert told(kind=Kind.ALERT, verdict=Verdict.FAILED) == [("FM687", "warning")]
-    assert told(verdict=Verdict.UNKNOWN) == [("FM688", "warning")]
-    assert told(verdict=Verdict.REFUSED, scheduled=True) == [("FM689", "warning")]
-    assert told() == told(verdict=Verdict.REFUSED) == told(verdict=Verdict.ABORTED) == []
-    assert told(WARNS_FOR_S, verdict=Verdict.UNKNOWN) == []
-    unrepaired = Drills(recent=(result(verdict=Verdict.ABORTED),), failed=(Kind.HOST,))
+    assert told(verdict=DrillVerdict.FAILED) == [("FM687", "alarm")]
+    assert told(kind=DrillKind.ALERT, verdict=DrillVerdict.FAILED) == [("FM687", "warning")]
+    assert told(verdict=DrillVerdict.UNKNOWN) == [("FM688", "warning")]
+    assert told(verdict=DrillVerdict.REFUSED, scheduled=True) == [("FM689", "warning")]
+    assert told() == told(verdict=DrillVerdict.REFUSED) == told(verdict=DrillVerdict.ABORTED) == []
+    assert told(WARNS_FOR_S, verdict=DrillVerdict.UNKNOWN) == []
+    unrepaired = DrillsRecord(recent=(result(verdict=DrillVerdict.ABORTED),), failed=(DrillKind.HOST,))
     assert [each.code for each in drill_signals(unrepaired, NOW + 9e6)] == ["FM687"]
-    repaired = Drills(recent=(result(verdict=Verdict.FAILED), result()))
+    repaired = DrillsRecord(recent=(result(verdict=DrillVerdict.FAILED), result()))
     assert not list(drill_signals(repaired, NOW + 60))
     assert not list(drill_signals(running(), NOW + PHASE_S + OVERDUE_S - 1))
     assert [each.code for each in drill_signals(running(), NOW + PHASE_S + OVERDUE_S)] == ["FM688"]
@@ -128,7 +126,7 @@ async def test_the_heartbeat_goes_on_within_a_drills_limit(cluster: Drilled) -> 
     app.router.add_get("/{rest:.*}", hear)
     cluster.have(running(plan=plan(limit_s=20)))
     async with TestServer(app, host="127.0.0.1") as outside:
-        duty = duty_of(str(outside.make_url("/x")), None, 5.0, hurt, lambda: cluster.wall)
+        duty = build_heartbeat_duty(str(outside.make_url("/x")), None, 5.0, hurt, lambda: cluster.wall)
         for after_s in (1, 20, 20, 20):
             cluster.wall += after_s
             scene = cluster.scene()

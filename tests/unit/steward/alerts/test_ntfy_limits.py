@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from flightmode.alert.book import Book, noted
-from flightmode.alert.budget import Spent
-from flightmode.alert.buttons import button_signals
-from flightmode.alert.due import Plan
-from flightmode.alert.signal import Level, Signal
+from flightmode.alert.alert_book import AlertBook, apply_signals
+from flightmode.alert.broken_ack_buttons import broken_button_signals
+from flightmode.alert.due_messages import EscalationPlan
+from flightmode.alert.message_budget import MessageUsage
+from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.errors import NotDelivered
-from flightmode.steward.alerts.deliver import Delivery
-from flightmode.steward.alerts.retries import Retries
+from flightmode.steward.alerts.deliver import AlertDelivery
+from flightmode.steward.alerts.retries import AddressRetries
 from tests.unit.notify.ntfy_model import DAILY_LIMIT, MIDNIGHT_S, TOO_MANY, NtfyModel
 from tests.unit.steward.alerts.test_several_failures import Phone
 
@@ -23,8 +23,8 @@ HOUR_S = 3600.0
 NAMES = {"jo": "Jo", "anna": "Anna"}
 
 
-def alarms(*causes: str) -> list[Signal]:
-    return [Signal("FM602", each, Level.ALARM, "Trouble.", each, "x") for each in causes]
+def alarms(*causes: str) -> list[AlertSignal]:
+    return [AlertSignal("FM602", each, AlertLevel.ALARM, "Trouble.", each, "x") for each in causes]
 
 
 @dataclass
@@ -33,35 +33,33 @@ class Stewards:
 
     nodes: int = 1
     round_s: float = 5.0
-    plan: Plan = field(default_factory=lambda: Plan(tuple(NAMES)))
+    plan: EscalationPlan = field(default_factory=lambda: EscalationPlan(tuple(NAMES)))
     server: NtfyModel = field(default_factory=NtfyModel)
-    book: Book = field(default_factory=Book)
+    book: AlertBook = field(default_factory=AlertBook)
 
     def __post_init__(self) -> None:
         channels = {each: (self.server.channel(each),) for each in NAMES}
-        self.deliveries = [
-            Delivery("shop", self.plan, NAMES, channels, UTC, (8, 0)) for _ in range(self.nodes)
-        ]
+        self.deliveries = [AlertDelivery("shop", self.plan, NAMES, channels, UTC, (8, 0)) for _ in range(self.nodes)]
 
-    async def run(self, signals: Sequence[Signal], seconds: float = 1.0) -> None:
+    async def run(self, signals: Sequence[AlertSignal], seconds: float = 1.0) -> None:
         """Run rounds for that long.  The duty moves each 15 s, as fast as its lease allows."""
         server = self.server
         until_s = server.wall_s + seconds
         while server.wall_s < until_s:
-            found = (*signals, *button_signals(self.book.broken_buttons, NAMES))
+            found = (*signals, *broken_button_signals(self.book.broken_buttons, NAMES))
             delivery = self.deliveries[int(server.wall_s // 15) % self.nodes]
-            self.book = noted(self.book, found, server.wall_s)
-            self.book = await delivery.send(self.book, lambda: server.wall_s, self._save)
+            self.book = apply_signals(self.book, found, server.wall_s)
+            self.book = await delivery.send_due_messages(self.book, lambda: server.wall_s, self._save)
             server.wall_s += self.round_s
 
-    async def _save(self, book: Book) -> None:
+    async def _save(self, book: AlertBook) -> None:
         self.book = book
 
     def got(self, person: str, words: str) -> list[dict[str, Any]]:
         mine = (each for each in self.server.messages if each["topic"] == person)
         return [each for each in mine if words in each["message"]]
 
-    async def rings_at_once(self, others: Sequence[Signal]) -> None:
+    async def rings_at_once(self, others: Sequence[AlertSignal]) -> None:
         """Check that a new alarm leaves with the next request."""
         before = len(self.server.requests)
         await self.run([*others, *alarms("fresh")])
@@ -79,9 +77,7 @@ class Stewards:
         pytest.param(23.9, 5, 3, marks=pytest.mark.slow),
     ],
 )
-async def test_two_unanswered_alarms_leave_room_for_a_third(
-    hours: float, round_s: float, nodes: int
-) -> None:
+async def test_two_unanswered_alarms_leave_room_for_a_third(hours: float, round_s: float, nodes: int) -> None:
     night, two = Stewards(nodes, round_s), alarms("first", "second")
     await night.run(two, hours * HOUR_S)
     await night.rings_at_once(two)
@@ -101,7 +97,7 @@ async def test_two_unanswered_alarms_leave_room_for_a_third(
 
 
 async def test_a_storm_of_alarms_leaves_room_for_a_new_one_and_for_the_end() -> None:
-    night = Stewards(3, 15, Plan(tuple(NAMES), escalate_after_s=30, repeat_every_s=30))
+    night = Stewards(3, 15, EscalationPlan(tuple(NAMES), escalate_after_s=30, repeat_every_s=30))
     storm = alarms(*"abcdefgh")
     await night.run(storm, HOUR_S)
     await night.rings_at_once(storm)
@@ -121,16 +117,16 @@ async def test_an_alarm_that_flaps_for_hours_does_not_use_up_the_day() -> None:
 
 
 async def test_a_repeat_beyond_the_budget_goes_to_the_next_address_and_blames_nobody() -> None:
-    night, other = Stewards(plan=Plan(("jo",))), Phone()
+    night, other = Stewards(plan=EscalationPlan(("jo",))), Phone()
     (delivery,) = night.deliveries
     (ntfy,) = delivery.channels["jo"]
-    night.book = Book(spent=(Spent(ntfy.label, MIDNIGHT_S, 200),))
+    night.book = AlertBook(spent=(MessageUsage(ntfy.label, MIDNIGHT_S, 200),))
     await night.run(alarms("first"), 400)
-    assert (len(night.server.messages), delivery.works(night.server.wall_s)) == (1, True)
+    assert (len(night.server.messages), delivery.can_deliver(night.server.wall_s)) == (1, True)
     delivery.channels = {"jo": (ntfy, other)}
     await night.run(alarms("first"))
     assert (len(night.server.messages), len(other.notes)) == (1, 1)
-    assert [each.why for each in delivery.tried()] == [""]
+    assert [each.why for each in delivery.pop_delivery_outcomes()] == [""]
 
 
 async def test_one_request_polls_both_people_and_an_answer_spares_the_repeat() -> None:
@@ -145,7 +141,7 @@ async def test_one_request_polls_both_people_and_an_answer_spares_the_repeat() -
 
 
 async def test_polls_give_way_when_others_use_up_the_requests() -> None:
-    night = Stewards(round_s=1, plan=Plan(("jo",)))
+    night = Stewards(round_s=1, plan=EscalationPlan(("jo",)))
     server = night.server
     await night.run(alarms("first"), 15)
     for _ in range(70):
@@ -166,17 +162,17 @@ async def test_a_refused_poll_is_not_repeated_for_a_minute() -> None:
 
 
 async def test_at_the_daily_limit_the_alarm_waits_for_midnight_utc() -> None:
-    night = Stewards(plan=Plan(("jo",)), server=NtfyModel(MIDNIGHT_S - 900))
+    night = Stewards(plan=EscalationPlan(("jo",)), server=NtfyModel(MIDNIGHT_S - 900))
     night.server.per_day[night.server.wall_s // 86400] = 250
     await night.run(alarms("first"), 890)
     assert night.server.refusals == [DAILY_LIMIT] * 2
-    assert "daily limit" in night.deliveries[0].tried()[0].why
+    assert "daily limit" in night.deliveries[0].pop_delivery_outcomes()[0].why
     await night.run(alarms("first"), 20)
     assert len(night.got("jo", "first")) == 1
 
 
 async def test_an_alarm_arrives_when_its_address_works_again_after_hours() -> None:
-    night = Stewards(round_s=60, plan=Plan(("jo",)))
+    night = Stewards(round_s=60, plan=EscalationPlan(("jo",)))
     night.server.unwritable.add("jo")
     await night.run(alarms("first"), 600)
     assert len(night.server.requests) == 4
@@ -188,7 +184,7 @@ async def test_an_alarm_arrives_when_its_address_works_again_after_hours() -> No
 
 
 async def test_a_refusal_does_not_delay_a_new_alarm() -> None:
-    night = Stewards(round_s=60, plan=Plan(("jo",)))
+    night = Stewards(round_s=60, plan=EscalationPlan(("jo",)))
     night.server.unwritable.add("jo")
     await night.run(alarms("first"), 600)
     night.server.unwritable.clear()
@@ -198,23 +194,21 @@ async def test_a_refusal_does_not_delay_a_new_alarm() -> None:
 
 
 def test_a_refused_text_is_given_up_until_the_address_works_again() -> None:
-    retries, tries = Retries(), 0
+    retries, tries = AddressRetries(), 0
     for wall_s in range(0, 6 * 3600, 60):
-        if retries.obstacle("A1", wall_s) is None:
+        if retries.blocking_failure("A1", wall_s) is None:
             tries += 1
-            retries.failed("A1", NotDelivered("no", refused=True, status=400), wall_s)
-    retries.worked()
-    assert (tries, retries.obstacle("A1", 6 * HOUR_S)) == (8, None)
+            retries.record_failure("A1", NotDelivered("no", refused=True, status=400), wall_s)
+    retries.record_success()
+    assert (tries, retries.blocking_failure("A1", 6 * HOUR_S)) == (8, None)
 
 
 @pytest.mark.parametrize(
     ("rule", "words"),
     [("unreadable", "let Flightmode read"), ("unwritable", "let the button write to")],
 )
-async def test_a_forbidden_answers_topic_is_a_warning_and_spoils_no_other(
-    rule: str, words: str
-) -> None:
-    night = Stewards(plan=Plan(tuple(NAMES), escalate_after_s=30))
+async def test_a_forbidden_answers_topic_is_a_warning_and_spoils_no_other(rule: str, words: str) -> None:
+    night = Stewards(plan=EscalationPlan(tuple(NAMES), escalate_after_s=30))
     forbidden: set[str] = getattr(night.server, rule)
     forbidden.add("anna-answers")
     await night.run(alarms("first", "second"), 200)
@@ -249,4 +243,4 @@ async def test_the_button_of_an_address_with_a_token_is_checked_before_the_first
     assert night.got("jo", "FM963")
     server.unwritable.clear()
     await night.run([], 3 * HOUR_S)
-    assert (len(server.requests), night.book.alerts[0].open) == (5, False)
+    assert (len(server.requests), night.book.alerts[0].is_open) == (5, False)

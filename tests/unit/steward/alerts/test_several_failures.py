@@ -7,17 +7,17 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.alert.book import Book, with_alert
-from flightmode.alert.due import Plan
-from flightmode.alert.requests import Acknowledgement, Flight
-from flightmode.alert.signal import Level, Signal
-from flightmode.config import parse
-from flightmode.daemon.alert_duties import links_of
+from flightmode.alert.alert_book import AlertBook, add_alert
+from flightmode.alert.due_messages import EscalationPlan
+from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.alert.user_requests import Acknowledgement, OwnerFlight
+from flightmode.config import parse_config
+from flightmode.daemon.alert_duties import build_ack_link_maker
 from flightmode.errors import NotDelivered, ReachTested
-from flightmode.notify.port import Note
-from flightmode.pki.files import write_private
-from flightmode.steward.alerts.deliver import Delivery
-from flightmode.steward.alerts.evaluate import Alerting
+from flightmode.notify.port import Notification
+from flightmode.pki.private_files import write_private
+from flightmode.steward.alerts.deliver import AlertDelivery
+from flightmode.steward.alerts.evaluate import AlertsDuty
 from tests.contract.test_alerting import OUTAGE, Cluster, no_waiting
 from tests.unit.operations.test_people import TOML
 
@@ -31,7 +31,7 @@ class Phone:
     by_receipt: bool = False
     """Whether the provider reports an answer by receipt (Pushover) or by question (ntfy)."""
     refuses: bool = False
-    notes: list[Note] = field(default_factory=list)
+    notes: list[Notification] = field(default_factory=list)
     pressed: set[str] = field(default_factory=set)
     hushed: list[str] = field(default_factory=list)
     deaf: bool = False
@@ -39,7 +39,7 @@ class Phone:
     on_send: Callable[[], None] = lambda: None
     label: str = "phone"
 
-    async def send(self, note: Note) -> str:
+    async def send(self, note: Notification) -> str:
         self.on_send()
         if self.refuses:
             raise NotDelivered("HTTP 401", refused=True)
@@ -50,13 +50,13 @@ class Phone:
         """Press the button of the newest message."""
         self.pressed.add(f"r{len(self.notes)}" if self.by_receipt else self.notes[-1].question)
 
-    async def answers(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
+    async def fetch_acks(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
         return [each[0] for each in receipts if each[self.by_receipt] in self.pressed]
 
     async def probe(self) -> None:
         raise AssertionError("an alert sends no probe")
 
-    async def hush(self, receipt: str) -> None:
+    async def stop_ringing(self, receipt: str) -> None:
         if self.deaf:
             raise NotDelivered("it can't be reached")
         self.hushed.append(receipt)
@@ -74,12 +74,12 @@ class Night:
     jo: Phone = field(default_factory=Phone)
     anna: Phone = field(default_factory=Phone)
 
-    def steward(self, me: str = "wit", people: tuple[str, ...] = ("jo", "anna")) -> Alerting:
+    def steward(self, me: str = "wit", people: tuple[str, ...] = ("jo", "anna")) -> AlertsDuty:
         """Return the alert duty of a steward that has just started."""
         phones = {"jo": (self.jo,), "anna": (self.anna,)}
-        telling = Delivery(
+        telling = AlertDelivery(
             cluster="shop",
-            plan=Plan(people, escalate_after_s=600, repeat_every_s=300),
+            plan=EscalationPlan(people, escalate_after_s=600, repeat_every_s=300),
             names={"jo": "Jo", "anna": "Anna"},
             channels={key: phones[key] for key in people},
             zone=UTC,
@@ -87,24 +87,24 @@ class Night:
             deputies=frozenset(["anna"]),
         )
         nodes, one = ("ams", "fra", "wit"), self.cluster
-        return Alerting(me, nodes, one, telling, self.room / f"{me}.json", one.wall_s)
+        return AlertsDuty(me, nodes, one, telling, self.room / f"{me}.json", one.wall_s)
 
-    async def outage(self, one: Alerting) -> None:
+    async def outage(self, one: AlertsDuty) -> None:
         self.cluster.findings = [OUTAGE]
         await self.looks(one)
 
-    async def passes(self, one: Alerting) -> None:
+    async def passes(self, one: AlertsDuty) -> None:
         """End the outage, and run the duty until it has reported that."""
         self.cluster.findings = []
         for _ in range(2):
             await self.looks(one, after_s=61)
 
-    async def looks(self, one: Alerting, after_s: float = 0.0) -> None:
+    async def looks(self, one: AlertsDuty, after_s: float = 0.0) -> None:
         self.cluster.wall += after_s
         await one.work(self.cluster.scene())
 
     @property
-    def book(self) -> Book:
+    def book(self) -> AlertBook:
         assert self.cluster.book is not None
         return self.cluster.book
 
@@ -115,9 +115,7 @@ def night(tmp_path: Path) -> Night:
 
 
 @pytest.mark.parametrize("by_receipt", [False, True])
-async def test_an_answer_from_a_phone_is_for_one_outage_and_not_for_the_next(
-    night: Night, by_receipt: bool
-) -> None:
+async def test_an_answer_from_a_phone_is_for_one_outage_and_not_for_the_next(night: Night, by_receipt: bool) -> None:
     night.jo.by_receipt = by_receipt
     one = night.steward()
     await night.outage(one)
@@ -158,7 +156,7 @@ async def test_a_phone_stops_ringing_when_the_outage_is_over(night: Night) -> No
     await night.outage(night.steward())
     another = night.steward("ams")
     await night.passes(another)
-    assert not night.book.alerts[0].open
+    assert not night.book.alerts[0].is_open
     night.jo.deaf = False
     await night.looks(another, after_s=61)
     assert night.jo.hushed == ["r1"]
@@ -182,11 +180,11 @@ async def test_an_answer_by_a_command_is_for_one_outage_and_not_for_the_next(nig
 async def test_the_node_that_comes_back_does_not_ring_for_the_outage_again(night: Night) -> None:
     """The witness rang without etcd.  It has not uploaded its book when ams gets the duty."""
     night.cluster.answers = False
-    await night.steward("wit").alone()
+    await night.steward("wit").work_without_etcd()
     night.cluster.answers, night.cluster.copies = True, {"wit": night.room / "wit.json"}
     await night.outage(night.steward("ams"))
     assert len(night.jo.notes) == 1
-    assert [each.question for each in night.book.alerts] == [night.jo.notes[0].question]
+    assert [each.acknowledgement_id for each in night.book.alerts] == [night.jo.notes[0].question]
     assert night.book.joined == ()
 
 
@@ -201,44 +199,42 @@ async def test_a_node_whose_disk_is_full_calls_people_all_the_same(night: Night)
     night.cluster.book = None
     one = night.steward("ams")
     for _ in range(3):
-        await one.alone()
+        await one.work_without_etcd()
     assert len(night.jo.notes) == 2, "and knows what it has said"
     await one.upload_offline_book(night.cluster.scene(), night.cluster.put)
     assert [each.node for each in night.cluster.spoken.values()] == ["ams"]
 
 
 @pytest.mark.parametrize("landed", [True, False])
-async def test_without_etcd_too_the_deputy_is_called_first_while_the_owner_flies(
-    night: Night, landed: bool
-) -> None:
+async def test_without_etcd_too_the_deputy_is_called_first_while_the_owner_flies(night: Night, landed: bool) -> None:
     """This holds even on a node that never had the duty, and whose steward has just restarted.
 
     A flight is over when the owner lands, or when a new etcd knows nothing of it.
     """
     wall_s = night.cluster.wall
-    night.cluster.wish = Flight(wall_s, wall_s + 86400, "operator")
+    night.cluster.wish = OwnerFlight(wall_s, wall_s + 86400, "operator")
     await night.steward().upload_offline_book(night.cluster.scene(), night.cluster.put)
     night.cluster.answers = False
-    await night.steward().alone()
+    await night.steward().work_without_etcd()
     assert (len(night.jo.notes), len(night.anna.notes)) == (0, 1)
     over = replace(night.cluster.wish, landed_wall_s=night.cluster.wall)
     night.cluster.wish = over if landed else None
     night.cluster.answers = True
     await night.steward("ams").upload_offline_book(night.cluster.scene(), night.cluster.put)
     night.cluster.answers = False
-    await night.steward("ams").alone()
+    await night.steward("ams").work_without_etcd()
     assert (len(night.jo.notes), len(night.anna.notes)) == (1, 1)
 
 
 async def test_who_is_removed_during_their_test_stops_nobody_else_s_alarm(night: Night) -> None:
     """Their address was wrong, and the right one was added as another person."""
     write_private(night.room / "heartbeat", "secret")
-    config = parse(TOML + '[people.jo]\nname = "Jo"\n', base=night.room, name="x")
+    config = parse_config(TOML + '[people.jo]\nname = "Jo"\n', base=night.room, name="x")
     one = night.steward(people=("jo",))
-    one._delivery.links = links_of(config, "ams", night.room)
+    one._delivery.links = build_ack_link_maker(config, "ams", night.room)
     await night.looks(one)
-    signal = Signal(ReachTested.code, "ana 1", Level.ALARM, "A test.", "x", "x", person="ana")
-    night.cluster.book = with_alert(night.book, signal, night.cluster.wall)
+    signal = AlertSignal(ReachTested.code, "ana 1", AlertLevel.ALARM, "A test.", "x", "x", person="ana")
+    night.cluster.book = add_alert(night.book, signal, night.cluster.wall)
     await night.outage(one)
     assert [each.title for each in night.jo.notes] == ["shop: Your customers can't save anything."]
 

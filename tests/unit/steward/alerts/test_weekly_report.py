@@ -5,14 +5,14 @@ from dataclasses import dataclass, field
 from datetime import UTC
 from typing import Any
 
-from flightmode.preflight.flight import Token
-from flightmode.preflight.flight_facts import Expected
-from flightmode.preflight.week import Week
-from flightmode.steward.alerts.weekly_report import Judging
+from flightmode.health.preflight import ExpiringToken
+from flightmode.health.preflight_facts import FlightExpectations
+from flightmode.health.weekly_readiness import WeekReadiness
+from flightmode.steward.alerts.weekly_report import WeeklyReportDuty
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
+from tests.unit.health.test_flight_facts import ALERTS, HISTORY, NOW, STATUS
 from tests.unit.parts.entry.rules.overviews import WELL
-from tests.unit.preflight.test_flight_facts import ALERTS, HISTORY, NOW, STATUS
 from tests.unit.views import STATE
 
 
@@ -27,7 +27,7 @@ class Cluster:
             "/history?count=200": HISTORY,
         }
     )
-    week: Week | None = None
+    week: WeekReadiness | None = None
 
     async def status(self) -> Any:
         return self.answers.get("/status")
@@ -35,21 +35,21 @@ class Cluster:
     async def ask(self, path: str) -> Any:
         return self.answers.get(path)
 
-    async def report(self, kind: type, duty: str) -> Any:
-        assert (kind, duty) == (Week, "week")
+    async def read_report(self, kind: type, duty: str) -> Any:
+        assert (kind, duty) == (WeekReadiness, "week")
         return self.week
 
     async def publish(self, value: Any) -> None:
         self.week = value
 
 
-async def no_tokens() -> Sequence[Token]:
+async def no_tokens() -> Sequence[ExpiringToken]:
     return ()
 
 
 async def test_each_look_counts_for_its_day_with_its_reasons() -> None:
     cluster = Cluster()
-    judge = Judging(cluster, Expected({}, ()), no_tokens, UTC, lambda: NOW)
+    judge = WeeklyReportDuty(cluster, FlightExpectations({}, ()), no_tokens, UTC, lambda: NOW)
     scene = DutyContext("wit", NOW, STATE, (), cluster)  # type: ignore[arg-type]
     for _ in range(2):
         await judge.work(scene)
@@ -69,7 +69,7 @@ async def test_each_look_counts_for_its_day_with_its_reasons() -> None:
 async def test_without_a_status_there_is_nothing_to_judge() -> None:
     """The alarms already report that no node answers."""
     cluster = Cluster(answers={})
-    judge = Judging(cluster, Expected({}, ()), no_tokens, UTC, lambda: NOW)
+    judge = WeeklyReportDuty(cluster, FlightExpectations({}, ()), no_tokens, UTC, lambda: NOW)
     await judge.work(DutyContext("wit", NOW, STATE, (), cluster))  # type: ignore[arg-type]
     assert cluster.week is None
 
@@ -78,7 +78,7 @@ async def test_the_web_entry_is_judged_without_a_test_record() -> None:
     for answers, is_go in (({"/entry": codec.to_data(WELL)}, True), ({}, False)):
         cluster = Cluster()
         cluster.answers |= answers
-        judge = Judging(cluster, Expected({}, (), has_entry=True), no_tokens, UTC, lambda: NOW)
+        judge = WeeklyReportDuty(cluster, FlightExpectations({}, (), has_entry=True), no_tokens, UTC, lambda: NOW)
         await judge.work(DutyContext("wit", NOW, STATE, (), cluster))  # type: ignore[arg-type]
         assert cluster.week is not None
         reasons = {each.name for each in cluster.week.days[0].reasons}

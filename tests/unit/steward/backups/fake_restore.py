@@ -13,22 +13,22 @@ from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 
 from flightmode.errors import ArchiveError, ArchiveRefused, PostgresError
-from flightmode.model.archive import (
-    Backup,
+from flightmode.model.backup_archive import (
+    BackupCatalog,
     BackupKind,
-    Branch,
-    Catalog,
-    Commit,
-    Contents,
+    BaseBackup,
     Lineage,
-    Replay,
-    Segment,
+    LineageBranch,
+    RecoveryOutcome,
+    RecoveryTarget,
+    RepositoryContents,
     StoredFile,
-    Target,
+    WalCommit,
+    WalSegment,
 )
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History
-from flightmode.repository.port import Archive
+from flightmode.model.timeline import TimelineHistory
+from flightmode.repository.port import BackupArchive
 from flightmode.steward.duty import DutyContext
 
 T = TypeVar("T")
@@ -40,22 +40,22 @@ Record = float | str
 
 
 def name_of(number: int, timeline: int = 1) -> str:
-    return Segment(timeline, number).name(SIZE)
+    return WalSegment(timeline, number).file_name(SIZE)
 
 
-def backup(number: int, ended_s: float, timeline: int = 1) -> Backup:
+def backup(number: int, ended_s: float, timeline: int = 1) -> BaseBackup:
     """Return a full backup that lies at the start of a segment."""
     at = Lsn(number * SIZE + 10)
-    return Backup(f"b{number}", BackupKind.FULL, ended_s - 1, ended_s, at, at, 1, 1, timeline)
+    return BaseBackup(f"b{number}", BackupKind.FULL, ended_s - 1, ended_s, at, at, 1, 1, timeline)
 
 
 @dataclass
 class Storage:
-    """The reading half of `Archive`."""
+    """The reading half of `BackupArchive`."""
 
     wal: dict[str, list[Record]]
-    backups: tuple[Backup, ...] = (backup(1, 5.0),)
-    branches: tuple[Branch, ...] = (Branch(History(1)),)
+    backups: tuple[BaseBackup, ...] = (backup(1, 5.0),)
+    branches: tuple[LineageBranch, ...] = (LineageBranch(TimelineHistory(1)),)
     refusals: Counter[str] = field(default_factory=Counter)
     """How many of the next requests for a segment are refused."""
     unreadable: dict[str, ArchiveError] = field(default_factory=dict)
@@ -65,24 +65,24 @@ class Storage:
     """When a segment was stored, by the storage's clock."""
 
     @property
-    def archive(self) -> Archive:
-        return cast(Archive, self)
+    def archive(self) -> BackupArchive:
+        return cast(BackupArchive, self)
 
-    def catalog(self) -> Catalog:
+    def catalog(self) -> BackupCatalog:
         lineage = Lineage(self.branches, max(each.history.timeline for each in self.branches))
         files = {x: StoredFile(self.uploads.get(x, 0.0), f"sum of {x}") for x in self.wal}
-        return Catalog(Contents("1", self.backups, SIZE), files, lineage, lineage)
+        return BackupCatalog(RepositoryContents("1", self.backups, SIZE), files, lineage, lineage)
 
-    async def contents(self) -> Contents:
+    async def read_contents(self) -> RepositoryContents:
         return self.catalog().contents
 
-    async def lineage(self) -> Lineage:
+    async def read_lineage(self) -> Lineage:
         return self.catalog().lineage
 
-    async def segments(self, folder: str = "") -> dict[str, StoredFile]:
+    async def list_segments(self, folder: str = "") -> dict[str, StoredFile]:
         return {name: at for name, at in self.catalog().files.items() if name.startswith(folder)}
 
-    async def fetch(self, name: str, into: Path, checksum: str | None = None) -> None:
+    async def fetch_segment(self, name: str, into: Path, checksum: str | None = None) -> None:
         assert checksum == f"sum of {name}", "a segment must be checked against its checksum"
         if self.refusals[name] > 0:
             self.refusals[name] -= 1
@@ -101,7 +101,7 @@ def _write(path: Path, content: object) -> None:
 
 
 def _records(segment: Path) -> list[tuple[Lsn, Record]]:
-    begin = Segment.parse(segment.name, SIZE).begin(SIZE)
+    begin = WalSegment.parse(segment.name, SIZE).start_lsn(SIZE)
     found = enumerate(json.loads(segment.read_text()), 1)
     return [(Lsn(begin + 100 * at), record) for at, record in found]
 
@@ -120,18 +120,18 @@ class Server:
     def data_dir(self) -> Path:
         return self.spool / "data"
 
-    async def make_room(self) -> None:
+    async def reset_directories(self) -> None:
         self.did.append("emptied")
 
-    def check_room(self, needed: int) -> None:
+    def check_free_space(self, needed: int) -> None:
         self.did.append("room")
 
-    def check_apart(self, wall_s: float | None) -> None:
+    def check_tablespace_clash(self, wall_s: float | None) -> None:
         self.did.append("apart")
 
     async def replay(
-        self, target: Target, serve: Callable[[str], Awaitable[Path | str | None]]
-    ) -> Replay:
+        self, target: RecoveryTarget, serve: Callable[[str], Awaitable[Path | str | None]]
+    ) -> RecoveryOutcome:
         self.did.append("recovered")
         self.replayed, dropped, number = [], tuple[str, ...](), int(self.data_dir.read_text())
         while (segment := await _any_timeline(serve, number, target.timeline)) is not None:
@@ -140,25 +140,25 @@ class Server:
                     return self._ran_out(target, lsn, dropped)
                 late = isinstance(record, float) and record > (target.wall_s or record)
                 if late or (target.before is not None and lsn >= target.before):
-                    return Replay(lsn, max(self.replayed, default=None), dropped)
+                    return RecoveryOutcome(lsn, max(self.replayed, default=None), dropped)
                 dropped = ("shop",) if record == DROP else ()
                 self.replayed += [record] if isinstance(record, float) else []
             number += 1
         return self._ran_out(target, Lsn(number * SIZE), dropped)
 
-    def _ran_out(self, target: Target, at: Lsn, dropped: tuple[str, ...]) -> Replay:
+    def _ran_out(self, target: RecoveryTarget, at: Lsn, dropped: tuple[str, ...]) -> RecoveryOutcome:
         last_s = max(self.replayed, default=None)
-        if target != Target(target.timeline):
-            return Replay(None, last_s)
-        return Replay(at, last_s, dropped)
+        if target != RecoveryTarget(target.timeline):
+            return RecoveryOutcome(None, last_s)
+        return RecoveryOutcome(at, last_s, dropped)
 
-    async def commits(self, segment: Path) -> list[Commit]:
-        return [Commit(lsn, at) for lsn, at in _records(segment) if isinstance(at, float)]
+    async def read_commits(self, segment: Path) -> list[WalCommit]:
+        return [WalCommit(lsn, at) for lsn, at in _records(segment) if isinstance(at, float)]
 
-    async def with_room(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run_with_disk_guard(self, work: Coroutine[Any, Any, T]) -> T:
         return await work
 
-    async def look_through(self) -> None:
+    async def verify_all_data(self) -> None:
         if self.damaged:
             raise PostgresError("an index is damaged")
         self.did.append("sound")
@@ -167,9 +167,7 @@ class Server:
         self.did.append("removed")
 
 
-async def _any_timeline(
-    serve: Callable[[str], Awaitable[Path | str | None]], number: int, newest: int
-) -> Path | None:
+async def _any_timeline(serve: Callable[[str], Awaitable[Path | str | None]], number: int, newest: int) -> Path | None:
     """PostgreSQL takes an older timeline's segment if the right one can't be had."""
     for timeline in range(newest, 0, -1):
         if isinstance(found := await serve(name_of(number, timeline)), Path):
@@ -183,10 +181,10 @@ class Reports:
 
     known: dict[type, Any]
 
-    async def report(self, kind: type[T], _: str) -> T | None:
+    async def read_report(self, kind: type[T], _: str) -> T | None:
         return self.known.get(kind)
 
-    wish = report
+    wish = read_report
 
     async def publish(self, report: object) -> None:
         self.known[type(report)] = report

@@ -5,23 +5,23 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.alert.backups import backup_signals
-from flightmode.alert.signal import Level
-from flightmode.api.routes.backups import ask_for_rehearsal
-from flightmode.cli.show import backups_view
+from flightmode.alert.backup_signals import backup_signals
+from flightmode.alert.signal import AlertLevel
+from flightmode.api.routes.backups import request_rehearsal
+from flightmode.cli.output import render_backup_status
 from flightmode.errors import ArchiveError, ArchiveUnreachable
-from flightmode.model.archive import (
+from flightmode.model.backup_archive import (
     ARCHIVE_DUTY,
     REHEARSAL_DUTY,
-    Cause,
-    Gap,
+    ArchiveGap,
+    ArchiveGapCause,
     RehearsalReport,
-    Segment,
     StoredFile,
+    WalSegment,
 )
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History, Switch, file_name, text_of
-from flightmode.operations.checks.not_green import concerns
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch, history_file_name, render_history_file
+from flightmode.operations.checks.status_concerns import list_concerns
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.repository import MemoryArchive
@@ -34,10 +34,10 @@ HOUR = 3600.0
 
 
 def name(number: int, timeline: int = 1) -> str:
-    return Segment(timeline, number).name(SIZE)
+    return WalSegment(timeline, number).file_name(SIZE)
 
 
-async def gaps(stage: Stage, after_s: float = 0.0) -> list[tuple[int, int, Cause]]:
+async def gaps(stage: Stage, after_s: float = 0.0) -> list[tuple[int, int, ArchiveGapCause]]:
     stage.world.now += after_s
     lineage = (await stage.stored(2)).lineage
     assert lineage is not None
@@ -47,7 +47,7 @@ async def gaps(stage: Stage, after_s: float = 0.0) -> list[tuple[int, int, Cause
 
 async def alarms(stage: Stage) -> list[str]:
     found = backup_signals(await stage.stored(), await stage.kept(), None, DAY, stage.world.now)
-    return [each.code for each in found if each.level is Level.ALARM]
+    return [each.code for each in found if each.level is AlertLevel.ALARM]
 
 
 @pytest.fixture
@@ -63,12 +63,12 @@ async def old(stage: Stage) -> Stage:
 async def test_a_deleted_segment_is_a_gap_and_an_alarm_until_it_is_back(old: Stage) -> None:
     (whole,) = (await old.answer())["spans"]
     taken = old.repository.stored.pop(name(3))
-    assert await gaps(old, HOUR) == [(3, 4, Cause.MISSING)]
+    assert await gaps(old, HOUR) == [(3, 4, ArchiveGapCause.MISSING)]
     assert await alarms(old) == ["FM978"]
     found = await old.answer()
     assert found["spans"][-1]["from_wall_s"] > found["backups"][-1]["ended_wall_s"]
-    assert concerns({"findings": [], "backups": found}) == ["stored WAL is missing or damaged"]
-    assert any("flightmode explain FM978" in line.plain for line in backups_view(found))
+    assert list_concerns({"findings": [], "backups": found}) == ["stored WAL is missing or damaged"]
+    assert any("flightmode explain FM978" in line.plain for line in render_backup_status(found))
     assert len(old.repository.copies) == 2, "the newest backup does not need that segment"
     old.repository.stored[name(3)] = taken
     assert (await gaps(old, HOUR), await alarms(old)) == ([], [])
@@ -78,9 +78,12 @@ async def test_a_deleted_segment_is_a_gap_and_an_alarm_until_it_is_back(old: Sta
 async def test_the_alarm_ends_after_a_day_unless_more_disappears(old: Stage) -> None:
     del old.repository.stored[name(3)]
     await gaps(old, HOUR)
-    assert (await gaps(old, DAY), await alarms(old)) == ([(3, 4, Cause.MISSING)], [])
+    assert (await gaps(old, DAY), await alarms(old)) == ([(3, 4, ArchiveGapCause.MISSING)], [])
     del old.repository.stored[name(4)]
-    assert (await gaps(old, HOUR), await alarms(old)) == ([(3, 5, Cause.MISSING)], ["FM978"])
+    assert (await gaps(old, HOUR), await alarms(old)) == (
+        [(3, 5, ArchiveGapCause.MISSING)],
+        ["FM978"],
+    )
 
 
 @pytest.mark.parametrize("asked", [False, True], ids=["next day", "rehearsal"])
@@ -91,41 +94,41 @@ async def test_the_read_back_finds_a_segment_that_cannot_be_read(
     rotten = {name(2)}
 
     class Rotting(MemoryArchive):
-        async def fetch(self, name: str, into: Path, checksum: str | None = None) -> None:
+        async def fetch_segment(self, name: str, into: Path, checksum: str | None = None) -> None:
             if name in rotten:
                 raise error("zst error")
-            await super().fetch(name, into, checksum)
+            await super().fetch_segment(name, into, checksum)
 
     old.restart(Rotting)
     assert await gaps(old) == [], "a listing does not show it"
     if asked:
-        await ask_for_rehearsal(MemoryStore(old.world.cluster), "main", "ada")
-    assert await gaps(old, 0.0 if asked else DAY) == [(2, 3, Cause.DAMAGED)]
+        await request_rehearsal(MemoryStore(old.world.cluster), "main", "ada")
+    assert await gaps(old, 0.0 if asked else DAY) == [(2, 3, ArchiveGapCause.DAMAGED)]
     assert await alarms(old) == ["FM978"]
     old.restart(Rotting)
-    assert await gaps(old) == [(2, 3, Cause.DAMAGED)], "a new steward does not forget it"
+    assert await gaps(old) == [(2, 3, ArchiveGapCause.DAMAGED)], "a new steward does not forget it"
     rotten.clear()
     assert await gaps(old, HOUR) == []
 
 
 async def test_the_read_back_compares_the_checksum(old: Stage) -> None:
-    listed = await old.archive().segments()
+    listed = await old.archive().list_segments()
 
     class Listed(MemoryArchive):
-        async def segments(self, folder: str = "") -> dict[str, StoredFile]:
-            return await super().segments(folder) | listed
+        async def list_segments(self, folder: str = "") -> dict[str, StoredFile]:
+            return await super().list_segments(folder) | listed
 
     old.restart(Listed)
     await old.stored()
     old.repository.stored[name(2)] = (b"one flipped byte", 0.0)
-    assert await gaps(old, DAY) == [(2, 3, Cause.DAMAGED)]
+    assert await gaps(old, DAY) == [(2, 3, ArchiveGapCause.DAMAGED)]
 
 
 async def test_an_outage_during_the_read_back_is_no_damage(old: Stage) -> None:
     class Failing(MemoryArchive):
-        async def fetch(self, name: str, into: Path, checksum: str | None = None) -> None:
+        async def fetch_segment(self, name: str, into: Path, checksum: str | None = None) -> None:
             old.repository.answers = False
-            await super().fetch(name, into, checksum)
+            await super().fetch_segment(name, into, checksum)
 
     old.restart(Failing)
     await old.stored()
@@ -141,7 +144,7 @@ async def test_another_file_under_the_name_of_ours_is_a_gap(stage: Stage, restar
     stage.repository.stored[name(2)] = (b"another history", stage.world.now)
     if restarts:
         stage.restart()
-    assert await gaps(stage) == [(2, 3, Cause.FOREIGN)]
+    assert await gaps(stage) == [(2, 3, ArchiveGapCause.FOREIGN)]
     assert await alarms(stage) == ["FM978"]
     await stage.stored(10)
     assert len(stage.repository.copies) == 2, "one full backup closes the gap"
@@ -152,7 +155,7 @@ async def test_another_file_under_the_name_of_ours_is_a_gap(stage: Stage, restar
 async def test_files_ahead_of_us_are_an_alarm_at_once_and_cost_one_backup(stage: Stage) -> None:
     for number in range(3, 9):
         stage.repository.stored[name(number)] = (b"another history", stage.world.now)
-    assert await gaps(stage, HOUR) == [(3, 9, Cause.FOREIGN)]
+    assert await gaps(stage, HOUR) == [(3, 9, ArchiveGapCause.FOREIGN)]
     assert await alarms(stage) == ["FM978"]
     stage.server.write(2)
     last_s = (await stage.stored()).newest_wall_s
@@ -168,7 +171,7 @@ async def test_files_ahead_of_us_are_an_alarm_at_once_and_cost_one_backup(stage:
 
 async def test_files_ahead_of_us_cost_nothing_if_they_are_removed_in_time(stage: Stage) -> None:
     stage.repository.stored[name(3)] = (b"another history", stage.world.now)
-    assert await gaps(stage, HOUR) == [(3, 4, Cause.FOREIGN)]
+    assert await gaps(stage, HOUR) == [(3, 4, ArchiveGapCause.FOREIGN)]
     del stage.repository.stored[name(3)]
     stage.server.write(4)
     assert await gaps(stage) == []
@@ -197,21 +200,24 @@ async def test_a_storage_that_looks_empty_makes_the_nodes_keep_their_wal(stage: 
 @pytest.mark.parametrize("failed_over", [False, True])
 async def test_an_upgrade_makes_no_alarm_of_an_old_gap(old: Stage, failed_over: bool) -> None:
     """The older release has recorded no lineage, and its report has none."""
-    gap = Gap(Lsn(3 * SIZE), Lsn(4 * SIZE), old.world.now - 200)
+    gap = ArchiveGap(Lsn(3 * SIZE), Lsn(4 * SIZE), old.world.now - 200)
     report = codec.dump(replace(await old.stored(), gaps=(gap,), lineage=None))
-    put = Put(keys.report("main", ARCHIVE_DUTY), report)
+    put = Put(keys.duty_report("main", ARCHIVE_DUTY), report)
     await MemoryStore(old.world.cluster).commit((), (put,))
     old.repository.lineages.clear()
     del old.repository.stored[name(3)]
     if failed_over:
-        old.server.history = History(2, (Switch(1, old.server.position()),))
-        old.repository.stored[file_name(2)] = (text_of(old.server.history).encode(), old.world.now)
+        old.server.history = TimelineHistory(2, (TimelineSwitch(1, old.server.position()),))
+        old.repository.stored[history_file_name(2)] = (
+            render_history_file(old.server.history).encode(),
+            old.world.now,
+        )
     before = await old.answer()
     assert (len(before["backups"]), len(before["spans"]), before["wal_damage"]) == (2, 2, None)
     old.restart()
     found = await old.stored()
     assert (found.sought, found.newest_wall_s) == ((), old.world.now)
-    assert (await gaps(old, HOUR), await alarms(old)) == ([(3, 4, Cause.LOST)], [])
+    assert (await gaps(old, HOUR), await alarms(old)) == ([(3, 4, ArchiveGapCause.LOST)], [])
     assert len(old.repository.copies) == 2
 
 
@@ -238,12 +244,12 @@ async def test_another_storage_begins_without_an_alarm_and_without_a_rehearsal(
     before = await stage.stored()
     now_s, label = stage.world.now, (await stage.kept()).backups[0].label
     tried = codec.dump(RehearsalReport("fra", now_s, now_s, 1, passed=label))
-    put = Put(keys.report("main", REHEARSAL_DUTY), tried)
+    put = Put(keys.duty_report("main", REHEARSAL_DUTY), tried)
     await MemoryStore(stage.world.cluster).commit((), (put,))
     assert (await stage.answer())["rehearsed_wall_s"] == now_s
     empty(stage)
     stored = codec.dump(replace(before, place="old"))
-    put = Put(keys.report("main", ARCHIVE_DUTY), stored)
+    put = Put(keys.duty_report("main", ARCHIVE_DUTY), stored)
     await MemoryStore(stage.world.cluster).commit((), (put,))
     stage.restart()
     await stage.stored(4)
@@ -263,4 +269,4 @@ async def test_backups_that_keep_failing_are_a_warning_although_the_wal_is_store
         found = backup_signals(stored, await stage.kept(), None, HOUR, stage.world.now)
         assert [each.code for each in found] == codes
     status = {"findings": [], "backups": await stage.answer()}
-    assert concerns(status) == ["no backup has succeeded for two days"]
+    assert list_concerns(status) == ["no backup has succeeded for two days"]

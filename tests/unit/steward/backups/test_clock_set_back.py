@@ -6,12 +6,12 @@ from typing import TypeVar
 
 import pytest
 
-from flightmode.backup.due import Plan
-from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupReport, WalReport
-from flightmode.model.timeline import History, Switch
-from flightmode.preflight.machine_load import Readings
-from flightmode.steward.backups.archive_wal import KeepArchive
-from flightmode.steward.backups.base_backup import BackUp
+from flightmode.backup.schedule import BackupSchedule
+from flightmode.health.machine_load import MachineReadings
+from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupReport, WalReport
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.steward.backups.archive_wal import WalArchiveDuty
+from flightmode.steward.backups.base_backup import BaseBackupDuty
 from flightmode.steward.duty import DutyContext
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.unit.steward.test_duties import DAY, Reader, Server
@@ -27,14 +27,14 @@ class Desk:
     duty: str
     said: dict[str, object]
 
-    async def report(self, kind: type[T], duty: str) -> T | None:
+    async def read_report(self, kind: type[T], duty: str) -> T | None:
         found = self.said.get(duty)
         return found if isinstance(found, kind) else None
 
-    async def wish(self, kind: type[T], duty: str) -> T | None:
+    async def read_request(self, kind: type[T], duty: str) -> T | None:
         return None
 
-    async def readings(self) -> tuple[Readings, ...]:
+    async def read_readings(self) -> tuple[MachineReadings, ...]:
         return ()
 
     async def publish(self, value: object) -> None:
@@ -54,8 +54,8 @@ class Leader:
         self.server = Server(self.wal)
         place = self.server.position
         archive = MemoryArchive(self.repository, "1", self.wal, lambda: self.wall_s, place)
-        self._keep = KeepArchive(self.server, archive, Reader(self.wal / "spool"))
-        self._back_up = BackUp(self.server, archive, Plan(7 * DAY, DAY, 2))
+        self._keep = WalArchiveDuty(self.server, archive, Reader(self.wal / "spool"))
+        self._back_up = BaseBackupDuty(self.server, archive, BackupSchedule(7 * DAY, DAY, 2))
 
     async def turns(self, count: int) -> tuple[WalReport, BackupReport]:
         """Run both duties `count` times, a minute apart, and return their reports."""
@@ -100,21 +100,24 @@ async def test_no_moment_counts_as_stored_that_is_yet_to_come(leader: Leader) ->
     await leader.turns(3)
     leader.wall_s += 7200
     for timeline in (1, 2):
-        switches = (*leader.server.history.ancestors, Switch(timeline, leader.server.position()))
-        leader.server.history = History(timeline + 1, switches)
+        switches = (
+            *leader.server.history.ancestors,
+            TimelineSwitch(timeline, leader.server.position()),
+        )
+        leader.server.history = TimelineHistory(timeline + 1, switches)
         leader.server.write(1)
         await leader.turns(2)
     leader.wall_s -= 7200
     stored, _ = await leader.turns(1)
     assert stored.newest_wall_s == leader.wall_s
-    assert (leader.repository.lineages[3].live.newest_wall_s or 0.0) <= leader.wall_s
+    assert (leader.repository.lineages[3].live_branch.newest_wall_s or 0.0) <= leader.wall_s
 
 
 async def test_a_forced_failover_with_a_clock_ahead_can_be_restored(leader: Leader) -> None:
     leader.wall_s -= 7200
     await leader.turns(3)
     leader.wall_s += 7200
-    leader.server.history = History(3, (Switch(1, leader.server.position()),))
+    leader.server.history = TimelineHistory(3, (TimelineSwitch(1, leader.server.position()),))
     leader.server.write(1)
     await leader.turns(2)
     leader.wall_s -= 7200

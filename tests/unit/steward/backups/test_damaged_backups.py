@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.cli.show import backups_view
+from flightmode.cli.output import render_backup_status
 from flightmode.errors import ArchiveError, PagesDamaged
-from flightmode.model.archive import BACKUP_DUTY, BackupKind, Segment
-from flightmode.model.pages import DamagedFile, PageReport, report_name
-from flightmode.operations.checks.not_green import concerns
+from flightmode.model.backup_archive import BACKUP_DUTY, BackupKind, WalSegment
+from flightmode.model.damaged_pages import DamagedFile, PageReport, page_report_name
+from flightmode.operations.checks.status_concerns import list_concerns
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryStore
@@ -27,10 +27,10 @@ async def test_backup_now_fails_and_the_good_backup_stays(stage: Stage) -> None:
             await Person(stage, [stage.steward]).backs_up(full=True)
     assert (await stage.kept()).backups == before
     found = await stage.answer()
-    restorable, damage = (line.plain for line in backups_view(found))
+    restorable, damage = (line.plain for line in render_backup_status(found))
     assert "the latest restorable point" in restorable
     assert "has damaged pages" in damage
-    assert concerns({"findings": [], "backups": found}) == ["the database has damaged pages"]
+    assert list_concerns({"findings": [], "backups": found}) == ["the database has damaged pages"]
 
 
 async def test_backup_now_fails_on_a_release_that_hides_the_damage(stage: Stage) -> None:
@@ -66,7 +66,7 @@ async def test_with_only_damaged_backups_nothing_is_restorable_but_wal_is_stored
     await stage.stored(2)
     stage.server.write(2)
     assert (await stage.stored()).newest_wall_s is None
-    assert Segment(1, 3).name(SIZE) in stage.repository.stored
+    assert WalSegment(1, 3).file_name(SIZE) in stage.repository.stored
     assert "there is no good backup" in str((await stage.answer())["damage"])
 
 
@@ -74,7 +74,7 @@ async def test_an_old_report_of_the_wal_claims_nothing_without_a_backup(stage: S
     stage.server.write(1)
     assert (await stage.stored()).newest_wall_s is not None
     empty = codec.dump(replace(await stage.kept(), backups=()))
-    put = Put(keys.report("main", BACKUP_DUTY), empty)
+    put = Put(keys.duty_report("main", BACKUP_DUTY), empty)
     await MemoryStore(stage.world.cluster).commit((), (put,))
     assert (await stage.answer())["newest_wall_s"] is None
     stage.repository.copies.clear()
@@ -83,7 +83,7 @@ async def test_an_old_report_of_the_wal_claims_nothing_without_a_backup(stage: S
 
 async def test_backup_now_succeeds_while_only_the_other_node_has_the_damage(stage: Stage) -> None:
     report = PageReport("fra", stage.world.now, (DamagedFile("base/5/7", "table orders"),))
-    put = Put(keys.report("main", report_name("fra")), codec.dump(report))
+    put = Put(keys.duty_report("main", page_report_name("fra")), codec.dump(report))
     await MemoryStore(stage.world.cluster).commit((), (put,))
     found = await Person(stage, [stage.steward]).backs_up(full=True)
     assert "The copy on fra is damaged: table orders" in found["damage"]

@@ -5,15 +5,15 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.api.routes.backups import BackupWish, ask_for_backup
-from flightmode.backup.due import Plan
+from flightmode.api.routes.backups import BackupWish, request_backup
+from flightmode.backup.schedule import BackupSchedule
 from flightmode.cli.commands import backup as command
-from flightmode.cli.show import backups_view, out
-from flightmode.model.archive import REHEARSAL_DUTY, BackupKind, RehearsalReport, Segment
+from flightmode.cli.output import out, render_backup_status
+from flightmode.model.backup_archive import REHEARSAL_DUTY, BackupKind, RehearsalReport, WalSegment
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History, Switch
-from flightmode.steward.backups.base_backup import BackUp
-from flightmode.steward.duty import Duty, Where
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.steward.backups.base_backup import BaseBackupDuty
+from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.repository import MemoryArchive
@@ -29,7 +29,7 @@ def labels(stage: Stage) -> list[str]:
 
 async def has_passed(stage: Stage, label: str) -> None:
     report = codec.dump(RehearsalReport("fra", stage.world.now, stage.world.now, 1, passed=label))
-    put = Put(keys.report("main", REHEARSAL_DUTY), report)
+    put = Put(keys.duty_report("main", REHEARSAL_DUTY), report)
     await MemoryStore(stage.world.cluster).commit((), (put,))
 
 
@@ -37,9 +37,12 @@ async def test_four_requested_backups_and_a_rehearsal_keep_the_last_22_days(stag
     archive = stage.archive()
     stage.steward = stage.world.steward(
         "ams",
-        Duty("archive", Where.LEADER, 1.0, keeper(stage.server, archive, stage.world).work),
+        Duty("archive", DutyPlacement.LEADER, 1.0, keeper(stage.server, archive, stage.world).work),
         Duty(
-            "backups", Where.LEADER, 1.0, BackUp(stage.server, archive, Plan(7 * DAY, DAY, 4)).work
+            "backups",
+            DutyPlacement.LEADER,
+            1.0,
+            BaseBackupDuty(stage.server, archive, BackupSchedule(7 * DAY, DAY, 4)).work,
         ),
     )
     for _ in range(22):
@@ -65,10 +68,10 @@ async def test_a_backup_counts_only_when_its_wal_is_stored(stage: Stage) -> None
     before, may_push = labels(stage), False
 
     class Refusing(MemoryArchive):
-        async def push(self, path: Path) -> None:
+        async def push_segment(self, path: Path) -> None:
             stage.repository.answers = may_push
             try:
-                await super().push(path)
+                await super().push_segment(path)
             finally:
                 stage.repository.answers = True
 
@@ -77,9 +80,7 @@ async def test_a_backup_counts_only_when_its_wal_is_stored(stage: Stage) -> None
             await super().back_up(kind, spread_s)
 
     stage.restart(Refusing)
-    asked = await ask_for_backup(
-        MemoryStore(stage.world.cluster), "main", BackupWish(full=True), ""
-    )
+    asked = await request_backup(MemoryStore(stage.world.cluster), "main", BackupWish(full=True), "")
     await stage.stored(5)
     found = await stage.answer()
     assert (labels(stage)[:-1], [each["label"] for each in found["backups"]]) == (before, before)
@@ -100,7 +101,7 @@ async def test_nothing_expires_for_a_backup_whose_wal_has_just_disappeared(stage
     newest = stage.repository.copies[-1]
     longer = replace(newest.backup, start=Lsn(newest.backup.stop - 1))
     stage.repository.copies[-1] = replace(newest, backup=longer)
-    del stage.repository.stored[Segment(1, longer.start // SIZE).name(SIZE)]
+    del stage.repository.stored[WalSegment(1, longer.start // SIZE).file_name(SIZE)]
     await has_passed(stage, labels(stage)[1])
     await stage.stored()
     assert labels(stage)[0] == first
@@ -130,7 +131,10 @@ async def gone_back(stage: Stage) -> Stage:
 
     stage.server.write(4)
     await stage.backs_up()
-    stage.server.history, stage.server.number = History(3, (Switch(1, Lsn(3 * SIZE)),)), 3
+    stage.server.history, stage.server.number = (
+        TimelineHistory(3, (TimelineSwitch(1, Lsn(3 * SIZE)),)),
+        3,
+    )
     await stage.world.leads("ams", 2)
     stage.restart(OnTimeline)
     stage.server.write(1)
@@ -152,10 +156,10 @@ async def test_the_list_shows_an_abandoned_period_and_the_status_does_not_nag(
 ) -> None:
     found = await gone_back.answer()
     assert [each["abandoned"] for each in found["spans"]] == [True, False]
-    (line,) = backups_view(found)
+    (line,) = render_backup_status(found)
     assert line.plain.startswith("backups: the latest restorable point is 0")
     with out.capture() as shown:
-        command._show(found, 0.0)
+        command._print_backups(found, 0.0)
     _, abandoned = shown.get().split("abandoned by a restore in place or a forced failover:\n")
     assert [each[:12] for each in abandoned.splitlines() if "any second" in each] == [
         "  any second",
@@ -172,7 +176,7 @@ async def test_with_no_usable_backup_no_line_says_that_anything_can_be_restored(
     stage.world.now += 3600
     assert (await stage.stored(2)).newest_wall_s is None
     with out.capture() as shown:
-        command._show(await stage.answer(), 0.0)
+        command._print_backups(await stage.answer(), 0.0)
     first, rest = shown.get().split("\n", 1)
     assert first == "backups: none of them can be restored"
     assert "all earlier backups have disappeared" in rest
@@ -187,22 +191,25 @@ async def test_a_damaged_first_backup_gets_its_wal(stage: Stage) -> None:
     await stage.stored(3)
     stage.server.write(2)
     await stage.stored()
-    assert Segment(1, 2).name(SIZE) in stage.repository.stored
+    assert WalSegment(1, 2).file_name(SIZE) in stage.repository.stored
 
 
 async def test_a_new_backup_is_proven_in_rounds_of_one_second(stage: Stage) -> None:
     archive = stage.archive()
-    keep, back_up = keeper(stage.server, archive, stage.world), BackUp(stage.server, archive, PLAN)
+    keep, back_up = (
+        keeper(stage.server, archive, stage.world),
+        BaseBackupDuty(stage.server, archive, PLAN),
+    )
     stage.steward = stage.world.steward(
         "ams",
-        Duty("archive", Where.LEADER, 5.0, keep.work, urgent=back_up.is_proving),
-        Duty("backups", Where.LEADER, 5.0, back_up.work, urgent=back_up.is_proving),
+        Duty("archive", DutyPlacement.LEADER, 5.0, keep.work, urgent=back_up.is_awaiting_proof),
+        Duty("backups", DutyPlacement.LEADER, 5.0, back_up.work, urgent=back_up.is_awaiting_proof),
     )
     await stage.stored(2)
     wish = BackupWish(full=False)
-    asked = await ask_for_backup(MemoryStore(stage.world.cluster), "main", wish, "ada")
+    asked = await request_backup(MemoryStore(stage.world.cluster), "main", wish, "ada")
     await stage.stored()
     assert (await stage.kept()).wish is None
     await stage.stored(3, apart_s=1)
     assert (await stage.kept()).wish == asked.id
-    assert not back_up.is_proving(stage.world.now)
+    assert not back_up.is_awaiting_proof(stage.world.now)

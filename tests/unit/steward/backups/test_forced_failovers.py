@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.model.archive import ARCHIVE_DUTY, WalReport
+from flightmode.model.backup_archive import ARCHIVE_DUTY, WalReport
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History, Switch, file_name
-from flightmode.steward.backups.archive_wal import KeepArchive
-from flightmode.steward.duty import Duty, Where
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch, history_file_name
+from flightmode.steward.backups.archive_wal import WalArchiveDuty
+from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.loop import Steward
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.unit.steward.test_duties import SIZE, Reader, Server, Stage, World
@@ -18,8 +18,8 @@ from tests.unit.steward.test_duties import SIZE, Reader, Server, Stage, World
 async def test_a_look_that_failed_is_repeated(tmp_path: Path, restarts: bool) -> None:
     world, repository, server = World(now=1e9), MemoryRepository(owner="1"), Server(tmp_path)
     await world.leads("ams", 2)
-    server.history, server.number = History(2, (Switch(1, Lsn(SIZE)),)), 2
-    repository.stored[file_name(2)] = (f"1\t{Lsn(SIZE)}\tno target\n".encode(), 1e9 - 500)
+    server.history, server.number = TimelineHistory(2, (TimelineSwitch(1, Lsn(SIZE)),)), 2
+    repository.stored[history_file_name(2)] = (f"1\t{Lsn(SIZE)}\tno target\n".encode(), 1e9 - 500)
     archive = MemoryArchive(repository, "1", tmp_path, lambda: world.now, server.position)
     forced: tuple[float, ...] | None = None
 
@@ -28,8 +28,8 @@ async def test_a_look_that_failed_is_repeated(tmp_path: Path, restarts: bool) ->
 
     def start() -> Steward:
         reader = Reader(tmp_path / "spool")
-        keep = KeepArchive(server, archive, reader, lambda: world.now, read_forced=read_forced)
-        return world.steward("ams", Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, keep.work))
+        keep = WalArchiveDuty(server, archive, reader, lambda: world.now, read_forced=read_forced)
+        return world.steward("ams", Duty(ARCHIVE_DUTY, DutyPlacement.LEADER, 1.0, keep.work))
 
     stage = Stage(world, server, repository, start())
     report: WalReport = await stage.stored(2)

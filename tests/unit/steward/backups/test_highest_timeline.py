@@ -2,14 +2,14 @@
 
 from functools import partial
 
-from flightmode.model.archive import ARCHIVE_DUTY, Branch, Lineage, WalReport
+from flightmode.model.backup_archive import ARCHIVE_DUTY, Lineage, LineageBranch, WalReport
 from flightmode.model.lsn import NOWHERE
-from flightmode.model.timeline import History, StoredTimeline
+from flightmode.model.timeline import StoredTimeline, TimelineHistory
 from flightmode.steward.backups import highest_timeline
-from flightmode.steward.duty import Duty, Where
+from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
-from flightmode.store.tracker import Tracker
+from flightmode.store.view_tracker import StoreViewTracker
 from simulator.memory.store import MemoryStore
 from tests.unit.steward.test_duties import World, looks
 
@@ -18,14 +18,14 @@ async def test_the_agents_see_the_highest_number_that_was_reported() -> None:
     world = World()
     await world.leads("ams", 1)
     store = MemoryStore(world.cluster)
-    work = partial(highest_timeline.publish, "main", store)
-    steward = world.steward("ams", Duty(highest_timeline.NAME, Where.EVERYWHERE, 1.0, work))
-    tracker = Tracker(store, "main", lambda: world.now)
+    work = partial(highest_timeline.publish_highest_timeline, "main", store)
+    steward = world.steward("ams", Duty(highest_timeline.NAME, DutyPlacement.EVERYWHERE, 1.0, work))
+    tracker = StoreViewTracker(store, "main", lambda: world.now)
 
     async def seen_after(system: str, highest: int | None) -> StoredTimeline | None:
-        lineage = None if highest is None else Lineage((Branch(History(1)),), highest)
+        lineage = None if highest is None else Lineage((LineageBranch(TimelineHistory(1)),), highest)
         report = codec.dump(WalReport("ams", world.now, system, NOWHERE, lineage=lineage))
-        await store.commit((), (Put(keys.report("main", ARCHIVE_DUTY), report),))
+        await store.commit((), (Put(keys.duty_report("main", ARCHIVE_DUTY), report),))
         world.now += 10
         await looks(steward)
         return (await tracker.read()).stored_timeline

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from flightmode.model.archive import ARCHIVE_DUTY, Segment
-from flightmode.steward.backups.archive_wal import KeepArchive
-from flightmode.steward.duty import Duty, Where
+from flightmode.model.backup_archive import ARCHIVE_DUTY, WalSegment
+from flightmode.steward.backups.archive_wal import WalArchiveDuty
+from flightmode.steward.duty import Duty, DutyPlacement
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.unit.steward.test_duties import SIZE, Reader, Server, Stage, World, leader
 
@@ -16,7 +16,7 @@ async def test_only_a_stanza_without_a_lineage_inherits(tmp_path: Path) -> None:
     archive = MemoryArchive(repository, "1", tmp_path, lambda: world.now, server.position)
     stage = Stage(world, server, repository, leader(world, server, archive))
     await stage.stored(3)
-    dropped, asked = Segment(1, server.number).name(SIZE), list[str]()
+    dropped, asked = WalSegment(1, server.number).file_name(SIZE), list[str]()
     server.write(2)
     await stage.stored()
     content = repository.stored.pop(dropped)
@@ -29,8 +29,8 @@ async def test_only_a_stanza_without_a_lineage_inherits(tmp_path: Path) -> None:
 
     def restart() -> None:
         reader = Reader(tmp_path / "spool")
-        keep = KeepArchive(server, archive, reader, lambda: world.now, inherit=inherit)
-        stage.steward = world.steward("ams", Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, keep.work))
+        keep = WalArchiveDuty(server, archive, reader, lambda: world.now, inherit=inherit)
+        stage.steward = world.steward("ams", Duty(ARCHIVE_DUTY, DutyPlacement.LEADER, 1.0, keep.work))
 
     repository.lineages.clear()
     restart()

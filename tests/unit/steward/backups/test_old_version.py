@@ -6,17 +6,22 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.backup.recovery import must_reach, plan
-from flightmode.backup.stanzas import born_from, clear_choice, ended_by_upgrade, with_upgrades
+from flightmode.backup.restore_plan import plan_restore, required_end_lsn
+from flightmode.backup.stanzas import (
+    add_upgrades_to_ancestry,
+    choose_cluster_to_restore,
+    new_cluster_ancestry,
+    stanzas_ended_by_upgrade,
+)
 from flightmode.errors import ArchiveUnreachable
-from flightmode.model.archive import REHEARSAL_DUTY, Lineage, RehearsalReport, Segment
+from flightmode.model.backup_archive import REHEARSAL_DUTY, Lineage, RehearsalReport, WalSegment
 from flightmode.model.lsn import Lsn
-from flightmode.model.major_upgrade import Phase, Upgrade
-from flightmode.model.stanza import Birth, StoredCluster, Upgraded
-from flightmode.postgres.major.old_wal import OldWal, end_of
+from flightmode.model.major_upgrade import MajorUpgradeRecord, UpgradePhase
+from flightmode.model.stanza import ClusterOrigin, StanzaUpgrade, StoredCluster
+from flightmode.postgres.major_upgrade.old_wal import OldWal, last_record_end
 from flightmode.repository.catalog import read_catalog
-from flightmode.steward.backups.old_version import NAME, OldVersion
-from flightmode.steward.duty import Duty, DutyContext, Where
+from flightmode.steward.backups.pre_upgrade_backups import NAME, OldVersionDuty
+from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.repository import MemoryArchive, MemoryRepository
@@ -27,7 +32,7 @@ from tests.unit.views import STATE
 
 __all__ = ["stage"]
 
-MAIN = (Birth("main"),)
+MAIN = (ClusterOrigin("main"),)
 
 
 class Ended(MemoryArchive):
@@ -35,12 +40,12 @@ class Ended(MemoryArchive):
         self._shared.copies.clear()
 
 
-def upgraded(wall_s: float, end: int = 3 * SIZE + 5) -> Upgraded:
-    return Upgraded(wall_s, 15, 18, 1, end, SIZE)
+def upgraded(wall_s: float, end: int = 3 * SIZE + 5) -> StanzaUpgrade:
+    return StanzaUpgrade(wall_s, 15, 18, 1, end, SIZE)
 
 
 def name(number: int) -> str:
-    return Segment(1, number).name(SIZE)
+    return WalSegment(1, number).file_name(SIZE)
 
 
 async def put(stage: Stage, key: str, value: object) -> None:
@@ -48,7 +53,7 @@ async def put(stage: Stage, key: str, value: object) -> None:
 
 
 async def test_an_upgraded_server_stores_nothing_until_the_swap(stage: Stage) -> None:
-    upgrade = Upgrade("id", "ada", next(iter(Phase)), 1, "ams", "fra", 15, 18, "old", 20.0, 0.0)
+    upgrade = MajorUpgradeRecord("id", "ada", next(iter(UpgradePhase)), 1, "ams", "fra", 15, 18, "old", 20.0, 0.0)
     state = replace(STATE, leader="ams", term=1, system_identifier="old", upgrade=upgrade)
     await put(stage, keys.state("main"), state)
     stage.server.write(1)
@@ -60,20 +65,18 @@ async def test_an_upgraded_server_stores_nothing_until_the_swap(stage: Stage) ->
     assert name(stage.server.number - 1) in stage.repository.stored
 
 
-async def test_the_last_wal_is_stored_alike_by_both_nodes_and_then_deleted(
-    stage: Stage, tmp_path: Path
-) -> None:
+async def test_the_last_wal_is_stored_alike_by_both_nodes_and_then_deleted(stage: Stage, tmp_path: Path) -> None:
     upgrade, archive = upgraded(stage.world.now + 50), stage.archive(Ended)
     for node, rest in (("ams", "pg_upgrade"), ("fra", "a recycled")):
         wal = OldWal(config_in(tmp_path / node))
         fill(wal.path, {name(1): name(1), name(2): "whole", name(3): f"first{rest}", name(4): ""})
-        ancestry = with_upgrades(MAIN, [upgrade])
-        old = OldVersion(wal, archive, {"main": archive}.__getitem__, lambda x=ancestry: x, PLAN)
+        ancestry = add_upgrades_to_ancestry(MAIN, [upgrade])
+        old = OldVersionDuty(wal, archive, {"main": archive}.__getitem__, lambda x=ancestry: x, PLAN)
         stage.repository.answers = False
         with pytest.raises(ArchiveUnreachable):
-            await old.complete()
+            await old.archive_remaining_wal()
         stage.repository.answers = True
-        await old.complete()
+        await old.archive_remaining_wal()
         assert not wal.path.exists()
 
     stored = {key: content for key, (content, _) in stage.repository.stored.items()}
@@ -81,15 +84,13 @@ async def test_the_last_wal_is_stored_alike_by_both_nodes_and_then_deleted(
     assert name(4) not in stored
     catalog = await read_catalog(archive)
     for moment in (None, upgrade.wall_s):
-        assert must_reach(plan(catalog, moment), None) == upgrade.end
-    assert must_reach(plan(catalog, upgrade.wall_s + 1), None) is None
+        assert required_end_lsn(plan_restore(catalog, moment), None) == upgrade.end
+    assert required_end_lsn(plan_restore(catalog, upgrade.wall_s + 1), None) is None
 
 
-@pytest.mark.parametrize(
-    ("checkpoint", "end"), [(SIZE + 40, SIZE), (8192 + 24, 8192), (8192 + 40, 8192 + 40)]
-)
+@pytest.mark.parametrize(("checkpoint", "end"), [(SIZE + 40, SIZE), (8192 + 24, 8192), (8192 + 40, 8192 + 40)])
 def test_the_old_wal_ends_before_a_page_header(checkpoint: int, end: int) -> None:
-    assert end_of(upgraded(0.0, checkpoint)) == end
+    assert last_record_end(upgraded(0.0, checkpoint)) == end
 
 
 @pytest.mark.parametrize(
@@ -104,14 +105,13 @@ async def test_the_old_backups_expire_only_when_new_ones_have_replaced_them(
 ) -> None:
     lineage = (await stage.stored()).lineage
     assert lineage is not None
-    ended = Lineage((replace(lineage.live, closed=ended_by == "upgrade" and lacks != "end"),))
+    ended = Lineage((replace(lineage.live_branch, closed=ended_by == "upgrade" and lacks != "end"),))
     before = MemoryRepository("old", copies=list(stage.repository.copies), lineages={1: ended})
     if lacks != "backups":
         await stage.backs_up()
     # The backups of the fake server need no WAL at all.
     stage.repository.copies = [
-        replace(each, backup=replace(each.backup, stop=Lsn(each.backup.start + 1)))
-        for each in stage.repository.copies
+        replace(each, backup=replace(each.backup, stop=Lsn(each.backup.start + 1))) for each in stage.repository.copies
     ]
     stage.server.write(1)
     await stage.stored()
@@ -119,15 +119,15 @@ async def test_the_old_backups_expire_only_when_new_ones_have_replaced_them(
         stage.repository.stored.clear()
     passed = "an old one" if lacks == "rehearsal" else stage.repository.copies[0].backup.label
     tried = RehearsalReport("fra", 0.0, 0.0, 0, passed=passed)
-    await put(stage, keys.report("main", REHEARSAL_DUTY), tried)
+    await put(stage, keys.duty_report("main", REHEARSAL_DUTY), tried)
     ended_s = stage.world.now - 14 * DAY + (lacks == "age")
-    first = Birth("main", ended_s - 100 * DAY)
-    ancestry = with_upgrades((first,), [upgraded(ended_s)])
+    first = ClusterOrigin("main", ended_s - 100 * DAY)
+    ancestry = add_upgrades_to_ancestry((first,), [upgraded(ended_s)])
     if ended_by == "passphrase":
-        ancestry = (first, Birth("main--2", ended_s, sealed_passphrase="sealed"))
+        ancestry = (first, ClusterOrigin("main--2", ended_s, sealed_passphrase="sealed"))
     stanzas = {"main": Ended(before, "old", tmp_path, float)}
     wal = OldWal(config_in(tmp_path))
-    old = OldVersion(wal, stage.archive(), stanzas.__getitem__, lambda: ancestry, PLAN)
+    old = OldVersionDuty(wal, stage.archive(), stanzas.__getitem__, lambda: ancestry, PLAN)
     ran = asyncio.Event()
 
     async def work(context: DutyContext) -> None:
@@ -135,7 +135,7 @@ async def test_the_old_backups_expire_only_when_new_ones_have_replaced_them(
         ran.set()
 
     me = "fra" if lacks == "lead" else "ams"
-    await looks(stage.world.steward(me, Duty(NAME, Where.EVERYWHERE, 1.0, work)))
+    await looks(stage.world.steward(me, Duty(NAME, DutyPlacement.EVERYWHERE, 1.0, work)))
     await ran.wait()
 
     assert bool(before.copies) == (lacks is not None)
@@ -143,13 +143,13 @@ async def test_the_old_backups_expire_only_when_new_ones_have_replaced_them(
 
 def test_the_upgraded_cluster_is_production_although_the_old_stanza_got_wal_later() -> None:
     old = StoredCluster(MAIN, 1e9 + 60)
-    new = StoredCluster(with_upgrades(MAIN, [upgraded(1e9)]), 1e9 + 30)
-    assert clear_choice((old, new), None, DAY) == new
-    assert clear_choice((old, new), 1e9 - 1, DAY) == old
-    assert clear_choice((old, replace(new, last_write_wall_s=None)), None, DAY) == old
+    new = StoredCluster(add_upgrades_to_ancestry(MAIN, [upgraded(1e9)]), 1e9 + 30)
+    assert choose_cluster_to_restore((old, new), None, DAY) == new
+    assert choose_cluster_to_restore((old, new), 1e9 - 1, DAY) == old
+    assert choose_cluster_to_restore((old, replace(new, last_write_wall_s=None)), None, DAY) == old
 
 
 def test_a_cluster_from_backups_does_not_own_the_stanzas_of_its_parent() -> None:
-    parent = with_upgrades(MAIN, [upgraded(1e9)])
-    assert list(ended_by_upgrade(parent)) == ["main"]
-    assert ended_by_upgrade(born_from(parent, 2e9, 2e9, None)) == {}
+    parent = add_upgrades_to_ancestry(MAIN, [upgraded(1e9)])
+    assert list(stanzas_ended_by_upgrade(parent)) == ["main"]
+    assert stanzas_ended_by_upgrade(new_cluster_ancestry(parent, 2e9, 2e9, None)) == {}

@@ -3,13 +3,13 @@
 import pytest
 
 from flightmode.errors import ArchiveUnreachable
+from flightmode.health.preflight import FlightCheck
+from flightmode.health.stolen_key_check import check_stolen_key_risk
+from flightmode.model.backup_protection import PROTECTION_DUTY, StorageProtection
 from flightmode.model.lsn import Lsn
-from flightmode.model.protection import PROTECTION_DUTY, Protection
-from flightmode.model.timeline import History, Switch
-from flightmode.preflight.flight import Check
-from flightmode.preflight.flight_theft import check_theft
-from flightmode.steward.backups.protection import TryProtection
-from flightmode.steward.duty import Duty, Where
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
+from flightmode.steward.backups.deletion_protection import ProtectionCheckDuty
+from flightmode.steward.duty import Duty, DutyPlacement
 from tests.unit.daemon.test_check_backup_key import SAFE
 from tests.unit.steward.test_duties import DAY, SIZE, Stage, looks, stage
 
@@ -19,35 +19,35 @@ __all__ = ["stage"]
 class Trials:
     """A steward with this duty alone.  Its storage does not answer while `found` is None."""
 
-    def __init__(self, stage: Stage, found: Protection | None) -> None:
+    def __init__(self, stage: Stage, found: StorageProtection | None) -> None:
         self.stage, self.found, self.fulls = stage, found, list[str | None]()
-        duty = Duty(PROTECTION_DUTY, Where.LEADER, 0.0, TryProtection(self._try).work)
+        duty = Duty(PROTECTION_DUTY, DutyPlacement.LEADER, 0.0, ProtectionCheckDuty(self._try).work)
         self._steward = stage.world.steward("ams", duty)
 
-    async def _try(self, full: str | None) -> Protection:
+    async def _try(self, full: str | None) -> StorageProtection:
         self.fulls.append(full)
         if self.found is None:
             raise ArchiveUnreachable("the storage is away")
         return self.found
 
-    async def run_after(self, pause_s: float) -> Check:
+    async def run_after(self, pause_s: float) -> FlightCheck:
         self.stage.world.now += pause_s
         await looks(self._steward)
-        (line,) = check_theft(await self.stage.answer())
+        (line,) = check_stolen_key_risk(await self.stage.answer())
         return line
 
 
 async def test_the_key_is_tried_each_day_and_after_a_full_backup(stage: Stage) -> None:
     trials = Trials(stage, SAFE)
     assert "can't destroy" in (await trials.run_after(0)).evidence
-    trials.found = Protection(keeps_versions=False)
+    trials.found = StorageProtection(keeps_versions=False)
     assert not (await trials.run_after(DAY - 1)).advice
     line = await trials.run_after(1)
     assert (line.go, line.advice) == (True, True)
     assert line.evidence.startswith("a node's key could destroy")
     await stage.backs_up()
     await trials.run_after(0)
-    fulls = [each.label for each in (await stage.kept()).backups if each.full == each.label]
+    fulls = [each.label for each in (await stage.kept()).backups if each.full_backup_label == each.label]
     assert trials.fulls == [fulls[0], fulls[0], fulls[1]]
 
 
@@ -65,23 +65,21 @@ async def test_a_missing_a_failed_and_an_old_trial_are_unknown(stage: Stage) -> 
 
 
 @pytest.mark.parametrize(("deletes", "answer"), [(True, "yes"), (False, "unknown")])
-async def test_a_storage_that_is_no_bucket_never_counts_as_protected(
-    stage: Stage, deletes: bool, answer: str
-) -> None:
-    await Trials(stage, Protection(deletes_files=deletes)).run_after(0)
+async def test_a_storage_that_is_no_bucket_never_counts_as_protected(stage: Stage, deletes: bool, answer: str) -> None:
+    await Trials(stage, StorageProtection(deletes_files=deletes)).run_after(0)
     assert (await stage.answer())["destroyable"] == answer
 
 
 def test_an_older_release_s_answer_is_unknown_and_no_backup_has_no_line() -> None:
-    (line,) = check_theft({"newest_wall_s": 1.0})
+    (line,) = check_stolen_key_risk({"newest_wall_s": 1.0})
     assert (line.go, line.advice, "unknown" in line.evidence) == (True, True, True)
-    assert check_theft({"newest_wall_s": None}) == ()
+    assert check_stolen_key_risk({"newest_wall_s": None}) == ()
 
 
 async def test_the_lineage_is_stored_again_after_a_full_backup_which_renews_its_lock(
     stage: Stage,
 ) -> None:
-    stage.server.history = History(2, (Switch(1, Lsn(stage.server.number * SIZE)),))
+    stage.server.history = TimelineHistory(2, (TimelineSwitch(1, Lsn(stage.server.number * SIZE)),))
     await stage.stored(2, apart_s=3601)
     before = stage.repository.lineages[2]
     await stage.stored(apart_s=3601)

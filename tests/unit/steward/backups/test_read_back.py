@@ -5,17 +5,17 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.alert.backups import backup_signals
-from flightmode.alert.signal import Level
+from flightmode.alert.backup_signals import backup_signals
+from flightmode.alert.signal import AlertLevel
 from flightmode.errors import ArchiveError, ArchiveUnreachable
-from flightmode.model.archive import (
+from flightmode.model.backup_archive import (
     REHEARSAL_DUTY,
     BackupKind,
-    ReadBack,
+    BackupReadBack,
     RehearsalReport,
     RehearsalRequest,
 )
-from flightmode.steward.backups.rehearsal import Rehearse
+from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryStore
@@ -57,7 +57,7 @@ async def test_a_damaged_older_backup_is_an_alarm_until_it_is_back_or_a_day_has_
 ) -> None:
     def list_alarms() -> list[str]:
         signals = backup_signals(None, None, fra.reports.known[RehearsalReport], DAY, fra.now_s)
-        return [each.code for each in signals if each.level is Level.ALARM]
+        return [each.code for each in signals if each.level is AlertLevel.ALARM]
 
     fra.storage.unreadable["b1_1"] = ArchiveError("wrong checksum")
     assert "the backup b1_1 can't be read back" in await fra.problem()
@@ -79,9 +79,7 @@ async def test_the_newest_chain_is_read_first_if_its_restore_has_failed(fra: Sta
     assert fra.reports.known[RehearsalReport].read[0].unreadable == "b3"
 
 
-@pytest.mark.parametrize(
-    "failure", [ArchiveUnreachable("no answer"), ArchiveError("[28] No space left on device")]
-)
+@pytest.mark.parametrize("failure", [ArchiveUnreachable("no answer"), ArchiveError("[28] No space left on device")])
 async def test_an_outage_or_a_full_disk_is_no_damage(fra: Standby, failure: ArchiveError) -> None:
     fra.storage.unreadable["b1"] = failure
     assert "could not be checked" in await fra.problem()
@@ -90,16 +88,16 @@ async def test_an_outage_or_a_full_disk_is_no_damage(fra: Standby, failure: Arch
 
 async def test_the_backups_from_before_a_major_upgrade_have_their_turn_too(fra: Standby) -> None:
     old = Storage({}, (backup(9, 2.0),), unreadable={"b9": ArchiveError("wrong checksum")})
-    duty = Rehearse(fra.storage.archive, fra.copy, DAY, lambda: [old.archive])
+    duty = RehearsalDuty(fra.storage.archive, fra.copy, DAY, lambda: [old.archive])
     await duty.work(fra.reports.context(DAY))
     assert "the backup b9 can't be read back" in fra.reports.known[RehearsalReport].problem
 
 
 async def report_unreadable(stage: Stage, label: str) -> None:
     now_s = stage.world.now
-    read = (ReadBack(label.partition("_")[0], now_s, label, now_s),)
+    read = (BackupReadBack(label.partition("_")[0], now_s, label, now_s),)
     report = codec.dump(RehearsalReport("fra", now_s, now_s, 1, read=read))
-    put = Put(keys.report("main", REHEARSAL_DUTY), report)
+    put = Put(keys.duty_report("main", REHEARSAL_DUTY), report)
     await MemoryStore(stage.world.cluster).commit((), (put,))
 
 

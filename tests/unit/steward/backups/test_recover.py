@@ -6,21 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.backup.recovery import Recovery, plan
+from flightmode.backup.restore_plan import RestorePlan, plan_restore
 from flightmode.errors import ArchiveError, ArchiveUnreachable, MomentUnreachable
-from flightmode.model.archive import Branch, Cause, Gap
+from flightmode.model.backup_archive import ArchiveGap, ArchiveGapCause, LineageBranch
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History, Switch
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.steward.backups.recover import Recoverer, Renew
-from tests.unit.steward.backups.fake_restore import (
-    DAMAGED,
-    DROP,
-    SIZE,
-    Server,
-    Storage,
-    backup,
-    name_of,
-)
+from tests.unit.steward.backups.fake_restore import DAMAGED, DROP, SIZE, Server, Storage, backup, name_of
 
 
 @pytest.fixture
@@ -46,7 +38,7 @@ async def restore(
 ) -> list[float]:
     """Restore, and return the commits."""
     recoverer = Recoverer(storage.archive, server, lambda _: None, at_once)
-    restored = await recoverer.recover(plan(storage.catalog(), wall_s, before), renew)
+    restored = await recoverer.recover(plan_restore(storage.catalog(), wall_s, before), renew)
     assert restored.last_commit_wall_s == max(server.replayed, default=None)
     return server.replayed
 
@@ -57,9 +49,7 @@ def covered(storage: Storage, number: int, wall_s: float) -> None:
     storage.branches = (*storage.branches[:-1], live)
 
 
-async def test_a_restore_ends_at_the_time_the_lsn_or_the_newest_commit(
-    storage: Storage, server: Server
-) -> None:
+async def test_a_restore_ends_at_the_time_the_lsn_or_the_newest_commit(storage: Storage, server: Server) -> None:
     assert await restore(storage, server) == [10, 20, 25, 30, 35]
     assert server.did == ["emptied", "room", "apart", "recovered"]
     assert await restore(storage, server, 25.0) == [10, 20, 25]
@@ -80,8 +70,8 @@ def damaged(storage: Storage) -> None:
 
 
 def foreign(storage: Storage) -> None:
-    gap = Gap(Lsn(2 * SIZE), Lsn(3 * SIZE), 10.0, Cause.FOREIGN)
-    storage.branches = (Branch(History(1), gaps=(gap,)),)
+    gap = ArchiveGap(Lsn(2 * SIZE), Lsn(3 * SIZE), 10.0, ArchiveGapCause.FOREIGN)
+    storage.branches = (LineageBranch(TimelineHistory(1), gaps=(gap,)),)
 
 
 @pytest.mark.parametrize("wall_s", [None, 32.0, 50.0])
@@ -108,26 +98,20 @@ async def test_an_unreadable_segment_fails_the_restore_and_the_named_moment_work
     assert await restore(storage, server, 10.0) == [10]
 
 
-async def test_a_damaged_record_in_the_last_segment_is_not_the_end_of_the_wal(
-    storage: Storage, server: Server
-) -> None:
+async def test_a_damaged_record_in_the_last_segment_is_not_the_end_of_the_wal(storage: Storage, server: Server) -> None:
     storage.wal[name_of(3)].insert(1, DAMAGED)
     with pytest.raises(MomentUnreachable, match=r"damaged record.*00:00:30"):
         await restore(storage, server)
 
 
-async def test_no_moment_is_offered_that_lies_inside_the_only_backup(
-    storage: Storage, server: Server
-) -> None:
+async def test_no_moment_is_offered_that_lies_inside_the_only_backup(storage: Storage, server: Server) -> None:
     storage.backups = (backup(1, 22.0),)
     missing(storage)
     with pytest.raises(MomentUnreachable, match=r"00:00:10\+00:00. The backup was still running"):
         await restore(storage, server)
 
 
-async def test_the_newest_segment_is_missed_if_the_leader_has_reported_it(
-    storage: Storage, server: Server
-) -> None:
+async def test_the_newest_segment_is_missed_if_the_leader_has_reported_it(storage: Storage, server: Server) -> None:
     covered(storage, 5, 50.0)
     with pytest.raises(MomentUnreachable, match=r"from 0/400000 to 0/500000 is missing"):
         await restore(storage, server)
@@ -138,9 +122,7 @@ async def test_a_storage_that_refuses_twice_costs_nothing(storage: Storage, serv
     assert await restore(storage, server) == [10, 20, 25, 30, 35]
 
 
-async def test_a_segment_that_comes_back_does_not_add_later_commits(
-    storage: Storage, server: Server
-) -> None:
+async def test_a_segment_that_comes_back_does_not_add_later_commits(storage: Storage, server: Server) -> None:
     """It outlasts the tries of the first recovery.  The second one has no target."""
     storage.refusals[name_of(2)] = 4
     assert await restore(storage, server, 10.0) == [10]
@@ -151,10 +133,8 @@ async def test_an_lsn_that_is_not_reached_fails(storage: Storage, server: Server
         await restore(storage, server, None, Lsn(4 * SIZE + 100))
 
 
-async def test_the_parent_timeline_never_stands_in_for_an_unreadable_segment(
-    storage: Storage, server: Server
-) -> None:
-    storage.branches = (Branch(History(2, (Switch(1, Lsn(3 * SIZE + 50)),))),)
+async def test_the_parent_timeline_never_stands_in_for_an_unreadable_segment(storage: Storage, server: Server) -> None:
+    storage.branches = (LineageBranch(TimelineHistory(2, (TimelineSwitch(1, Lsn(3 * SIZE + 50)),))),)
     storage.wal[name_of(3, 2)] = [40.0]
     assert await restore(storage, server) == [10, 20, 25, 40]
     storage.refusals[name_of(3, 2)] = 1000
@@ -162,23 +142,19 @@ async def test_the_parent_timeline_never_stands_in_for_an_unreadable_segment(
         await restore(storage, server)
 
 
-async def test_a_quiet_moment_needs_a_report_that_covers_it(
-    storage: Storage, server: Server
-) -> None:
+async def test_a_quiet_moment_needs_a_report_that_covers_it(storage: Storage, server: Server) -> None:
     covered(storage, 4, 50.0)
     assert await restore(storage, server, 50.0) == [10, 20, 25, 30, 35]
     with pytest.raises(MomentUnreachable, match=r"ends before that moment.*00:00:35"):
         await restore(storage, server, 50.1)
 
 
-async def test_the_primary_is_asked_once_for_wal_that_covers_the_moment(
-    storage: Storage, server: Server
-) -> None:
-    async def stores_more() -> Recovery:
+async def test_the_primary_is_asked_once_for_wal_that_covers_the_moment(storage: Storage, server: Server) -> None:
+    async def stores_more() -> RestorePlan:
         storage.wal[name_of(len(storage.wal) + 1)] = [45.0, 60.0]
-        return plan(storage.catalog(), wanted_s)
+        return plan_restore(storage.catalog(), wanted_s)
 
-    async def is_silent() -> Recovery:
+    async def is_silent() -> RestorePlan:
         raise MomentUnreachable("The primary is silent")
 
     with pytest.raises(MomentUnreachable, match=r"00:00:35.*The primary is silent"):
@@ -191,9 +167,7 @@ async def test_the_primary_is_asked_once_for_wal_that_covers_the_moment(
     assert len(storage.wal) == 5
 
 
-async def test_a_backup_that_cant_be_read_gives_way_to_the_older_one(
-    storage: Storage, server: Server
-) -> None:
+async def test_a_backup_that_cant_be_read_gives_way_to_the_older_one(storage: Storage, server: Server) -> None:
     storage.backups = (backup(1, 5.0), backup(3, 27.0))
     assert await restore(storage, server) == [30, 35]
     storage.unreadable["b3"] = ArchiveUnreachable("no answer")
@@ -213,7 +187,7 @@ async def test_a_drop_database_after_the_moment_is_not_replayed(
     storage.wal[name_of(3 if commits else 1)].insert(0, DROP)
     said = list[str]()
     recoverer = Recoverer(storage.archive, server, said.append, at_once)
-    await recoverer.recover(plan(storage.catalog(), wall_s))
+    await recoverer.recover(plan_restore(storage.catalog(), wall_s))
     assert server.replayed == commits
     assert "restoring again" in said[2]
     assert not [each for each in said if "unusable" in each]
@@ -230,37 +204,29 @@ async def test_a_commit_with_a_time_in_the_future_does_not_end_a_restore_early(
     assert await restore(storage, server, 35.0) == [10, 20, 25, 30, 35]
 
 
-async def test_a_moment_at_which_the_database_was_down_is_restored(
-    storage: Storage, server: Server
-) -> None:
+async def test_a_moment_at_which_the_database_was_down_is_restored(storage: Storage, server: Server) -> None:
     storage.wal[name_of(4)], storage.uploads = [9000.0], {name_of(4): 9010.0}
     assert await restore(storage, server, 8000.0) == [10, 20, 25, 30, 35]
 
 
-async def test_a_storage_whose_clock_is_behind_stops_no_restore(
-    storage: Storage, server: Server
-) -> None:
+async def test_a_storage_whose_clock_is_behind_stops_no_restore(storage: Storage, server: Server) -> None:
     storage.wal[name_of(4)] = [9000.0, 9002.0]
     assert await restore(storage, server, 9001.0) == [10, 20, 25, 30, 35, 9000]
 
 
-async def test_the_error_says_when_its_suggestion_is_of_an_abandoned_history(
-    storage: Storage, server: Server
-) -> None:
-    anew = Branch(History(3, (Switch(1, Lsn(2 * SIZE)),)), began_wall_s=59.5)
+async def test_the_error_says_when_its_suggestion_is_of_an_abandoned_history(storage: Storage, server: Server) -> None:
+    anew = LineageBranch(TimelineHistory(3, (TimelineSwitch(1, Lsn(2 * SIZE)),)), began_wall_s=59.5)
     storage.branches = (*storage.branches, anew)
     with pytest.raises(MomentUnreachable, match=r"abandoned.*begins at 1970-01-01 00:01:00"):
         await restore(storage, server, 50.0)
 
 
-async def test_a_restore_does_not_go_on_in_a_history_that_it_learns_of_midway(
-    storage: Storage, server: Server
-) -> None:
-    async def renew() -> Recovery:
-        anew = Branch(History(3, (Switch(1, Lsn(2 * SIZE)),)), began_wall_s=40.0)
+async def test_a_restore_does_not_go_on_in_a_history_that_it_learns_of_midway(storage: Storage, server: Server) -> None:
+    async def renew() -> RestorePlan:
+        anew = LineageBranch(TimelineHistory(3, (TimelineSwitch(1, Lsn(2 * SIZE)),)), began_wall_s=40.0)
         storage.branches = (*storage.branches, anew)
         storage.wal[name_of(2, 3)] = [60.0]
-        return plan(storage.catalog(), 50.0)
+        return plan_restore(storage.catalog(), 50.0)
 
     with pytest.raises(MomentUnreachable, match="try again"):
         await restore(storage, server, 50.0, renew=renew)

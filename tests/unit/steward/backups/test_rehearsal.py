@@ -6,25 +6,11 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import ArchiveError
-from flightmode.model.archive import (
-    BackupReport,
-    Branch,
-    RehearsalReport,
-    RehearsalRequest,
-    WalReport,
-)
+from flightmode.model.backup_archive import BackupReport, LineageBranch, RehearsalReport, RehearsalRequest, WalReport
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History
-from flightmode.steward.backups.rehearsal import Rehearse
-from tests.unit.steward.backups.fake_restore import (
-    DAMAGED,
-    SIZE,
-    Reports,
-    Server,
-    Storage,
-    backup,
-    name_of,
-)
+from flightmode.model.timeline import TimelineHistory
+from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
+from tests.unit.steward.backups.fake_restore import DAMAGED, SIZE, Reports, Server, Storage, backup, name_of
 
 DAY = 86400.0
 READ_BACK = ["emptied", "room"]
@@ -36,7 +22,7 @@ class Standby:
 
     def __init__(self, room: Path) -> None:
         until, backups = Lsn(4 * SIZE), (backup(1, 5.0), backup(3, 27.0))
-        live = Branch(History(1), until=until, newest_wall_s=40.0)
+        live = LineageBranch(TimelineHistory(1), until=until, newest_wall_s=40.0)
         self.storage = Storage({name_of(n): [n * 10.0] for n in (1, 2, 3)}, backups, (live,))
         self.copy, self.now_s = Server(room), 40.0
         stored, kept = WalReport("ams", 40.0, "1", until, 40.0), BackupReport("ams", 40.0, backups)
@@ -44,7 +30,7 @@ class Standby:
 
     async def after(self, seconds: float, every_s: float = 7 * DAY) -> RehearsalReport | None:
         self.now_s += seconds
-        duty = Rehearse(self.storage.archive, self.copy, every_s)
+        duty = RehearsalDuty(self.storage.archive, self.copy, every_s)
         await duty.work(self.reports.context(self.now_s))
         return self.reports.known.get(RehearsalReport)
 

@@ -11,24 +11,24 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Final, cast
 
-from flightmode.backup.due import Plan
-from flightmode.model.archive import (
+from flightmode.backup.schedule import BackupSchedule
+from flightmode.model.backup_archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
     BackupKind,
+    RecoveryOutcome,
+    RecoveryTarget,
     RehearsalReport,
-    Replay,
-    Segment,
-    Target,
+    WalSegment,
 )
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.wal.retention import Replayed
-from flightmode.repository.port import Archive
-from flightmode.steward.backups.archive_from_standby import LendWal
-from flightmode.steward.backups.base_backup import HURRY, BackUp
-from flightmode.steward.backups.rehearsal import Rehearse
-from flightmode.steward.duty import Duty, Where
+from flightmode.postgres.wal.retention import WalReplayPosition
+from flightmode.repository.port import BackupArchive
+from flightmode.steward.backups.archive_from_standby import StandbyArchiveDuty
+from flightmode.steward.backups.base_backup import HURRY, BaseBackupDuty
+from flightmode.steward.backups.restore_rehearsal import RehearsalDuty
+from flightmode.steward.duty import Duty, DutyPlacement
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.unit.steward.backups import fake_restore
 from tests.unit.steward.test_duties import DAY, SIZE, Server, World, keeper
@@ -53,13 +53,13 @@ ROUND_S: Final = 600
 class Counting:
     """Adds up the requests of an archive's calls."""
 
-    def __init__(self, archive: Archive, counts: Counter[str]) -> None:
+    def __init__(self, archive: BackupArchive, counts: Counter[str]) -> None:
         self._archive, self._counts = archive, counts
 
     def __getattr__(self, name: str) -> Any:
         found = getattr(self._archive, name)
         if callable(found):
-            # `keeper` calls `try_out` in the place of `try_write`, which stores one small file.
+            # `keeper` calls `check_read_write` in the place of `try_write`, which stores one small file.
             self._counts[name] += REQUESTS["record" if name == "try_out" else name]
         return found
 
@@ -70,8 +70,8 @@ class Counting:
 class Idle(Server):
     """Serves as the primary and as the standby."""
 
-    async def replayed(self) -> Replayed:
-        return Replayed(self.position(), SIZE)
+    async def read_replay_position(self) -> WalReplayPosition:
+        return WalReplayPosition(self.position(), SIZE)
 
 
 async def test_an_idle_cluster_makes_under_a_thousand_requests_a_day(tmp_path: Path) -> None:
@@ -87,30 +87,30 @@ async def test_an_idle_cluster_makes_under_a_thousand_requests_a_day(tmp_path: P
 
     class Copy(fake_restore.Server):
         async def replay(
-            self, target: Target, serve: Callable[[str], Awaitable[Path | str | None]]
-        ) -> Replay:
+            self, target: RecoveryTarget, serve: Callable[[str], Awaitable[Path | str | None]]
+        ) -> RecoveryOutcome:
             # The worst case: the last backup is a day old.
-            oldest = Segment.parse(min(repository.stored), SIZE).number
+            oldest = WalSegment.parse(min(repository.stored), SIZE).number
             number = max(server.number - 27, oldest)
-            while await serve(Segment(target.timeline, number).name(SIZE)) is not None:
+            while await serve(WalSegment(target.timeline, number).file_name(SIZE)) is not None:
                 number += 1
-            return Replay(Lsn(number * SIZE))
+            return RecoveryOutcome(Lsn(number * SIZE))
 
     (tmp_path / "copy").mkdir()
     real = Switching(repository, "1", tmp_path / "empty", lambda: world.now, server.position)
-    archive = cast("Archive", Counting(real, counts))
+    archive = cast("BackupArchive", Counting(real, counts))
     # The worst day: a full backup, an expiry and a rehearsal.
-    back_up = BackUp(server, archive, Plan(DAY, DAY, 1))
+    back_up = BaseBackupDuty(server, archive, BackupSchedule(DAY, DAY, 1))
     duties = (
-        Duty(ARCHIVE_DUTY, Where.LEADER, 5.0, keeper(server, archive, world).work),
-        Duty(BACKUP_DUTY, Where.LEADER, 5.0, back_up.work),
-        Duty(HURRY, Where.EVERYWHERE, 5.0, back_up.hurry),
-        Duty("lend", Where.EVERYWHERE, 5.0, LendWal(server, archive).work),
+        Duty(ARCHIVE_DUTY, DutyPlacement.LEADER, 5.0, keeper(server, archive, world).work),
+        Duty(BACKUP_DUTY, DutyPlacement.LEADER, 5.0, back_up.work),
+        Duty(HURRY, DutyPlacement.EVERYWHERE, 5.0, back_up.checkpoint_if_urgent),
+        Duty("lend", DutyPlacement.EVERYWHERE, 5.0, StandbyArchiveDuty(server, archive).work),
         Duty(
             REHEARSAL_DUTY,
-            Where.STANDBY,
+            DutyPlacement.STANDBY,
             15.0,
-            Rehearse(archive, Copy(tmp_path / "copy"), DAY).work,
+            RehearsalDuty(archive, Copy(tmp_path / "copy"), DAY).work,
         ),
     )
     names, stewards = {x.name for x in duties}, [world.steward(x, *duties) for x in ("ams", "fra")]
@@ -123,9 +123,9 @@ async def test_an_idle_cluster_makes_under_a_thousand_requests_a_day(tmp_path: P
             if second % 3600 == 0:
                 await server.end_segment()  # archive_timeout
             for each in stewards:
-                await each.look()
+                await each.run_round()
                 await asyncio.gather(*(t for t in asyncio.all_tasks() if t.get_name() in names))
-    rehearsed = await world.report(RehearsalReport, REHEARSAL_DUTY)
+    rehearsed = await world.read_report(RehearsalReport, REHEARSAL_DUTY)
     assert isinstance(rehearsed, RehearsalReport)
     assert rehearsed.problem is None
     assert {"back_up", "expire", "restore", "fetch", "try_out"} <= set(counts)

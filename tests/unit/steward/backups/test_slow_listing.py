@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from flightmode.model.archive import Segment, StoredFile
+from flightmode.model.backup_archive import StoredFile, WalSegment
 from simulator.memory.repository import MemoryArchive
 from tests.unit.steward.test_duties import SIZE, Stage, stage
 from tests.wait import until
@@ -16,7 +16,7 @@ __all__ = ["stage"]
 async def test_a_change_is_stored_during_a_listing_and_is_no_gap(
     stage: Stage, monkeypatch: pytest.MonkeyPatch, shows_new: bool
 ) -> None:
-    begun, may_end, segments = asyncio.Event(), asyncio.Event(), MemoryArchive.segments
+    begun, may_end, segments = asyncio.Event(), asyncio.Event(), MemoryArchive.list_segments
 
     async def slowly(archive: MemoryArchive, folder: str = "") -> dict[str, StoredFile]:
         before = await segments(archive, folder)
@@ -25,16 +25,16 @@ async def test_a_change_is_stored_during_a_listing_and_is_no_gap(
         return await segments(archive, folder) if shows_new else before
 
     await stage.stored(3)
-    monkeypatch.setattr(MemoryArchive, "segments", slowly)
+    monkeypatch.setattr(MemoryArchive, "list_segments", slowly)
     monkeypatch.setattr("flightmode.steward.backups.upload_wal._MEANWHILE_S", 0.001)
     audit = asyncio.create_task(stage.stored(apart_s=3601))
     await begun.wait()
-    name = Segment(1, stage.server.number).name(SIZE)
+    name = WalSegment(1, stage.server.number).file_name(SIZE)
     stage.server.commit()
     stage.world.now += 60
     await until(lambda: name in stage.repository.stored, "the change to be stored")
     may_end.set()
     found = await audit
     assert found.lineage is not None
-    assert (found.lineage.live.gaps, found.sought) == ((), ())
+    assert (found.lineage.live_branch.gaps, found.sought) == ((), ())
     assert (found.until, found.newest_wall_s) == (stage.server.position(), stage.world.now)

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.api.routes.backups import BackupWish, ask_for_backup
-from flightmode.backup.due import Plan, spread
-from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupKind, Gap
+from flightmode.api.routes.backups import BackupWish, request_backup
+from flightmode.backup.schedule import BackupSchedule, spread_checkpoint_wait_s
+from flightmode.model.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, ArchiveGap, BackupKind
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.wal.retention import Written
-from flightmode.steward.backups.base_backup import HURRY, BackUp
-from flightmode.steward.duty import Duty, Where
+from flightmode.postgres.wal.retention import WalWritePosition
+from flightmode.steward.backups.base_backup import HURRY, BaseBackupDuty
+from flightmode.steward.duty import Duty, DutyPlacement
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from simulator.memory.store import MemoryStore
 from tests.unit.backup.test_due import FIRST, PLAN
@@ -26,10 +26,10 @@ class Slow(Server):
     fast = 0
     waits: asyncio.Event | None = None
 
-    async def written(self) -> Written:
-        return replace(await super().written(), checkpoint_s=300.0)
+    async def read_wal_position(self) -> WalWritePosition:
+        return replace(await super().read_wal_position(), checkpoint_s=300.0)
 
-    async def backup_waits(self) -> bool:
+    async def is_backup_waiting(self) -> bool:
         return self.waits is not None
 
     async def checkpoint(self) -> None:
@@ -58,27 +58,25 @@ async def stage(server: Slow) -> Stage:
     world, repository = World(now=1e9), MemoryRepository()
     await world.leads("ams", 1)
     archive = Waiting(repository, "1", server.wal, lambda: world.now, server.position)
-    back_up = BackUp(server, archive, Plan(7 * DAY, DAY, 2))
+    back_up = BaseBackupDuty(server, archive, BackupSchedule(7 * DAY, DAY, 2))
     duties = (
-        Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, keeper(server, archive, world).work),
-        Duty(BACKUP_DUTY, Where.LEADER, 1.0, back_up.work),
-        Duty(HURRY, Where.EVERYWHERE, 1.0, back_up.hurry),
+        Duty(ARCHIVE_DUTY, DutyPlacement.LEADER, 1.0, keeper(server, archive, world).work),
+        Duty(BACKUP_DUTY, DutyPlacement.LEADER, 1.0, back_up.work),
+        Duty(HURRY, DutyPlacement.EVERYWHERE, 1.0, back_up.checkpoint_if_urgent),
     )
     made = Stage(world, server, repository, world.steward("ams", *duties))
     await made.stored(4)
     return made
 
 
-async def test_a_planned_backup_takes_its_time_until_a_person_asks(
-    stage: Stage, server: Slow
-) -> None:
+async def test_a_planned_backup_takes_its_time_until_a_person_asks(stage: Stage, server: Slow) -> None:
     stage.world.now += DAY
     for _ in range(3):
         stage.world.now += 5
         await looks(stage.steward)
-    assert await server.backup_waits()
+    assert await server.is_backup_waiting()
     assert server.fast == 1, "that of the first backup"
-    await ask_for_backup(MemoryStore(stage.world.cluster), "main", BackupWish(full=False), "ada")
+    await request_backup(MemoryStore(stage.world.cluster), "main", BackupWish(full=False), "ada")
     async with asyncio.timeout(WAIT_S):
         await stage.stored(4)
     assert stage.repository.spreads_s == [None, 600.0, None]
@@ -94,7 +92,7 @@ async def test_after_a_backup_that_was_cut_off_the_next_one_does_not_wait(stage:
 
 
 def test_no_checkpoint_is_spread_behind_a_gap_or_for_longer_than_the_plan_allows() -> None:
-    assert spread(PLAN, (FIRST,), (), 300) == 600
-    assert spread(PLAN, (FIRST,), (Gap(Lsn(200), Lsn(300), 2000),), 300) is None
-    assert spread(replace(PLAN, every_s=900), (FIRST,), (), 300) is None
-    assert spread(PLAN, (FIRST,), (), None) is None, "it was just promoted"
+    assert spread_checkpoint_wait_s(PLAN, (FIRST,), (), 300) == 600
+    assert spread_checkpoint_wait_s(PLAN, (FIRST,), (ArchiveGap(Lsn(200), Lsn(300), 2000),), 300) is None
+    assert spread_checkpoint_wait_s(replace(PLAN, every_s=900), (FIRST,), (), 300) is None
+    assert spread_checkpoint_wait_s(PLAN, (FIRST,), (), None) is None, "it was just promoted"

@@ -2,11 +2,11 @@
 
 from dataclasses import dataclass, field, replace
 
-from flightmode.model.archive import UserArchiveReport
+from flightmode.model.backup_archive import UserArchiveReport
 from flightmode.model.lsn import Lsn
-from flightmode.model.timeline import History, Switch
+from flightmode.model.timeline import TimelineHistory, TimelineSwitch
 from flightmode.postgres.wal.user_archive import WalPosition
-from flightmode.steward.backups.user_archive import HandOn
+from flightmode.steward.backups.user_wal_archive import UserArchiveDuty
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -21,30 +21,30 @@ class Archiver:
 
     since: int
     now: int = 9
-    history: History = field(default_factory=lambda: History(1))
+    history: TimelineHistory = field(default_factory=lambda: TimelineHistory(1))
     rewound: bool = False
     held: Lsn | None = None
     again: list[int] = field(default_factory=list)
 
-    async def place(self) -> WalPosition:
+    async def read_position(self) -> WalPosition:
         return WalPosition(Lsn(self.now * SIZE), self.history, SIZE)
 
-    async def hold(self, since: Lsn) -> None:
+    async def retain_wal(self, since: Lsn) -> None:
         self.held = since
 
-    async def release(self) -> None:
+    async def release_wal(self) -> None:
         self.held = None
 
-    async def leads(self, term: int) -> None:
+    async def record_leadership(self, term: int) -> None:
         self.rewound = False
 
     async def has_led(self, term: int) -> bool:
         return not self.rewound
 
-    async def waits_since(self, place: WalPosition) -> Lsn:
+    async def oldest_unarchived_lsn(self, place: WalPosition) -> Lsn:
         return Lsn(self.since * SIZE)
 
-    async def store_again(self, place: WalPosition, since: Lsn) -> tuple[str, ...]:
+    async def mark_for_rearchiving(self, place: WalPosition, since: Lsn) -> tuple[str, ...]:
         self.again.append(since // SIZE)
         return ()
 
@@ -61,13 +61,13 @@ class Nodes:
         state = replace(STATE, term=term, leader=leader, previous=previous, since_wall_s=100.0)
         store = MemoryStore(self.cluster)
         scene = DutyContext(node, wall_s, state, (), None)  # type: ignore[arg-type]
-        await HandOn("main", store, self.servers[node]).work(scene)
-        key = keys.archived("main", node)
+        await UserArchiveDuty("main", store, self.servers[node]).work(scene)
+        key = keys.user_archive_progress("main", node)
         entry = (await store.read(key)).entries.get(key)
         return None if entry is None else codec.load(UserArchiveReport, entry.value)
 
 
-LATER = History(2, (Switch(1, Lsn(9 * SIZE + 5)),))
+LATER = TimelineHistory(2, (TimelineSwitch(1, Lsn(9 * SIZE + 5)),))
 
 
 async def test_after_a_switchover_exactly_what_waited_is_stored() -> None:

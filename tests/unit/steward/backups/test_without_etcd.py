@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 
 from flightmode.errors import StoreReadOnly, StoreUnknown
-from flightmode.model.archive import Segment
-from flightmode.postgres.wal.retention import Written
-from flightmode.store.port import Compare, Snapshot
+from flightmode.model.backup_archive import WalSegment
+from flightmode.postgres.wal.retention import WalWritePosition
+from flightmode.store.port import Compare, StoreSnapshot
 from simulator.memory.store import MemoryStore
 from tests.unit.steward.test_duties import SIZE, Stage, stage
 
@@ -20,7 +20,7 @@ class Failing(MemoryStore):
 
     fault = ""
 
-    async def read(self, prefix: str) -> Snapshot:
+    async def read(self, prefix: str) -> StoreSnapshot:
         if self.fault == "away":
             raise StoreUnknown("no answer")
         return await super().read(prefix)
@@ -43,9 +43,9 @@ async def test_wal_is_stored_while_etcd_fails(stage: Stage, fault: str, restarts
     for _ in range(30):
         stage.server.write(1)
         await stage.stored(apart_s=5)
-        assert Segment(1, stage.server.number - 1).name(SIZE) in stage.repository.stored
+        assert WalSegment(1, stage.server.number - 1).file_name(SIZE) in stage.repository.stored
     stage.server.commit()
-    last = Segment(1, stage.server.number).name(SIZE)
+    last = WalSegment(1, stage.server.number).file_name(SIZE)
     await stage.stored(2)
     assert last in stage.repository.stored, "a change in an unfinished segment leaves too"
     store.fault = ""
@@ -53,10 +53,8 @@ async def test_wal_is_stored_while_etcd_fails(stage: Stage, fault: str, restarts
     assert (found.gaps, found.newest_wall_s) == ((), stage.world.now)
 
 
-async def test_a_standby_stores_nothing_without_etcd(
-    stage: Stage, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async def in_recovery() -> Written | None:
+async def test_a_standby_stores_nothing_without_etcd(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def in_recovery() -> WalWritePosition | None:
         return None
 
     store = Failing(stage.world.cluster)

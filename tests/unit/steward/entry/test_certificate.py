@@ -9,23 +9,23 @@ import pytest
 
 from flightmode.errors import AcmeError, DutyLost, OrderFailed, StoreError, StoreUnknown
 from flightmode.model.entry import (
-    Certificate,
+    CertificateSubject,
     ChallengeRecord,
-    DnsLedger,
+    DnsDutyState,
     OpenOrder,
-    Subject,
+    SiteCertificate,
     strip_wildcard,
 )
-from flightmode.parts.entry.acme.port import Advice
-from flightmode.parts.entry.rules.renewal import DAY_S, HOUR_S, WEEK_S, Issued, subject_of
-from flightmode.parts.entry.steward.certificate import KeepCertificate
+from flightmode.parts.entry.acme.port import RenewalAdvice
+from flightmode.parts.entry.rules.certificate_renewal import DAY_S, HOUR_S, WEEK_S, IssuedCertificate, build_subject
+from flightmode.parts.entry.steward.certificate_duty import CertificateDuty
 from flightmode.parts.entry.store.records import EntryRecords
-from flightmode.steward.loop import Clocks
-from flightmode.store.port import Compare, Op, Snapshot, Txn
+from flightmode.steward.loop import StewardClocks
+from flightmode.store.port import Compare, Op, StoreSnapshot, Txn
 from simulator.memory.store import MemoryCluster, MemoryStore
 
 START = 1_800_000_000.0
-SHOP = subject_of("https://acme.test/dir", ("shop.test",))
+SHOP = build_subject("https://acme.test/dir", ("shop.test",))
 
 
 class Etcd(MemoryStore):
@@ -36,7 +36,7 @@ class Etcd(MemoryStore):
         self.fates: list[str] = []
         self.reads = self.writes = 0
 
-    async def read(self, prefix: str) -> Snapshot:
+    async def read(self, prefix: str) -> StoreSnapshot:
         self.reads += 1
         return await super().read(prefix)
 
@@ -67,29 +67,29 @@ class World:
     questions: int = 0
     placed: list[float] = field(default_factory=list)
     invalid: list[float] = field(default_factory=list)
-    issued: dict[str, tuple[Subject, Issued]] = field(default_factory=dict)
+    issued: dict[str, tuple[CertificateSubject, IssuedCertificate]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.etcd = Etcd(self.cluster)
 
-    def steward(self, subject: Subject = SHOP, skew_s: float = 0.0) -> KeepCertificate:
+    def steward(self, subject: CertificateSubject = SHOP, skew_s: float = 0.0) -> CertificateDuty:
         born_s = self.wall_s
-        clocks = Clocks(lambda: self.wall_s - born_s, lambda: self.wall_s + skew_s)
+        clocks = StewardClocks(lambda: self.wall_s - born_s, lambda: self.wall_s + skew_s)
         records = EntryRecords(self.etcd, "main")
         means = (Authority(self, subject), self._obstacle, clocks)
-        return KeepCertificate(records, subject, *means, may_seal=lambda: self.may_seal)
+        return CertificateDuty(records, subject, *means, may_seal=lambda: self.may_seal)
 
-    async def record(self) -> Certificate:
+    async def record(self) -> SiteCertificate:
         return (await EntryRecords(MemoryStore(self.cluster), "main").read()).certificate.value
 
-    async def run(self, steward: KeepCertificate, for_s: float, tick_s: float = HOUR_S) -> None:
+    async def run(self, steward: CertificateDuty, for_s: float, tick_s: float = HOUR_S) -> None:
         ends_s = self.wall_s + for_s
         while self.wall_s < ends_s:
             with suppress(StoreError):
-                await steward.step()
+                await steward.run_round()
             self.wall_s += tick_s
 
-    async def _obstacle(self, thumbprint: str, _ledger: DnsLedger, _wall_s: float) -> str:
+    async def _obstacle(self, thumbprint: str, _ledger: DnsDutyState, _wall_s: float) -> str:
         assert thumbprint == (await self.record()).thumbprint != ""
         return self.obstacle
 
@@ -97,16 +97,16 @@ class World:
 @dataclass
 class Authority:
     world: World
-    subject: Subject
+    subject: CertificateSubject
 
     async def new_key(self) -> tuple[str, str]:
         return f"account {self.world.wall_s}", f"thumb {self.world.wall_s}"
 
-    async def advice(self, pem: str) -> Advice:
+    async def advice(self, pem: str) -> RenewalAdvice:
         self.world.questions += 1
         if self.world.is_silent:
             raise AcmeError("the authority does not answer")
-        return Advice(self.world.wall_s, self.world.window if pem else None)
+        return RenewalAdvice(self.world.wall_s, self.world.window if pem else None)
 
     async def place(self, account_key: str) -> OpenOrder:
         world, record = self.world, await self.world.record()
@@ -119,13 +119,11 @@ class Authority:
             raise world.refusal
         return OpenOrder(f"order {len(world.placed)}", "key", world.wall_s)
 
-    async def list_challenges(
-        self, account_key: str, order: OpenOrder
-    ) -> tuple[ChallengeRecord, ...]:
+    async def list_challenges(self, account_key: str, order: OpenOrder) -> tuple[ChallengeRecord, ...]:
         names = (f"_acme-challenge.{strip_wildcard(each)}" for each in self.subject.domains)
         return tuple(ChallengeRecord(name, f"{order.url} {n}") for n, name in enumerate(names))
 
-    async def finish(self, account_key: str, order: OpenOrder) -> tuple[str, Issued]:
+    async def finish(self, account_key: str, order: OpenOrder) -> tuple[str, IssuedCertificate]:
         world, now_s = self.world, self.world.wall_s
         record = await world.record()
         assert (record.account_key, record.attempts.order) == (account_key, order)
@@ -135,7 +133,10 @@ class Authority:
                 assert sum(each > now_s - HOUR_S for each in world.invalid) < 5
                 raise OrderFailed("the validation failed")
             fingerprint = hashlib.sha256(order.url.encode()).hexdigest()
-            world.issued[order.url] = self.subject, Issued(fingerprint, now_s, now_s + world.life_s)
+            world.issued[order.url] = (
+                self.subject,
+                IssuedCertificate(fingerprint, now_s, now_s + world.life_s),
+            )
             same = [each for subject, each in world.issued.values() if subject == self.subject]
             assert sum(each.begins_wall_s > now_s - WEEK_S for each in same) <= 5
         return f"pem of {order.url}", world.issued[order.url][1]
@@ -155,7 +156,7 @@ async def test_the_first_certificate_comes_in_the_round_after_the_entries_answer
     assert (record.problem, record.problem_wall_s, world.placed) == ("no addresses", START, [])
     assert world.etcd.writes == 2, "the account, and the problem once"
     world.obstacle = ""
-    await steward.step()
+    await steward.run_round()
     record = await world.record()
     assert (record.pem, record.problem, record.problem_wall_s) == ("pem of order 1", "", 0)
     assert record.renew_wall_s == world.wall_s + 60 * DAY_S
@@ -175,7 +176,7 @@ async def test_an_idle_day_costs_few_reads_and_no_write(world: World) -> None:
 async def test_no_failed_write_costs_a_certificate(world: World, write: int, fate: str) -> None:
     world.etcd.fates = [""] * write + [fate]
     with pytest.raises(StoreUnknown):
-        await world.steward().step()
+        await world.steward().run_round()
     await world.run(world.steward(), 70, tick_s=5)
     (url,) = world.issued
     assert (await world.record()).pem == f"pem of {url}"
@@ -183,12 +184,12 @@ async def test_no_failed_write_costs_a_certificate(world: World, write: int, fat
 
 async def test_a_steward_that_was_overtaken_orders_nothing(world: World) -> None:
     async def overtaken(*_: object) -> str:
-        await world.steward().step()
+        await world.steward().run_round()
         return ""
 
-    records, clocks = EntryRecords(world.etcd, "main"), Clocks(lambda: 0.0, lambda: START)
+    records, clocks = EntryRecords(world.etcd, "main"), StewardClocks(lambda: 0.0, lambda: START)
     with pytest.raises(DutyLost):
-        await KeepCertificate(records, SHOP, Authority(world, SHOP), overtaken, clocks).step()
+        await CertificateDuty(records, SHOP, Authority(world, SHOP), overtaken, clocks).run_round()
     assert world.placed == [START]
 
 
@@ -200,7 +201,7 @@ async def test_a_wrong_clock_renews_neither_early_nor_late(world: World, skew_s:
 
 async def test_a_silent_authority_is_a_problem_only_when_the_renewal_is_due(world: World) -> None:
     steward = world.steward()
-    await steward.step()
+    await steward.run_round()
     world.is_silent = True
     await world.run(steward, 60 * DAY_S, tick_s=DAY_S)
     assert not (await world.record()).problem
@@ -210,7 +211,7 @@ async def test_a_silent_authority_is_a_problem_only_when_the_renewal_is_due(worl
     assert (record.pem, record.problem) == ("pem of order 1", "the authority does not answer")
     assert (len(world.placed), world.questions) == (1, 4)
     world.is_silent = False
-    await steward.step()
+    await steward.run_round()
     assert (await world.record()).pem == "pem of order 2"
 
 
@@ -228,7 +229,7 @@ async def test_failed_validations_keep_the_old_certificate_and_the_limit(world: 
 
 async def test_retry_after_holds_for_the_next_holder_too(world: World) -> None:
     world.refusal = AcmeError("too many", retry_after_s=5 * HOUR_S)
-    await world.steward().step()
+    await world.steward().run_round()
     world.refusal = None
     await world.run(world.steward(), DAY_S)
     assert world.placed == [START, START + 5 * HOUR_S]
@@ -237,18 +238,19 @@ async def test_retry_after_holds_for_the_next_holder_too(world: World) -> None:
 @pytest.mark.parametrize(
     "other",
     [
-        subject_of(SHOP.directory, ("shop.test", "www.test")),
-        Subject("https://b.test", SHOP.domains),
+        build_subject(SHOP.directory, ("shop.test", "www.test")),
+        CertificateSubject("https://b.test", SHOP.domains),
     ],
 )
-async def test_other_domains_or_another_authority_get_an_order_at_once(
-    world: World, other: Subject
-) -> None:
-    await world.steward().step()
+async def test_other_domains_or_another_authority_get_an_order_at_once(world: World, other: CertificateSubject) -> None:
+    await world.steward().run_round()
     world.window = (START + 70 * DAY_S, START + 71 * DAY_S)
-    await world.steward(other).step()
+    await world.steward(other).run_round()
     record = await world.record()
-    assert (record.pem, Subject(record.directory, record.domains)) == ("pem of order 2", other)
+    assert (record.pem, CertificateSubject(record.directory, record.domains)) == (
+        "pem of order 2",
+        other,
+    )
 
 
 async def test_an_authority_that_revokes_everything_gets_four_orders_a_week(world: World) -> None:
@@ -262,7 +264,7 @@ async def test_an_authority_that_revokes_everything_gets_four_orders_a_week(worl
 async def test_in_a_year_of_troubles_the_site_always_has_a_certificate(seed: int) -> None:
     """`Authority` asserts the limits."""
     world, dice = World(life_s=45 * DAY_S), random.Random(seed)
-    await world.steward().step()
+    await world.steward().run_round()
     while world.wall_s < START + 365 * DAY_S:
         world.obstacle = "an entry is down" if dice.random() < 0.2 else ""
         world.validates, world.is_silent = dice.random() > 0.3, dice.random() < 0.1

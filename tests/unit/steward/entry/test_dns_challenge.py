@@ -6,41 +6,42 @@ from dataclasses import replace
 import pytest
 
 from flightmode.errors import DnsError, DnsRefused
-from flightmode.model.entry import ChallengeRecord, DnsLedger, OpenOrder, RecordSet, Site, Subject
-from flightmode.parts.entry.rules.renewal import HOUR_S, Issued, subject_of
-from flightmode.parts.entry.steward.certificate import KeepCertificate
+from flightmode.model.entry import CertificateSubject, ChallengeRecord, DnsDutyState, DnsRecordSet, EntrySite, OpenOrder
+from flightmode.parts.entry.rules.certificate_renewal import HOUR_S, IssuedCertificate, build_subject
+from flightmode.parts.entry.steward.certificate_duty import CertificateDuty
 from flightmode.parts.entry.steward.dns_challenge import DnsChallenge
 from flightmode.parts.entry.store.records import EntryRecords
-from flightmode.steward.loop import Clocks
-from tests.unit.steward.entry import test_certificate as orders
+from flightmode.steward.loop import StewardClocks
+from tests.unit.steward.entry import test_certificate
 from tests.unit.steward.entry import test_trial as zones
 
 ZONE = zones.ZONE
 NAME, FOREIGN = f"_acme-challenge.{ZONE}", "of another program"
-SITE = Site((f"*.{ZONE}", ZONE, f"www.{ZONE}"), (), ttl_s=60, publish_s=60)
-SUBJECT = subject_of("https://acme.test/dir", SITE.domains)
-LEDGER = DnsLedger(records=tuple(RecordSet(each, "A", ("192.0.2.1",)) for each in SITE.domains))
+SITE = EntrySite((f"*.{ZONE}", ZONE, f"www.{ZONE}"), (), ttl_s=60, publish_s=60)
+SUBJECT = build_subject("https://acme.test/dir", SITE.domains)
+LEDGER = DnsDutyState(records=tuple(DnsRecordSet(each, "A", ("192.0.2.1",)) for each in SITE.domains))
 
 
 class Bed:
     """An authority that notes when it is asked to validate, and what DNS has then."""
 
     def __init__(self) -> None:
-        self.world, self.zone = orders.World(), zones.World()
+        self.world, self.zone = test_certificate.World(), zones.World()
         self.zone.texts[NAME] = (FOREIGN,)
         self.validations: list[tuple[float, int]] = []
         self.interrupts = False
-        clocks, servers = Clocks(lambda: self.zone.now_s, lambda: 0.0), zones.Servers(self.zone)
-        self.dns = DnsChallenge(
-            SITE, SUBJECT.domains, (ZONE,), self.zone, lambda: servers, clocks, self.zone.sleep
+        clocks, servers = (
+            StewardClocks(lambda: self.zone.now_s, lambda: 0.0),
+            zones.Servers(self.zone),
         )
+        self.dns = DnsChallenge(SITE, SUBJECT.domains, (ZONE,), self.zone, lambda: servers, clocks, self.zone.sleep)
 
-    async def run(self, subject: Subject = SUBJECT) -> None:
+    async def run(self, subject: CertificateSubject = SUBJECT) -> None:
         """Let a new holder of the duty work for two rounds."""
         bed, world = self, self.world
 
-        class Authority(orders.Authority):
-            async def finish(self, account_key: str, order: OpenOrder) -> tuple[str, Issued]:
+        class Authority(test_certificate.Authority):
+            async def finish(self, account_key: str, order: OpenOrder) -> tuple[str, IssuedCertificate]:
                 if bed.interrupts:
                     raise asyncio.CancelledError
                 bed.validations.append((bed.zone.now_s, len(bed.zone.texts[NAME])))
@@ -48,15 +49,15 @@ class Bed:
 
         world.wall_s += HOUR_S
         records = EntryRecords(world.etcd, "main")
-        clocks = Clocks(lambda: world.wall_s, lambda: world.wall_s)
+        clocks = StewardClocks(lambda: world.wall_s, lambda: world.wall_s)
         authority = Authority(world, subject)
-        duty = KeepCertificate(records, subject, authority, world._obstacle, clocks, self.dns)
+        duty = CertificateDuty(records, subject, authority, world._obstacle, clocks, self.dns)
         await world.run(duty, 2.0, 1.0)
 
 
 def test_an_order_leaves_out_the_names_that_its_wildcard_covers() -> None:
     assert SUBJECT.domains == (f"*.{ZONE}", ZONE)
-    assert subject_of("", ("*.a.org", "x.y.a.org", "*.y.a.org", "z.z.a.org")).domains == (
+    assert build_subject("", ("*.a.org", "x.y.a.org", "*.y.a.org", "z.z.a.org")).domains == (
         "*.a.org",
         "*.y.a.org",
         "z.z.a.org",
@@ -79,7 +80,7 @@ async def test_both_values_are_published_first_and_only_they_are_removed(
 async def test_a_record_in_etcd_can_remove_only_a_challenge() -> None:
     bed = Bed()
     bed.zone.texts[ZONE] = ("v=spf1 -all",)
-    await bed.dns.remove((ChallengeRecord(ZONE, "v=spf1 -all"), ChallengeRecord(NAME, FOREIGN)))
+    await bed.dns.remove_records((ChallengeRecord(ZONE, "v=spf1 -all"), ChallengeRecord(NAME, FOREIGN)))
     assert {name for name, values in bed.zone.texts.items() if values} == {ZONE}
 
 
@@ -93,8 +94,10 @@ async def test_nothing_is_validated_while_a_server_lacks_the_record() -> None:
     assert (len(bed.world.placed), len(bed.world.issued), bed.zone.writes) == (1, 1, 2)
 
 
-@pytest.mark.parametrize("subject", [SUBJECT, orders.SHOP])
-async def test_the_next_holder_removes_the_records_of_an_interrupted_one(subject: Subject) -> None:
+@pytest.mark.parametrize("subject", [SUBJECT, test_certificate.SHOP])
+async def test_the_next_holder_removes_the_records_of_an_interrupted_one(
+    subject: CertificateSubject,
+) -> None:
     bed = Bed()
     bed.interrupts = True
     with pytest.raises(asyncio.CancelledError):
@@ -117,12 +120,12 @@ async def test_a_failed_removal_is_repeated_also_after_a_failed_order() -> None:
 
 async def test_no_order_begins_before_the_addresses_or_against_a_refusal() -> None:
     class Refusing(zones.World):
-        async def read(self, name: str, kind: str) -> RecordSet:
+        async def read_records(self, name: str, kind: str) -> DnsRecordSet:
             raise DnsRefused(f"{name} is a CNAME")
 
     dns = Bed().dns
     assert await dns.find_obstacle("", LEDGER, 0.0) == ""
-    early = DnsLedger(records=LEDGER.records[1:])
+    early = DnsDutyState(records=LEDGER.records[1:])
     assert f"*.{ZONE} has no addresses" in await dns.find_obstacle("", early, 0.0)
     refused = replace(dns, provider=Refusing())
     assert f"{NAME} is a CNAME" in await refused.find_obstacle("", LEDGER, 0.0)

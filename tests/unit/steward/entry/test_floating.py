@@ -4,10 +4,10 @@ import time
 from pathlib import Path
 from typing import Any, cast
 
-from flightmode.config import parse
-from flightmode.config.site import site_of
-from flightmode.daemon.entry_duties import entry_duties
-from flightmode.model.entry import Look, Probes
+from flightmode.config import parse_config
+from flightmode.config.entry_site import site_of
+from flightmode.daemon.entry_duties import build_entry_duties
+from flightmode.model.entry import AddressProbe, EntryProbes
 from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.config.test_parsing import changed
@@ -23,17 +23,17 @@ async def test_the_hook_beside_the_secrets_is_called_unless_it_is_for_anycast(
     (tmp_path / "secrets").mkdir()
     (tmp_path / "secrets" / "floating").write_text("token\n")
     for node in ("fra", "wit"):
-        await records.publish(Probes(node, time.time(), (Look("10.0.0.2", True, 60.0),)))
+        await records.write_node_record(EntryProbes(node, time.time(), (AddressProbe("10.0.0.2", True, 60.0),)))
     for anycast in (True, False):
         floating = {"address": "203.0.113.9", "hook": "own", "anycast": anycast}
         entry: dict[str, object] = {"domains": ["shop.example"], "floating": floating}
         secrets: dict[str, object] = {"directory": str(tmp_path / "secrets")}
-        config = parse(changed(entry=entry | {"certificate": "own"}, secrets=secrets))
+        config = parse_config(changed(entry=entry | {"certificate": "own"}, secrets=secrets))
         site = site_of(config)
         assert site is not None
-        assert site.probed[-1] == "203.0.113.9"
-        assert "floating" not in [e.name for e in entry_duties(config, site, "wit", store)]
-        duties = [e for e in entry_duties(config, site, "fra", store) if e.name == "floating"]
+        assert site.probed_addresses[-1] == "203.0.113.9"
+        assert "floating" not in [e.name for e in build_entry_duties(config, site, "wit", store)]
+        duties = [e for e in build_entry_duties(config, site, "fra", store) if e.name == "floating"]
         assert len(duties) == (0 if anycast else 1)
     await duties[0].work(cast(Any, None))
     assert (tmp_path / "calls").read_text() == "assign 203.0.113.9 fra 10.0.0.2 token\n"

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field, replace
 import pytest
 import trustme
 
-from flightmode.model.entry import Site
-from flightmode.parts.entry.rules.streaks import Result
+from flightmode.model.entry import EntrySite
+from flightmode.parts.entry.rules.probe_streaks import ProbeResult
 from flightmode.parts.entry.steward.https_probe import PROBES_A_CONNECTION, HttpsProbe
 from tests.wait import NEVER_S
 
@@ -51,59 +51,55 @@ async def entry() -> AsyncIterator[Entry]:
 
 
 @pytest.fixture
-def site(entry: Entry) -> Site:
+def site(entry: Entry) -> EntrySite:
     port = entry.server.sockets[0].getsockname()[1]
-    return Site(("shop.example",), (), health_path="/up", https_port=port)
+    return EntrySite(("shop.example",), (), health_path="/up", https_port=port)
 
 
-async def probed(site: Site, roots: str | None = ROOTS, verifies: bool = True) -> Result:
+async def probed(site: EntrySite, roots: str | None = ROOTS, verifies: bool = True) -> ProbeResult:
     with closing(HttpsProbe(site, lambda: roots, NEVER_S)) as probe:
         found = await probe("127.0.0.1", verifies)
     assert found is not None
     return found
 
 
-async def test_only_the_expected_status_is_healthy(site: Site) -> None:
-    assert await probed(site) == Result(True)
-    assert await probed(replace(site, health_path="/")) == Result(False, "HTTP 503", True)
+async def test_only_the_expected_status_is_healthy(site: EntrySite) -> None:
+    assert await probed(site) == ProbeResult(True)
+    assert await probed(replace(site, health_path="/")) == ProbeResult(False, "HTTP 503", True)
     assert not (await probed(replace(site, health_status=204))).is_healthy
     assert not (await probed(replace(site, health_path="/mute"))).is_healthy
 
 
-async def test_the_certificate_counts_once_there_should_be_one(site: Site) -> None:
+async def test_the_certificate_counts_once_there_should_be_one(site: EntrySite) -> None:
     for found in (await probed(site, None), await probed(replace(site, domains=("b.example",)))):
         assert "certificate is not valid" in found.evidence
         assert not found.is_reached
-    assert await probed(site, None, verifies=False) == Result(True)
+    assert await probed(site, None, verifies=False) == ProbeResult(True)
 
 
-async def test_a_closed_port_is_a_failure(site: Site) -> None:
+async def test_a_closed_port_is_a_failure(site: EntrySite) -> None:
     found = await HttpsProbe(site, lambda: None, NEVER_S)("127.0.0.2", True)
-    assert found == Result(False, "the connection failed: Connection refused")
+    assert found == ProbeResult(False, "the connection failed: Connection refused")
 
 
-async def test_a_connection_serves_some_probes_and_its_end_is_no_failure(
-    site: Site, entry: Entry
-) -> None:
+async def test_a_connection_serves_some_probes_and_its_end_is_no_failure(site: EntrySite, entry: Entry) -> None:
     with closing(HttpsProbe(site, lambda: ROOTS, NEVER_S)) as probe:
         for _ in range(PROBES_A_CONNECTION + 1):
-            assert await probe("127.0.0.1", True) == Result(True)
+            assert await probe("127.0.0.1", True) == ProbeResult(True)
         assert entry.handshakes == 2
         entry.hang_up()
-        assert await probe("127.0.0.1", True) == Result(True)
+        assert await probe("127.0.0.1", True) == ProbeResult(True)
 
 
-async def test_an_entry_that_only_serves_its_old_connections_fails(
-    site: Site, entry: Entry
-) -> None:
+async def test_an_entry_that_only_serves_its_old_connections_fails(site: EntrySite, entry: Entry) -> None:
     with closing(HttpsProbe(site, lambda: ROOTS, NEVER_S)) as probe:
         await probe("127.0.0.1", True)
         entry.server.close()
-        refused = Result(False, "the connection failed: Connection refused")
+        refused = ProbeResult(False, "the connection failed: Connection refused")
         assert await probe("127.0.0.1", True) == refused
 
 
-async def test_a_connection_from_before_the_certificate_proves_nothing(site: Site) -> None:
+async def test_a_connection_from_before_the_certificate_proves_nothing(site: EntrySite) -> None:
     with closing(HttpsProbe(site, lambda: None, NEVER_S)) as probe:
-        assert await probe("127.0.0.1", False) == Result(True)
-        assert await probe("127.0.0.1", True) != Result(True)
+        assert await probe("127.0.0.1", False) == ProbeResult(True)
+        assert await probe("127.0.0.1", True) != ProbeResult(True)

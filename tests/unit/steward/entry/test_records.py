@@ -6,11 +6,11 @@ from typing import Any
 import pytest
 
 from flightmode.errors import DnsRefused, DutyLost
-from flightmode.model.entry import DnsLedger, EntryMachine, Look, Probes, RecordSet, Site
-from flightmode.parts.entry.steward.records import DnsWriter
-from flightmode.parts.entry.steward.shared_state import SharedState
+from flightmode.model.entry import AddressProbe, DnsDutyState, DnsRecordSet, EntryMachine, EntryProbes, EntrySite
+from flightmode.parts.entry.steward.dns_duty import DnsWriter
+from flightmode.parts.entry.steward.state_cache import EntryStateCache
 from flightmode.parts.entry.store.records import EntryRecords
-from flightmode.steward.loop import Clocks
+from flightmode.steward.loop import StewardClocks
 from simulator.memory.store import MemoryCluster, MemoryStore
 
 A, B, NAME, WWW = "192.0.2.1", "192.0.2.2", "shop.example", "www.shop.example"
@@ -32,35 +32,33 @@ class Scene:
 
     def __post_init__(self) -> None:
         self.records = EntryRecords(MemoryStore(MemoryCluster()), "main")
-        clocks = Clocks(lambda: self.now_s, lambda: self.now_s)
-        self.shared = SharedState(self.records, clocks)
-        self.writer = DnsWriter(
-            "wit", Site((NAME, WWW), MACHINES, ttl_s=60), self, self.shared, clocks
-        )
+        clocks = StewardClocks(lambda: self.now_s, lambda: self.now_s)
+        self.shared = EntryStateCache(self.records, clocks)
+        self.writer = DnsWriter("wit", EntrySite((NAME, WWW), MACHINES, ttl_s=60), self, self.shared, clocks)
 
-    async def read(self, name: str, kind: str) -> RecordSet:
+    async def read_records(self, name: str, kind: str) -> DnsRecordSet:
         self.reads += 1
         values = tuple(sorted(self.zone[name])) if kind == "A" else ()
-        return RecordSet(name, kind, values, self.ttl_s if values else None)
+        return DnsRecordSet(name, kind, values, self.ttl_s if values else None)
 
-    async def add(self, before: RecordSet, value: str, ttl_s: int) -> None:
+    async def add_record(self, before: DnsRecordSet, value: str, ttl_s: int) -> None:
         self._write(before).add(value)
 
-    async def remove(self, before: RecordSet, value: str) -> None:
+    async def remove_record(self, before: DnsRecordSet, value: str) -> None:
         self._write(before).discard(value)
 
-    def _write(self, before: RecordSet) -> set[str]:
+    def _write(self, before: DnsRecordSet) -> set[str]:
         self.writes += 1
         if before.name in self.refuses:
             raise DnsRefused("the token may only read")
         return set() if self.ignores else self.zone[before.name]
 
-    async def rounds(self, count: int, *down: str) -> DnsLedger:
+    async def rounds(self, count: int, *down: str) -> DnsDutyState:
         for _ in range(count):
             self.now_s += 5.0
-            looks = tuple(Look(each, each not in down, 100.0) for each in (A, B))
+            looks = tuple(AddressProbe(each, each not in down, 100.0) for each in (A, B))
             for node in ("fra", "wit"):
-                await self.records.publish(Probes(node, self.now_s, looks))
+                await self.records.write_node_record(EntryProbes(node, self.now_s, looks))
             await self.writer.work(CONTEXT)
         return (await self.records.read()).dns.value
 
@@ -111,11 +109,11 @@ async def test_a_removal_rests_on_a_new_read_of_the_provider() -> None:
 async def test_nothing_is_sent_after_another_node_has_written_the_ledger() -> None:
     scene = Scene()
     await scene.rounds(1)
-    looks = (Look(A, False, 100.0), Look(B, True, 100.0))
+    looks = (AddressProbe(A, False, 100.0), AddressProbe(B, True, 100.0))
     for node in ("fra", "wit"):
-        await scene.records.publish(Probes(node, scene.now_s, looks))
+        await scene.records.write_node_record(EntryProbes(node, scene.now_s, looks))
     seen = await scene.shared.read(0.0)
-    await scene.records.replace(seen.state.dns, DnsLedger(node="fra"))
+    await scene.records.compare_and_swap(seen.state.dns, DnsDutyState(node="fra"))
     with pytest.raises(DutyLost):
         await scene.writer.work(CONTEXT)
     assert scene.writes == 0

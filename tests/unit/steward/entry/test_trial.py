@@ -8,21 +8,21 @@ import pytest
 from ports import free_port
 
 from chaos.knot import ZONE, real_knot
-from flightmode.config import parse
+from flightmode.config import parse_config
 from flightmode.config.entry import Dns
-from flightmode.config.site import site_of
-from flightmode.daemon.dns_provider import Configured
-from flightmode.daemon.entry_duties import entry_duties
+from flightmode.config.entry_site import site_of
+from flightmode.daemon.dns_provider import ReloadingDnsProvider
+from flightmode.daemon.entry_duties import build_entry_duties
 from flightmode.errors import DnsError, DnsRefused
-from flightmode.model.entry import DnsLedger, RecordSet, Trial, Wishes
-from flightmode.parts.entry.dns.authoritative import Authoritative
+from flightmode.model.entry import DnsDutyState, DnsProviderTrial, DnsRecordSet, EntryRequests
+from flightmode.parts.entry.dns.authoritative_servers import AuthoritativeServers
 from flightmode.parts.entry.dns.port import NameServer
-from flightmode.parts.entry.steward.shared_state import SharedState
-from flightmode.parts.entry.steward.trial import DnsTrial, trial_name
+from flightmode.parts.entry.steward.dns_trial_duty import DnsTrial, trial_record_name
+from flightmode.parts.entry.steward.state_cache import EntryStateCache
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki import write_private
-from flightmode.steward.duty import Where
-from flightmode.steward.loop import Clocks
+from flightmode.steward.duty import DutyPlacement
+from flightmode.steward.loop import StewardClocks
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.config.test_entry_rules import with_entry
 from tests.wait import WAIT_S
@@ -44,14 +44,14 @@ class World:
     async def sleep(self, seconds: float) -> None:
         self.now_s += seconds
 
-    async def read(self, name: str, kind: str) -> RecordSet:
-        return RecordSet(name, kind, self.texts.get(name, ()), 60)
+    async def read_records(self, name: str, kind: str) -> DnsRecordSet:
+        return DnsRecordSet(name, kind, self.texts.get(name, ()), 60)
 
-    async def add(self, before: RecordSet, value: str, ttl_s: int) -> None:
+    async def add_record(self, before: DnsRecordSet, value: str, ttl_s: int) -> None:
         self.writes += 1
         self._change("add", before.name, (*before.values, value))
 
-    async def remove(self, before: RecordSet, value: str) -> None:
+    async def remove_record(self, before: DnsRecordSet, value: str) -> None:
         self._change("remove", before.name, tuple(set(before.values) - {value}))
 
     def _change(self, verb: str, name: str, values: tuple[str, ...]) -> None:
@@ -60,13 +60,13 @@ class World:
         self.texts[name] = values
 
     def duty(self, zones: dict[str, str] | None = None) -> DnsTrial:
-        clocks = Clocks(lambda: self.now_s, lambda: 1000.0)
-        shared, servers = SharedState(self.records, clocks), Servers(self)
+        clocks = StewardClocks(lambda: self.now_s, lambda: 1000.0)
+        shared, servers = EntryStateCache(self.records, clocks), Servers(self)
         zones = zones or {SHOP: ZONE}
         return DnsTrial("ams", zones, 60, self, lambda: servers, shared, clocks, self.sleep)
 
-    async def run(self, duty: DnsTrial, id: str = "1") -> Trial:
-        await self.records.replace((await self.records.read()).wishes, Wishes(trial=id))
+    async def run(self, duty: DnsTrial, id: str = "1") -> DnsProviderTrial:
+        await self.records.compare_and_swap((await self.records.read()).wishes, EntryRequests(trial=id))
         await duty.work(cast(Any, None))
         (trial,) = (await self.records.read()).trials
         return trial
@@ -76,15 +76,15 @@ class Servers:
     def __init__(self, world: World) -> None:
         self._world = world
 
-    async def of(self, zone: str) -> tuple[NameServer, ...]:
+    async def find_for_zone(self, zone: str) -> tuple[NameServer, ...]:
         return (NameServer("ns1", (zone,)),)
 
-    async def read(self, server: NameServer, name: str, kind: str) -> RecordSet:
+    async def query_records(self, server: NameServer, name: str, kind: str) -> DnsRecordSet:
         if kind != "TXT":
-            return RecordSet(name, kind, (), 300 if kind == "AAAA" else None)
+            return DnsRecordSet(name, kind, (), 300 if kind == "AAAA" else None)
         if self._world.now_s < self._world.publishes_s[server.addresses[0]]:
-            return RecordSet(name, kind, ("of an earlier trial",), 60)
-        return await self._world.read(name, kind)
+            return DnsRecordSet(name, kind, ("of an earlier trial",), 60)
+        return await self._world.read_records(name, kind)
 
 
 @pytest.fixture
@@ -92,30 +92,26 @@ def world() -> World:
     return World()
 
 
-async def test_a_trial_on_real_knot_reports_the_ttl_and_leaves_nothing(
-    world: World, tmp_path: Path
-) -> None:
+async def test_a_trial_on_real_knot_reports_the_ttl_and_leaves_nothing(world: World, tmp_path: Path) -> None:
     records = ("shop 900 A 192.0.2.1", '_flightmode-ams.shop 60 TXT "left over"')
     with real_knot(tmp_path, free_port(), records=records) as knot:
         write_private(tmp_path / "dns", knot.secret)
         duty = world.duty()
-        duty.provider = Configured(Dns(**knot.settings), tmp_path / "dns", WAIT_S)
-        duty.name_servers = lambda: Authoritative((knot.address,), knot.port, answers_s=WAIT_S)
-        assert await world.run(duty) == Trial("ams", "1", 1000.0, "", (("127.0.0.1", 0.0),), 900)
+        duty.provider = ReloadingDnsProvider(Dns(**knot.settings), tmp_path / "dns", WAIT_S)
+        duty.name_servers = lambda: AuthoritativeServers((knot.address,), knot.port, answers_s=WAIT_S)
+        assert await world.run(duty) == DnsProviderTrial("ams", "1", 1000.0, "", (("127.0.0.1", 0.0),), 900)
         assert knot.lookup(NAME, "TXT") == ((), None)
 
 
-@pytest.mark.parametrize(
-    "fault", ["", "keeps both", pytest.param("drops both", marks=pytest.mark.slow)]
-)
+@pytest.mark.parametrize("fault", ["", "keeps both", pytest.param("drops both", marks=pytest.mark.slow)])
 async def test_one_node_adds_two_addresses_and_removes_one_although_a_wildcard_answers(
     fault: str, world: World, tmp_path: Path
 ) -> None:
-    class Faulty(Configured):
-        async def remove(self, before: RecordSet, value: str) -> None:
+    class Faulty(ReloadingDnsProvider):
+        async def remove_record(self, before: DnsRecordSet, value: str) -> None:
             doomed = {"keeps both": (), "drops both": before.values}.get(fault, (value,))
             for each in (value,) if world.now_s else doomed:
-                await super().remove(await self.read(before.name, before.kind), each)
+                await super().remove_record(await self.read_records(before.name, before.kind), each)
 
     async def sleep(_: float) -> None:
         world.now_s += 60
@@ -125,7 +121,7 @@ async def test_one_node_adds_two_addresses_and_removes_one_although_a_wildcard_a
         write_private(tmp_path / "dns", knot.secret)
         duty = world.duty(dict.fromkeys((star, SHOP, ZONE), ZONE))
         duty.provider = Faulty(Dns(**knot.settings), tmp_path / "dns", WAIT_S)
-        duty.name_servers = lambda: Authoritative((knot.address,), knot.port, answers_s=WAIT_S)
+        duty.name_servers = lambda: AuthoritativeServers((knot.address,), knot.port, answers_s=WAIT_S)
         duty.tries_addresses, duty.sleep = True, sleep
         trial = await world.run(duty)
         said = {"": "", "keeps both": "still has the removed", "drops both": "lacks the test"}
@@ -165,8 +161,8 @@ async def test_a_server_that_never_has_the_record_of_one_zone_fails(world: World
 
 
 async def test_the_ttl_of_a_proxied_name_does_not_count(world: World) -> None:
-    ledger = DnsLedger(records=(RecordSet(SHOP, "A", is_proxied=True),))
-    await world.records.replace((await world.records.read()).dns, ledger)
+    ledger = DnsDutyState(records=(DnsRecordSet(SHOP, "A", is_proxied=True),))
+    await world.records.compare_and_swap((await world.records.read()).dns, ledger)
     assert (await world.run(world.duty())).ttl_s == 60
 
 
@@ -185,18 +181,18 @@ async def test_a_record_that_stays_is_a_problem(world: World) -> None:
 
 
 def test_any_node_name_makes_one_valid_label() -> None:
-    assert trial_name("a." + "b" * 61, ZONE) == f"_flightmode-a_{'b' * 49}.{ZONE}"
+    assert trial_record_name("a." + "b" * 61, ZONE) == f"_flightmode-a_{'b' * 49}.{ZONE}"
 
 
 def test_every_node_has_the_duty_if_there_is_a_provider() -> None:
-    def places(toml: str) -> list[Where]:
-        config = parse(toml)
+    def places(toml: str) -> list[DutyPlacement]:
+        config = parse_config(toml)
         site = site_of(config)
         assert site is not None
-        duties = entry_duties(config, site, "ams", MemoryStore(MemoryCluster()))
+        duties = build_entry_duties(config, site, "ams", MemoryStore(MemoryCluster()))
         return [each.where for each in duties if each.name == "dns-trial"]
 
     plain = with_entry(domains=[SHOP], certificate="own")
     keys = {"provider": "rfc2136", "zones": [ZONE], "server": "127.0.0.1"}
     assert places(plain) == []
-    assert places(with_entry(domains=[SHOP], certificate="own", dns=keys)) == [Where.EVERYWHERE]
+    assert places(with_entry(domains=[SHOP], certificate="own", dns=keys)) == [DutyPlacement.EVERYWHERE]

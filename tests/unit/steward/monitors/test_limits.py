@@ -7,13 +7,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
-from flightmode.errors import ServerUnwilling
-from flightmode.model.limits import Gap, Gauge, Kind, LimitsReport, Measured
-from flightmode.postgres.limits import files
-from flightmode.preflight.flight_limits import limit_checks
-from flightmode.preflight.limits import shortages
-from flightmode.steward.duty import DutyContext, Reports
-from flightmode.steward.monitors.limits import WatchFiles, WatchLimits
+from flightmode.errors import ServerRefusedConnection
+from flightmode.health.resource_limit_checks import check_resource_limits
+from flightmode.health.resource_shortages import find_shortages
+from flightmode.model.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport, UncheckedKeys
+from flightmode.postgres.limits import inodes_and_temp_files
+from flightmode.steward.duty import DutyContext, DutyReports
+from flightmode.steward.monitors.resource_limits import DatabaseLimitsDuty, FileLimitsDuty
 from flightmode.store import codec, keys
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.views import STATE
@@ -31,27 +31,27 @@ class Primary:
     looks: list[str] = field(default_factory=list)
     record: bytes | None = None
     writes: int = 0
-    gaps: tuple[Gap, ...] = ()
+    gaps: tuple[UncheckedKeys, ...] = ()
 
-    def steward(self) -> WatchLimits:
-        return WatchLimits(self._server, partial(Database, self), lambda: self.now_s)
+    def steward(self) -> DatabaseLimitsDuty:
+        return DatabaseLimitsDuty(self._server, partial(Database, self), lambda: self.now_s)
 
-    async def _server(self) -> tuple[Measured, Mapping[int, str]]:
+    async def _server(self) -> tuple[LimitMeasurements, Mapping[int, str]]:
         if "server" in self.broken:
-            raise ServerUnwilling("the database system is starting up")
-        return Measured(), self.names
+            raise ServerRefusedConnection("the database system is starting up")
+        return LimitMeasurements(), self.names
 
-    async def report(self, kind: type, duty: str) -> Any:
+    async def read_report(self, kind: type, duty: str) -> Any:
         assert (kind, duty) == (LimitsReport, "limits")
         return None if self.record is None else codec.load(LimitsReport, self.record)
 
     async def publish(self, value: object) -> None:
         self.record, self.writes = codec.dump(value), self.writes + 1
 
-    async def round(self, steward: WatchLimits, later_s: float, term: int = 3) -> LimitsReport:
+    async def round(self, steward: DatabaseLimitsDuty, later_s: float, term: int = 3) -> LimitsReport:
         self.now_s += later_s
         state = replace(STATE, term=term)
-        await steward.work(DutyContext("ams", self.now_s, state, (), cast("Reports", self)))
+        await steward.work(DutyContext("ams", self.now_s, state, (), cast("DutyReports", self)))
         assert self.record is not None
         return codec.load(LimitsReport, self.record)
 
@@ -62,13 +62,13 @@ class Database:
     oid: int
     name: str
 
-    async def measure(self, _: Collection[str]) -> Measured:
+    async def measure(self, _: Collection[str]) -> LimitMeasurements:
         self.primary.looks.append(self.name)
         self.primary.now_s += self.primary.look_s
         if self.name in self.primary.broken:
-            raise ServerUnwilling("too many clients\nDETAIL")
-        gauge = Gauge(Kind.SEQUENCE, self.name, "ids", self.primary.used, 1000, database=self.oid)
-        return Measured((gauge,), gaps=self.primary.gaps)
+            raise ServerRefusedConnection("too many clients\nDETAIL")
+        gauge = LimitGauge(LimitKind.SEQUENCE, self.name, "ids", self.primary.used, 1000, database=self.oid)
+        return LimitMeasurements((gauge,), gaps=self.primary.gaps)
 
 
 async def test_a_trend_survives_new_stewards_that_see_only_some_databases_at_first() -> None:
@@ -79,7 +79,7 @@ async def test_a_trend_survives_new_stewards_that_see_only_some_databases_at_fir
         assert (await primary.round(steward, 3600)).pending == 1
         report = await primary.round(steward, 15)
     assert report.pending == 0
-    assert [each.code for each in shortages(report, primary.now_s)] == ["FM981"] * 2
+    assert [each.code for each in find_shortages(report, primary.now_s)] == ["FM981"] * 2
 
 
 async def test_each_database_is_examined_once_a_minute_and_a_dropped_one_is_forgotten() -> None:
@@ -111,17 +111,17 @@ async def test_a_failed_look_keeps_the_figures_and_says_since_when_it_fails() ->
 
 
 async def test_a_skipped_key_is_unknown_unless_nobody_can_change_that() -> None:
-    normal = Gap("a.id", 1, is_expected=True)
-    primary = Primary({1: "a"}, gaps=(*[normal] * 9, Gap("no reader", 1)))
+    normal = UncheckedKeys("a.id", 1, is_expected=True)
+    primary = Primary({1: "a"}, gaps=(*[normal] * 9, UncheckedKeys("no reader", 1)))
     steward = primary.steward()
     report = await primary.round(steward, 0)
-    (check,) = limit_checks([report], (), primary.now_s, primary.now_s)
-    assert (check.must_be_fixed, shortages(report, primary.now_s)) == (True, [])
-    (unknown,) = shortages(await primary.round(steward, 300), primary.now_s)
+    (check,) = check_resource_limits([report], (), primary.now_s, primary.now_s)
+    assert (check.must_be_fixed, find_shortages(report, primary.now_s)) == (True, [])
+    (unknown,) = find_shortages(await primary.round(steward, 300), primary.now_s)
     assert (unknown.code, unknown.alarm, unknown.text[-9:]) == ("FM988", False, "no reader")
     primary.gaps = (normal,)
     report = await primary.round(steward, 60)
-    (check,) = limit_checks([report], (), primary.now_s, primary.now_s)
+    (check,) = check_resource_limits([report], (), primary.now_s, primary.now_s)
     assert check.go
     assert "Not checked (flightmode explain FM988): a.id" in str(check)
 
@@ -131,20 +131,23 @@ async def test_a_node_reports_its_inodes_and_who_writes_temporary_files(tmp_path
     parallel.mkdir(parents=True)
     for path, size in ((parallel / "0.0", 300), (parallel.with_name("pgsql_tmp8.1"), 200)):
         path.write_bytes(bytes(size))
-    store, key = MemoryStore(MemoryCluster()), keys.report("shop", "files-ams")
+    store, key = MemoryStore(MemoryCluster()), keys.duty_report("shop", "files-ams")
 
-    async def round_of(watch: WatchFiles, wall_s: float) -> LimitsReport:
-        await watch.work(DutyContext("ams", wall_s, STATE, (), cast("Reports", None)))
+    async def round_of(watch: FileLimitsDuty, wall_s: float) -> LimitsReport:
+        await watch.work(DutyContext("ams", wall_s, STATE, (), cast("DutyReports", None)))
         return codec.load(LimitsReport, (await store.read(key)).entries[key].value)
 
-    report = await round_of(WatchFiles("shop", store, partial(files.measure, (), tmp_path)), 1e9)
+    report = await round_of(
+        FileLimitsDuty("shop", store, partial(inodes_and_temp_files.measure_file_limits, (), tmp_path)),
+        1e9,
+    )
     *inodes, temporary = report.found.gauges
     assert (temporary.used, "by pid 77)" in temporary.name) == (500, True)
     assert [each.size for each in inodes] == [x for x in [os.statvfs(tmp_path).f_files] if x]
     assert all(0 < each.used < each.size for each in inodes)
 
-    def unreadable() -> Measured:
+    def unreadable() -> LimitMeasurements:
         raise OSError("Input/output error")
 
-    failed = await round_of(WatchFiles("shop", store, unreadable), 1e9 + 15)
+    failed = await round_of(FileLimitsDuty("shop", store, unreadable), 1e9 + 15)
     assert (failed.found, failed.problem) == (report.found, "Input/output error")

@@ -5,20 +5,20 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.health.machine_load import MachineReadings
 from flightmode.machine.debian import DebianMachine
-from flightmode.machine.port import Load, Upkeep
-from flightmode.machine.updates import security_updates
-from flightmode.model.cluster import ClusterState, Mode
-from flightmode.model.survey import Readiness
-from flightmode.preflight.machine_load import Readings
-from flightmode.steward.duty import DutyContext, Reports
-from flightmode.steward.monitors.machine import Measuring
+from flightmode.machine.port import MachineLoad, PendingUpdates
+from flightmode.machine.updates import count_security_updates
+from flightmode.model.cluster_state import ClusterState, CommitMode
+from flightmode.model.readiness_survey import NodeReadiness
+from flightmode.steward.duty import DutyContext, DutyReports
+from flightmode.steward.monitors.machine_load import MachineReadingsDuty
 from flightmode.store import codec, keys
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.apt import Apt
 from tests.unit.views import member
 
-STATE = ClusterState("7", 3, "ams", Mode.SYNC, ("fra",), 1, "bootstrap", 0.0)
+STATE = ClusterState("7", 3, "ams", CommitMode.SYNC, ("fra",), 1, "bootstrap", 0.0)
 
 
 @dataclass
@@ -32,70 +32,73 @@ class Machine:
     def wall_s(self) -> float:
         return self.wall
 
-    def load(self) -> Load:
-        return Load((self.wall % 7200) / 3600, 2, 1 << 30, 4 << 30, 10 << 30, 100 << 30)
+    def measure_load(self) -> MachineLoad:
+        return MachineLoad((self.wall % 7200) / 3600, 2, 1 << 30, 4 << 30, 10 << 30, 100 << 30)
 
-    def stale_units(self) -> tuple[str, ...]:
+    def list_stale_units(self) -> tuple[str, ...]:
         return self.stale
 
-    async def upkeep(self) -> Upkeep:
+    async def check_pending_updates(self) -> PendingUpdates:
         self.upkeeps += 1
-        return Upkeep(updates=2)
+        return PendingUpdates(updates=2)
 
 
 async def test_readings_go_on_where_the_last_steward_stopped() -> None:
     store, machine = MemoryStore(MemoryCluster()), Machine()
-    desk: Reports = None  # type: ignore[assignment]
+    desk: DutyReports = None  # type: ignore[assignment]
     scene = DutyContext("ams", machine.wall, STATE, (), desk)
     for _ in range(3):
-        one = Measuring("ams", "shop", store, machine, machine.wall_s)
+        one = MachineReadingsDuty("ams", "shop", store, machine, machine.wall_s)
         for _ in range(70):
             await one.work(scene)
             machine.wall += 60
-    key = keys.reading("shop", "ams")
-    found = codec.load(Readings, (await store.read(key)).entries[key].value)
+    key = keys.load_reading("shop", "ams")
+    found = codec.load(MachineReadings, (await store.read(key)).entries[key].value)
     assert (found.node, found.cores, found.updates, len(found.hours)) == ("ams", 2, 2, 4)
     assert machine.upkeeps == 3 * 7, "it looks again soon while something is missing"
 
 
 async def test_a_restart_that_is_due_or_done_is_published_in_the_next_round() -> None:
     store, machine = MemoryStore(MemoryCluster()), Machine()
-    desk: Reports = None  # type: ignore[assignment]
-    one, key = Measuring("ams", "shop", store, machine, machine.wall_s), keys.reading("shop", "ams")
+    desk: DutyReports = None  # type: ignore[assignment]
+    one, key = (
+        MachineReadingsDuty("ams", "shop", store, machine, machine.wall_s),
+        keys.load_reading("shop", "ams"),
+    )
     await one.work(DutyContext("ams", machine.wall, STATE, (), desk))
     for machine.stale in ((), ("flightmode-etcd.service",), ()):
         machine.wall += 60
         await one.work(DutyContext("ams", machine.wall, STATE, (), desk))
-        found = codec.load(Readings, (await store.read(key)).entries[key].value)
+        found = codec.load(MachineReadings, (await store.read(key)).entries[key].value)
         assert found.stale == machine.stale
     assert machine.upkeeps == 3, "the pending updates are counted again too"
 
 
 async def test_a_new_cluster_is_not_held_up_by_apt() -> None:
     store, machine = MemoryStore(MemoryCluster()), Machine()
-    desk: Reports = None  # type: ignore[assignment]
-    one = Measuring("ams", "shop", store, machine, machine.wall_s)
+    desk: DutyReports = None  # type: ignore[assignment]
+    one = MachineReadingsDuty("ams", "shop", store, machine, machine.wall_s)
     await one.work(DutyContext("ams", machine.wall, STATE, (), desk))
-    key = keys.reading("shop", "ams")
+    key = keys.load_reading("shop", "ams")
     assert (machine.upkeeps, (await store.read(key)).entries) == (0, {}), "nothing is claimed"
     machine.wall += 60
     await one.work(DutyContext("ams", machine.wall, STATE, (), desk))
     assert machine.upkeeps == 1
-    assert codec.load(Readings, (await store.read(key)).entries[key].value).updates == 2
+    assert codec.load(MachineReadings, (await store.read(key)).entries[key].value).updates == 2
 
 
 async def test_clients_are_counted_as_the_agent_has_seen_them() -> None:
     """The connection limit is reported at once, even if the steward started before the agent."""
     store, machine = MemoryStore(MemoryCluster()), Machine()
-    desk: Reports = None  # type: ignore[assignment]
-    one = Measuring("fra", "shop", store, machine, machine.wall_s)
+    desk: DutyReports = None  # type: ignore[assignment]
+    one = MachineReadingsDuty("fra", "shop", store, machine, machine.wall_s)
     for clients in (None, 40, 12):
-        seen = None if clients is None else Readiness(connections=clients, connections_max=97)
+        seen = None if clients is None else NodeReadiness(connections=clients, connections_max=97)
         there = (member("ams"), member("fra", readiness=seen))
         await one.work(DutyContext("fra", machine.wall, STATE, there, desk))
         machine.wall += 60
-    key = keys.reading("shop", "fra")
-    found = codec.load(Readings, (await store.read(key)).entries[key].value)
+    key = keys.load_reading("shop", "fra")
+    found = codec.load(MachineReadings, (await store.read(key)).entries[key].value)
     assert (found.connections_max, found.peak_connections) == (97, 40)
 
 
@@ -105,7 +108,7 @@ def test_only_updates_of_a_security_archive_are_counted() -> None:
         "Inst bash [5.2.15-2+b8] (5.2.15-2+b13 Debian:12.15/oldstable [amd64])\n"
         "Conf libc6 (2.36-9+deb12u7 Debian-Security:12/stable-security [amd64])\n"
     )
-    assert security_updates(said) == 1
+    assert count_security_updates(said) == 1
 
 
 def test_a_kernel_counts_also_when_a_point_release_has_taken_over_its_fixes() -> None:
@@ -113,23 +116,21 @@ def test_a_kernel_counts_also_when_a_point_release_has_taken_over_its_fixes() ->
         "Inst linux-image-6.12.57+deb13-amd64 (6.12.57-1 Debian:13.2/stable [amd64])\n"
         "Inst linux-image-amd64 [6.12.43-1] (6.12.57-1 Debian:13.2/stable [amd64])\n"
     )
-    assert security_updates(said) == 2
+    assert count_security_updates(said) == 2
 
 
-async def test_apt_itself_says_what_is_missing(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_apt_itself_says_what_is_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The real apt runs with a private configuration: one package and one security archive."""
     with Apt(tmp_path) as apt:
         monkeypatch.setenv("APT_CONFIG", str(apt.config))
         machine = DebianMachine(tmp_path)
-        assert await machine.upkeep() == Upkeep()
+        assert await machine.check_pending_updates() == PendingUpdates()
         apt.offer("2.0")
-        assert (await machine.upkeep()).updates == 1
+        assert (await machine.check_pending_updates()).updates == 1
         apt.install("2.0")
-        assert (await machine.upkeep()).updates == 0
+        assert (await machine.check_pending_updates()).updates == 0
         apt.forget()
-        assert "days old" in (await machine.upkeep()).unseen
+        assert "days old" in (await machine.check_pending_updates()).unseen
         monkeypatch.setenv("APT_CONFIG", str(tmp_path / "broken"))
         (tmp_path / "broken").write_text("what { is this")
-        assert "apt-config" in (await machine.upkeep()).unseen
+        assert "apt-config" in (await machine.check_pending_updates()).unseen

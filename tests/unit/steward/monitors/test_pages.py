@@ -5,14 +5,14 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from flightmode.alert.signal import Level
-from flightmode.api.routes.backups import backups_of
+from flightmode.alert.signal import AlertLevel
+from flightmode.api.routes.backups import build_backups_answer
 from flightmode.errors import ArchiveUnreachable, ServerSilent
-from flightmode.model.archive import BACKUP_DUTY, BackupReport
-from flightmode.model.member import Member
+from flightmode.model.backup_archive import BACKUP_DUTY, BackupReport
+from flightmode.model.member import MemberRecord
 from flightmode.steward.alerts import backup_reports
-from flightmode.steward.duty import Duty, DutyContext, Where
-from flightmode.steward.monitors.pages import CheckPages
+from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
+from flightmode.steward.monitors.damaged_pages import PageCheckDuty
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryStore
@@ -22,7 +22,7 @@ from tests.unit.views import member
 ORDERS = "base/5/16384"
 NAME = "table public.orders of database shop"
 NODES = ("ams", "fra")
-MEMBERS: tuple[Member, ...] = tuple(member(each) for each in NODES)
+MEMBERS: tuple[MemberRecord, ...] = tuple(member(each) for each in NODES)
 
 
 @dataclass
@@ -39,14 +39,14 @@ class Disk:
             raise ServerSilent("no answer")
         return self.failed_s
 
-    async def suspects(self) -> list[str]:
+    async def find_suspect_files(self) -> list[str]:
         self.searches += 1
         return [path for path, damaged in self.files.items() if damaged]
 
     async def is_damaged(self, path: str) -> bool | None:
         return self.files.get(path)
 
-    async def name_of(self, path: str) -> str:
+    async def describe_relation(self, path: str) -> str:
         return NAME if path == ORDERS else path
 
 
@@ -61,12 +61,12 @@ class Cluster:
     def start(self) -> None:
         self.stewards = []
         for node, disk in zip(NODES, (self.ams, self.fra), strict=True):
-            check = CheckPages("main", self.store, disk, self._files_of, lambda: self.world.now)
+            check = PageCheckDuty("main", self.store, disk, self._files_of, lambda: self.world.now)
 
-            async def work(context: DutyContext, check: CheckPages = check) -> None:
+            async def work(context: DutyContext, check: PageCheckDuty = check) -> None:
                 await check.work(replace(context, members=MEMBERS))
 
-            self.stewards.append(self.world.steward(node, Duty("pages", Where.EVERYWHERE, 1, work)))
+            self.stewards.append(self.world.steward(node, Duty("pages", DutyPlacement.EVERYWHERE, 1, work)))
 
     async def _files_of(self, _: str) -> Collection[str]:
         if not self.storage_answers:
@@ -75,7 +75,7 @@ class Cluster:
 
     async def backs_up(self, damaged: str | None) -> None:
         report = codec.dump(BackupReport("ams", self.world.now, damaged=damaged))
-        await self.store.commit((), (Put(keys.report("main", BACKUP_DUTY), report),))
+        await self.store.commit((), (Put(keys.duty_report("main", BACKUP_DUTY), report),))
 
     async def alarm(self, later_s: float = 15.0, rounds: int = 2) -> str | None:
         """Return the text of the alarm, after checking that the API says the same."""
@@ -87,11 +87,11 @@ class Cluster:
 
         async def alerts(context: DutyContext) -> None:
             now_s = self.world.now
-            found.extend(await backup_reports.signals(context.reports, NODES, DAY, lambda: now_s))
+            found.extend(await backup_reports.read_backup_signals(context.reports, NODES, DAY, lambda: now_s))
 
-        await looks(self.world.steward("wit", Duty("alerts", Where.EVERYWHERE, 1, alerts)))
-        alarms = [each for each in found if (each.code, each.level) == ("FM977", Level.ALARM)]
-        text = (await backups_of(self.store, "main", self.world.now)).damage
+        await looks(self.world.steward("wit", Duty("alerts", DutyPlacement.EVERYWHERE, 1, alerts)))
+        alarms = [each for each in found if (each.code, each.level) == ("FM977", AlertLevel.ALARM)]
+        text = (await build_backups_answer(self.store, "main", self.world.now)).damage
         assert [x.cause for x in alarms] == ([] if text is None else [f"T{text[1:]}."])
         self.after_s = alarms[0].after_s if alarms else 0.0
         return text
@@ -157,9 +157,7 @@ async def test_a_checksum_failure_on_a_standby_is_the_alarm_too(cluster: Cluster
 
 
 @pytest.mark.parametrize("reset", [False, True])
-async def test_a_failure_without_a_damaged_file_rings_for_a_day(
-    cluster: Cluster, reset: bool
-) -> None:
+async def test_a_failure_without_a_damaged_file_rings_for_a_day(cluster: Cluster, reset: bool) -> None:
     for _ in range(3):
         cluster.ams.failed_s = cluster.world.now
         assert "PostgreSQL on ams read a damaged page" in str(await cluster.alarm())

@@ -9,32 +9,39 @@ from unittest.mock import Mock
 
 import pytest
 
-from flightmode.alert.book import Alert, Book, Sent
-from flightmode.alert.requests import DUTY
-from flightmode.alert.signal import Level, Signal
-from flightmode.api.app import Access, make_app
-from flightmode.api.state.agent import Told
-from flightmode.api.state.evidence import Inbox
+from flightmode.alert.alert_book import Alert, AlertBook, SentMessage
+from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.alert.user_requests import DUTY
+from flightmode.api.app import AccessControl, make_app
+from flightmode.api.state.agent_state import DecisionSummary
+from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.errors import StoreError
 from flightmode.model import drill
-from flightmode.model.cluster import HistoryEntry, Mode, Stop
-from flightmode.model.customers import Verdict
-from flightmode.model.deeds import Deed, Deeds
-from flightmode.model.record import Event, Kind, Latest, Record, Sample, added
-from flightmode.model.record_news import NEWS_PATH, Asked, HeardTotals, News
-from flightmode.model.totals import ProxyPause, Totals
-from flightmode.model.traffic import Traffic
+from flightmode.model.audit_log import AuditEntry, AuditLogRecord
+from flightmode.model.cluster_state import CommitMode, LeaderChange, LeaderStopReason
+from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.history_record import (
+    ClusterSample,
+    HistoryEvent,
+    HistoryEventKind,
+    HistoryPage,
+    RecorderStatus,
+    sum_counts,
+)
+from flightmode.model.proxy_traffic import ProxyTraffic
+from flightmode.model.record_news import NEWS_PATH, RecordNews, RecordNewsRequest, ReportedTotals
+from flightmode.model.traffic_totals import ProxyPause, TrafficTotals
 from flightmode.model.view import StoreView
-from flightmode.parts.history.api.news import Changes
+from flightmode.parts.history.api.change_tracker import ChangeTracker
 from flightmode.parts.history.api.routes import RecordRoutes
-from flightmode.parts.history.recorder.reader import Reader
-from flightmode.parts.history.recorder.writer import Writer
-from flightmode.parts.history.steward.collector import Collector, Database, Sources
-from flightmode.parts.history.steward.counts import Counting
-from flightmode.parts.history.steward.floods import BURST
-from flightmode.parts.history.steward.store_events import StoreEvents
-from flightmode.postgres.health.log_errors import LogErrors
-from flightmode.steward.loop import Clocks
+from flightmode.parts.history.recorder.reader import RecordReader
+from flightmode.parts.history.recorder.writer import RecordWriter
+from flightmode.parts.history.steward.collector import CollectorSources, DatabaseSources, RecordCollector
+from flightmode.parts.history.steward.etcd_events import EtcdEventReader
+from flightmode.parts.history.steward.rate_limits import BURST
+from flightmode.parts.history.steward.traffic_counts import TrafficCounter
+from flightmode.postgres.health.log_errors import LogErrorReader
+from flightmode.steward.loop import StewardClocks
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -51,23 +58,26 @@ class Node(Face):
     def __init__(self, directory: Path) -> None:
         super().__init__(now=NOW_S)
         self.jump_s, self.commits, self.is_up = 0.0, 0, True
-        self.book: Book | None = None
-        self.of_fra: Latest | None = None
-        self.news_of_fra: News | None = None
+        self.book: AlertBook | None = None
+        self.of_fra: RecorderStatus | None = None
+        self.news_of_fra: RecordNews | None = None
         self.path, self.log = directory / "record" / "r.sqlite", directory / "log"
-        self.etcd, self.inbox = MemoryStore(MemoryCluster()), Inbox(self.now_s)
-        self.reader = Reader(self.path, "ams", self.wall_s)
-        self.changes = Changes("ams", self, self.inbox)
-        routes, access = RecordRoutes(self.reader, self.changes), Access(None, NAMES, apps=APPS)
+        self.etcd, self.inbox = MemoryStore(MemoryCluster()), ReportInbox(self.now_s)
+        self.reader = RecordReader(self.path, "ams", self.wall_s)
+        self.changes = ChangeTracker("ams", self, self.inbox)
+        routes, access = (
+            RecordRoutes(self.reader, self.changes),
+            AccessControl(None, NAMES, apps=APPS),
+        )
         self.app = make_app(self, self.etcd, "main", access, inbox=self.inbox, record=routes)
-        self.writer = Writer(self.path)
+        self.writer = RecordWriter(self.path)
         self.start_recorder()
 
     def start_recorder(self) -> None:
-        database = Database(LogErrors(self.log), self._counts, lambda: (30, 100))
-        events = StoreEvents(self.etcd, "main")
-        sources = Sources(self, ["fra"], events, lambda: self.book, database)
-        self.collector = Collector("ams", sources, self.writer, Clocks(self.now_s, self.wall_s))
+        database = DatabaseSources(LogErrorReader(self.log), self._counts, lambda: (30, 100))
+        events = EtcdEventReader(self.etcd, "main")
+        sources = CollectorSources(self, ["fra"], events, lambda: self.book, database)
+        self.collector = RecordCollector("ams", sources, self.writer, StewardClocks(self.now_s, self.wall_s))
 
     def wall_s(self) -> float:
         return WALL_S + self.now - NOW_S + self.jump_s
@@ -75,19 +85,19 @@ class Node(Face):
     async def _counts(self) -> tuple[int, int]:
         return self.commits, 7
 
-    async def news(self, node: str, asked: Asked) -> News | None:
+    async def fetch_changes(self, node: str, asked: RecordNewsRequest) -> RecordNews | None:
         if node != "ams" or not self.is_up:
             return self.news_of_fra if node != "ams" else None
         reply = await self.ask("POST", NEWS_PATH, codec.dump(asked), "ams")
-        return codec.from_data(News, reply.json)
+        return codec.from_data(RecordNews, reply.json)
 
-    async def latest(self, node: str) -> Latest | None:
+    async def fetch_latest_sample(self, node: str) -> RecorderStatus | None:
         return self.of_fra and replace(self.of_fra, wall_s=self.wall_s() + self.of_fra.wall_s)
 
     async def ask(self, method: str, path: str, body: object = None, by: str = "operator") -> Reply:
         return await call(self.app, method, path, body, certificate=by)
 
-    def observe(self, after_s: float, etcd: StoreView | None = None, *tales: Told) -> None:
+    def observe(self, after_s: float, etcd: StoreView | None = None, *tales: DecisionSummary) -> None:
         """Let time pass, and show the API a view whose ages are those of `etcd`."""
         self.now += after_s
         etcd, later_s = etcd or store(), self.now - NOW_S
@@ -95,19 +105,19 @@ class Node(Face):
         etcd = replace(etcd, members=members, read_s=self.now)
         fence = replace(view().fence, deadline_s=self.now + 4)
         self.view = view(now_s=self.now, wall_s=self.wall_s(), store=etcd, fence=fence)
-        self.changes.see(tales)
+        self.changes.observe_agent(tales)
 
-    async def round(self, after_s: float = 10.0, etcd: StoreView | None = None) -> Record:
+    async def round(self, after_s: float = 10.0, etcd: StoreView | None = None) -> HistoryPage:
         self.observe(after_s, etcd)
-        await self.collector.collect()
-        return self.reader.record(0, 2 * WALL_S, all_counts=True)
+        await self.collector.collect_once()
+        return self.reader.read_record_page(0, 2 * WALL_S, all_counts=True)
 
-    async def report(self, totals: Totals) -> None:
-        body = {"traffic": asdict(Traffic(totals.process, totals=totals))}
+    async def report(self, totals: TrafficTotals) -> None:
+        body = {"traffic": asdict(ProxyTraffic(totals.process, totals=totals))}
         assert (await self.ask("POST", "/traffic", body, "web")).status == 204
 
-    def samples(self) -> tuple[Sample, ...]:
-        return self.reader.samples(0, 2 * WALL_S).samples
+    def samples(self) -> tuple[ClusterSample, ...]:
+        return self.reader.read_samples(0, 2 * WALL_S).samples
 
     async def unrecorded(self) -> list[str]:
         self.observe(0)
@@ -125,11 +135,11 @@ def node(tmp_path: Path) -> Iterator[Node]:
     made.writer.close()
 
 
-def of(record: Record, kind: Kind) -> list[Event]:
+def of(record: HistoryPage, kind: HistoryEventKind) -> list[HistoryEvent]:
     return [each for each in record.events if each.kind == kind]
 
 
-def spans_of(record: Record) -> list[tuple[float, float, str]]:
+def spans_of(record: HistoryPage) -> list[tuple[float, float, str]]:
     return [(s.from_s - WALL_S, s.to_s - WALL_S, s.customers) for s in record.spans]
 
 
@@ -143,7 +153,7 @@ async def test_a_sample_is_taken_every_ten_seconds(node: Node) -> None:
     for after_s in (0, 2, 8):
         node.commits += 25
         await node.round(after_s, store(seen(member("ams")), seen(behind), seen(member("wit"))))
-    second = Sample(WALL_S + 10, Verdict.SERVED, "ams", 4, "sync", 5.0, 7, 30, 100, 64)
+    second = ClusterSample(WALL_S + 10, CustomerVerdict.SERVED, "ams", 4, "sync", 5.0, 7, 30, 100, 64)
     assert node.samples() == (replace(second, wall_s=WALL_S, commits_per_s=None), second)
 
 
@@ -153,67 +163,67 @@ async def test_trouble_between_two_rounds_keeps_its_times_but_not_its_words(node
     node.observe(0.5)
     found = await node.round(4)
     assert spans_of(found) == [(0, 5.5, "served"), (5.5, 6, "stopped"), (6, 10, "served")]
-    (came,), (went,) = ([e for e in of(found, k) if e.hurts] for k in Kind if "finding" in k)
+    (came,), (went,) = ([e for e in of(found, k) if e.hurts] for k in HistoryEventKind if "finding" in k)
     assert (came.wall_s, went.wall_s, came.node, came.key) == (WALL_S + 5.5, WALL_S + 6, "ams", "")
     assert SECRET.encode() not in node.stored()
 
 
 async def test_a_failover_is_told_and_the_new_leader_gives_the_figures(node: Node) -> None:
     await node.round(0)
-    state = replace(STATE, term=5, leader="fra", previous="ams", mode=Mode.SOLO, sync=())
+    state = replace(STATE, term=5, leader="fra", previous="ams", mode=CommitMode.SOLO, sync=())
     state = replace(state, since_wall_s=WALL_S + 7)
-    history = codec.dump(HistoryEntry(5, "fra", "ams", "bootstrap", WALL_S + 7, None))
-    await node.etcd.commit((), (Put(keys.history("main", 5), history),))
-    theirs = Sample(WALL_S + 9, leader="fra", commits_per_s=3.0, connections=2)
-    node.of_fra = Latest("fra", 2.5, theirs)
+    history = codec.dump(LeaderChange(5, "fra", "ams", "bootstrap", WALL_S + 7, None))
+    await node.etcd.commit((), (Put(keys.term_history("main", 5), history),))
+    theirs = ClusterSample(WALL_S + 9, leader="fra", commits_per_s=3.0, connections=2)
+    node.of_fra = RecorderStatus("fra", 2.5, theirs)
     members = seen(member("ams")), seen(member("fra")), seen(member("wit"), 6)
     found = await node.round(10, store(*members, state=state))
-    _, term = of(found, Kind.TERM)
+    _, term = of(found, HistoryEventKind.TERM)
     assert (term.wall_s, term.node, term.previous, term.clock) == (WALL_S + 7, "fra", "ams", "fra")
-    assert [each.code for each in of(found, Kind.MODE)] == ["solo"]
-    assert [(e.node, e.code, e.wall_s) for e in of(found, Kind.NODE)] == [
-        ("wit", "silent", WALL_S + 4)
-    ]
+    assert [each.code for each in of(found, HistoryEventKind.MODE)] == ["solo"]
+    assert [(e.node, e.code, e.wall_s) for e in of(found, HistoryEventKind.NODE)] == [("wit", "silent", WALL_S + 4)]
     assert [(each.node, each.ahead_s) for each in found.offsets] == [("fra", 2.5)]
     assert (node.samples()[-1].commits_per_s, node.samples()[-1].connections) == (3.0, 2)
 
 
 async def test_only_changed_decisions_are_kept_without_what_errors_said(node: Node) -> None:
-    calm = Told(WALL_S, "serve", "all is well", None, ("renew the right to lead",), routine=True)
+    calm = DecisionSummary(WALL_S, "serve", "all is well", None, ("renew the right to lead",), routine=True)
     error = f"FM204: row {SECRET}"
-    sick = Told(WALL_S, "start", f"it failed: {error}", error, (f"start: FAILED: {SECRET}",))
+    sick = DecisionSummary(WALL_S, "start", f"it failed: {error}", error, (f"start: FAILED: {SECRET}",))
     node.observe(0, None, calm, calm, sick, sick, calm)
-    told = [(each.text, each.did) for each in of(await node.round(0), Kind.DECISION)]
+    told = [(each.text, each.did) for each in of(await node.round(0), HistoryEventKind.DECISION)]
     well = "all is well", ()
     assert told == [well, ("it failed: FM204 (FM204)", ("start: failed",)), well]
 
 
 async def test_counts_are_taken_once_across_restarts_of_proxy_and_recorder(node: Node) -> None:
-    await node.report(Totals("old", 500, 1000, 50))
+    await node.report(TrafficTotals("old", 500, 1000, 50))
     await node.round(0)
     pause = ProxyPause(503.25, 0.25, 3)
     node.observe(10)
-    await node.report(Totals("old", 510, 1040, 52, (4, 1), (("57P01", 2),), (pause,)))
-    await node.report(Totals("new", 3, 5, 1, (1,)))
-    await node.report(Totals("wild", 1, 2**62, 2**62))
+    await node.report(TrafficTotals("old", 510, 1040, 52, (4, 1), (("57P01", 2),), (pause,)))
+    await node.report(TrafficTotals("new", 3, 5, 1, (1,)))
+    await node.report(TrafficTotals("wild", 1, 2**62, 2**62))
     await node.round(0)
     node.start_recorder()
     found = await node.round()
-    assert added(found.counts) == (45, 3)
+    assert sum_counts(found.counts) == (45, 3)
     assert [(e.succeeded, e.failed, e.latency[:2]) for e in node.samples()[1:]] == [
         (45, 3, (5, 1)),
         (0, 0, ()),
     ]
-    assert [(e.wall_s, e.lasted_s, e.count) for e in of(found, Kind.PAUSE)] == [
-        (WALL_S + 3.25, 0.25, 3)
+    assert [(e.wall_s, e.lasted_s, e.count) for e in of(found, HistoryEventKind.PAUSE)] == [(WALL_S + 3.25, 0.25, 3)]
+    assert [(e.code, e.count) for e in of(found, HistoryEventKind.CLIENT_ERROR)] == [("57P01", 2)]
+    assert sorted(each.code for each in of(found, HistoryEventKind.START)) == [
+        "agent",
+        "recorder",
+        "recorder",
     ]
-    assert [(e.code, e.count) for e in of(found, Kind.CLIENT_ERROR)] == [("57P01", 2)]
-    assert sorted(each.code for each in of(found, Kind.START)) == ["agent", "recorder", "recorder"]
 
 
 async def test_successes_alone_are_written_once_a_minute(node: Node) -> None:
     for at in range(8):
-        await node.report(Totals("1", 500 + 10 * at, 3 * at))
+        await node.report(TrafficTotals("1", 500 + 10 * at, 3 * at))
         await node.round(0)
         node.observe(10)
     assert [each.succeeded for each in (await node.round(0)).counts] == [18]
@@ -223,7 +233,7 @@ async def test_the_loop_outlives_a_mistake_and_writes_its_last_counts(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for at in range(2):
-        await node.report(Totals("1", 500 + at, 3 * at))
+        await node.report(TrafficTotals("1", 500 + at, 3 * at))
         await node.round(0)
     monkeypatch.setattr(node.collector, "collect", None)
     running = asyncio.create_task(node.collector.run())
@@ -231,12 +241,12 @@ async def test_the_loop_outlives_a_mistake_and_writes_its_last_counts(
     assert running.cancel()
     await asyncio.wait([running])
     node.collector._thread.shutdown()
-    assert added(node.reader.record(0, 2 * WALL_S, all_counts=True).counts) == (3, 0)
+    assert sum_counts(node.reader.read_record_page(0, 2 * WALL_S, all_counts=True).counts) == (3, 0)
 
 
 async def test_only_its_own_steward_gets_a_nodes_events_and_speaks_for_it(node: Node) -> None:
     await node.round(0)
-    asked = codec.dump(Asked(unrecorded=(("ams", "it is broken"),)))
+    asked = codec.dump(RecordNewsRequest(unrecorded=(("ams", "it is broken"),)))
     assert not (await node.ask("POST", NEWS_PATH, asked, "fra")).json["events"]
     assert not await node.unrecorded()
     for method, path in (("POST", NEWS_PATH), ("POST", "/record/deploys"), ("GET", "/record")):
@@ -249,27 +259,27 @@ async def test_what_still_holds_is_recorded_again_after_a_restart(node: Node) ->
         node.start_recorder()
         await node.round(1, troubled)
         found = await node.round(1, troubled)
-    assert len([each for each in of(found, Kind.FINDING) if each.hurts]) == 2
-    assert [(each.node, each.code) for each in of(found, Kind.NODE)] == [("wit", "silent")] * 2
+    assert len([each for each in of(found, HistoryEventKind.FINDING) if each.hurts]) == 2
+    assert [(each.node, each.code) for each in of(found, HistoryEventKind.NODE)] == [("wit", "silent")] * 2
 
 
 async def test_without_its_agent_a_node_records_that_and_what_another_sees(node: Node) -> None:
     await node.round(0)
     node.is_up = False
     await node.round()
-    node.news_of_fra = News("x", 0, Sample(0, Verdict.STOPPED), ((4.0, Verdict.STOPPED),))
+    node.news_of_fra = RecordNews("x", 0, ClusterSample(0, CustomerVerdict.STOPPED), ((4.0, CustomerVerdict.STOPPED),))
     await node.round()
     node.is_up = True
     found = await node.round()
     assert spans_of(found) == [(0, 16, "unknown"), (16, 20, "stopped"), (20, 30, "served")]
-    assert [len(of(found, each)) for each in (Kind.AGENT_SILENT, Kind.AGENT_BACK)] == [1, 1]
+    assert [len(of(found, each)) for each in (HistoryEventKind.AGENT_SILENT, HistoryEventKind.AGENT_BACK)] == [1, 1]
     assert [each.customers for each in node.samples()][1:3] == ["unknown", "stopped"]
 
 
 async def test_an_agent_that_hangs_is_not_believed(node: Node) -> None:
     await node.round(0)
     node.now += 10
-    await node.collector.collect()
+    await node.collector.collect_once()
     assert spans_of(await node.round(0)) == [(0, 5, "served"), (5, 10, "unknown")]
 
 
@@ -278,18 +288,18 @@ async def test_a_jump_of_the_clock_counts_as_no_time(node: Node) -> None:
     await node.round()
     node.jump_s = 86400.0
     found = await node.round()
-    assert [each.lasted_s for each in of(found, Kind.CLOCK_STEP)] == [86400.0]
+    assert [each.lasted_s for each in of(found, HistoryEventKind.CLOCK_STEP)] == [86400.0]
     assert sum(each.to_s - each.from_s for each in found.spans) == 20
 
 
 async def test_alerts_deeds_drills_and_deploys_are_recorded_once(node: Node) -> None:
-    signal = Signal("FM652", "", Level.ALARM, SECRET, SECRET, SECRET)
-    alert = Alert("A1", signal, 1.0, 4.0, 5.0, 1, "anna", 3.0, (Sent("anna", 2.0),))
-    done = drill.Result("d1", drill.Kind.HOST, drill.Verdict.FAILED, SECRET, 7.0, 8.0)
+    signal = AlertSignal("FM652", "", AlertLevel.ALARM, SECRET, SECRET, SECRET)
+    alert = Alert("A1", signal, 1.0, 4.0, 5.0, 1, "anna", 3.0, (SentMessage("anna", 2.0),))
+    done = drill.DrillResultRecord("d1", drill.DrillKind.HOST, drill.DrillVerdict.FAILED, SECRET, 7.0, 8.0)
     records = {
-        keys.report("main", DUTY): Book((alert,)),
-        keys.deeds("main"): Deeds((Deed("operator", "restart fra", 6.0),)),
-        keys.report("main", drill.DRILL_DUTY): drill.Drills(recent=(done,)),
+        keys.duty_report("main", DUTY): AlertBook((alert,)),
+        keys.audit_log("main"): AuditLogRecord((AuditEntry("operator", "restart fra", 6.0),)),
+        keys.duty_report("main", drill.DRILL_DUTY): drill.DrillsRecord(recent=(done,)),
     }
     await node.etcd.commit((), tuple(Put(key, codec.dump(it)) for key, it in records.items()))
     body = {"id": "ab", "kind": "rollback", "step": "done", "release": "r1"}
@@ -298,10 +308,15 @@ async def test_alerts_deeds_drills_and_deploys_are_recorded_once(node: Node) -> 
     node.start_recorder()
     found = await node.round()
     assert [each.kind for each in found.events if each.wall_s < 9] == [
-        *(Kind.ALERT, Kind.ALERT_SENT, Kind.ALERT_ACKNOWLEDGED, Kind.ALERT_RESOLVED),
-        *(Kind.DEED, Kind.DRILL, Kind.DRILL_ENDED),
+        *(
+            HistoryEventKind.ALERT,
+            HistoryEventKind.ALERT_SENT,
+            HistoryEventKind.ALERT_ACKNOWLEDGED,
+            HistoryEventKind.ALERT_RESOLVED,
+        ),
+        *(HistoryEventKind.DEED, HistoryEventKind.DRILL, HistoryEventKind.DRILL_ENDED),
     ]
-    assert [each.text for each in of(found, Kind.DEPLOY)] == ["the rollback to r1 is done"]
+    assert [each.text for each in of(found, HistoryEventKind.DEPLOY)] == ["the rollback to r1 is done"]
     assert SECRET.encode() not in node.stored()
 
 
@@ -311,7 +326,7 @@ async def test_a_storm_of_errors_takes_few_rows_and_keeps_its_count(node: Node) 
     for at in range(14):
         node.log.write_text(line * 50 * min(at + 1, 8))
         found = await node.round()
-    errors = of(found, Kind.POSTGRES_ERROR)
+    errors = of(found, HistoryEventKind.POSTGRES_ERROR)
     assert [each.count for each in errors] == [50, 50, 100, 200]
     assert (errors[0].wall_s, errors[0].code, errors[0].level) == (WALL_S + 1.25, "23505", "ERROR")
     assert SECRET.encode() not in node.stored()
@@ -319,21 +334,24 @@ async def test_a_storm_of_errors_takes_few_rows_and_keeps_its_count(node: Node) 
 
 async def test_a_flood_of_one_kind_is_cut_and_reported(node: Node) -> None:
     for _ in range(BURST + 5):
-        node.collector.add(Event(WALL_S, Kind.DECISION))
+        node.collector.add_event(HistoryEvent(WALL_S, HistoryEventKind.DECISION))
     found = await node.round(0)
-    assert (len(of(found, Kind.DECISION)), len(of(found, Kind.TERM))) == (BURST, 1)
-    assert [each.count for each in of(found, Kind.RECORD)] == [5]
+    assert (len(of(found, HistoryEventKind.DECISION)), len(of(found, HistoryEventKind.TERM))) == (
+        BURST,
+        1,
+    )
+    assert [each.count for each in of(found, HistoryEventKind.RECORD)] == [5]
 
 
 async def test_a_node_that_does_not_record_is_a_finding_and_catches_up(node: Node) -> None:
     node.path.parent.write_text("in the way")
     for after_s in (0, 70):
         node.observe(after_s)
-        await node.collector.collect()
+        await node.collector.collect_once()
     assert await node.unrecorded() == ["ams"]
     assert "can't write" in json.dumps((await node.ask("GET", "/record/latest")).json)
     node.path.parent.unlink()
-    node.of_fra = Latest("fra", 0.0, None, "the disk is almost full")
+    node.of_fra = RecorderStatus("fra", 0.0, None, "the disk is almost full")
     for _ in range(2):
         await node.round(60)
     assert (await node.unrecorded(), len(node.samples())) == (["fra"], 4)
@@ -346,27 +364,25 @@ def test_a_node_that_was_dead_before_the_agent_started_is_silent(node: Node) -> 
     dead.append(replace(dead[0], member=replace(dead[0].member, name="removed")))
     for since_s, wanted in ((1, []), (60, ["fra"])):
         node.view = view(store=store(seen(member("ams")), *dead, first_read_s=NOW_S - since_s))
-        events = node.changes.news(Asked(), "ams").events
+        events = node.changes.collect_changes(RecordNewsRequest(), "ams").events
         assert [each.node for each in events if each.code == "silent"] == wanted
 
 
-async def test_without_etcd_a_node_records_that_and_its_own_alerts(
-    node: Node, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_without_etcd_a_node_records_that_and_its_own_alerts(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     await node.round(0)
-    node.book = Book((Alert("A1", Signal("FM652", "", Level.ALARM, "", "", ""), 1.0, 1.0),))
+    node.book = AlertBook((Alert("A1", AlertSignal("FM652", "", AlertLevel.ALARM, "", "", ""), 1.0, 1.0),))
     with monkeypatch.context() as patch:
         patch.setattr(node.etcd, "read", Mock(side_effect=StoreError("no answer")))
         await node.round(10, replace(store(), reachable=False))
     found = await node.round()
-    kinds = (Kind.STORE_SILENT, Kind.STORE_BACK, Kind.ALERT)
+    kinds = (HistoryEventKind.STORE_SILENT, HistoryEventKind.STORE_BACK, HistoryEventKind.ALERT)
     assert [[e.wall_s for e in of(found, k)] for k in kinds] == [[WALL_S + 10], [WALL_S + 20], [1]]
 
 
 async def test_the_first_events_of_a_new_api_process_are_not_skipped(node: Node) -> None:
-    news = node.changes.news(Asked("an earlier one", 99), "ams")
+    news = node.changes.collect_changes(RecordNewsRequest("an earlier one", 99), "ams")
     assert news.events[0].code == "agent"
-    assert not node.changes.news(Asked(news.process, news.after), "ams").events
+    assert not node.changes.collect_changes(RecordNewsRequest(news.process, news.after), "ams").events
 
 
 async def test_a_time_in_which_the_recorder_stood_still_is_a_gap(node: Node) -> None:
@@ -378,30 +394,28 @@ async def test_a_time_in_which_the_recorder_stood_still_is_a_gap(node: Node) -> 
 async def test_a_leaders_old_figures_are_not_copied_and_its_clock_is_followed(node: Node) -> None:
     etcd = store(state=replace(STATE, leader="fra"))
     for ahead_s in (0.0, 0.01, 1.0):
-        node.of_fra = Latest("fra", ahead_s, Sample(WALL_S, leader="fra", connections=2))
+        node.of_fra = RecorderStatus("fra", ahead_s, ClusterSample(WALL_S, leader="fra", connections=2))
         found = await node.round(10, etcd)
     assert [each.connections for each in node.samples()] == [2, None, None]
     assert [each.ahead_s for each in found.offsets] == [0.0, 1.0]
 
 
-async def test_what_waits_for_a_disk_is_bounded(
-    node: Node, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_what_waits_for_a_disk_is_bounded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("flightmode.parts.history.steward.collector._MOST_WAITING", 2)
     with monkeypatch.context() as patch:
-        patch.setattr(Writer, "_spare_bytes", lambda _: -1)
+        patch.setattr(RecordWriter, "_spare_disk_bytes", lambda _: -1)
         for _ in range(4):
             await node.round()
     await node.round()
     assert [each.wall_s - WALL_S for each in node.samples()] == [30, 40, 50]
-    assert [each.code for each in of(await node.round(), Kind.RECORD)] == ["unwritable"]
+    assert [each.code for each in of(await node.round(), HistoryEventKind.RECORD)] == ["unwritable"]
 
 
 def test_an_entry_counts_requests_and_only_a_sqlstate_is_kept_of_an_error() -> None:
-    counting, totals = Counting(), Totals("1", 3, 5, 2, errors=((SECRET, 2),))
-    counting.hear((), 0, WALL_S)
-    found = counting.hear([HeardTotals(s, "web", 0, totals) for s in ("entry", "proxy")], 9, WALL_S)
-    assert counting.into(Sample(0)) == Sample(
+    counting, totals = TrafficCounter(), TrafficTotals("1", 3, 5, 2, errors=((SECRET, 2),))
+    counting.add_reports((), 0, WALL_S)
+    found = counting.add_reports([ReportedTotals(s, "web", 0, totals) for s in ("entry", "proxy")], 9, WALL_S)
+    assert counting.flush_into_sample(ClusterSample(0)) == ClusterSample(
         0, succeeded=5, failed=2, requests=7, failed_requests=2
     )
     assert {each.code for each in found.errors} == {""}
@@ -409,21 +423,27 @@ def test_an_entry_counts_requests_and_only_a_sqlstate_is_kept_of_an_error() -> N
 
 async def test_an_agent_gets_time_to_start(node: Node) -> None:
     node.is_up = False
-    assert not of(await node.round(), Kind.AGENT_SILENT)
-    assert of(await node.round(), Kind.AGENT_SILENT)
+    assert not of(await node.round(), HistoryEventKind.AGENT_SILENT)
+    assert of(await node.round(), HistoryEventKind.AGENT_SILENT)
 
 
 async def test_the_counts_around_a_pause_are_written_at_once(node: Node) -> None:
-    for totals in (Totals("1", 500, 5), Totals("1", 510, 9, pauses=(ProxyPause(503, 1, 3),))):
+    for totals in (
+        TrafficTotals("1", 500, 5),
+        TrafficTotals("1", 510, 9, pauses=(ProxyPause(503, 1, 3),)),
+    ):
         await node.report(totals)
         found = await node.round(0)
-    assert added(found.counts) == (4, 0)
+    assert sum_counts(found.counts) == (4, 0)
 
 
 async def test_why_a_primary_handed_over_is_recorded_once(tmp_path: Path) -> None:
-    node, stop = Node(tmp_path), Stop(WALL_S, "the fence of fra stopped PostgreSQL", "it swapped")
+    node, stop = (
+        Node(tmp_path),
+        LeaderStopReason(WALL_S, "the fence of fra stopped PostgreSQL", "it swapped"),
+    )
     etcd = replace(store(), state=replace(STATE, stops=(stop,)))
     await node.round(etcd=etcd)
-    found = [each.text for each in (await node.round(etcd=etcd)).events if each.kind == Kind.STOP]
+    found = [each.text for each in (await node.round(etcd=etcd)).events if each.kind == HistoryEventKind.STOP]
     assert found == ["the fence of fra stopped PostgreSQL, while it swapped"]
     node.writer.close()

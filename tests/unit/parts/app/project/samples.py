@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import NamedTuple
 
-from flightmode.parts.app.project.files import Project
+from flightmode.parts.app.project.files import ProjectFiles
 
 RECORDED = Path(__file__).parent / "recorded"
 INDEX = "http://127.0.0.1:45457"
@@ -50,14 +50,10 @@ class Sample(NamedTuple):
 SAMPLES = {
     "uv": Sample("pyproject.toml", STANDARD + _GROUP, "uv lock", "uv.lock"),
     "poetry-1": Sample("pyproject.toml", _POETRY_1 + _POETRY_SOURCE, "poetry lock", "poetry.lock"),
-    "poetry-2": Sample(
-        "pyproject.toml", STANDARD + _GROUP + _POETRY_SOURCE, "poetry lock", "poetry.lock"
-    ),
+    "poetry-2": Sample("pyproject.toml", STANDARD + _GROUP + _POETRY_SOURCE, "poetry lock", "poetry.lock"),
     "pdm": Sample("pyproject.toml", STANDARD + _GROUP + _PDM, "pdm lock", "pdm.lock"),
     "pipenv": Sample("Pipfile", _PIPFILE, "pipenv lock", "Pipfile.lock"),
-    "pylock": Sample(
-        "pyproject.toml", STANDARD, "uv pip compile pyproject.toml -o pylock.toml", "pylock.toml"
-    ),
+    "pylock": Sample("pyproject.toml", STANDARD, "uv pip compile pyproject.toml -o pylock.toml", "pylock.toml"),
 }
 """Each is locked while hats 1.0 is the newest.  Only development needs boxes."""
 
@@ -68,5 +64,5 @@ def read_sample(name: str) -> dict[str, str]:
     return {sample.source: sample.text.replace("INDEX", INDEX), sample.lock: lock}
 
 
-def make_project(files: dict[str, str], directory: str = ".") -> Project:
-    return Project({name: text.encode() for name, text in files.items()}, directory)
+def make_project(files: dict[str, str], directory: str = ".") -> ProjectFiles:
+    return ProjectFiles({name: text.encode() for name, text in files.items()}, directory)

@@ -3,8 +3,8 @@
 import pytest
 
 from flightmode.errors import LockStale, ProjectUnfit, PythonUnfit
-from flightmode.parts.app.project.build_plan import Installer, plan_build
-from flightmode.parts.app.project.files import Project
+from flightmode.parts.app.project.build_plan import PackageInstaller, plan_build
+from flightmode.parts.app.project.files import ProjectFiles
 from flightmode.parts.app.project.packages import list_packages
 from flightmode.parts.app.project.python_version import choose_python
 from tests.unit.parts.app.project.samples import SAMPLES, STANDARD, make_project, read_sample
@@ -60,7 +60,7 @@ def test_included_files_are_read_as_people_save_them() -> None:
         "requirements.txt": "-r more/web.txt # ours\r\nDjango[argon2]==6 \\\r\n --hash=sha256:00",
         "more/web.txt": "--requirement=../requirements.txt\n-e git+https://a.test/b#egg=My_Lib",
     }
-    project = Project({name: text.encode("utf-16") for name, text in files.items()})
+    project = ProjectFiles({name: text.encode("utf-16") for name, text in files.items()})
     assert list_packages(project) == {"django", "my-lib"}
     assert plan_build(project).needs_git
     with pytest.raises(ProjectUnfit, match=r"includes \.\./base\.txt"):
@@ -71,7 +71,7 @@ def test_included_files_are_read_as_people_save_them() -> None:
 def test_a_lock_is_installed_by_its_tool_until_it_is_stale(tool: str) -> None:
     sample, files = SAMPLES[tool], {"pyproject.toml": "[tool.ruff]", **read_sample(tool)}
     plan = plan_build(make_project(files | {"requirements.txt": "hats==1.0"}))
-    owner = {"uv": Installer.UV_SYNC, "pylock": Installer.UV_PIP}.get(tool, tool.partition("-")[0])
+    owner = {"uv": PackageInstaller.UV_SYNC, "pylock": PackageInstaller.UV_PIP}.get(tool, tool.partition("-")[0])
     assert (plan.package_list, plan.installer, plan.needs_git) == (sample.lock, owner, False)
     assert list_packages(make_project(files)) - {"shop"} == {"hats"}
     assert "hats==1.0" in plan_build(make_project(files), ["gunicorn"]).locked
@@ -106,9 +106,7 @@ def test_a_lock_is_installed_by_its_tool_until_it_is_stale(tool: str) -> None:
 )
 def test_every_change_makes_a_uv_lock_stale(old: str, new: str) -> None:
     files = read_sample("uv")
-    plan_build(
-        make_project(files | {"pyproject.toml": files["pyproject.toml"].replace('1"]', '1.0"]')})
-    )
+    plan_build(make_project(files | {"pyproject.toml": files["pyproject.toml"].replace('1"]', '1.0"]')}))
     files["pyproject.toml"] = files["pyproject.toml"].replace(old, new)
     with pytest.raises(LockStale, match="they differ in"):
         plan_build(make_project(files))
@@ -154,8 +152,7 @@ def lock_locally(name: str, path: str, *needs: str) -> str:
             id="an extra that hatchling has expanded",
         ),
         pytest.param(
-            '[dependency-groups]\ndocs = ["caps"]\n'
-            '[tool.uv.dependency-groups]\ndocs.requires-python = ">=3.13"',
+            '[dependency-groups]\ndocs = ["caps"]\n[tool.uv.dependency-groups]\ndocs.requires-python = ">=3.13"',
             lock_locally("shop", ".", _HATS)
             + 'requires-dev.docs = [{ name = "caps", marker = "python_full_version >= \'3.13\'" }]',
             id="a group with its own Python",
@@ -171,8 +168,7 @@ def test_a_uv_lock_is_fresh_although_uv_has_rewritten_a_list(tables: str, lock: 
 
 def test_a_change_in_a_dependency_on_a_path_makes_a_uv_lock_stale() -> None:
     files = {
-        "pyproject.toml": STANDARD.replace("Hats>=1", "till")
-        + '[tool.uv.sources]\ntill.path = "till"',
+        "pyproject.toml": STANDARD.replace("Hats>=1", "till") + '[tool.uv.sources]\ntill.path = "till"',
         "till/pyproject.toml": STANDARD.replace("shop", "till"),
         "uv.lock": lock_locally("shop", ".", '{ name = "till", editable = "till"')
         + lock_locally("till", "till", _HATS),
@@ -194,9 +190,7 @@ def test_a_lock_of_an_older_pdm_is_installed_until_it_is_stale() -> None:
         plan_build(make_project(files | {"pyproject.toml": STANDARD}))
 
 
-@pytest.mark.parametrize(
-    ("asked", "specifier"), [("^3.12", "==3.*,>=3.12"), ("3.12", "==3.12"), (">=3.12", ">=3.12")]
-)
+@pytest.mark.parametrize(("asked", "specifier"), [("^3.12", "==3.*,>=3.12"), ("3.12", "==3.12"), (">=3.12", ">=3.12")])
 def test_poetry_reads_requires_python_in_its_own_way(asked: str, specifier: str) -> None:
     files = {"pyproject.toml": STANDARD.replace(">=3.11", asked), "poetry.lock": ""}
     assert choose_python(make_project(files)).specifier == specifier
@@ -212,4 +206,4 @@ def test_two_locks_must_agree() -> None:
 
 def test_a_pipfile_counts_beside_a_pyproject_with_only_settings() -> None:
     files = {"Pipfile": SAMPLES["pipenv"].text, "pyproject.toml": "[tool.ruff]"}
-    assert plan_build(make_project(files)).installer is Installer.PIPENV
+    assert plan_build(make_project(files)).installer is PackageInstaller.PIPENV

@@ -2,11 +2,7 @@
 
 import pytest
 
-from flightmode.parts.app.project.failures import (
-    explain_build,
-    explain_migration,
-    require_newer_python,
-)
+from flightmode.parts.app.project.build_failures import explain_build, explain_migration, require_newer_python
 from flightmode.parts.app.project.python_version import PythonRange
 
 TOO_OLD = """error: No solution found when resolving dependencies
@@ -77,9 +73,7 @@ def test_an_index_that_was_not_reached_is_not_said_to_lack_the_package() -> None
         ("compiling a\ncompiling b\nlinking\ncopying\nKilled", False),
     ],
 )
-def test_a_missing_program_is_the_cause_only_if_the_step_has_failed_for_it(
-    later: str, is_the_cause: bool
-) -> None:
+def test_a_missing_program_is_the_cause_only_if_the_step_has_failed_for_it(later: str, is_the_cause: bool) -> None:
     output = "sh: 1: lsb_release: not found\nERROR: trying another way\n"
     output += f"sh: 1: pkg-config: not found\n{later}"
     for why in (explain_build(output, "requirements.txt"), explain_migration(output, PATHS)):

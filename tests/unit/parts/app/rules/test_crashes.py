@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.parts.app.rules.crashes import WorkerFacts, judge_worker, parse_exits
+from flightmode.parts.app.rules.worker_crashes import WorkerFacts, assess_worker, parse_exits
 
 NOW_S = 100_000.0
 CLEAN, FAILS, KILLED = "success 0", "exit-code 1", "signal KILL"
@@ -38,7 +38,7 @@ def make_facts(how: str, ago_s: Iterable[float]) -> WorkerFacts:
     ],
 )
 def test_exits_are_judged(how: str, ago_s: Iterable[float], state: str, why: str) -> None:
-    report = judge_worker(make_facts(how, ago_s), NOW_S)
+    report = assess_worker(make_facts(how, ago_s), NOW_S)
     assert (report.state, bool(report.why)) == (state, bool(why))
     assert why in report.why
 
@@ -46,7 +46,7 @@ def test_exits_are_judged(how: str, ago_s: Iterable[float], state: str, why: str
 def test_a_worker_without_a_process_is_stopped_unless_systemd_is_restarting_it() -> None:
     def judge_absent(absent_s: float, *ago_s: float) -> str:
         facts = replace(make_facts(FAILS, ago_s), has_process=False, seen_s=NOW_S - absent_s)
-        return judge_worker(facts, NOW_S).state
+        return assess_worker(facts, NOW_S).state
 
     assert judge_absent(3) == "starting"
     assert judge_absent(9) == judge_absent(30, 30, 31, 32) == "stopped"

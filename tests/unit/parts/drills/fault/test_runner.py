@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import FaultRefused, FaultUnknown
-from flightmode.model.fault import LONGEST_S, SOCKET_VARIABLE, Fault, FaultOrder, Obstacles
-from flightmode.parts.drills.fault.client import RunnerClient, own_faults
-from flightmode.parts.drills.fault.ledger import BUSY, Ledger
-from flightmode.parts.drills.fault.runner import LONGEST_LINE, serve
+from flightmode.model.drill_fault import LONGEST_S, SOCKET_VARIABLE, DrillFaultKind, FaultOrder, Obstacles
+from flightmode.parts.drills.fault.ledger import BUSY, FaultLedger
+from flightmode.parts.drills.fault.runner import LONGEST_LINE, serve_request
+from flightmode.parts.drills.fault.runner_client import FaultRunnerClient, local_fault_client
 from tests.wait import until
 
 MOST = 3
@@ -24,27 +24,27 @@ class Machine:
 
     home: Path
     wall_s: float = 1e9
-    cannot: dict[Fault, str] = field(default_factory=dict)
+    cannot: dict[DrillFaultKind, str] = field(default_factory=dict)
     fails: bool = False
     did: list[str] = field(default_factory=list)
 
     @property
-    def client(self) -> RunnerClient:
-        return RunnerClient(self.home / "s")
+    def client(self) -> FaultRunnerClient:
+        return FaultRunnerClient(self.home / "s")
 
-    async def obstacles(self) -> Obstacles:
+    async def find_obstacles(self) -> Obstacles:
         return self.cannot
 
-    async def begin(self, order: FaultOrder) -> None:
+    async def begin_fault(self, order: FaultOrder) -> None:
         self.did.append(f"begin {order.fault} {order.drill_id} {order.seconds}")
         if self.fails:
             raise OSError("no nft")
 
-    async def undo(self, order: FaultOrder) -> None:
+    async def undo_fault(self, order: FaultOrder) -> None:
         self.did.append(f"undo {order.drill_id}")
 
     async def answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await serve(reader, writer, self, Ledger(self.home, MOST, lambda: self.wall_s))
+        await serve_request(reader, writer, self, FaultLedger(self.home, MOST, lambda: self.wall_s))
 
     async def hears(self, line: bytes) -> dict[str, object]:
         reader, writer = await asyncio.open_unix_connection(self.home / "s")
@@ -63,76 +63,76 @@ async def machine(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Mac
 
 
 def link(drill_id: str, seconds: int = LONGEST_S) -> FaultOrder:
-    return FaultOrder(Fault.LINK, drill_id, seconds)
+    return FaultOrder(DrillFaultKind.LINK, drill_id, seconds)
 
 
 def kill(drill_id: str) -> FaultOrder:
-    return FaultOrder(Fault.PRIMARY, drill_id, LONGEST_S)
+    return FaultOrder(DrillFaultKind.PRIMARY, drill_id, LONGEST_S)
 
 
 async def test_a_fault_ends_at_its_time_although_its_caller_has_gone(machine: Machine) -> None:
     began_s = asyncio.get_running_loop().time()
-    assert await machine.client.make(link("a", 1))
+    assert await machine.client.inject_fault(link("a", 1))
     await until(lambda: machine.did, equals=["begin link a 1", "undo a"])
     assert asyncio.get_running_loop().time() - began_s >= 1
 
 
 async def test_one_fault_is_on_at_a_time_and_only_its_own_id_ends_it(machine: Machine) -> None:
     client = machine.client
-    assert await client.obstacles() == {}
-    assert await client.make(link("a"))
-    await client.end("another")
-    assert not await client.make(link("a"))
+    assert await client.find_obstacles() == {}
+    assert await client.inject_fault(link("a"))
+    await client.end_fault("another")
+    assert not await client.inject_fault(link("a"))
     with pytest.raises(FaultRefused, match=BUSY):
-        await client.make(link("b"))
-    assert await client.obstacles() == dict.fromkeys(Fault, BUSY)
+        await client.inject_fault(link("b"))
+    assert await client.find_obstacles() == dict.fromkeys(DrillFaultKind, BUSY)
     assert machine.did == ["begin link a 300"]
-    await client.end("a")
+    await client.end_fault("a")
     await until(lambda: "undo a" in machine.did)
-    assert not await client.make(link("a"))
-    assert await client.make(kill("b"))
+    assert not await client.inject_fault(link("a"))
+    assert await client.inject_fault(kill("b"))
 
 
 async def test_an_abort_that_overtakes_the_order_prevents_the_fault(machine: Machine) -> None:
-    await machine.client.end("a")
-    assert not await machine.client.make(link("a"))
+    await machine.client.end_fault("a")
+    assert not await machine.client.inject_fault(link("a"))
     assert machine.did == []
 
 
 async def test_a_machine_makes_only_so_many_faults_in_a_day(machine: Machine) -> None:
     for number in range(MOST):
-        assert await machine.client.make(kill(str(number)))
+        assert await machine.client.inject_fault(kill(str(number)))
     for step_s in (0, 86000, -86001):
         machine.wall_s += step_s
         with pytest.raises(FaultRefused, match="3 faults in the last 24 hours"):
-            await machine.client.make(kill("more"))
-    assert "the limit" in (await machine.client.obstacles())[Fault.HOST]
+            await machine.client.inject_fault(kill("more"))
+    assert "the limit" in (await machine.client.find_obstacles())[DrillFaultKind.HOST]
     machine.wall_s += 86402
-    assert not await machine.client.make(kill("0"))
-    assert await machine.client.make(kill("more"))
+    assert not await machine.client.inject_fault(kill("0"))
+    assert await machine.client.inject_fault(kill("more"))
 
 
 async def test_an_obstacle_refuses_its_fault_and_no_other(machine: Machine) -> None:
-    machine.cannot[Fault.LINK] = "no cables"
-    assert await machine.client.obstacles() == {Fault.LINK: "no cables"}
+    machine.cannot[DrillFaultKind.LINK] = "no cables"
+    assert await machine.client.find_obstacles() == {DrillFaultKind.LINK: "no cables"}
     with pytest.raises(FaultRefused, match="no cables"):
-        await machine.client.make(link("a"))
+        await machine.client.inject_fault(link("a"))
     assert machine.did == []
-    assert await machine.client.make(kill("a"))
+    assert await machine.client.inject_fault(kill("a"))
 
 
 async def test_a_fault_that_fails_halfway_is_undone_and_unknown(machine: Machine) -> None:
     machine.fails = True
     with pytest.raises(FaultUnknown, match="no nft"):
-        await machine.client.make(link("a"))
+        await machine.client.inject_fault(link("a"))
     assert machine.did == ["begin link a 300", "undo a"]
 
 
 async def test_a_damaged_ledger_allows_no_fault(machine: Machine) -> None:
     (machine.home / "made.json").write_text("{")
-    assert "made.json is damaged" in (await machine.client.obstacles())[Fault.LINK]
+    assert "made.json is damaged" in (await machine.client.find_obstacles())[DrillFaultKind.LINK]
     with pytest.raises(FaultUnknown):
-        await machine.client.make(link("a"))
+        await machine.client.inject_fault(link("a"))
     assert machine.did == []
 
 
@@ -158,14 +158,12 @@ async def test_a_line_that_is_no_request_is_refused(machine: Machine, line: byte
     assert "refused" in await machine.hears(line)
 
 
-async def test_without_a_runner_every_fault_is_refused(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_without_a_runner_every_fault_is_refused(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(SOCKET_VARIABLE, str(machine.home / "s"))
-    assert await own_faults().obstacles() == {}
+    assert await local_fault_client().find_obstacles() == {}
     monkeypatch.setenv(SOCKET_VARIABLE, str(machine.home / "gone"))
     with pytest.raises(FaultRefused, match="does not answer at"):
-        await own_faults().make(link("a"))
+        await local_fault_client().inject_fault(link("a"))
     monkeypatch.delenv(SOCKET_VARIABLE)
-    obstacles = await own_faults().obstacles()
-    assert all("`flightmode upgrade`" in obstacles[each] for each in Fault)
+    obstacles = await local_fault_client().find_obstacles()
+    assert all("`flightmode upgrade`" in obstacles[each] for each in DrillFaultKind)

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.daemon.fault_runner import scope_of
+from flightmode.daemon.fault_runner import parse_scope_args
 from flightmode.errors import FaultRefused
-from flightmode.model.fault import Fault, FaultOrder
-from flightmode.parts.drills.fault.systemd import SystemdTarget, kill_postmaster
+from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
+from flightmode.parts.drills.fault.systemd_target import SystemdTarget, kill_postmaster
 
 GOLDEN = Path(__file__).parents[3] / "provision" / "golden"
 UNITS = {
@@ -33,7 +33,7 @@ class Host:
     """Notes each command, and whether the way back was armed by then."""
 
     def __init__(self, role: str, home: Path, failing: str = "-", fence: int = 0) -> None:
-        scope = scope_of(command(role, "ExecStart")[4:])
+        scope = parse_scope_args(command(role, "ExecStart")[4:])
         (home / "rules").write_text("RULES\n")
         rules = scope.rules and home / "rules"
         self.scope = replace(scope, rules=rules, marker=home / "on")
@@ -66,19 +66,19 @@ NODE = ("steward", "agent-stand-in", "agent")
 @pytest.mark.parametrize(
     ("role", "fault", "expected"),
     [
-        ("database", Fault.LINK, [CUT]),
-        ("database", Fault.HOST, [CUT, *dying(*NODE, "fence", "etcd")]),
-        ("database", Fault.STANDBY, [CUT, *dying(*NODE, "fence", "etcd")]),
-        ("witness", Fault.WITNESS, [CUT, *dying(*NODE, "etcd")]),
-        ("entry", Fault.ENTRY, dying("haproxy")),
+        ("database", DrillFaultKind.LINK, [CUT]),
+        ("database", DrillFaultKind.HOST, [CUT, *dying(*NODE, "fence", "etcd")]),
+        ("database", DrillFaultKind.STANDBY, [CUT, *dying(*NODE, "fence", "etcd")]),
+        ("witness", DrillFaultKind.WITNESS, [CUT, *dying(*NODE, "etcd")]),
+        ("entry", DrillFaultKind.ENTRY, dying("haproxy")),
     ],
 )
 async def test_a_fault_arms_its_way_back_and_cuts_before_it_kills(
-    tmp_path: Path, role: str, fault: Fault, expected: object
+    tmp_path: Path, role: str, fault: DrillFaultKind, expected: object
 ) -> None:
     host = Host(role, tmp_path, failing="kill")
-    await host.target.begin(FaultOrder(fault, "a", 20))
-    await host.target.undo(FaultOrder(fault, "a", 20))
+    await host.target.begin_fault(FaultOrder(fault, "a", 20))
+    await host.target.undo_fault(FaultOrder(fault, "a", 20))
     assert host.ran == expected
     assert host.scope.marker.exists()
 
@@ -102,16 +102,14 @@ def test_a_host_offers_only_the_faults_of_its_role_that_it_can_undo(
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as running:
         assert running.stdout.readline() == b"up\n"
         host = Host(role, tmp_path, failing, running.pid if fence else 0)
-        assert set(Fault) - set(asyncio.run(host.target.obstacles())) == possible
+        assert set(DrillFaultKind) - set(asyncio.run(host.target.find_obstacles())) == possible
     assert all(each.startswith(("nft --check", "systemctl show")) for each, _, _ in host.ran)
 
 
 @pytest.mark.parametrize("role", UNITS)
-def test_the_way_back_starts_all_that_died_but_only_after_a_fault(
-    tmp_path: Path, role: str
-) -> None:
+def test_the_way_back_starts_all_that_died_but_only_after_a_fault(tmp_path: Path, role: str) -> None:
     *shell, script, named = command(role, "ExecStopPost")
-    scope, marker = scope_of(command(role, "ExecStart")[4:]), tmp_path / "on"
+    scope, marker = parse_scope_args(command(role, "ExecStart")[4:]), tmp_path / "on"
     assert named == str(scope.marker)
     # Even if nft fails, the units must start.
     script = script.replace("/usr/sbin/nft", "! echo nft").replace("systemctl", "echo")

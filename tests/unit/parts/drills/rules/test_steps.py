@@ -5,43 +5,51 @@ from typing import Any
 
 import pytest
 
-from flightmode.model.archive import RehearsalReport
-from flightmode.model.drill import Drills, History, Kind, Request, Result, Verdict, WriterReport
+from flightmode.model.backup_archive import RehearsalReport
+from flightmode.model.drill import (
+    DrillKind,
+    DrillRequest,
+    DrillResultHistory,
+    DrillResultRecord,
+    DrillsRecord,
+    DrillVerdict,
+    WriterReport,
+)
 from flightmode.parts.drills.rules.alerts import drill_signals
-from flightmode.parts.drills.rules.look import EntryLook
-from flightmode.parts.drills.rules.plan import plan_of
-from flightmode.parts.drills.rules.results import KEPT, with_recent, with_result
-from flightmode.parts.drills.rules.schedule import Schedule, due, stopped
-from flightmode.parts.drills.rules.steps import (
-    Step,
-    Turn,
-    accepted,
+from flightmode.parts.drills.rules.cluster_snapshot import DrillEntrySnapshot
+from flightmode.parts.drills.rules.plan import plan_drill
+from flightmode.parts.drills.rules.result_retention import KEPT, add_recent_result, add_to_history
+from flightmode.parts.drills.rules.schedule import DrillSchedule, explain_stopped_schedule, find_due_request
+from flightmode.parts.drills.rules.state_machine import (
+    DrillStep,
+    DrillStepInput,
+    advance_drill,
+    begin_next_drill,
     is_fault_wanted,
-    orders_for,
-    step,
+    writer_orders_for,
 )
 from tests.unit.parts.drills.rules.test_guard import BACKUPS, WELL
 from tests.unit.views import STATE, WALL_S
 
-DOWN = (EntryLook("web1", "down", is_bypassed=True), EntryLook("web2"))
-NIGHTLY = Schedule("0 9 * * *", "Europe/Berlin", (Kind.PRIMARY,), 3600)
+DOWN = (DrillEntrySnapshot("web1", "down", is_bypassed=True), DrillEntrySnapshot("web2"))
+NIGHTLY = DrillSchedule("0 9 * * *", "Europe/Berlin", (DrillKind.PRIMARY,), 3600)
 """It is due at WALL_S."""
 
 
-def taken(drills: Drills, at_s: float, me: str = "fra", **changes: Any) -> Step:
+def taken(drills: DrillsRecord, at_s: float, me: str = "fra", **changes: Any) -> DrillStep:
     look = replace(WELL, node=me, wall_s=WALL_S + at_s, **changes)
-    return step(drills, Turn(me, look.wall_s, look))
+    return advance_drill(drills, DrillStepInput(me, look.wall_s, look))
 
 
-def asked(kind: Kind) -> Drills:
-    return accepted(Drills(), Request("r", (kind,), "jo", WALL_S, WALL_S + 9000), WALL_S)
+def asked(kind: DrillKind) -> DrillsRecord:
+    return begin_next_drill(DrillsRecord(), DrillRequest("r", (kind,), "jo", WALL_S, WALL_S + 9000), WALL_S)
 
 
-def writer(kind: Kind, **changes: Any) -> tuple[WriterReport]:
+def writer(kind: DrillKind, **changes: Any) -> tuple[WriterReport]:
     return (WriterReport(f"r-{kind}", writes=5, proxy="web1", **changes),)
 
 
-def in_fault(kind: Kind, me: str = "fra") -> Drills:
+def in_fault(kind: DrillKind, me: str = "fra") -> DrillsRecord:
     found = taken(taken(asked(kind), 0, me).drills, 0, me, writers=writer(kind))
     assert found.begins
     return found.drills
@@ -49,19 +57,26 @@ def in_fault(kind: Kind, me: str = "fra") -> Drills:
 
 @pytest.mark.parametrize(
     ("web", "verdict"),
-    [((9, 23), Verdict.PASSED), ((9, 24), Verdict.FAILED), ((None, 0), Verdict.UNKNOWN)],
+    [
+        ((9, 23), DrillVerdict.PASSED),
+        ((9, 24), DrillVerdict.FAILED),
+        ((None, 0), DrillVerdict.UNKNOWN),
+    ],
 )
-def test_an_entry_drill_is_judged_by_the_website(web: Any, verdict: Verdict) -> None:
-    drills = taken(in_fault(Kind.ENTRY), 39, entries=DOWN).drills
+def test_an_entry_drill_is_judged_by_the_website(web: Any, verdict: DrillVerdict) -> None:
+    drills = taken(in_fault(DrillKind.ENTRY), 39, entries=DOWN).drills
     assert is_fault_wanted(drills)
     drills = taken(taken(drills, 40, entries=DOWN).drills, 41, entries=DOWN).drills
-    assert not orders_for(drills, "web1", WALL_S).count
+    assert not writer_orders_for(drills, "web1", WALL_S).count
     drills = taken(drills, 90).drills
-    assert (orders_for(drills, "web1", WALL_S).count, orders_for(drills, "x", 0).drill) == (
+    assert (
+        writer_orders_for(drills, "web1", WALL_S).count,
+        writer_orders_for(drills, "x", 0).drill,
+    ) == (
         True,
         "",
     )
-    counted = writer(Kind.ENTRY, rows_lost=0, web_requests=web[0], web_pause_s=web[1])
+    counted = writer(DrillKind.ENTRY, rows_lost=0, web_requests=web[0], web_pause_s=web[1])
     result = taken(drills, 91, writers=counted).result
     assert result is not None
     assert (result.verdict, result.figures.whole_after_s) == (verdict, 90)
@@ -70,23 +85,23 @@ def test_an_entry_drill_is_judged_by_the_website(web: Any, verdict: Verdict) -> 
 @pytest.mark.parametrize(
     ("changes", "ending"),
     [
-        ({"entries": (EntryLook("web2", "down"),)}, Verdict.FAILED),
-        ({"state": replace(STATE, term=5)}, Verdict.FAILED),
-        ({"writes": None}, Verdict.FAILED),
-        ({"state": replace(STATE, term=5, reason="a switchover")}, Verdict.ABORTED),
-        ({"flying": True}, Verdict.ABORTED),
+        ({"entries": (DrillEntrySnapshot("web2", "down"),)}, DrillVerdict.FAILED),
+        ({"state": replace(STATE, term=5)}, DrillVerdict.FAILED),
+        ({"writes": None}, DrillVerdict.FAILED),
+        ({"state": replace(STATE, term=5, reason="a switchover")}, DrillVerdict.ABORTED),
+        ({"flying": True}, DrillVerdict.ABORTED),
     ],
 )
-def test_other_trouble_ends_the_fault_at_once(changes: Any, ending: Verdict) -> None:
-    drills = taken(in_fault(Kind.ENTRY), 14, **changes).drills
+def test_other_trouble_ends_the_fault_at_once(changes: Any, ending: DrillVerdict) -> None:
+    drills = taken(in_fault(DrillKind.ENTRY), 14, **changes).drills
     assert drills.running is not None
     assert (drills.running.ending, is_fault_wanted(drills)) == (ending, False)
-    assert bool(drills.windows) is (ending is Verdict.ABORTED)
+    assert bool(drills.windows) is (ending is DrillVerdict.ABORTED)
 
 
 def test_a_switchover_is_no_evidence_of_the_fault() -> None:
     state = replace(STATE, term=5, leader="fra", previous="ams", reason="a switchover")
-    drill = taken(in_fault(Kind.PRIMARY, "ams"), 2, state=state).drills.running
+    drill = taken(in_fault(DrillKind.PRIMARY, "ams"), 2, state=state).drills.running
     assert drill is not None
     assert drill.seen == ""
 
@@ -94,97 +109,114 @@ def test_a_switchover_is_no_evidence_of_the_fault() -> None:
 @pytest.mark.parametrize(
     ("wish", "problem", "at_s", "verdict"),
     [
-        ("r-restore", None, 50, Verdict.PASSED),
-        ("r-restore", "torn", 50, Verdict.FAILED),
+        ("r-restore", None, 50, DrillVerdict.PASSED),
+        ("r-restore", "torn", 50, DrillVerdict.FAILED),
         ("earlier", None, 50, None),
-        ("earlier", None, 14400, Verdict.UNKNOWN),
+        ("earlier", None, 14400, DrillVerdict.UNKNOWN),
     ],
 )
 def test_only_its_own_rehearsal_ends_a_restore_drill(
-    wish: str, problem: str | None, at_s: float, verdict: Verdict | None
+    wish: str, problem: str | None, at_s: float, verdict: DrillVerdict | None
 ) -> None:
     backups = replace(BACKUPS, rehearsal=RehearsalReport("fra", 0, 0, 0, 1, problem, wish))
-    result = taken(taken(asked(Kind.RESTORE), 0).drills, at_s, backups=backups).result
+    result = taken(taken(asked(DrillKind.RESTORE), 0).drills, at_s, backups=backups).result
     assert (result and result.verdict) == verdict
 
 
 def test_an_alert_drill_needs_everyone_s_answer() -> None:
-    drills = taken(asked(Kind.ALERT), 0).drills
+    drills = taken(asked(DrillKind.ALERT), 0).drills
     cases = ((9, ("jo",)), (9, ("al", "jo")), (900, ("jo",)))
     found = [taken(drills, at_s, answered=who).result for at_s, who in cases]
-    assert [each and each.verdict for each in found] == [None, Verdict.PASSED, Verdict.FAILED]
+    assert [each and each.verdict for each in found] == [
+        None,
+        DrillVerdict.PASSED,
+        DrillVerdict.FAILED,
+    ]
 
 
 def test_the_schedule_asks_once_and_never_catches_up() -> None:
-    request = due(NIGHTLY, Drills(), WALL_S + 5)
+    request = find_due_request(NIGHTLY, DrillsRecord(), WALL_S + 5)
     assert request is not None
     assert (request.scheduled, request.expires_wall_s) == (True, WALL_S + 3600)
-    over = replace(accepted(Drills(), request, WALL_S + 5), request=None, running=None)
-    assert [due(NIGHTLY, Drills(), WALL_S + at_s) for at_s in (-1, 600)] == [None, None]
-    assert due(NIGHTLY, over, WALL_S + 10) is due(NIGHTLY, asked(Kind.HOST), WALL_S) is None
-    assert due(NIGHTLY, over, WALL_S + 86400) is not None
+    over = replace(begin_next_drill(DrillsRecord(), request, WALL_S + 5), request=None, running=None)
+    assert [find_due_request(NIGHTLY, DrillsRecord(), WALL_S + at_s) for at_s in (-1, 600)] == [
+        None,
+        None,
+    ]
+    assert (
+        find_due_request(NIGHTLY, over, WALL_S + 10) is find_due_request(NIGHTLY, asked(DrillKind.HOST), WALL_S) is None
+    )
+    assert find_due_request(NIGHTLY, over, WALL_S + 86400) is not None
 
 
 def test_no_fault_begins_after_the_quiet_hour() -> None:
-    request = Request("r", (Kind.ENTRY,), "jo", WALL_S, WALL_S + 10)
-    ready = taken(accepted(Drills(), request, WALL_S), 9).drills
-    assert not taken(ready, 11, writers=writer(Kind.ENTRY)).begins
+    request = DrillRequest("r", (DrillKind.ENTRY,), "jo", WALL_S, WALL_S + 10)
+    ready = taken(begin_next_drill(DrillsRecord(), request, WALL_S), 9).drills
+    assert not taken(ready, 11, writers=writer(DrillKind.ENTRY)).begins
 
 
-def result(verdict: Verdict, number: int = 0) -> Result:
-    return Result(str(number), Kind.HOST, verdict, "", WALL_S, WALL_S)
+def result(verdict: DrillVerdict, number: int = 0) -> DrillResultRecord:
+    return DrillResultRecord(str(number), DrillKind.HOST, verdict, "", WALL_S, WALL_S)
 
 
 def test_a_failure_stops_the_schedule_until_that_drill_passes() -> None:
-    drills = with_recent(with_recent(Drills(), result(Verdict.FAILED)), result(Verdict.REFUSED))
-    assert (due(NIGHTLY, drills, WALL_S), "drill host" in stopped(drills)) == (None, True)
-    assert due(NIGHTLY, with_recent(drills, result(Verdict.PASSED)), WALL_S) is not None
+    drills = add_recent_result(
+        add_recent_result(DrillsRecord(), result(DrillVerdict.FAILED)), result(DrillVerdict.REFUSED)
+    )
+    assert (
+        find_due_request(NIGHTLY, drills, WALL_S),
+        "drill host" in explain_stopped_schedule(drills),
+    ) == (None, True)
+    assert find_due_request(NIGHTLY, add_recent_result(drills, result(DrillVerdict.PASSED)), WALL_S) is not None
 
 
 def test_a_refusal_does_not_close_the_window_of_the_drill_before() -> None:
-    passed = replace(result(Verdict.PASSED), fault_wall_s=WALL_S - 9)
-    assert with_recent(Drills(recent=(passed,)), result(Verdict.REFUSED)).windows
+    passed = replace(result(DrillVerdict.PASSED), fault_wall_s=WALL_S - 9)
+    assert add_recent_result(DrillsRecord(recent=(passed,)), result(DrillVerdict.REFUSED)).windows
 
 
 def test_refusals_push_neither_a_pass_nor_a_failure_out_of_the_history() -> None:
-    history = History((result(Verdict.PASSED, -1), result(Verdict.FAILED, -2)))
+    history = DrillResultHistory((result(DrillVerdict.PASSED, -1), result(DrillVerdict.FAILED, -2)))
     for number in range(2 * KEPT):
-        history = with_result(history, result(Verdict.REFUSED, number))
+        history = add_to_history(history, result(DrillVerdict.REFUSED, number))
     assert [each.id for each in history.results] == ["-1", "-2", *map(str, range(14, 24))]
 
 
 def test_an_entry_drill_fails_if_customers_are_still_sent_to_the_dead_entry() -> None:
-    stuck = (EntryLook("web1", "down"), EntryLook("web2", is_bypassed=True))
-    drills = taken(taken(in_fault(Kind.ENTRY), 40, entries=stuck).drills, 50).drills
-    ended = taken(drills, 51, writers=writer(Kind.ENTRY, rows_lost=0, web_requests=9)).result
+    stuck = (DrillEntrySnapshot("web1", "down"), DrillEntrySnapshot("web2", is_bypassed=True))
+    drills = taken(taken(in_fault(DrillKind.ENTRY), 40, entries=stuck).drills, 50).drills
+    ended = taken(drills, 51, writers=writer(DrillKind.ENTRY, rows_lost=0, web_requests=9)).result
     assert ended is not None
-    assert (ended.verdict, "still sent" in ended.reason) == (Verdict.FAILED, True)
+    assert (ended.verdict, "still sent" in ended.reason) == (DrillVerdict.FAILED, True)
 
 
 def test_an_entry_stays_dead_until_its_address_may_have_left() -> None:
-    slow = replace(WELL, entries=(EntryLook("web1", leaves_after_s=60), EntryLook("web2")))
-    assert plan_of(Kind.ENTRY, slow, Drills()).fault_s == 90
+    slow = replace(WELL, entries=(DrillEntrySnapshot("web1", leaves_after_s=60), DrillEntrySnapshot("web2")))
+    assert plan_drill(DrillKind.ENTRY, slow, DrillsRecord()).fault_s == 90
 
 
 @pytest.mark.parametrize(("asked_for", "failed"), [(0, 0), (9, 9), (9, 8)])
 def test_no_fault_begins_before_the_website_has_served_a_page(asked_for: int, failed: int) -> None:
-    ready = taken(asked(Kind.PRIMARY), 0, "ams").drills
-    writers = writer(Kind.PRIMARY, web_requests=asked_for, web_failed=failed)
+    ready = taken(asked(DrillKind.PRIMARY), 0, "ams").drills
+    writers = writer(DrillKind.PRIMARY, web_requests=asked_for, web_failed=failed)
     assert taken(ready, 0, "ams", writers=writers).begins is (failed < asked_for)
 
 
 def test_the_pause_of_a_proxy_on_the_target_counts() -> None:
-    (other,) = writer(Kind.LINK)
+    (other,) = writer(DrillKind.LINK)
     own = replace(other, proxy="ams")
-    drills = taken(taken(asked(Kind.LINK), 0, "ams").drills, 0, "ams", writers=(own, other)).drills
+    drills = taken(taken(asked(DrillKind.LINK), 0, "ams").drills, 0, "ams", writers=(own, other)).drills
     drill = taken(drills, 2, writers=(replace(own, pause_s=200), other)).drills.running
     assert drill is not None
-    assert drill.ending is Verdict.FAILED
+    assert drill.ending is DrillVerdict.FAILED
 
 
 def test_a_drill_that_was_not_seen_to_heal_stops_the_schedule_and_keeps_warning() -> None:
-    drills, later_s = taken(in_fault(Kind.LINK, "ams"), 900).drills, WALL_S + 7 * 86400
-    assert (due(NIGHTLY, drills, later_s), "drill link" in stopped(drills)) == (None, True)
+    drills, later_s = taken(in_fault(DrillKind.LINK, "ams"), 900).drills, WALL_S + 7 * 86400
+    assert (
+        find_due_request(NIGHTLY, drills, later_s),
+        "drill link" in explain_stopped_schedule(drills),
+    ) == (None, True)
     assert [each.code for each in drill_signals(drills, later_s)] == ["FM688"]
-    passed = replace(drills.recent[0], verdict=Verdict.PASSED)
-    assert due(NIGHTLY, with_recent(drills, passed), later_s) is not None
+    passed = replace(drills.recent[0], verdict=DrillVerdict.PASSED)
+    assert find_due_request(NIGHTLY, add_recent_result(drills, passed), later_s) is not None

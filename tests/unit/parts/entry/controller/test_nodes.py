@@ -2,42 +2,42 @@
 
 from pathlib import Path
 
-from flightmode.model.entry import EntryReport, Orders
-from flightmode.parts.entry.controller.nodes import Nodes
-from flightmode.pki import Authority
-from flightmode.pki.entries import issue_entry
+from flightmode.model.entry import EntryOrders, EntryReport
+from flightmode.parts.entry.controller.report_sender import EntryReportSender
+from flightmode.pki import CertificateAuthority
+from flightmode.pki.entry_certificates import issue_entry_certificate
 from tests.integration.entry_bed import Node
 from tests.wait import until
 
 
 async def test_orders_arrive_while_another_node_is_silent(tmp_path: Path) -> None:
-    cluster, apps = Authority.create("cluster"), Authority.create("apps")
-    issue_entry(apps, cluster, "web1", tmp_path / "tls")
-    silent, node, taken = Node(), Node(), list[Orders]()
-    silent.is_silent, node.orders = True, Orders(7, 3)
-    nodes = Nodes(tmp_path / "tls", taken.append)
+    cluster, apps = CertificateAuthority.create("cluster"), CertificateAuthority.create("apps")
+    issue_entry_certificate(apps, cluster, "web1", tmp_path / "tls")
+    silent, node, taken = Node(), Node(), list[EntryOrders]()
+    silent.is_silent, node.orders = True, EntryOrders(7, 3)
+    nodes = EntryReportSender(tmp_path / "tls", taken.append)
     async with (
         silent.serving(tmp_path / "silent", cluster, apps) as first,
         node.serving(tmp_path / "node", cluster, apps) as second,
     ):
-        nodes.post((first, second), EntryReport("web1", obeys=2))
+        nodes.post_to_nodes((first, second), EntryReport("web1", obeys=2))
         await until(lambda: taken, equals=[node.orders])
         await nodes.close()
     assert node.reports == {"web1": EntryReport("web1", obeys=2)}
 
 
 async def test_the_witness_gets_reports_but_gives_no_orders(tmp_path: Path) -> None:
-    cluster, apps = Authority.create("cluster"), Authority.create("apps")
-    issue_entry(apps, cluster, "web1", tmp_path / "tls")
-    witness, taken = Node(), list[Orders]()
-    witness.orders = Orders(7, thumbprint="of another account")
-    nodes = Nodes(tmp_path / "tls", taken.append)
+    cluster, apps = CertificateAuthority.create("cluster"), CertificateAuthority.create("apps")
+    issue_entry_certificate(apps, cluster, "web1", tmp_path / "tls")
+    witness, taken = Node(), list[EntryOrders]()
+    witness.orders = EntryOrders(7, thumbprint="of another account")
+    nodes = EntryReportSender(tmp_path / "tls", taken.append)
     async with witness.serving(tmp_path / "witness", cluster, apps) as url:
 
         def has_answered() -> bool:
             # A later report is only sent after the answer to the first one.
             count = len(witness.reports)
-            nodes.post((url,), EntryReport(f"web{count}"), (url,))
+            nodes.post_to_nodes((url,), EntryReport(f"web{count}"), (url,))
             return count == 2
 
         await until(has_answered)

@@ -6,10 +6,10 @@ from flightmode.errors import DnsSettingsInvalid
 from flightmode.parts.entry.dns.credentials import (
     TsigKey,
     check_credentials,
-    masked,
-    options_of,
-    token_of,
-    tsig_key_of,
+    mask_secrets,
+    parse_options,
+    parse_token,
+    parse_tsig_key,
 )
 
 BASE64 = "c2VjcmV0Lz8/Pw=="
@@ -28,13 +28,13 @@ def as_saved(text: str) -> list[str]:
 )
 def test_a_tsig_key_is_read_in_each_form(text: str) -> None:
     for each in as_saved(text):
-        assert tsig_key_of(each) == TsigKey("hmac-sha256", "my-key", b"secret/???")
+        assert parse_tsig_key(each) == TsigKey("hmac-sha256", "my-key", b"secret/???")
 
 
 @pytest.mark.parametrize("name", ["secret", "algorithm", "key", "top-secret.example.org."])
 def test_the_name_of_a_key_may_be_a_keyword(name: str) -> None:
     for text in (SHORT, BIND, KNOT):
-        assert tsig_key_of(text.replace("my-key", name)).name == name
+        assert parse_tsig_key(text.replace("my-key", name)).name == name
 
 
 @pytest.mark.parametrize(
@@ -49,12 +49,15 @@ def test_the_name_of_a_key_may_be_a_keyword(name: str) -> None:
     ],
 )
 def test_a_token_is_read_in_each_form(text: str) -> None:
-    assert {token_of("linode", each) for each in as_saved(text)} == {"a-token=="}
+    assert {parse_token("linode", each) for each in as_saved(text)} == {"a-token=="}
 
 
 def test_a_credentials_file_of_aws_works_for_route53() -> None:
     text = "[default]\naws_access_key_id = AKIA\naws_secret_access_key = a/b+c"
-    assert options_of("route53", text) == {"auth_access_key": "AKIA", "auth_access_secret": "a/b+c"}
+    assert parse_options("route53", text) == {
+        "auth_access_key": "AKIA",
+        "auth_access_secret": "a/b+c",
+    }
 
 
 @pytest.mark.parametrize(
@@ -83,9 +86,7 @@ def test_a_credentials_file_of_aws_works_for_route53() -> None:
         ("rfc2136", "hmac-sha256:name:", "not valid base64"),
     ],
 )
-def test_a_mistake_is_named_without_quoting_the_secret(
-    provider: str, text: str, words: str
-) -> None:
+def test_a_mistake_is_named_without_quoting_the_secret(provider: str, text: str, words: str) -> None:
     with pytest.raises(DnsSettingsInvalid, match=words) as wrong:
         check_credentials(provider, text)
     assert "hidden" not in wrong.value.message
@@ -93,7 +94,7 @@ def test_a_mistake_is_named_without_quoting_the_secret(
 
 def test_route53_never_falls_back_to_the_credentials_of_the_machine() -> None:
     with pytest.raises(DnsSettingsInvalid, match="needs two lines"):
-        options_of("route53", "auth_access_key=AKIA")
+        parse_options("route53", "auth_access_key=AKIA")
 
 
 def test_good_credentials_pass() -> None:
@@ -104,5 +105,5 @@ def test_good_credentials_pass() -> None:
 
 def test_words_of_a_provider_lose_the_secret_and_control_characters() -> None:
     said = "bad\n\x1b key a/b+cdef at ?k=a%2Fb%2Bcdef, true" + " long" * 99
-    assert masked(said, ["a/b+cdef", "true"]).startswith("bad key *** at ?k=***, true long")
-    assert len(masked(said, [])) == 200
+    assert mask_secrets(said, ["a/b+cdef", "true"]).startswith("bad key *** at ?k=***, true long")
+    assert len(mask_secrets(said, [])) == 200

@@ -7,12 +7,12 @@ import requests
 from lexicon.exceptions import AuthenticationError
 
 from flightmode.errors import DnsError, DnsRefused
-from flightmode.model.entry import RecordSet
-from flightmode.parts.entry.dns.checked import Checked
+from flightmode.model.entry import DnsRecordSet
+from flightmode.parts.entry.dns.checked_provider import CheckedDnsProvider
 from flightmode.parts.entry.dns.lexicon_apis import LexiconApi
 
 ZONE = "example.test"
-APEX = RecordSet(ZONE, "A", ("192.0.2.1", "192.0.2.2"))
+APEX = DnsRecordSet(ZONE, "A", ("192.0.2.1", "192.0.2.2"))
 
 
 class Careless:
@@ -26,9 +26,7 @@ class Careless:
         if self.failure is not None:
             raise self.failure
 
-    def list_records(
-        self, kind: str = "", name: str | None = None, content: str = ""
-    ) -> list[dict[str, Any]]:
+    def list_records(self, kind: str = "", name: str | None = None, content: str = "") -> list[dict[str, Any]]:
         rows = [(f"www.{ZONE}", "192.0.2.9"), *((self.apex, each) for each in self.values)]
         rows = [each for each in rows if content in ("", each[1])]
         return [{"type": "A", "name": at, "content": value, "ttl": 600} for at, value in rows]
@@ -40,23 +38,23 @@ class Careless:
         self.values.clear()
 
 
-def provider_of(library: Careless) -> Checked:
+def provider_of(library: Careless) -> CheckedDnsProvider:
     class Api(LexiconApi):
-        def _open(self, url: str | None) -> Any:
+        def _open_provider(self, url: str | None) -> Any:
             return library
 
-    return Checked(Api("careless", {"auth_token": "the-token"}, ZONE, None, 60), (ZONE,))
+    return CheckedDnsProvider(Api("careless", {"auth_token": "the-token"}, ZONE, None, 60), (ZONE,))
 
 
 @pytest.mark.parametrize("apex", [ZONE, f"@.{ZONE}", f".{ZONE}", f"{ZONE.upper()}.", "@", ""])
 async def test_the_apex_is_found_in_each_spelling(apex: str) -> None:
-    assert await provider_of(Careless(apex)).read(ZONE, "A") == APEX
+    assert await provider_of(Careless(apex)).read_records(ZONE, "A") == APEX
 
 
 async def test_values_that_a_removal_has_taken_along_are_put_back() -> None:
     library = Careless()
     with pytest.raises(DnsError, match="has not changed exactly one A record"):
-        await provider_of(library).remove(APEX, "192.0.2.1")
+        await provider_of(library).remove_record(APEX, "192.0.2.1")
     assert library.values == ["192.0.2.2"]
 
 
@@ -75,13 +73,13 @@ async def test_a_removal_spares_other_names_that_have_the_same_address(name: str
         return {"domain": {"dns": list(rows.values())}}
 
     class Api(LexiconApi):
-        def _open(self, url: str | None) -> Any:
-            library = super()._open(url)
+        def _open_provider(self, url: str | None) -> Any:
+            library = super()._open_provider(url)
             library.authenticate, library._request = lambda: None, request
             return library
 
-    provider = Checked(Api("hover", {"auth_totp_secret": "A" * 32}, ZONE, None, 60), (ZONE,))
-    await provider.remove(RecordSet(name, "A", APEX.values), "192.0.2.1")
+    provider = CheckedDnsProvider(Api("hover", {"auth_totp_secret": "A" * 32}, ZONE, None, 60), (ZONE,))
+    await provider.remove_record(DnsRecordSet(name, "A", APEX.values), "192.0.2.1")
     assert {*range(1, 7)} - rows.keys() == {1 if name == ZONE else 3}
 
 
@@ -102,21 +100,21 @@ async def test_the_apex_is_changed_in_the_spelling_of_the_list_and_keeps_its_mai
         return listed.get((at[0], at[1]), none) if at else list(listed.values())
 
     class Api(LexiconApi):
-        def _open(self, url: str | None) -> Any:
-            library = super()._open(url)
+        def _open_provider(self, url: str | None) -> Any:
+            library = super()._open_provider(url)
             library._request = request
             return library
 
-    provider = Checked(Api("gandi", {"api_protocol": "rest"}, ZONE, None, 60), (ZONE,))
-    await provider.remove(APEX, "192.0.2.1")
-    await provider.add(await provider.read(ZONE, "A"), "192.0.2.3", 60)
+    provider = CheckedDnsProvider(Api("gandi", {"api_protocol": "rest"}, ZONE, None, 60), (ZONE,))
+    await provider.remove_record(APEX, "192.0.2.1")
+    await provider.add_record(await provider.read_records(ZONE, "A"), "192.0.2.3", 60)
     assert sets["@", "A"] == ["192.0.2.2", "192.0.2.3"]
 
 
 async def test_a_value_is_added_once() -> None:
     library = Careless()
     for _ in range(2):
-        await provider_of(library).add(APEX, "192.0.2.3", 60)
+        await provider_of(library).add_record(APEX, "192.0.2.3", 60)
     assert library.values == [*APEX.values, "192.0.2.3"]
 
 

@@ -14,9 +14,9 @@ import pytest
 
 from flightmode.errors import HookFailed
 from flightmode.model.entry import EntryMachine
-from flightmode.model.floating import Floating
-from flightmode.parts.entry.floating import cloud, digitalocean, hetzner
-from flightmode.parts.entry.floating.hook import Program
+from flightmode.model.floating_address import FloatingSettings
+from flightmode.parts.entry.floating import cloud_api, digitalocean, hetzner
+from flightmode.parts.entry.floating.hook import HookProgram
 
 TOKEN, ADDRESS, OWN, WANTED = "token-of-the-test", "203.0.113.9", "192.0.2.57", 57
 Answer = tuple[int, Any]
@@ -110,8 +110,8 @@ class Cloud:
         }
 
     def assign(self, address: str = ADDRESS, own: str = OWN, token: str = TOKEN) -> None:
-        step = hetzner.assign if self.name == "hetzner" else digitalocean.assign
-        cloud.settle(step, cloud.Api(self.url, token, 28.0), address, [own])
+        step = hetzner.assign_address if self.name == "hetzner" else digitalocean.assign_address
+        cloud_api.retry_until_done(step, cloud_api.CloudApi(self.url, token, 28.0), address, [own])
 
 
 def serving(state: Cloud) -> HTTPServer:
@@ -137,7 +137,7 @@ def serving(state: Cloud) -> HTTPServer:
 def provider(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cloud]:
     slept_s: list[float] = []
     clock = SimpleNamespace(sleep=slept_s.append, monotonic=lambda: sum(slept_s))
-    monkeypatch.setattr(cloud, "time", clock)
+    monkeypatch.setattr(cloud_api, "time", clock)
     state = Cloud(request.param)
     with serving(state) as server:
         state.url = f"http://127.0.0.1:{server.server_port}/v1"
@@ -168,38 +168,38 @@ def test_hetzner_unassigns_only_on_demand_and_finds_an_ipv6_address(provider: Cl
 @pytest.mark.parametrize("provider", ["hetzner"], indirect=True)
 def test_a_private_address_must_be_that_of_only_one_server(provider: Cloud) -> None:
     provider.assign(own="10.0.0.20")
-    with pytest.raises(cloud.Refused, match="several servers"):
+    with pytest.raises(cloud_api.FatalCloudError, match="several servers"):
         provider.assign(own="10.0.0.7")
     assert provider.holder == 20
 
 
 def test_a_lasting_lock_ends_with_its_reason_after_few_requests(provider: Cloud) -> None:
     provider.troubles = ["locked"] * 100
-    with pytest.raises(cloud.Refused, match="already"):
+    with pytest.raises(cloud_api.FatalCloudError, match="already"):
         provider.assign()
     assert provider.requests < 50
 
 
 def test_a_refusal_is_not_repeated_and_says_why(provider: Cloud) -> None:
-    with pytest.raises(cloud.Refused, match="HTTP 401: unable to authenticate"):
+    with pytest.raises(cloud_api.FatalCloudError, match="HTTP 401: unable to authenticate"):
         provider.assign(token="revoked")
-    with pytest.raises(cloud.Refused, match=r"with the address 198\.51\.100\.1"):
+    with pytest.raises(cloud_api.FatalCloudError, match=r"with the address 198\.51\.100\.1"):
         provider.assign(own="198.51.100.1")
-    with pytest.raises(cloud.Refused, match=r"no Floating IP|not found"):
+    with pytest.raises(cloud_api.FatalCloudError, match=r"no Floating IP|not found"):
         provider.assign("203.0.113.10")
     provider.troubles = ["region"]
-    with pytest.raises(cloud.Refused, match="another region"):
+    with pytest.raises(cloud_api.FatalCloudError, match="another region"):
         provider.assign()
     assert (provider.posts, provider.holder) == (1, 1)
 
 
 async def test_a_recipe_runs_as_the_hook(provider: Cloud, tmp_path: Path) -> None:
     secret, machine = tmp_path / "floating", EntryMachine("ams", "ams", (OWN,))
-    hook = Program(Floating(ADDRESS, provider.name, api_url=provider.url), tmp_path, secret)
+    hook = HookProgram(FloatingSettings(ADDRESS, provider.name, api_url=provider.url), tmp_path, secret)
     with pytest.raises(HookFailed, match="floating is missing"):
         await hook("assign", machine)
     secret.write_bytes(f'\ufeffexport TOKEN="{TOKEN}"\r\n'.encode())
-    await hook.probe()
+    await hook.check_access()
     assert (provider.requests, provider.posts) == (1, 0)
     provider.holder = WANTED
     await hook("assign", machine)
@@ -207,4 +207,4 @@ async def test_a_recipe_runs_as_the_hook(provider: Cloud, tmp_path: Path) -> Non
         await hook("assign", EntryMachine("fra", "fra", ("198.51.100.1",)))
     secret.write_text("revoked")
     with pytest.raises(HookFailed, match="HTTP 401"):
-        await hook.probe()
+        await hook.check_access()

@@ -6,20 +6,18 @@ import pytest
 
 from flightmode.errors import HookFailed
 from flightmode.model.entry import EntryMachine
-from flightmode.model.floating import Floating
-from flightmode.parts.entry.floating.hook import Program
+from flightmode.model.floating_address import FloatingSettings
+from flightmode.parts.entry.floating.hook import HookProgram
 from tests.wait import NEVER_S
 
 AMS = EntryMachine("ams", "10.0.0.1", ("192.0.2.1", "2001:db8::1"))
 
 
-def hook_of(home: Path, script: str, within_s: float = NEVER_S) -> Program:
+def hook_of(home: Path, script: str, within_s: float = NEVER_S) -> HookProgram:
     (home / "hook").write_text(f"#!/bin/sh\ncd {home}\n{script}\n")
     (home / "hook").chmod(0o700)
     (home / "secret").write_text('key="very-secret-word"\n')
-    return Program(
-        Floating("203.0.113.9", "own", within_s=within_s), home / "hook", home / "secret"
-    )
+    return HookProgram(FloatingSettings("203.0.113.9", "own", within_s=within_s), home / "hook", home / "secret")
 
 
 async def test_the_secret_is_only_on_the_standard_input(tmp_path: Path) -> None:

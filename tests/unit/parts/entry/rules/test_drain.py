@@ -5,39 +5,42 @@ from typing import Any
 
 import pytest
 
-from flightmode.model.entry import AppState, Certificate, Drain, Look, Maintenance, Trial, Wishes
-from flightmode.model.floating import Floating, FloatingRecord
-from flightmode.parts.entry.rules.drain import (
-    caveats,
-    caveats_of_drain,
-    others_serve,
-    until_back,
-    until_maintenance,
-    until_quiet,
-    until_ready,
+from flightmode.model.entry import (
+    AddressProbe,
+    AppState,
+    DnsProviderTrial,
+    EntryRequests,
+    MachineDrain,
+    MaintenanceMode,
+    SiteCertificate,
 )
-from flightmode.parts.entry.rules.overview import longest_ttl_s, merged
-from tests.unit.parts.entry.rules.overviews import (
-    DOMAIN,
-    ONE,
-    REVISION,
-    SITE,
-    TWO,
-    WELL,
-    heard,
-    ledger,
-    probes,
-    report,
+from flightmode.model.floating_address import FloatingRecord, FloatingSettings
+from flightmode.parts.entry.rules.drain_progress import (
+    can_others_serve,
+    list_drain_caveats,
+    list_drain_waits,
+    list_general_caveats,
+    list_maintenance_waits,
+    list_readiness_waits,
+    list_undrain_waits,
 )
+from flightmode.parts.entry.rules.overview import longest_ttl_s, merge_overviews
+from tests.unit.parts.entry.rules.overviews import DOMAIN, ONE, REVISION, SITE, TWO, WELL, heard, ledger, probes, report
 
-WISH, APP_ONLY = Drain("web1"), Drain("web1", app_only=True)
+WISH, APP_ONLY = MachineDrain("web1"), MachineDrain("web1", app_only=True)
 IDLE = AppState("web1", is_up=True, is_drained=True)
 OWN, OTHER = report("web1", IDLE), report("web2", IDLE)
 QUIET = replace(
-    WELL, entries=heard(OWN, OTHER), wishes=Wishes((WISH,)), dns=ledger(TWO, removed_ago_s=60)
+    WELL,
+    entries=heard(OWN, OTHER),
+    wishes=EntryRequests((WISH,)),
+    dns=ledger(TWO, removed_ago_s=60),
 )
-DEAD, DEAD_TWO = Look(ONE, False, 15.0, "refused"), Look(TWO, False, 15.0, "refused")
-FLOATS = replace(SITE, ttl_s=None, floating=Floating("203.0.113.9", "hetzner"))
+DEAD, DEAD_TWO = (
+    AddressProbe(ONE, False, 15.0, "refused"),
+    AddressProbe(TWO, False, 15.0, "refused"),
+)
+FLOATS = replace(SITE, ttl_s=None, floating=FloatingSettings("203.0.113.9", "hetzner"))
 
 
 @pytest.mark.parametrize(
@@ -70,46 +73,50 @@ FLOATS = replace(SITE, ttl_s=None, floating=Floating("203.0.113.9", "hetzner"))
     ],
 )
 def test_a_drain_waits_for_whatever_was_not_seen(change: dict[str, Any], left: str) -> None:
-    waits = until_quiet(replace(QUIET, **change), WISH, REVISION)
+    waits = list_drain_waits(replace(QUIET, **change), WISH, REVISION)
     assert [left in each.text for each in waits] == ([True] if left else [])
 
 
 def test_a_drained_or_failing_application_does_not_serve() -> None:
     failing = replace(WELL, entries=heard(report("web2", AppState("web1", is_up=False))))
-    assert others_serve(QUIET, "web1")
-    assert not others_serve(QUIET, "web2")
-    assert not others_serve(failing, "web2")
+    assert can_others_serve(QUIET, "web1")
+    assert not can_others_serve(QUIET, "web2")
+    assert not can_others_serve(failing, "web2")
 
 
 def test_old_records_prove_nothing() -> None:
     seen = replace(QUIET, records_ago_s=31, entries=heard(OWN), probes=probes(DEAD_TWO))
-    assert [each.topic for each in until_quiet(seen, WISH, REVISION)] == ["etcd", "entry", "dns"]
+    assert [each.topic for each in list_drain_waits(seen, WISH, REVISION)] == [
+        "etcd",
+        "entry",
+        "dns",
+    ]
 
 
 def test_without_a_recorded_removal_the_ttl_counts_from_the_first_look() -> None:
-    assert not until_quiet(replace(QUIET, dns=ledger(TWO)), WISH, REVISION, seen_out_s=60)
+    assert not list_drain_waits(replace(QUIET, dns=ledger(TWO)), WISH, REVISION, seen_out_s=60)
 
 
 def test_the_ttl_only_begins_when_the_name_servers_have_the_change() -> None:
     seen = replace(QUIET, dns=ledger(TWO))
-    measured = Trial("wit", "1", servers=(("ns1", 2.0), ("ns2", 40.0), ("ns3", None)))
+    measured = DnsProviderTrial("wit", "1", servers=(("ns1", 2.0), ("ns2", 40.0), ("ns3", None)))
     for slow in (
         replace(seen, site=replace(SITE, publish_s=40)),
         replace(seen, trials=(measured,)),
     ):
-        assert [each.topic for each in until_quiet(slow, WISH, REVISION, 99)] == ["ttl"]
-        assert not until_quiet(slow, WISH, REVISION, 100)
+        assert [each.topic for each in list_drain_waits(slow, WISH, REVISION, 99)] == ["ttl"]
+        assert not list_drain_waits(slow, WISH, REVISION, 100)
 
 
 def test_a_drain_that_leaves_the_address_says_that_customers_still_come() -> None:
     busy = replace(OWN, under_way=3, requests=9)
     seen = replace(QUIET, dns=ledger(ONE, TWO), entries=heard(busy, OTHER))
     unmanaged = replace(seen, site=replace(SITE, ttl_s=None))
-    assert until_quiet(seen, APP_ONLY, REVISION) == until_quiet(unmanaged, WISH, REVISION) == []
-    assert "Customers still connect" in caveats_of_drain(seen, APP_ONLY)[0]
-    assert "does not manage your DNS" in caveats_of_drain(unmanaged, WISH)[0]
-    assert "ignore the TTL" in caveats_of_drain(seen, WISH)[0]
-    assert caveats_of_drain(QUIET, WISH) == []
+    assert list_drain_waits(seen, APP_ONLY, REVISION) == list_drain_waits(unmanaged, WISH, REVISION) == []
+    assert "Customers still connect" in list_drain_caveats(seen, APP_ONLY)[0]
+    assert "does not manage your DNS" in list_drain_caveats(unmanaged, WISH)[0]
+    assert "ignore the TTL" in list_drain_caveats(seen, WISH)[0]
+    assert list_drain_caveats(QUIET, WISH) == []
 
 
 @pytest.mark.parametrize(
@@ -126,20 +133,18 @@ def test_a_drain_that_leaves_the_address_says_that_customers_still_come() -> Non
         ({"dns": ledger(TWO), "site": replace(SITE, ttl_s=None)}, ""),
     ],
 )
-def test_an_undrain_waits_until_the_machine_gets_customers(
-    change: dict[str, Any], left: str
-) -> None:
-    waits = until_back(replace(WELL, **change), "web1", REVISION)
+def test_an_undrain_waits_until_the_machine_gets_customers(change: dict[str, Any], left: str) -> None:
+    waits = list_undrain_waits(replace(WELL, **change), "web1", REVISION)
     assert [left in each.text for each in waits] == ([True] if left else [])
 
 
 def test_maintenance_waits_for_each_living_entry_and_names_a_dead_one() -> None:
     half = replace(WELL, entries=heard(report("web1", in_maintenance=True), report("web2")))
-    assert [each.machine for each in until_maintenance(half, REVISION, on=True)] == ["web2"]
-    assert [each.machine for each in until_maintenance(half, REVISION, on=False)] == ["web1"]
+    assert [each.machine for each in list_maintenance_waits(half, REVISION, on=True)] == ["web2"]
+    assert [each.machine for each in list_maintenance_waits(half, REVISION, on=False)] == ["web1"]
     alone = replace(half, entries=half.entries[:1], probes=probes(DEAD_TWO))
-    assert not until_maintenance(alone, REVISION, on=True)
-    assert caveats(alone) == ["The entry on web2 is down. It follows when it is back."]
+    assert not list_maintenance_waits(alone, REVISION, on=True)
+    assert list_general_caveats(alone) == ["The entry on web2 is down. It follows when it is back."]
 
 
 @pytest.mark.parametrize(
@@ -147,32 +152,32 @@ def test_maintenance_waits_for_each_living_entry_and_names_a_dead_one() -> None:
     [
         ({}, ""),
         ({"wishes_revision": REVISION + 1}, ""),
-        ({"wishes": Wishes((WISH,))}, "web1 is drained"),
-        ({"wishes": Wishes(maintenance=Maintenance())}, "maintenance is on"),
+        ({"wishes": EntryRequests((WISH,))}, "web1 is drained"),
+        ({"wishes": EntryRequests(maintenance=MaintenanceMode())}, "maintenance is on"),
         ({"probes": probes(DEAD)}, "fails: refused"),
         ({"dns": ledger(ONE)}, f"{TWO} is not in DNS"),
         ({"entries": heard(report("web1"), report("web2", fingerprint=""))}, "certificate"),
         ({"entries": heard(report("web1"), report("web2", ends_wall_s=1.0))}, "certificate"),
         ({"entries": heard(report("web1"), report("web2", fingerprint="old"))}, "newest"),
-        ({"certificate": Certificate(fingerprint="abc", domains=("old.example",))}, DOMAIN),
-        ({"certificate": Certificate(), "site": replace(SITE, has_own_certificate=True)}, ""),
+        ({"certificate": SiteCertificate(fingerprint="abc", domains=("old.example",))}, DOMAIN),
+        ({"certificate": SiteCertificate(), "site": replace(SITE, has_own_certificate=True)}, ""),
         ({"entries": heard(report("web1"), report("web2", problem="a typo"))}, "a typo"),
         ({"entries": heard(report("web1"), report("web2", in_maintenance=True))}, "still shows"),
     ],
 )
 def test_the_site_is_ready_when_every_machine_serves(change: dict[str, Any], left: str) -> None:
-    waits = until_ready(replace(WELL, **change))
+    waits = list_readiness_waits(replace(WELL, **change))
     assert [left in each.text for each in waits] == ([True] if left else [])
 
 
 def test_the_nodes_answers_give_the_newest_records_and_each_newest_report() -> None:
     cut_off = replace(WELL, records_ago_s=99, wishes_revision=9, entries=heard(OWN, ago_s=0.1))
     behind = replace(WELL, records_ago_s=0.1, wishes_revision=REVISION - 1)
-    seen = merged([cut_off, behind, WELL])
+    seen = merge_overviews([cut_off, behind, WELL])
     assert seen == replace(WELL, entries=(cut_off.entries[0], WELL.entries[1]))
 
 
 def test_a_drain_waits_for_a_ttl_that_was_long_until_just_now() -> None:
     seen = replace(QUIET, dns=replace(QUIET.dns, cached_until_wall_s=QUIET.wall_s + 3000))
-    assert [each.topic for each in until_quiet(seen, WISH, REVISION, 600.0)] == ["ttl"]
+    assert [each.topic for each in list_drain_waits(seen, WISH, REVISION, 600.0)] == ["ttl"]
     assert longest_ttl_s(seen) == 3000

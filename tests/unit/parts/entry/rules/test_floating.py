@@ -4,32 +4,42 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.entry import Drain, EntryMachine, EntryReport, Look, Probes, Site, Wishes
-from flightmode.model.entry_overview import EntryOverview, HeardEntry
-from flightmode.model.floating import Floating, FloatingRecord
-from flightmode.parts.entry.rules import floating as rule
-from flightmode.parts.entry.rules.drain import until_back, until_quiet
+from flightmode.model.entry import (
+    AddressProbe,
+    EntryMachine,
+    EntryProbes,
+    EntryReport,
+    EntryRequests,
+    EntrySite,
+    MachineDrain,
+)
+from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
+from flightmode.model.floating_address import FloatingRecord, FloatingSettings
+from flightmode.parts.entry.rules import floating_address
+from flightmode.parts.entry.rules.drain_progress import list_drain_waits, list_undrain_waits
 
 AMS, FRA, ADDRESS = "192.0.2.1", "192.0.2.2", "203.0.113.9"
 MACHINES = (EntryMachine("ams", "ams", ("2001:db8::1", AMS)), EntryMachine("fra", "fra", (FRA,)))
-SITE = Site(("shop.example",), MACHINES, floating=Floating(ADDRESS, "own"))
-ANYCAST = replace(SITE, floating=Floating(ADDRESS, "bird", is_anycast=True))
+SITE = EntrySite(("shop.example",), MACHINES, floating=FloatingSettings(ADDRESS, "own"))
+ANYCAST = replace(SITE, floating=FloatingSettings(ADDRESS, "bird", is_anycast=True))
 HELD = FloatingRecord(ADDRESS, "wit", wanted="ams", holder="ams")
 
 
-def probes(node: str, ams: float = 60, fra: float = 60, floating: float = 60) -> Probes:
+def probes(node: str, ams: float = 60, fra: float = 60, floating: float = 60) -> EntryProbes:
     """Each number is the length of a streak; a negative one fails."""
     streaks = {AMS: ams, FRA: fra, ADDRESS: floating}
-    looks = (Look(a, s > 0, abs(s), "" if s > 0 else "refused") for a, s in streaks.items())
-    return Probes(node, 0.0, tuple(looks))
+    looks = (AddressProbe(a, s > 0, abs(s), "" if s > 0 else "refused") for a, s in streaks.items())
+    return EntryProbes(node, 0.0, tuple(looks))
 
 
-def moves_to(holder: str, *seen: Probes, drained: tuple[Drain, ...] = ()) -> str | None:
-    move = rule.next_holder(rule.health_by_machine(SITE, seen), Wishes(drained), holder, 5.0)
+def moves_to(holder: str, *seen: EntryProbes, drained: tuple[MachineDrain, ...] = ()) -> str | None:
+    move = floating_address.choose_next_holder(
+        floating_address.health_by_machine(SITE, seen), EntryRequests(drained), holder, 5.0
+    )
     return None if move is None else move[0]
 
 
-def both(ams: float = 60, fra: float = 60) -> tuple[Probes, Probes]:
+def both(ams: float = 60, fra: float = 60) -> tuple[EntryProbes, EntryProbes]:
     return probes("fra", ams, fra), probes("wit", ams, fra)
 
 
@@ -47,18 +57,18 @@ def test_it_stays_while_the_application_fails_everywhere_and_just_after() -> Non
 
 
 def test_it_leaves_a_drained_machine_only_for_a_healthy_one() -> None:
-    assert moves_to("ams", *both(), drained=(Drain("ams"),)) == "fra"
-    assert moves_to("ams", *both(), drained=(Drain("ams", app_only=True),)) is None
-    assert moves_to("ams", *both(fra=-1), drained=(Drain("ams"),)) is None
-    assert moves_to("ams", *both(fra=1), drained=(Drain("ams"),)) is None
-    assert moves_to("ams", *both(), drained=(Drain("ams"), Drain("fra"))) is None
-    assert moves_to("ams", *both(ams=-9), drained=(Drain("fra"),)) == "fra"
+    assert moves_to("ams", *both(), drained=(MachineDrain("ams"),)) == "fra"
+    assert moves_to("ams", *both(), drained=(MachineDrain("ams", app_only=True),)) is None
+    assert moves_to("ams", *both(fra=-1), drained=(MachineDrain("ams"),)) is None
+    assert moves_to("ams", *both(fra=1), drained=(MachineDrain("ams"),)) is None
+    assert moves_to("ams", *both(), drained=(MachineDrain("ams"), MachineDrain("fra"))) is None
+    assert moves_to("ams", *both(ams=-9), drained=(MachineDrain("fra"),)) == "fra"
 
 
 def test_the_first_holder_is_healthy_and_not_drained() -> None:
     assert moves_to("", *both()) == "ams"
     assert moves_to("gone", *both(ams=-1)) == "fra"
-    assert moves_to("", *both(), drained=(Drain("ams", app_only=True),)) == "fra"
+    assert moves_to("", *both(), drained=(MachineDrain("ams", app_only=True),)) == "fra"
 
 
 @pytest.mark.parametrize(
@@ -71,27 +81,25 @@ def test_the_first_holder_is_healthy_and_not_drained() -> None:
         ((probes("wit", floating=-9), probes("lon")), ""),
     ],
 )
-def test_only_outsiders_that_reach_the_holder_judge_the_address(
-    seen: tuple[Probes, ...], why: str
-) -> None:
-    assert rule.unanswered(SITE, seen, "ams", 5.0) == why
+def test_only_outsiders_that_reach_the_holder_judge_the_address(seen: tuple[EntryProbes, ...], why: str) -> None:
+    assert floating_address.explain_dead_address(SITE, seen, "ams", 5.0) == why
 
 
 def test_the_pauses_grow_but_stay_short_while_something_is_wrong() -> None:
-    assert [rule.pause_s(HELD, s, is_unanswered=False) for s in (0, 40, 9e9)] == [10, 40, 600]
-    assert rule.pause_s(HELD, 9e9, is_unanswered=True) == 30
+    assert [floating_address.hook_interval_s(HELD, s, is_unanswered=False) for s in (0, 40, 9e9)] == [10, 40, 600]
+    assert floating_address.hook_interval_s(HELD, 9e9, is_unanswered=True) == 30
     failing = replace(HELD, problem="locked")
-    assert [rule.pause_s(failing, s, is_unanswered=False) for s in (0, 9e9)] == [2, 30]
+    assert [floating_address.hook_interval_s(failing, s, is_unanswered=False) for s in (0, 9e9)] == [2, 30]
 
 
 def test_a_repeated_call_records_no_second_move() -> None:
-    once = rule.confirmed(replace(HELD, holder="", problem="locked", problem_wall_s=1.0), 5.0)
+    once = floating_address.confirm_holder(replace(HELD, holder="", problem="locked", problem_wall_s=1.0), 5.0)
     assert (once.holder, once.problem, len(once.moves)) == ("ams", "", 1)
-    assert rule.confirmed(once, 9.0).moves == once.moves
+    assert floating_address.confirm_holder(once, 9.0).moves == once.moves
 
 
-def overview(site: Site, record: FloatingRecord, announces: bool | None = None) -> EntryOverview:
-    heard = (HeardEntry(0, EntryReport(e.name, obeys=0, announces=announces)) for e in MACHINES)
+def overview(site: EntrySite, record: FloatingRecord, announces: bool | None = None) -> EntryOverview:
+    heard = (LatestEntryReport(0, EntryReport(e.name, obeys=0, announces=announces)) for e in MACHINES)
     return EntryOverview(site, 0, 99, tuple(heard), 0.0, probes=both(), floating=record)
 
 
@@ -112,6 +120,6 @@ def overview(site: Site, record: FloatingRecord, announces: bool | None = None) 
 def test_a_drain_and_an_undrain_wait_for_the_address(
     seen: EntryOverview, drain_waits: bool, undrain_waits: bool
 ) -> None:
-    assert bool(until_quiet(seen, Drain("ams"), 0)) == drain_waits
-    assert any(each.topic == "floating" for each in until_back(seen, "ams", 0)) == undrain_waits
-    assert until_quiet(seen, Drain("ams", app_only=True), 0) == []
+    assert bool(list_drain_waits(seen, MachineDrain("ams"), 0)) == drain_waits
+    assert any(each.topic == "floating" for each in list_undrain_waits(seen, "ams", 0)) == undrain_waits
+    assert list_drain_waits(seen, MachineDrain("ams", app_only=True), 0) == []

@@ -6,21 +6,21 @@ from typing import Any
 import pytest
 
 from flightmode.errors import HaproxyRefuses
-from flightmode.model.entry import Drain, EntryMachine, Maintenance, Site, Wishes
+from flightmode.model.entry import EntryMachine, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
 from flightmode.model.entry_settings import EntrySettings
-from flightmode.model.haproxy import Plan, Setup
-from flightmode.parts.entry.rules.haproxy_config import render, stamp_of
+from flightmode.model.haproxy import HaproxyPlan, HaproxySetup
+from flightmode.parts.entry.rules.haproxy_config import plan_marker_backend, render_haproxy_config
 
 MACHINES = tuple(EntryMachine(name, f"2001:db8::{name}", ()) for name in "abc")
 
 
-def plan_of(**changed: Any) -> Plan:
-    site = replace(Site(("shop.test",), MACHINES), **changed)
-    return Plan(Setup(EntrySettings("b", site, ()), "page", 1, "peer", "ca", has_ipv6=True), "site")
+def plan_of(**changed: Any) -> HaproxyPlan:
+    site = replace(EntrySite(("shop.test",), MACHINES), **changed)
+    return HaproxyPlan(HaproxySetup(EntrySettings("b", site, ()), "page", 1, "peer", "ca", has_ipv6=True), "site")
 
 
-def lines_of(plan: Plan, start: str) -> list[str]:
-    return [line for line in map(str.strip, render(plan).splitlines()) if line.startswith(start)]
+def lines_of(plan: HaproxyPlan, start: str) -> list[str]:
+    return [line for line in map(str.strip, render_haproxy_config(plan).splitlines()) if line.startswith(start)]
 
 
 def test_the_own_application_comes_first_and_then_the_next_machines() -> None:
@@ -46,12 +46,12 @@ def test_a_request_is_repeated_only_if_it_is_safe_or_was_never_sent() -> None:
 
 def test_only_a_withdrawal_of_this_entry_needs_a_reload() -> None:
     plan = plan_of()
-    switches = Wishes((Drain("a"), Drain("b", app_only=True)), Maintenance())
-    assert stamp_of(replace(plan, wishes=switches)) == stamp_of(plan)
+    switches = EntryRequests((MachineDrain("a"), MachineDrain("b", app_only=True)), MaintenanceMode())
+    assert plan_marker_backend(replace(plan, wishes=switches)) == plan_marker_backend(plan)
     assert lines_of(plan, "option idle-close-on-response")
     assert lines_of(plan, "bind 0.0.0.0:443")[0].endswith(" alpn h2,http/1.1")
-    withdrawn = replace(plan, wishes=Wishes((Drain("b"),)))
-    assert stamp_of(withdrawn) != stamp_of(plan)
+    withdrawn = replace(plan, wishes=EntryRequests((MachineDrain("b"),)))
+    assert plan_marker_backend(withdrawn) != plan_marker_backend(plan)
     assert lines_of(withdrawn, "bind [::]:443 v6only")[0].endswith(" alpn http/1.1")
     assert not lines_of(withdrawn, "option http-keep-alive")
 
@@ -71,7 +71,7 @@ def test_only_listed_networks_may_name_the_client() -> None:
 
 def test_no_cap_counts_the_nodes_or_the_entries() -> None:
     machines = (EntryMachine("b", "web.internal", ("192.0.2.1",)),)
-    settings = EntrySettings("b", Site(("shop.test",), machines), ("https://[2001:db8::1]:8008",))
+    settings = EntrySettings("b", EntrySite(("shop.test",), machines), ("https://[2001:db8::1]:8008",))
     plan = replace(plan_of(), setup=replace(plan_of().setup, settings=settings))
     assert {*lines_of(plan, "acl own ")} == {"acl own src 2001:db8::1", "acl own src 192.0.2.1"}
 
@@ -93,7 +93,7 @@ def test_the_home_page_as_health_path_is_closed_to_customers_during_maintenance(
 
 def test_challenges_go_to_the_application_if_the_certificate_is_the_users() -> None:
     plan = replace(plan_of(has_own_certificate=True), thumbprint="t")
-    assert "acme-challenge" not in render(plan)
+    assert "acme-challenge" not in render_haproxy_config(plan)
 
 
 @pytest.mark.parametrize(
@@ -109,9 +109,9 @@ def test_challenges_go_to_the_application_if_the_certificate_is_the_users() -> N
         replace(plan_of(), thumbprint="%[env(HOME)]"),
     ],
 )
-def test_a_value_that_would_not_stay_text_is_refused(plan: Plan) -> None:
+def test_a_value_that_would_not_stay_text_is_refused(plan: HaproxyPlan) -> None:
     with pytest.raises(HaproxyRefuses):
-        render(plan)
+        render_haproxy_config(plan)
 
 
 def test_an_ordinary_page_that_fails_leaves_the_machine_as_the_last_resort() -> None:
@@ -120,4 +120,4 @@ def test_an_ordinary_page_that_fails_leaves_the_machine_as_the_last_resort() -> 
     assert (preferred, patient) == ("200-399,401-499", "200-599")
     assert lines_of(plan, "acl health")[0].endswith(" '/.well-known/flightmode-probe'")
     assert lines_of(plan, "http-request return status 200 if health !staging { nbsrv(apps) gt 0 }")
-    assert "if health" not in render(plan_of())
+    assert "if health" not in render_haproxy_config(plan_of())

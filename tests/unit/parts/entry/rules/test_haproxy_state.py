@@ -4,42 +4,51 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.entry import AppState, Drain, EntryMachine, Maintenance, Site, Wishes
+from flightmode.model.entry import AppState, EntryMachine, EntryRequests, EntrySite, MachineDrain, MaintenanceMode
 from flightmode.model.entry_settings import EntrySettings
-from flightmode.model.haproxy import Row, Worker, Workers
-from flightmode.parts.entry.rules.haproxy_state import Counts, apps_of, commands, counted
+from flightmode.model.haproxy import HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
+from flightmode.parts.entry.rules.haproxy_state import (
+    RequestCounts,
+    plan_runtime_commands,
+    read_app_states,
+    update_request_counts,
+)
 
 MACHINES = tuple(EntryMachine(name, name, ()) for name in "ab")
-SETTINGS = EntrySettings("a", Site(("shop.test",), MACHINES), ())
-UP = Row("UP", 1, check="L7OK")
+SETTINGS = EntrySettings("a", EntrySite(("shop.test",), MACHINES), ())
+UP = HaproxyStatsRow("UP", 1, check="L7OK")
 ROWS = {
     **dict.fromkeys(("apps/on.a", "apps/on.b", "apps/last-resort", "local/app"), UP),
-    "switches/maintenance": Row("MAINT"),
+    "switches/maintenance": HaproxyStatsRow("MAINT"),
 }
 
 
-def worker(changed: dict[str, Row], pid: int = 1) -> Worker:
-    return Worker(pid, ROWS | changed)
+def worker(changed: dict[str, HaproxyStatsRow], pid: int = 1) -> HaproxyWorker:
+    return HaproxyWorker(pid, ROWS | changed)
 
 
-def counts_after(*looks: dict[int, tuple[int, int]], every_s: float = 5.0) -> Counts:
-    counts = Counts()
+def counts_after(*looks: dict[int, tuple[int, int]], every_s: float = 5.0) -> RequestCounts:
+    counts = RequestCounts()
     for number, look in enumerate(looks):
         current, *old = (
-            Worker(pid, {"customers": Row(answered=answered, failed=failed)})
+            HaproxyWorker(pid, {"customers": HaproxyStatsRow(answered=answered, failed=failed)})
             for pid, (answered, failed) in look.items()
         )
-        counts = counted(counts, Workers(current, tuple(old)), number * every_s)
+        counts = update_request_counts(counts, HaproxyWorkers(current, tuple(old)), number * every_s)
     return counts
 
 
-def sums(counts: Counts) -> tuple[int, int]:
+def sums(counts: RequestCounts) -> tuple[int, int]:
     return sum(e.requests for e in counts.intervals), sum(e.failed for e in counts.intervals)
 
 
 def test_a_server_returns_before_another_leaves() -> None:
-    assert commands(SETTINGS, Wishes(), worker({})) == []
-    assert commands(SETTINGS, Wishes((Drain("a"),)), worker({"apps/on.b": Row("DRAIN")})) == [
+    assert plan_runtime_commands(SETTINGS, EntryRequests(), worker({})) == []
+    assert plan_runtime_commands(
+        SETTINGS,
+        EntryRequests((MachineDrain("a"),)),
+        worker({"apps/on.b": HaproxyStatsRow("DRAIN")}),
+    ) == [
         "set weight apps/on.b 1",
         "set weight apps/on.a 0",
         "set weight apps/last-resort 0",
@@ -47,43 +56,46 @@ def test_a_server_returns_before_another_leaves() -> None:
 
 
 def test_the_maintenance_page_comes_first_and_goes_last() -> None:
-    on = commands(SETTINGS, Wishes((Drain("b"),), Maintenance()), worker({}))
+    on = plan_runtime_commands(SETTINGS, EntryRequests((MachineDrain("b"),), MaintenanceMode()), worker({}))
     assert on == ["set server switches/maintenance state ready", "set weight apps/on.b 0"]
-    during = worker({"switches/maintenance": Row("no check"), "apps/on.b": Row("DRAIN")})
-    off = commands(SETTINGS, Wishes(), during)
+    during = worker({"switches/maintenance": HaproxyStatsRow("no check"), "apps/on.b": HaproxyStatsRow("DRAIN")})
+    off = plan_runtime_commands(SETTINGS, EntryRequests(), during)
     assert off == ["set weight apps/on.b 1", "set server switches/maintenance state maint"]
 
 
 def test_requests_under_way_include_old_workers_and_those_from_other_entries() -> None:
     busy = replace(UP, under_way=1)
     old = worker({"apps/on.a": busy, "apps/on.b": busy, "apps/last-resort": busy}, pid=2)
-    workers = Workers(worker({"local/app": busy}), (old,))
-    assert [each.under_way for each in apps_of(SETTINGS, workers, ())] == [3, 1]
-    unknown = Workers(worker({}), silent=1)
-    assert [each.under_way for each in apps_of(SETTINGS, unknown, ())] == [1, 1]
+    workers = HaproxyWorkers(worker({"local/app": busy}), (old,))
+    assert [each.under_way for each in read_app_states(SETTINGS, workers, ())] == [3, 1]
+    unknown = HaproxyWorkers(worker({}), silent=1)
+    assert [each.under_way for each in read_app_states(SETTINGS, unknown, ())] == [1, 1]
 
 
 @pytest.mark.parametrize(
     ("row", "evidence"),
     [
-        (Row("UP 1/2", 1, check="L7TOUT"), ""),
-        (Row("DRAIN", 0, check="L7OK"), ""),
-        (Row("DOWN", 0, check="L4CON"), "the connection is refused"),
-        (Row("DOWN 1/2", 1, check="L7STS", check_status="400"), "HTTP 400"),
-        (Row("UP 1/2", 1, check="INI"), "it is not checked yet"),
-        (Row("MAINT", 1), "it is disabled in HAProxy: MAINT"),
-        (Row("MAINT (resolution)", 1), "its host name was not found when HAProxy started"),
+        (HaproxyStatsRow("UP 1/2", 1, check="L7TOUT"), ""),
+        (HaproxyStatsRow("DRAIN", 0, check="L7OK"), ""),
+        (HaproxyStatsRow("DOWN", 0, check="L4CON"), "the connection is refused"),
+        (HaproxyStatsRow("DOWN 1/2", 1, check="L7STS", check_status="400"), "HTTP 400"),
+        (HaproxyStatsRow("UP 1/2", 1, check="INI"), "it is not checked yet"),
+        (HaproxyStatsRow("MAINT", 1), "it is disabled in HAProxy: MAINT"),
+        (
+            HaproxyStatsRow("MAINT (resolution)", 1),
+            "its host name was not found when HAProxy started",
+        ),
     ],
 )
-def test_an_application_is_up_only_if_a_check_has_passed(row: Row, evidence: str) -> None:
-    app, _ = apps_of(SETTINGS, Workers(worker({"apps/on.a": row})), ())
+def test_an_application_is_up_only_if_a_check_has_passed(row: HaproxyStatsRow, evidence: str) -> None:
+    app, _ = read_app_states(SETTINGS, HaproxyWorkers(worker({"apps/on.a": row})), ())
     assert app == AppState("a", not evidence, row.weight == 0, 0, evidence)
 
 
 def test_a_reload_does_not_change_what_is_known_of_an_application() -> None:
     before = AppState("a", is_up=True), AppState("b", is_up=False, evidence="HTTP 500")
-    fresh = worker(dict.fromkeys(("apps/on.a", "apps/on.b"), Row("UP 1/2", 1, check="INI")))
-    assert apps_of(SETTINGS, Workers(fresh), before) == before
+    fresh = worker(dict.fromkeys(("apps/on.a", "apps/on.b"), HaproxyStatsRow("UP 1/2", 1, check="INI")))
+    assert read_app_states(SETTINGS, HaproxyWorkers(fresh), before) == before
 
 
 def test_counts_begin_with_the_controller_and_go_on_across_reloads() -> None:
@@ -93,10 +105,13 @@ def test_counts_begin_with_the_controller_and_go_on_across_reloads() -> None:
 
 
 def test_a_worker_that_was_silent_does_not_count_twice() -> None:
-    old, current = Worker(1, {"customers": Row(answered=7)}), Worker(2, {})
-    counts = counted(Counts(), Workers(current, (old,)), 0)
-    counts = counted(counts, Workers(current, silent=1), 5)
-    assert sums(counted(counts, Workers(current, (old,)), 10)) == (0, 0)
+    old, current = (
+        HaproxyWorker(1, {"customers": HaproxyStatsRow(answered=7)}),
+        HaproxyWorker(2, {}),
+    )
+    counts = update_request_counts(RequestCounts(), HaproxyWorkers(current, (old,)), 0)
+    counts = update_request_counts(counts, HaproxyWorkers(current, silent=1), 5)
+    assert sums(update_request_counts(counts, HaproxyWorkers(current, (old,)), 10)) == (0, 0)
 
 
 def test_counts_cover_at_most_a_minute() -> None:

@@ -3,44 +3,42 @@
 from dataclasses import replace
 
 from flightmode.model.entry import (
-    DnsLedger,
-    Drain,
-    Ejection,
+    AddressEjection,
+    AddressProbe,
+    DnsDutyState,
+    DnsRecordSet,
+    DnsRemoval,
     EntryMachine,
-    Look,
-    Probes,
-    RecordSet,
-    Removal,
-    Site,
-    Wishes,
+    EntryProbes,
+    EntryRequests,
+    EntrySite,
+    MachineDrain,
 )
-from flightmode.parts.entry.rules.health import health_of
-from flightmode.parts.entry.rules.records import Situation, next_step, ttl_step
+from flightmode.parts.entry.rules.address_health import health_by_address
+from flightmode.parts.entry.rules.dns_steps import DnsSituation, choose_next_step, plan_ttl_reduction
 
 A, B, OLD, NAME = "192.0.2.1", "192.0.2.2", "198.51.100.9", "shop.example"
-SITE = Site((NAME,), (EntryMachine("ams", "ams", (A,)), EntryMachine("fra", "fra", (B,))), ttl_s=60)
+SITE = EntrySite((NAME,), (EntryMachine("ams", "ams", (A,)), EntryMachine("fra", "fra", (B,))), ttl_s=60)
 UP, DOWN = 100.0, -100.0
-DRAINED = Wishes((Drain("ams"),))
-EMPTY, NONE = DnsLedger(), Wishes()
+DRAINED = EntryRequests((MachineDrain("ams"),))
+EMPTY, NONE = DnsDutyState(), EntryRequests()
 
 
-def situation(
-    *nodes: tuple[float, float], ledger: DnsLedger = EMPTY, wishes: Wishes = NONE
-) -> Situation:
+def situation(*nodes: tuple[float, float], ledger: DnsDutyState = EMPTY, wishes: EntryRequests = NONE) -> DnsSituation:
     """Each node is its streaks at A and B, in seconds.  A negative one is a failure."""
     probes = [
-        Probes(
+        EntryProbes(
             f"n{number}",
             0.0,
-            tuple(Look(a, s > 0, abs(s)) for a, s in zip((A, B), seen, strict=True)),
+            tuple(AddressProbe(a, s > 0, abs(s)) for a, s in zip((A, B), seen, strict=True)),
         )
         for number, seen in enumerate(nodes)
     ]
-    return Situation(SITE, health_of(SITE, probes), ledger, wishes)
+    return DnsSituation(SITE, health_by_address(SITE, probes), ledger, wishes)
 
 
-def step(now: Situation, *values: str) -> str | None:
-    found = next_step(now, RecordSet(NAME, "A", values, 60))
+def step(now: DnsSituation, *values: str) -> str | None:
+    found = choose_next_step(now, DnsRecordSet(NAME, "A", values, 60))
     return None if found is None else f"{'+' if found.adds else '-'}{found.address}"
 
 
@@ -59,7 +57,7 @@ def test_a_node_that_cannot_reach_its_own_address_does_not_block_the_removal() -
 
 
 def test_the_replacement_comes_before_the_last_address_leaves() -> None:
-    ledger = DnsLedger(ejections=(Ejection(B, (0.0,)),))
+    ledger = DnsDutyState(ejections=(AddressEjection(B, (0.0,)),))
     now = situation((DOWN, 3), (DOWN, 3), ledger=ledger)
     assert (step(now, A), step(now, A, B)) == (f"+{B}", f"-{A}")
     assert step(situation((UP, 3), (UP, 3), ledger=ledger), A) is None
@@ -67,7 +65,7 @@ def test_the_replacement_comes_before_the_last_address_leaves() -> None:
 
 def test_an_address_that_a_removal_may_still_hit_is_no_replacement() -> None:
     for name, expected in ((NAME, None), ("other.example", f"-{A}")):
-        ledger = DnsLedger(removals=(Removal("1", name, B),))
+        ledger = DnsDutyState(removals=(DnsRemoval("1", name, B),))
         assert step(situation((DOWN, UP), (DOWN, UP), ledger=ledger), A, B) == expected
 
 
@@ -79,23 +77,23 @@ def test_a_drained_address_leaves_unless_it_is_the_only_one_that_works() -> None
 
 
 def test_two_drains_leave_an_address() -> None:
-    both = Wishes((Drain("ams"), Drain("fra")))
+    both = EntryRequests((MachineDrain("ams"), MachineDrain("fra")))
     assert step(situation((UP, UP), (UP, UP), wishes=both), A, B) is None
 
 
 def test_a_drain_of_the_application_alone_changes_nothing() -> None:
-    wishes = Wishes((Drain("ams", app_only=True),))
+    wishes = EntryRequests((MachineDrain("ams", app_only=True),))
     assert step(situation((UP, UP), (UP, UP), wishes=wishes), A, B) is None
 
 
 def test_only_an_address_that_was_an_entry_s_is_removed() -> None:
     assert step(situation((UP, UP), (UP, UP)), A, B, OLD) is None
-    ledger = DnsLedger(owned=(OLD,))
+    ledger = DnsDutyState(owned=(OLD,))
     assert step(situation((UP, UP), (UP, UP), ledger=ledger), A, B, OLD) == f"-{OLD}"
 
 
 def test_a_failing_entry_is_not_published_beside_the_old_server() -> None:
-    def own(*nodes: tuple[float, float]) -> Situation:
+    def own(*nodes: tuple[float, float]) -> DnsSituation:
         return replace(situation(*nodes), site=replace(SITE, has_own_certificate=True))
 
     assert step(own((DOWN, DOWN), (DOWN, DOWN)), OLD) is None
@@ -108,36 +106,36 @@ def test_a_name_of_other_servers_is_left_alone_until_it_has_an_entry_s_address()
     healthy = (UP, UP), (UP, UP)
     assert step(situation(*healthy), OLD) is None
     assert step(situation(*healthy), OLD, A) == f"+{B}"
-    assert step(situation(*healthy, ledger=DnsLedger(owned=(OLD,))), OLD) == f"+{A}"
+    assert step(situation(*healthy, ledger=DnsDutyState(owned=(OLD,))), OLD) == f"+{A}"
     for name, expected in ((NAME, None), ("other.example", f"+{A}")):
-        ledger = DnsLedger(records=(RecordSet(name, "AAAA", ("2001:db8::9",)),))
+        ledger = DnsDutyState(records=(DnsRecordSet(name, "AAAA", ("2001:db8::9",)),))
         assert step(situation(*healthy, ledger=ledger)) == expected
 
 
 def test_an_ipv4_address_never_goes_into_the_ipv6_records() -> None:
-    assert next_step(situation((UP, UP), (UP, UP)), RecordSet(NAME, "AAAA")) is None
+    assert choose_next_step(situation((UP, UP), (UP, UP)), DnsRecordSet(NAME, "AAAA")) is None
 
 
 def test_a_long_ttl_is_shortened_through_a_healthy_address() -> None:
     now = situation((-1, UP), (-1, UP))
-    found = ttl_step(now, RecordSet(NAME, "A", (A, B), 3600))
+    found = plan_ttl_reduction(now, DnsRecordSet(NAME, "A", (A, B), 3600))
     assert found is not None
     assert (found.address, found.adds) == (B, True)
-    assert ttl_step(now, RecordSet(NAME, "A", (A, B), 60)) is None
+    assert plan_ttl_reduction(now, DnsRecordSet(NAME, "A", (A, B), 60)) is None
 
 
 def test_the_last_ipv6_address_may_leave_while_an_ipv4_address_works() -> None:
     six = "2001:db8::1"
     site = replace(SITE, machines=(EntryMachine("ams", "ams", (A, six)), SITE.machines[1]))
-    ledger = DnsLedger(records=(RecordSet(NAME, "A", (B,)),), owned=(six,))
+    ledger = DnsDutyState(records=(DnsRecordSet(NAME, "A", (B,)),), owned=(six,))
 
-    def of_six(now: Situation, *values: str, site: Site = site) -> bool | None:
-        nodes = (Probes(n, 0.0, (a, b)) for (n, a), (_, b) in zip(*looks(now), strict=True))
-        now = replace(now, site=site, health=health_of(site, tuple(nodes)))
-        found = next_step(now, RecordSet(NAME, "AAAA", values, 60))
+    def of_six(now: DnsSituation, *values: str, site: EntrySite = site) -> bool | None:
+        nodes = (EntryProbes(n, 0.0, (a, b)) for (n, a), (_, b) in zip(*looks(now), strict=True))
+        now = replace(now, site=site, health=health_by_address(site, tuple(nodes)))
+        found = choose_next_step(now, DnsRecordSet(NAME, "AAAA", values, 60))
         return None if found is None else found.adds
 
-    def looks(now: Situation) -> list[tuple[tuple[str, Look], ...]]:
+    def looks(now: DnsSituation) -> list[tuple[tuple[str, AddressProbe], ...]]:
         return [each.looks for each in now.health.values()]
 
     dead, well = ((DOWN, UP),) * 2, ((UP, UP),) * 2
@@ -147,5 +145,5 @@ def test_the_last_ipv6_address_may_leave_while_an_ipv4_address_works() -> None:
     assert (of_six(drained, six), of_six(drained)) == (False, None)
     assert of_six(situation(*dead), six) is None
     assert of_six(situation((DOWN, DOWN), (DOWN, DOWN), ledger=ledger), six) is None
-    doubted = replace(ledger, removals=(Removal("1", NAME, B),))
+    doubted = replace(ledger, removals=(DnsRemoval("1", NAME, B),))
     assert of_six(situation(*dead, ledger=doubted), six) is None

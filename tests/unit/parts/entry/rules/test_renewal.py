@@ -5,130 +5,131 @@ from dataclasses import replace
 import pytest
 
 from flightmode.model.entry import (
-    Certificate,
     DnsChange,
-    DnsLedger,
+    DnsDutyState,
+    DnsRecordSet,
+    DnsRemoval,
+    EntrySite,
     OpenOrder,
-    RecordSet,
-    Removal,
-    Site,
+    SiteCertificate,
 )
-from flightmode.parts.entry.rules import renewal
-from flightmode.parts.entry.rules.renewal import (
+from flightmode.parts.entry.rules import certificate_renewal
+from flightmode.parts.entry.rules.certificate_renewal import (
     DAY_S,
     HOUR_S,
     WEEK_S,
-    Issued,
-    Wait,
-    subject_of,
-    wait_of,
+    IssuedCertificate,
+    RenewalBackoff,
+    build_subject,
+    find_backoff,
 )
 
-SHOP = subject_of("https://acme.test/dir", ("www.test", "shop.test"))
-OTHER = subject_of(SHOP.directory, ("other.test",))
+SHOP = build_subject("https://acme.test/dir", ("www.test", "shop.test"))
+OTHER = build_subject(SHOP.directory, ("other.test",))
 ORDER = OpenOrder("https://acme.test/order/1", "the order's key", 0.0)
 
 
-def renewed(record: Certificate, wall_s: float, life_s: float = 90 * DAY_S) -> Certificate:
-    new = Issued("8000", wall_s, wall_s + life_s)
-    return renewal.renewed(renewal.begun(record, SHOP, wall_s), "pem", new, wall_s)
+def renewed(record: SiteCertificate, wall_s: float, life_s: float = 90 * DAY_S) -> SiteCertificate:
+    new = IssuedCertificate("8000", wall_s, wall_s + life_s)
+    return certificate_renewal.record_new_certificate(
+        certificate_renewal.record_attempt(record, SHOP, wall_s), "pem", new, wall_s
+    )
 
 
-FIRST = renewed(Certificate(account_key="the account's key"), 0.0)
+FIRST = renewed(SiteCertificate(account_key="the account's key"), 0.0)
 
 
 def test_it_is_due_after_two_thirds_whatever_the_order_of_the_domains() -> None:
-    same = subject_of(SHOP.directory, ("shop.test", "www.test"))
-    assert wait_of(FIRST, same, 60 * DAY_S - 1) == Wait(60 * DAY_S, "")
-    assert wait_of(FIRST, same, 60 * DAY_S) is None
+    same = build_subject(SHOP.directory, ("shop.test", "www.test"))
+    assert find_backoff(FIRST, same, 60 * DAY_S - 1) == RenewalBackoff(60 * DAY_S, "")
+    assert find_backoff(FIRST, same, 60 * DAY_S) is None
 
 
-@pytest.mark.parametrize(
-    ("window", "day"), [((70, 72), 71), ((10, 12), 11), ((-2, -1), 0), ((95, 99), 81)]
-)
-def test_the_authority_moves_the_renewal_but_not_into_the_last_tenth(
-    window: tuple[int, int], day: int
-) -> None:
-    moved = renewal.advised(FIRST, (window[0] * DAY_S, window[1] * DAY_S))
+@pytest.mark.parametrize(("window", "day"), [((70, 72), 71), ((10, 12), 11), ((-2, -1), 0), ((95, 99), 81)])
+def test_the_authority_moves_the_renewal_but_not_into_the_last_tenth(window: tuple[int, int], day: int) -> None:
+    moved = certificate_renewal.apply_renewal_window(FIRST, (window[0] * DAY_S, window[1] * DAY_S))
     assert moved.renew_wall_s == day * DAY_S
 
 
 def test_changing_the_domains_does_not_get_around_the_hourly_limit() -> None:
-    record = Certificate()
+    record = SiteCertificate()
     for second, subject in enumerate((SHOP, OTHER, SHOP, OTHER)):
-        assert wait_of(record, subject, second) is None
-        record = renewal.begun(record, subject, second)
-    assert wait_of(record, SHOP, 4) == Wait(HOUR_S, "")
-    assert wait_of(record, SHOP, HOUR_S) is None
+        assert find_backoff(record, subject, second) is None
+        record = certificate_renewal.record_attempt(record, subject, second)
+    assert find_backoff(record, SHOP, 4) == RenewalBackoff(HOUR_S, "")
+    assert find_backoff(record, SHOP, HOUR_S) is None
 
 
 def test_after_a_day_of_failures_it_tries_four_times_a_day() -> None:
-    record = Certificate()
+    record = SiteCertificate()
     for _ in range(30):
         wall_s = record.attempts.next_wall_s
-        record = renewal.begun(record, SHOP, wall_s)
+        record = certificate_renewal.record_attempt(record, SHOP, wall_s)
     assert record.attempts.next_wall_s - wall_s == 6 * HOUR_S
     assert record.attempts.recent_wall_s == (wall_s,)
 
 
 def test_the_fifth_certificate_of_a_week_is_kept_for_a_site_without_one() -> None:
-    record = Certificate()
+    record = SiteCertificate()
     for day in range(4):
         record = renewed(record, day * DAY_S)
     revoked = replace(record, renew_wall_s=0.0)
-    wait = wait_of(revoked, SHOP, 4 * DAY_S)
+    wait = find_backoff(revoked, SHOP, 4 * DAY_S)
     assert wait is not None
     assert wait.until_wall_s == WEEK_S
     assert "4 are used. The next order is on 1970-01-08 at 00:00 UTC" in wait.problem
-    assert wait_of(revoked, SHOP, WEEK_S) is None
-    assert wait_of(revoked, OTHER, 4 * DAY_S) is None
-    assert wait_of(replace(revoked, ends_wall_s=4 * DAY_S), SHOP, 4 * DAY_S) is None
+    assert find_backoff(revoked, SHOP, WEEK_S) is None
+    assert find_backoff(revoked, OTHER, 4 * DAY_S) is None
+    assert find_backoff(replace(revoked, ends_wall_s=4 * DAY_S), SHOP, 4 * DAY_S) is None
     fifth = replace(renewed(record, 4 * DAY_S), pem="")
-    assert wait_of(fifth, SHOP, WEEK_S - 1) is not None
-    assert wait_of(fifth, SHOP, WEEK_S) is None
+    assert find_backoff(fifth, SHOP, WEEK_S - 1) is not None
+    assert find_backoff(fifth, SHOP, WEEK_S) is None
 
 
 def test_certificates_that_last_a_day_are_renewed_all_week() -> None:
-    record = Certificate()
+    record = SiteCertificate()
     while record.renew_wall_s < WEEK_S:
-        assert wait_of(record, SHOP, record.renew_wall_s) is None
+        assert find_backoff(record, SHOP, record.renew_wall_s) is None
         record = renewed(record, record.renew_wall_s, DAY_S)
 
 
 def test_an_order_that_is_given_up_counts_as_a_certificate() -> None:
-    record = renewal.with_order(renewal.begun(Certificate(), SHOP, 0), ORDER)
-    assert renewal.begun(record, SHOP, 60).attempts.order == ORDER
-    assert renewal.failed(record, "silence", 0, DAY_S).attempts.order == ORDER
-    for after in (renewal.failed(record, "silence", 0, 3 * DAY_S), renewal.begun(record, OTHER, 1)):
+    record = certificate_renewal.record_order(certificate_renewal.record_attempt(SiteCertificate(), SHOP, 0), ORDER)
+    assert certificate_renewal.record_attempt(record, SHOP, 60).attempts.order == ORDER
+    assert certificate_renewal.record_failure(record, "silence", 0, DAY_S).attempts.order == ORDER
+    for after in (
+        certificate_renewal.record_failure(record, "silence", 0, 3 * DAY_S),
+        certificate_renewal.record_attempt(record, OTHER, 1),
+    ):
         assert after.attempts.order is None
         assert [each.subject for each in after.issuances] == [SHOP]
 
 
 def test_an_absurd_retry_after_is_cut_to_a_week() -> None:
-    assert renewal.failed(FIRST, "too many", 1e12, 0).attempts.next_wall_s == WEEK_S
+    assert certificate_renewal.record_failure(FIRST, "too many", 1e12, 0).attempts.next_wall_s == WEEK_S
 
 
 def test_no_key_is_shown() -> None:
-    record = replace(renewal.with_order(FIRST, ORDER), pem="the site's key")
+    record = replace(certificate_renewal.record_order(FIRST, ORDER), pem="the site's key")
     assert "'s key" not in repr(record)
-    shown = record.without_keys()
+    shown = record.strip_private_keys()
     assert (shown.account_key, shown.pem, shown.attempts.order) == ("", "", None)
 
 
 def test_a_removed_address_counts_until_caches_have_forgotten_it() -> None:
-    site = Site(("shop.test",), (), ttl_s=30)
-    ledger = DnsLedger(
+    site = EntrySite(("shop.test",), (), ttl_s=30)
+    ledger = DnsDutyState(
         records=(
-            RecordSet("shop.test", "A", ("192.0.2.1",), 60),
-            RecordSet("shop.test", "AAAA", ("2001:db8::1",), 60),
-            RecordSet("www.test", "A", ("192.0.2.9",), 60),
+            DnsRecordSet("shop.test", "A", ("192.0.2.1",), 60),
+            DnsRecordSet("shop.test", "AAAA", ("2001:db8::1",), 60),
+            DnsRecordSet("www.test", "A", ("192.0.2.9",), 60),
         ),
         changes=(DnsChange(1000, "ams", "shop.test", "192.0.2.2", "fra", False, "down"),),
     )
     living = ("192.0.2.1", "2001:db8::1")
-    assert "192.0.2.2" in renewal.published(site, ledger, "shop.test", 1119)
-    assert renewal.published(site, ledger, "shop.test", 1120) == living
-    assert renewal.published(site, ledger, "www.test", 1000) == ("192.0.2.9",)
-    assert renewal.published(site, ledger, "new.test", 1000) == ()
-    leaving = replace(ledger, removals=(Removal("id", "shop.test", "192.0.2.3"),))
-    assert "192.0.2.3" in renewal.published(site, leaving, "shop.test", 2000)
+    assert "192.0.2.2" in certificate_renewal.published_addresses(site, ledger, "shop.test", 1119)
+    assert certificate_renewal.published_addresses(site, ledger, "shop.test", 1120) == living
+    assert certificate_renewal.published_addresses(site, ledger, "www.test", 1000) == ("192.0.2.9",)
+    assert certificate_renewal.published_addresses(site, ledger, "new.test", 1000) == ()
+    leaving = replace(ledger, removals=(DnsRemoval("id", "shop.test", "192.0.2.3"),))
+    assert "192.0.2.3" in certificate_renewal.published_addresses(site, leaving, "shop.test", 2000)

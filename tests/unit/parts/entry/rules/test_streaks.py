@@ -1,14 +1,14 @@
 """How long an address has had its result."""
 
-from flightmode.model.entry import Look
-from flightmode.parts.entry.rules.streaks import Result, Streaks, is_news
+from flightmode.model.entry import AddressProbe
+from flightmode.parts.entry.rules.probe_streaks import ProbeResult, ProbeStreaks, should_publish
 
-UP, DOWN = Result(True), Result(False, "refused")
+UP, DOWN = ProbeResult(True), ProbeResult(False, "refused")
 
 
-def seconds(*rounds: tuple[Result | None, float, float]) -> list[float | None]:
-    streaks = Streaks()
-    looks = (streaks.after({"a": result}, began_s, ended_s) for result, began_s, ended_s in rounds)
+def seconds(*rounds: tuple[ProbeResult | None, float, float]) -> list[float | None]:
+    streaks = ProbeStreaks()
+    looks = (streaks.add_round({"a": result}, began_s, ended_s) for result, began_s, ended_s in rounds)
     return [each[0].for_s if each else None for each in looks]
 
 
@@ -21,7 +21,7 @@ def test_a_time_without_probes_is_no_part_of_a_streak() -> None:
 
 
 def test_a_change_is_published_at_once_and_calm_rarely() -> None:
-    calm = (Look("a", True, 500),)
-    assert not is_news(calm, calm, 3, 15)
-    assert is_news(calm, calm, 15, 15)
-    assert is_news(calm, (Look("a", False, 500),), 3, 15)
+    calm = (AddressProbe("a", True, 500),)
+    assert not should_publish(calm, calm, 3, 15)
+    assert should_publish(calm, calm, 15, 15)
+    assert should_publish(calm, (AddressProbe("a", False, 500),), 3, 15)

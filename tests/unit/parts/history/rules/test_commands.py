@@ -1,4 +1,4 @@
-"""`flightmode incident` and `uptime`, from the nodes' SQLite files to the screen."""
+"""`flightmode incident` and `read_uptime`, from the nodes' SQLite files to the screen."""
 
 import json
 from collections.abc import Callable
@@ -9,12 +9,12 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from flightmode.model import record as paths
-from flightmode.model.record import Count, Kind, Record
-from flightmode.operations.clients.https import Line
-from flightmode.operations.local.cluster_dir import place
+from flightmode.model import history_record
+from flightmode.model.history_record import HistoryEventKind, HistoryPage, TrafficCount
+from flightmode.operations.clients.https import HttpsConnection
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.history.recorder import reader
-from flightmode.parts.history.recorder.writer import Batch, Writer
+from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter
 from flightmode.store import codec
 from tests.unit.commands import Ran, flightmode
 from tests.unit.parts.history.rules.records import NODES, NOW_S, T, at, power_loss, record
@@ -30,36 +30,36 @@ class Nodes:
     old: set[str] = field(default_factory=set)
     hosts: dict[str, str] = field(default_factory=dict)
 
-    def keep(self, *records: Record) -> None:
+    def keep(self, *records: HistoryPage) -> None:
         for one in records:
-            writer = Writer(self.directory / one.node / paths.FILE)
+            writer = RecordWriter(self.directory / one.node / history_record.FILE)
             lists = ("events", "spans", "counts", "offsets")
-            writer.write(Batch(**{name: list(getattr(one, name)) for name in lists}), NOW_S)
+            writer.write(RecordBatch(**{name: list(getattr(one, name)) for name in lists}), NOW_S)
             writer.close()
 
     def answer(self, host: str, target: str) -> tuple[int, bytes]:
         node, url = self.hosts[host], urlsplit(target)
-        file, query = self.directory / node / paths.FILE, dict(parse_qsl(url.query))
+        file, query = self.directory / node / history_record.FILE, dict(parse_qsl(url.query))
         if node in self.old:
             return 404, json.dumps({"error": {}}).encode()
         if not file.exists():
             raise ConnectionRefusedError("refused")
         asked = float(query["from"]), float(query["to"]), query.get("after", "")
-        own = reader.Reader(file, node, lambda: NOW_S)
-        if url.path == paths.UPTIME_PATH:
-            return 200, codec.dump(own.uptime(*asked))
-        return 200, codec.dump(own.record(*asked, all_counts=query.get("counts") == "all"))
+        own = reader.RecordReader(file, node, lambda: NOW_S)
+        if url.path == history_record.UPTIME_PATH:
+            return 200, codec.dump(own.read_uptime(*asked))
+        return 200, codec.dump(own.read_record_page(*asked, all_counts=query.get("counts") == "all"))
 
 
 @pytest.fixture
 def nodes(tmp_path: Path, toml: Path, monkeypatch: pytest.MonkeyPatch) -> Nodes:
-    config = place(toml).config
+    config = load_cluster_dir(toml).config
     made = Nodes(tmp_path, hosts={config.nodes[each].host: each for each in NODES})
 
-    async def ask(line: Line, _: str, target: str, *__: object, **___: object) -> tuple[int, bytes]:
+    async def ask(line: HttpsConnection, _: str, target: str, *__: object, **___: object) -> tuple[int, bytes]:
         return made.answer(line.host, target)
 
-    monkeypatch.setattr(Line, "ask", ask)
+    monkeypatch.setattr(HttpsConnection, "request", ask)
     monkeypatch.setattr(reader, "PAGE_ROWS", 5)
     monkeypatch.setenv("TZ", "Europe/Amsterdam")
     monkeypatch.setenv("FLIGHTMODE_WRAP", "0")
@@ -75,8 +75,8 @@ def types(toml: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.Mo
 
 
 def test_the_story_is_told_without_the_old_primary(nodes: Nodes, types: Types) -> None:
-    deed = at(30, Kind.DEED, text="restart\x1b[2J\nforged", who="ada", key="deed")
-    nodes.keep(*power_loss(deed, at(-5000, Kind.NODE, "wit", "silent", key="away")))
+    deed = at(30, HistoryEventKind.DEED, text="restart\x1b[2J\nforged", who="ada", key="deed")
+    nodes.keep(*power_loss(deed, at(-5000, HistoryEventKind.NODE, "wit", "silent", key="away")))
     ran = types("incident", "--at", "3 am")
     assert ran.status == 0, ran.err
     assert "Failover from ams to fra\nMonday 2026-12-21 03:00:00 CET" in ran.out
@@ -93,13 +93,11 @@ def test_the_story_is_told_without_the_old_primary(nodes: Nodes, types: Types) -
 
 
 @pytest.mark.usefixtures("wrapping")
-def test_only_the_default_view_is_cut_to_a_screen(
-    nodes: Nodes, types: Types, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_only_the_default_view_is_cut_to_a_screen(nodes: Nodes, types: Types, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FLIGHTMODE_WRAP", "1")
     monkeypatch.setattr(reader, "PAGE_ROWS", 500)
-    deeds = (at(n, Kind.DEED, text=f"restart n{n}", who="ada", key=f"d{n}") for n in range(30))
-    nodes.keep(*power_loss(*deeds, at(-5000, Kind.NODE, "wit", "silent", key="away")))
+    deeds = (at(n, HistoryEventKind.DEED, text=f"restart n{n}", who="ada", key=f"d{n}") for n in range(30))
+    nodes.keep(*power_loss(*deeds, at(-5000, HistoryEventKind.NODE, "wit", "silent", key="away")))
     short, full = types("incident").out, types("incident", "--full").out
     assert len(short.splitlines()) <= 40 < len(full.splitlines())
     assert ("add --full" in short, "add --full" in full) == (True, False)
@@ -107,7 +105,7 @@ def test_only_the_default_view_is_cut_to_a_screen(
 
 
 def test_a_report_gets_a_name_and_never_replaces_an_edited_file(nodes: Nodes, types: Types) -> None:
-    served = (Count(T - 30, T + 30, "proxy", "app", "p1", succeeded=9),)
+    served = (TrafficCount(T - 30, T + 30, "proxy", "app", "p1", succeeded=9),)
     nodes.keep(*(replace(each, counts=served) for each in power_loss()))
     file = Path("incident-2026-12-21-030000.md")
     assert str(file) in types("incident", "--last", "--report").out

@@ -4,45 +4,44 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.cluster import DISK_FULL
-from flightmode.model.customers import Verdict
-from flightmode.model.record import Event, Kind, Record
-from flightmode.parts.history.rules.impact import impact
-from flightmode.parts.history.rules.incidents import Incident, incidents, nearest
-from flightmode.parts.history.rules.timeline import timeline
-from tests.unit.parts.history.rules.records import (
-    LOST,
-    NOW_S,
-    T,
-    at,
-    merged,
-    power_loss,
-    record,
-    term,
-)
+from flightmode.model.cluster_state import DISK_FULL
+from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.history_record import HistoryEvent, HistoryEventKind, HistoryPage
+from flightmode.parts.history.rules.customer_impact import measure_impact
+from flightmode.parts.history.rules.incidents import Incident, find_incidents, find_nearest
+from flightmode.parts.history.rules.timeline import build_timeline
+from tests.unit.parts.history.rules.records import LOST, NOW_S, T, at, merged, power_loss, record, term
 
-STOPPED, SERVED, HURT = Verdict.STOPPED, Verdict.SERVED, Verdict.HURT
+STOPPED, SERVED, HURT = CustomerVerdict.STOPPED, CustomerVerdict.SERVED, CustomerVerdict.HURT
 
 
-def _found(*records: Record) -> list[tuple[str, bool]]:
-    return [(each.title, each.planned) for each in incidents(merged(*records))]
+def _found(*records: HistoryPage) -> list[tuple[str, bool]]:
+    return [(each.title, each.planned) for each in find_incidents(merged(*records))]
 
 
-def _only(*records: Record) -> Incident:
-    (found,) = incidents(merged(*records))
+def _only(*records: HistoryPage) -> Incident:
+    (found,) = find_incidents(merged(*records))
     return found
 
 
-def _drill(kind: str, target: str, verdict: str, after_s: float = -3) -> list[Event]:
+def _drill(kind: str, target: str, verdict: str, after_s: float = -3) -> list[HistoryEvent]:
     name = f"{kind}{after_s}"
     return [
-        at(after_s, Kind.DRILL, target, kind, id=name, key=name),
-        at(after_s + 75, Kind.DRILL_ENDED, target, kind, id=name, key=name, level=verdict),
+        at(after_s, HistoryEventKind.DRILL, target, kind, id=name, key=name),
+        at(
+            after_s + 75,
+            HistoryEventKind.DRILL_ENDED,
+            target,
+            kind,
+            id=name,
+            key=name,
+            level=verdict,
+        ),
     ]
 
 
-def _alarm(after_s: float, code: str = "FM665") -> Event:
-    return at(after_s, Kind.FINDING, "ams", code, level="alarm", text="A disk is full.")
+def _alarm(after_s: float, code: str = "FM665") -> HistoryEvent:
+    return at(after_s, HistoryEventKind.FINDING, "ams", code, level="alarm", text="A disk is full.")
 
 
 def test_a_power_loss_lasts_from_the_last_sign_of_life_until_a_standby_is_back() -> None:
@@ -73,7 +72,7 @@ def test_a_switchover_does_not_take_the_outage_of_the_failover_after_it() -> Non
     terms = term(0, "switchover asked for by ada"), term(6, "its server died", 9, "fra", "ams")
     changes = (-0.5, STOPPED), (0.5, SERVED), (5, STOPPED), (8, SERVED)
     whole = merged(record("wit", terms, *changes))
-    found = [(each.planned, impact(whole, each).stopped_s) for each in incidents(whole)]
+    found = [(each.planned, measure_impact(whole, each).stopped_s) for each in find_incidents(whole)]
     assert found == [(True, 1), (False, 3)]
 
 
@@ -81,12 +80,12 @@ def test_a_drill_s_story_leaves_out_its_neighbours_and_a_new_agent_s_first_view(
     events = [
         *_drill("standby", "fra", "passed", -75),
         *_drill("witness", "wit", "passed", 0),
-        at(30, Kind.START, "wit", "agent"),
-        at(30.25, Kind.FINDING, "", "FM653", level="alarm", hurts=True),
-        at(31, Kind.FINDING_GONE, "", "FM653", level="alarm", hurts=True),
+        at(30, HistoryEventKind.START, "wit", "agent"),
+        at(30.25, HistoryEventKind.FINDING, "", "FM653", level="alarm", hurts=True),
+        at(31, HistoryEventKind.FINDING_GONE, "", "FM653", level="alarm", hurts=True),
     ]
     whole = merged(record("wit", events))
-    assert [each.text for each in timeline(whole, incidents(whole)[-1])] == [
+    assert [each.text for each in build_timeline(whole, find_incidents(whole)[-1])] == [
         "The drill witness began on wit.",
         "The agent of wit started.",
         "The drill witness ended: passed.",
@@ -109,7 +108,7 @@ def test_drills_in_a_row_are_separate_and_one_without_a_fault_is_no_incident() -
         *_drill("standby", "fra", "passed", 0),
         *_drill("witness", "wit", "passed", 80),
         *_drill("alert", "", "passed", 160),
-        at(161, Kind.ALERT, "", "FM967", level="alarm", id="test"),
+        at(161, HistoryEventKind.ALERT, "", "FM967", level="alarm", id="test"),
     ]
     titles = [title for title, _ in _found(record("ams", events))]
     assert titles == ["Drill standby on fra: passed", "Drill witness on wit: passed"]
@@ -121,15 +120,18 @@ def test_a_drill_that_never_ended_does_not_excuse_a_failover_an_hour_later() -> 
 
 
 def test_an_alarm_that_stays_does_not_hide_a_later_failover() -> None:
-    found = incidents(merged(*power_loss(_alarm(-5000))))
+    found = find_incidents(merged(*power_loss(_alarm(-5000))))
     assert [(e.kind, e.ongoing) for e in found] == [("alarm", True), ("failover", False)]
-    assert nearest(found, T - 600, 3600) is found[1]
-    assert nearest(found, T + 5000, 3600) is found[0]
-    assert nearest(found, T - 9000, 3600) is None
+    assert find_nearest(found, T - 600, 3600) is found[1]
+    assert find_nearest(found, T + 5000, 3600) is found[0]
+    assert find_nearest(found, T - 9000, 3600) is None
 
 
 def test_a_warning_or_an_agents_restart_is_no_incident() -> None:
-    blink = [at(0, Kind.NODE, "fra", "silent"), at(4, Kind.NODE, "fra", "standby")]
+    blink = [
+        at(0, HistoryEventKind.NODE, "fra", "silent"),
+        at(4, HistoryEventKind.NODE, "fra", "standby"),
+    ]
     assert _found(record("ams", [*blink, replace(_alarm(900), level="warning")])) == []
 
 
@@ -139,14 +141,14 @@ def test_an_alarm_ends_where_the_only_node_that_saw_it_stopped_recording() -> No
 
 
 def test_an_alarm_ends_with_its_agent_unless_the_next_agent_reports_it_again() -> None:
-    restart = [_alarm(0), at(3000, Kind.START, "ams", "agent")]
+    restart = [_alarm(0), at(3000, HistoryEventKind.START, "ams", "agent")]
     assert _only(record("ams", restart)).to_s == T + 3000
     assert _only(record("ams", [*restart, _alarm(3001)])).to_s == NOW_S
 
 
 def test_an_alert_ends_when_any_node_has_recorded_that() -> None:
-    raised = record("ams", [at(0, Kind.ALERT, "", "FM970", level="alarm", id="a")])
-    assert _only(raised, record("fra", [at(40, Kind.ALERT_RESOLVED, id="a")])).to_s == T + 40
+    raised = record("ams", [at(0, HistoryEventKind.ALERT, "", "FM970", level="alarm", id="a")])
+    assert _only(raised, record("fra", [at(40, HistoryEventKind.ALERT_RESOLVED, id="a")])).to_s == T + 40
 
 
 def test_a_time_that_no_node_recorded_is_an_incident_of_unknown_kind() -> None:

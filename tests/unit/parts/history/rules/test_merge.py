@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.model.customers import Verdict
-from flightmode.model.record import Kind, Offset, Span
-from flightmode.parts.history.rules.clocks import Clock
-from flightmode.parts.history.rules.merge import merge
-from flightmode.parts.history.rules.periods import Period
+from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.history_record import HistoryEventKind, RecordedClockOffset, VerdictSpan
+from flightmode.parts.history.rules.clock_correction import NodeClock
+from flightmode.parts.history.rules.merge_records import merge_records
+from flightmode.parts.history.rules.service_periods import ServicePeriod
 from tests.unit.parts.history.rules.records import (
     LOST,
     NODES,
@@ -24,14 +24,14 @@ from tests.unit.parts.history.rules.records import (
 
 
 def test_what_three_nodes_saw_is_one_fact_at_the_earliest_time() -> None:
-    seen = (record(n, [at(i, Kind.NODE, "x", "silent", key=n)]) for i, n in enumerate(NODES))
+    seen = (record(n, [at(i, HistoryEventKind.NODE, "x", "silent", key=n)]) for i, n in enumerate(NODES))
     (fact,) = merged(*seen).facts
     assert (fact.event.wall_s, fact.sources) == (T, NODES)
 
 
 def test_what_happens_again_is_a_new_fact() -> None:
-    twice = [at(each, Kind.NODE, "x", "silent") for each in (0, 5)]
-    later = [at(100, Kind.NODE, "x", "silent")]
+    twice = [at(each, HistoryEventKind.NODE, "x", "silent") for each in (0, 5)]
+    later = [at(100, HistoryEventKind.NODE, "x", "silent")]
     facts = merged(record("ams", twice), record("fra", twice), record("wit", later)).facts
     assert [each.sources for each in facts] == [("ams", "fra"), ("ams", "fra"), ("wit",)]
 
@@ -52,25 +52,25 @@ def test_a_wrong_clock_changes_nothing_but_a_remark(node: str, ahead_s: float) -
 
 def test_a_jump_of_a_clock_counts_before_the_next_comparison() -> None:
     offsets = [
-        Offset(wall_s, each, ahead_s)
+        RecordedClockOffset(wall_s, each, ahead_s)
         for each in ("fra", "wit")
         for wall_s, ahead_s in ((T - 100, 0.0), (T + 70, -60.0))
     ]
-    clock = Clock("ams", offsets, [at(60, Kind.CLOCK_STEP, "ams", lasted_s=60.0)])
-    assert [clock.corrected(T + each) - T for each in (-1, 61, 80)] == [-1, 1, 20]
+    clock = NodeClock("ams", offsets, [at(60, HistoryEventKind.CLOCK_STEP, "ams", lasted_s=60.0)])
+    assert [clock.correct_time(T + each) - T for each in (-1, 61, 80)] == [-1, 1, 20]
 
 
 def test_a_difference_within_the_error_of_its_measurement_is_none() -> None:
-    offsets = [Offset(T, each, 0.4, error_s=0.5) for each in ("fra", "wit")]
-    assert Clock("ams", offsets, ()).corrected(T) == T
+    offsets = [RecordedClockOffset(T, each, 0.4, error_s=0.5) for each in ("fra", "wit")]
+    assert NodeClock("ams", offsets, ()).correct_time(T) == T
 
 
 def test_an_effect_follows_its_cause_although_the_clocks_were_never_compared() -> None:
-    causes = [term(5, LOST), at(9, Kind.ALERT, id="a")]
+    causes = [term(5, LOST), at(9, HistoryEventKind.ALERT, id="a")]
     effects = [
-        at(1, Kind.DECISION, "wit", term=8),
+        at(1, HistoryEventKind.DECISION, "wit", term=8),
         term(2, "next", 9, "fra", "wit"),
-        at(3, Kind.ALERT_SENT, id="a"),
+        at(3, HistoryEventKind.ALERT_SENT, id="a"),
     ]
     both = (replace(e, offsets=()) for e in (record("fra", causes), record("wit", effects)))
     order = [(each.event.kind, each.event.term) for each in merged(*both).facts]
@@ -80,24 +80,22 @@ def test_an_effect_follows_its_cause_although_the_clocks_were_never_compared() -
 @pytest.mark.parametrize(
     ("votes", "result"),
     [
-        (("served", "served", "stopped"), Verdict.SERVED),
-        (("served", "stopped"), Verdict.STOPPED),
-        (("served", "hurt", "unknown"), Verdict.HURT),
-        (("served", "unknown", "unknown"), Verdict.SERVED),
-        (("unknown",), Verdict.UNKNOWN),
+        (("served", "served", "stopped"), CustomerVerdict.SERVED),
+        (("served", "stopped"), CustomerVerdict.STOPPED),
+        (("served", "hurt", "unknown"), CustomerVerdict.HURT),
+        (("served", "unknown", "unknown"), CustomerVerdict.SERVED),
+        (("unknown",), CustomerVerdict.UNKNOWN),
         ((), None),
     ],
 )
 def test_the_nodes_that_knew_vote_and_the_worse_verdict_wins_a_tie(
-    votes: tuple[str, ...], result: Verdict | None
+    votes: tuple[str, ...], result: CustomerVerdict | None
 ) -> None:
-    records = [record(NODES[n], (), (0, Verdict(each))) for n, each in enumerate(votes)]
-    assert merge(records, T, T + 9).periods == (Period(T, T + 9, result),)
+    records = [record(NODES[n], (), (0, CustomerVerdict(each))) for n, each in enumerate(votes)]
+    assert merge_records(records, T, T + 9).periods == (ServicePeriod(T, T + 9, result),)
 
 
 def test_a_span_on_two_pages_votes_once() -> None:
-    pages = [
-        replace(record("ams"), spans=(Span(T, T + each, Verdict.SERVED),)) for each in (10, 20)
-    ]
-    (only,) = merge([*pages, record("fra", (), (0, Verdict.HURT))], T, T + 9).periods
-    assert only.customers is Verdict.HURT
+    pages = [replace(record("ams"), spans=(VerdictSpan(T, T + each, CustomerVerdict.SERVED),)) for each in (10, 20)]
+    (only,) = merge_records([*pages, record("fra", (), (0, CustomerVerdict.HURT))], T, T + 9).periods
+    assert only.customers is CustomerVerdict.HURT

@@ -4,32 +4,32 @@ import re
 
 import pytest
 
-from flightmode.model.customers import Verdict
-from flightmode.model.record import Event, Span, Uptime
+from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.history_record import HistoryEvent, UptimePage, VerdictSpan
 from flightmode.model.status import Status
-from flightmode.parts.history.rules.status_page import first_day_s, page, verdict_of
+from flightmode.parts.history.rules.status_page import current_verdict, first_day_start_s, render_status_page
 
 DAY_S = 86400
 TODAY_S = 20605.0 * DAY_S
 NOW_S = TODAY_S + 7200
 
 
-def history() -> Uptime:
+def history() -> UptimePage:
     """Six days: measured, an hour's outage, not measured, half measured, 2 minutes, 3 seconds."""
     first_s = TODAY_S - 5 * DAY_S
     spans = (
-        (0, DAY_S + 100, Verdict.SERVED),
-        (DAY_S + 100, DAY_S + 3700, Verdict.STOPPED),
-        (DAY_S + 3700, 2 * DAY_S, Verdict.SERVED),
-        (3.5 * DAY_S, 4 * DAY_S + 100, Verdict.SERVED),
-        (4 * DAY_S + 100, 4 * DAY_S + 220, Verdict.HURT),
-        (4 * DAY_S + 220, 5 * DAY_S + 100, Verdict.SERVED),
-        (5 * DAY_S + 100, 5 * DAY_S + 103, Verdict.STOPPED),
-        (5 * DAY_S + 103, 5 * DAY_S + 7200, Verdict.SERVED),
+        (0, DAY_S + 100, CustomerVerdict.SERVED),
+        (DAY_S + 100, DAY_S + 3700, CustomerVerdict.STOPPED),
+        (DAY_S + 3700, 2 * DAY_S, CustomerVerdict.SERVED),
+        (3.5 * DAY_S, 4 * DAY_S + 100, CustomerVerdict.SERVED),
+        (4 * DAY_S + 100, 4 * DAY_S + 220, CustomerVerdict.HURT),
+        (4 * DAY_S + 220, 5 * DAY_S + 100, CustomerVerdict.SERVED),
+        (5 * DAY_S + 100, 5 * DAY_S + 103, CustomerVerdict.STOPPED),
+        (5 * DAY_S + 103, 5 * DAY_S + 7200, CustomerVerdict.SERVED),
     )
-    term = Event(first_s, "term", "internal reason", "internal_node", term=1)
-    moved = tuple(Span(first_s + a, first_s + b, verdict) for a, b, verdict in spans)
-    return Uptime("internal_node", NOW_S, spans=moved, events=(term,))
+    term = HistoryEvent(first_s, "term", "internal reason", "internal_node", term=1)
+    moved = tuple(VerdictSpan(first_s + a, first_s + b, verdict) for a, b, verdict in spans)
+    return UptimePage("internal_node", NOW_S, spans=moved, events=(term,))
 
 
 def bars(text: str) -> list[str]:
@@ -37,22 +37,22 @@ def bars(text: str) -> list[str]:
 
 
 def test_each_of_90_days_is_shown_as_it_was_measured() -> None:
-    text = page("Shop", Verdict.SERVED, [history()], NOW_S, 120)
+    text = render_status_page("Shop", CustomerVerdict.SERVED, [history()], NOW_S, 120)
     assert bars(text) == ["unknown"] * 84 + ["up", "major", "unknown", "partly", "minor", "up"]
-    assert first_day_s(NOW_S) == TODAY_S - 89 * DAY_S
+    assert first_day_start_s(NOW_S) == TODAY_S - 89 * DAY_S
     assert re.findall(r"<b>(\d+ \w+)</b>", text) == ["31 May", "28 May"]
     assert "<b>98.79 %</b> available while measured" in text
     assert "internal" not in text
 
 
 def test_without_a_record_no_day_is_green() -> None:
-    text = page("Shop", Verdict.SERVED, [], NOW_S, 120)
+    text = render_status_page("Shop", CustomerVerdict.SERVED, [], NOW_S, 120)
     assert bars(text) == ["unknown"] * 90
     assert "Not measured yet" in text
 
 
 def test_the_page_is_not_green_by_itself_and_knows_when_it_is_old() -> None:
-    text = page("<script>x</script>", Verdict.SERVED, [], NOW_S, 120)
+    text = render_status_page("<script>x</script>", CustomerVerdict.SERVED, [], NOW_S, 120)
     (banner,) = re.findall(r'<section id="now"[^>]*>', text)
     assert "class=" not in banner
     assert f'data-updated="{NOW_S:.0f}"' in banner
@@ -64,12 +64,12 @@ def test_the_page_is_not_green_by_itself_and_knows_when_it_is_old() -> None:
 @pytest.mark.parametrize(
     ("status", "verdict"),
     [
-        (Status(age_s=1, customers="served"), Verdict.SERVED),
-        (Status(age_s=1, customers="hurt"), Verdict.HURT),
-        (Status(age_s=60, customers="served"), Verdict.UNKNOWN),
-        (Status(age_s=1), Verdict.UNKNOWN),
-        (None, Verdict.UNKNOWN),
+        (Status(age_s=1, customers="served"), CustomerVerdict.SERVED),
+        (Status(age_s=1, customers="hurt"), CustomerVerdict.HURT),
+        (Status(age_s=60, customers="served"), CustomerVerdict.UNKNOWN),
+        (Status(age_s=1), CustomerVerdict.UNKNOWN),
+        (None, CustomerVerdict.UNKNOWN),
     ],
 )
-def test_only_a_fresh_status_counts(status: Status | None, verdict: Verdict) -> None:
-    assert verdict_of(status) is verdict
+def test_only_a_fresh_status_counts(status: Status | None, verdict: CustomerVerdict) -> None:
+    assert current_verdict(status) is verdict

@@ -11,14 +11,14 @@ from markdown_it import MarkdownIt
 from flightmode import decide
 from flightmode.cli.verbs import VERBS
 from flightmode.errors.jobs import JobError
-from flightmode.model.customers import Verdict
-from flightmode.model.record import Count, Kind
-from flightmode.parts.history.rules.earlier import BY_CODE
-from flightmode.parts.history.rules.report import report, text
-from flightmode.parts.history.rules.sentences import RULES, sentence
-from flightmode.parts.history.rules.story import clock_times
-from flightmode.parts.history.rules.timeline import Line
-from flightmode.preflight.shortfalls import Shortfall
+from flightmode.health.finding_codes import Shortfall
+from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.history_record import HistoryEventKind, TrafficCount
+from flightmode.parts.history.rules.event_descriptions import RULES, describe_event
+from flightmode.parts.history.rules.incident_summary import add_day_and_time
+from flightmode.parts.history.rules.postmortem import escape_markdown, render_postmortem
+from flightmode.parts.history.rules.prevention import BY_CODE
+from flightmode.parts.history.rules.timeline import TimelineLine
 from tests.house.reference import known_errors
 from tests.unit.parts.history.rules.records import LOST, T, at, last_story, power_loss, record, term
 
@@ -56,17 +56,17 @@ def test_failures_and_clients_that_two_nodes_recorded_count_once() -> None:
 
 def test_failures_of_another_time_do_not_count_and_web_requests_count_apart() -> None:
     counts = (
-        Count(T - 900, T - 890, "proxy", "app", "p", failed=50),
-        Count(T, T + 10, "entry", "app", "e", failed=4),
+        TrafficCount(T - 900, T - 890, "proxy", "app", "p", failed=50),
+        TrafficCount(T, T + 10, "entry", "app", "e", failed=4),
     )
-    seen = record("ams", (), (0, Verdict.HURT), (30, Verdict.SERVED), counts=counts)
+    seen = record("ams", (), (0, CustomerVerdict.HURT), (30, CustomerVerdict.SERVED), counts=counts)
     impact = last_story(seen).impact
     assert (impact.hurt_s, impact.failed_transactions, impact.failed_requests) == (30, None, 4)
     assert "number of failed transactions is unknown" in " ".join(impact.sentences)
 
 
 def test_a_time_without_records_is_never_told_as_served() -> None:
-    told = last_story(record("ams", (), (0, None), (300, Verdict.SERVED)))
+    told = last_story(record("ams", (), (0, None), (300, CustomerVerdict.SERVED)))
     assert told.impact.headline == "unknown for 5 min"
     assert told.timeline[0].text.startswith("No node recorded the next 5 min")
     assert told.gaps == ("ams has no record of this time.",)
@@ -86,13 +86,13 @@ def test_each_phase_stands_beside_what_is_expected() -> None:
 
 def test_a_person_who_answers_late_is_a_slow_phase() -> None:
     events = [
-        at(0, Kind.ALERT, "", "FM970", level="alarm", id="a"),
-        at(3, Kind.ALERT_SENT, id="a", who="ada"),
-        at(1203, Kind.ALERT_ACKNOWLEDGED, id="a", who="ada"),
+        at(0, HistoryEventKind.ALERT, "", "FM970", level="alarm", id="a"),
+        at(3, HistoryEventKind.ALERT_SENT, id="a", who="ada"),
+        at(1203, HistoryEventKind.ALERT_ACKNOWLEDGED, id="a", who="ada"),
     ]
     told = last_story(record("ams", events))
     assert [(e.name, e.took_s) for e in told.phases if e.is_slow] == [("A person answers", 1200)]
-    assert "| A person answers | **20 min, slow** | at most 10 min |" in report(told, "", AMSTERDAM)
+    assert "| A person answers | **20 min, slow** | at most 10 min |" in render_postmortem(told, "", AMSTERDAM)
     assert told.earlier[0][1].command == "flightmode drill restore"
 
 
@@ -114,7 +114,7 @@ def test_only_a_safe_failover_is_said_to_have_lost_nothing(reason: str, is_safe:
 
 
 def test_a_deploy_shortly_before_a_power_loss_is_only_in_the_timeline() -> None:
-    deploys = (at(s, Kind.DEPLOY, "", "deploy", id=f"r{-s}", key=str(s)) for s in (-3000, -240))
+    deploys = (at(s, HistoryEventKind.DEPLOY, "", "deploy", id=f"r{-s}", key=str(s)) for s in (-3000, -240))
     told = last_story(*power_loss(*deploys))
     assert "deploy" not in " ".join(told.trigger)
     assert "r240" in told.timeline[0].text
@@ -122,18 +122,14 @@ def test_a_deploy_shortly_before_a_power_loss_is_only_in_the_timeline() -> None:
 
 def test_a_step_that_fails_again_and_again_is_one_line() -> None:
     did = ("copy the data of fra: failed",)
-    tries = [
-        at(5 + n, Kind.DECISION, "ams", "rejoin: clone", did=did, key=f"{n}") for n in range(41)
-    ]
+    tries = [at(5 + n, HistoryEventKind.DECISION, "ams", "rejoin: clone", did=did, key=f"{n}") for n in range(41)]
     said = [each.text for each in last_story(*power_loss(*tries)).timeline if "tried" in each.text]
     assert said == ["ams tried, and failed: copy the data of fra. That went on for 40 s."]
 
 
 def test_every_kind_of_event_has_words() -> None:
-    assert [kind for kind in Kind if sentence(at(0, kind, "ams", "stopped")) is None] == [
-        "decision"
-    ]
-    assert sentence(at(0, "of a newer release"), everything=True) is not None
+    assert [kind for kind in HistoryEventKind if describe_event(at(0, kind, "ams", "stopped")) is None] == ["decision"]
+    assert describe_event(at(0, "of a newer release"), everything=True) is not None
 
 
 def test_the_rules_and_reasons_that_the_story_knows_are_those_of_the_agent() -> None:
@@ -149,11 +145,7 @@ def test_the_rules_and_reasons_that_the_story_knows_are_those_of_the_agent() -> 
 
 def test_every_finding_and_alert_has_a_check() -> None:
     alerts = {f"FM{number}" for number in range(963, 991)}
-    codes = {
-        each.code
-        for each in known_errors()
-        if issubclass(each, Shortfall | JobError) or each.code in alerts
-    }
+    codes = {each.code for each in known_errors() if issubclass(each, Shortfall | JobError) or each.code in alerts}
     problems = set(re.findall(r"FM6\d\d", DECIDE))
     assert len(codes) > 80
     assert (codes | problems) - {"FM000"} - set(BY_CODE) == set()
@@ -163,7 +155,7 @@ def test_every_finding_and_alert_has_a_check() -> None:
 def test_every_check_is_a_command_that_exists() -> None:
     for typed in {each.command for each in BY_CODE.values()}:
         _, verb, *words = typed.split()
-        command = VERBS[verb].load()
+        command = VERBS[verb].load_command()
         for word in words:
             if word.startswith("--"):
                 assert any(word in each.opts for each in command.params), typed
@@ -185,7 +177,7 @@ def test_every_check_is_a_command_that_exists() -> None:
 )
 def test_users_text_stays_text_in_markdown(words: str) -> None:
     markdown = MarkdownIt().enable(["table", "strikethrough"])
-    for page in (text(words), f"| {text(words)} |\n|---|"):
+    for page in (escape_markdown(words), f"| {escape_markdown(words)} |\n|---|"):
         (inline,) = (each for each in markdown.parse(page) if each.type == "inline")
         assert [(each.type, each.content) for each in inline.children or ()] == [("text", words)]
 
@@ -194,17 +186,17 @@ def test_no_text_of_a_record_becomes_markup_in_the_report() -> None:
     evil = "<b>\x1b[2J\n# x"
     events = [
         replace(term(0, evil, 8, evil, f"{evil}2"), clock=""),
-        at(1, Kind.FINDING, evil, evil, text=evil, level="alarm"),
-        at(2, Kind.DEED, text=evil, who=evil),
+        at(1, HistoryEventKind.FINDING, evil, evil, text=evil, level="alarm"),
+        at(2, HistoryEventKind.DEED, text=evil, who=evil),
     ]
-    draft = report(last_story(replace(record("fra", events), node=evil)), evil, AMSTERDAM)
+    draft = render_postmortem(last_story(replace(record("fra", events), node=evil)), evil, AMSTERDAM)
     assert not re.search(r"(?<!\\)<b|\x1b|\n# x", draft)
 
 
 def test_the_hour_that_comes_twice_is_told_apart() -> None:
     change_s = 1792890000.0
-    lines = tuple(Line(change_s + each, "", ()) for each in (-60, -30, 30))
-    assert [(day, time) for day, time, _ in clock_times(lines, AMSTERDAM)] == [
+    lines = tuple(TimelineLine(change_s + each, "", ()) for each in (-60, -30, 30))
+    assert [(day, time) for day, time, _ in add_day_and_time(lines, AMSTERDAM)] == [
         ("Sunday 2026-10-25, CEST", "02:59:00.0"),
         ("", "02:59:30.0"),
         ("Sunday 2026-10-25, CET", "02:00:30.0"),
@@ -212,8 +204,8 @@ def test_the_hour_that_comes_twice_is_told_apart() -> None:
 
 
 def test_a_promoted_standby_opens_without_admitting_and_nobody_is_served_before() -> None:
-    steps = (at(s, Kind.DECISION, "fra", "leading: serve", term=8) for s in (1.75, 3))
-    verdicts = (1.625, Verdict.STOPPED), (1.75, Verdict.SERVED)
+    steps = (at(s, HistoryEventKind.DECISION, "fra", "leading: serve", term=8) for s in (1.75, 3))
+    verdicts = (1.625, CustomerVerdict.STOPPED), (1.75, CustomerVerdict.SERVED)
     told = last_story(record("fra", (term(1.5, LOST), *steps), *verdicts))
     ends = [(e.wall_s - T, e.text) for e in told.timeline if re.search("opened|again", e.text)]
     assert [at_s for at_s, _ in ends] == [1.75, 1.75]
@@ -223,9 +215,9 @@ def test_a_promoted_standby_opens_without_admitting_and_nobody_is_served_before(
 def test_the_installation_is_no_part_of_a_failover_right_after_it() -> None:
     first = replace(term(-20, "bootstrap", 1, "", "ams"), key="first")
     alone = (
-        at(-18, Kind.FINDING, "", "FM654", level="alarm"),
-        at(-14, Kind.FINDING_GONE, "", "FM654"),
+        at(-18, HistoryEventKind.FINDING, "", "FM654", level="alarm"),
+        at(-14, HistoryEventKind.FINDING_GONE, "", "FM654"),
     )
-    verdicts = (-7200, None), (-19, Verdict.STOPPED), (-17, Verdict.SERVED)
+    verdicts = (-7200, None), (-19, CustomerVerdict.STOPPED), (-17, CustomerVerdict.SERVED)
     told = last_story(record("fra", (first, *alone, term(1.5, LOST)), *verdicts))
     assert told.incident.from_s == T

@@ -4,8 +4,8 @@ from datetime import datetime
 
 import pytest
 
-from flightmode.config.schedule import local_time, next_due
-from flightmode.model.jobs import Job
+from flightmode.config.cron_schedule import format_local_time, next_due_time
+from flightmode.model.jobs import ScheduledJob
 
 SKIPS, DOUBLES = "2027-03-28T01:20+01:00", "2027-10-31T01:50+02:00"
 
@@ -25,11 +25,11 @@ SKIPS, DOUBLES = "2027-03-28T01:20+01:00", "2027-10-31T01:50+02:00"
     ],
 )
 def test_clock_changes_behave_as_documented(schedule: str, after: str, expected: list[str]) -> None:
-    job = Job("a", schedule, "true", "Europe/Berlin")
+    job = ScheduledJob("a", schedule, "true", "Europe/Berlin")
     wall_s = datetime.fromisoformat(after).timestamp()
     for each in expected:
-        wall_s = next_due(job, wall_s)
-        assert local_time(wall_s, job.time_zone) == f"2027-{each}"
+        wall_s = next_due_time(job, wall_s)
+        assert format_local_time(wall_s, job.time_zone) == f"2027-{each}"
 
 
 @pytest.mark.parametrize(
@@ -40,8 +40,6 @@ def test_clock_changes_behave_as_documented(schedule: str, after: str, expected:
         ("Australia/Lord_Howe", "30 * * * *", "2027-10-03T01:30+10:30", "10-03 02:30 +11"),
     ],
 )
-def test_clocks_may_change_at_midnight_or_by_half_an_hour(
-    zone: str, schedule: str, after: str, expected: str
-) -> None:
-    due_s = next_due(Job("a", schedule, "true", zone), datetime.fromisoformat(after).timestamp())
-    assert local_time(due_s, zone) == f"2027-{expected}"
+def test_clocks_may_change_at_midnight_or_by_half_an_hour(zone: str, schedule: str, after: str, expected: str) -> None:
+    due_s = next_due_time(ScheduledJob("a", schedule, "true", zone), datetime.fromisoformat(after).timestamp())
+    assert format_local_time(due_s, zone) == f"2027-{expected}"

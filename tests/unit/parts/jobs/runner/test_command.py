@@ -7,19 +7,19 @@ from pathlib import Path
 import psutil
 import pytest
 
-from flightmode.daemon.jobs import until_replaced
-from flightmode.model.jobs import OUTPUT_BYTES, Job, RunnerSettings, Start
+from flightmode.daemon.jobs import wait_for_file_change
+from flightmode.model.jobs import OUTPUT_BYTES, DueJobRun, JobRunnerSettings, ScheduledJob
 from flightmode.parts.app.provision.units import RUN_SCRIPT
-from flightmode.parts.jobs.runner.command import ShellCommand, execute
+from flightmode.parts.jobs.runner.command import JobShellCommand, start_job_command
 from tests.wait import until
 
 
-async def started(room: Path, command: str) -> ShellCommand:
+async def started(room: Path, command: str) -> JobShellCommand:
     (room / "run").write_text(RUN_SCRIPT)
     (room / "run").chmod(0o755)
-    job = Job("mail", "@daily", command, "Asia/Tokyo")
-    settings = RunnerSettings("ams", (job,), str(room), str(room / "run"))
-    return await execute(settings, job, Start("mail", 0, 2, 0, 0))
+    job = ScheduledJob("mail", "@daily", command, "Asia/Tokyo")
+    settings = JobRunnerSettings("ams", (job,), str(room), str(room / "run"))
+    return await start_job_command(settings, job, DueJobRun("mail", 0, 2, 0, 0))
 
 
 async def test_it_runs_in_the_release_and_keeps_any_bytes(tmp_path: Path) -> None:
@@ -64,7 +64,7 @@ async def test_nothing_of_it_outlives_it(tmp_path: Path, rest: str, status: int)
 async def test_the_runner_notices_a_new_environment(tmp_path: Path) -> None:
     link = tmp_path / "current"
     link.symlink_to("/")
-    watch = asyncio.create_task(until_replaced([str(link)], 0))
+    watch = asyncio.create_task(wait_for_file_change([str(link)], 0))
     assert not (await asyncio.wait({watch}, timeout=0.02))[0]
     link.unlink()
     link.symlink_to("/tmp")

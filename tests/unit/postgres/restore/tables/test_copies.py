@@ -3,15 +3,13 @@
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.postgres.restore.outcome import Table
-from flightmode.postgres.restore.tables.copies import check_schema_name, distinct_names
+from flightmode.postgres.restore.outcome import SourceTable
+from flightmode.postgres.restore.tables.copies import check_schema_name, choose_copy_names
 
 
 def names(*tables: str, encoding: str = "utf-8") -> list[str]:
     parts = (each.partition(".") for each in tables)
-    return distinct_names(
-        [Table("shop", schema, name, "app") for schema, _, name in parts], encoding
-    )
+    return choose_copy_names([SourceTable("shop", schema, name, "app") for schema, _, name in parts], encoding)
 
 
 def test_only_tables_of_the_same_name_get_their_schema_in_front() -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.postgres.restore.tables.pasteable import pasteable
+from flightmode.postgres.restore.tables.escape_sql import escape_for_psql
 
 
 @pytest.mark.parametrize(
@@ -16,4 +16,4 @@ from flightmode.postgres.restore.tables.pasteable import pasteable
     ],
 )
 def test_control_characters_become_escapes_of_sql(sql: str, printed: str) -> None:
-    assert pasteable(sql) == printed
+    assert escape_for_psql(sql) == printed

@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping
 
-from flightmode.parts.app.project.describe.description import Description
-from flightmode.parts.app.project.describe.project import describe_project
-from flightmode.parts.app.project.files import Project
+from flightmode.parts.app.project.detect.description import ProjectDescription
+from flightmode.parts.app.project.detect.project import describe_project
+from flightmode.parts.app.project.files import ProjectFiles
 
 DJANGO = {
     "requirements.txt": "Django==5.2\npsycopg==3.2\n",
@@ -72,6 +72,6 @@ engine = create_async_engine(Settings().DATABASE_URL)
 }
 
 
-def describe(files: Mapping[str, str], directory: str = ".") -> Description:
-    project = Project({path: text.encode() for path, text in files.items()}, directory)
+def describe(files: Mapping[str, str], directory: str = ".") -> ProjectDescription:
+    project = ProjectFiles({path: text.encode() for path, text in files.items()}, directory)
     return describe_project(project, ("a.test", "b.test"))

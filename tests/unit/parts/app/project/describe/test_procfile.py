@@ -5,8 +5,8 @@ import subprocess
 import pytest
 
 from flightmode.errors import ProjectUnfit
-from flightmode.parts.app.project.describe.procfile import read_procfile
-from flightmode.parts.app.project.files import Project
+from flightmode.parts.app.project.detect.procfile import read_procfile
+from flightmode.parts.app.project.files import ProjectFiles
 from tests.unit.parts.app.project.describe.shapes import FLASK, describe
 
 BIND = "--bind 127.0.0.1:$PORT"
@@ -15,13 +15,13 @@ BIND = "--bind 127.0.0.1:$PORT"
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_it_is_read_as_people_save_it(encoding: str) -> None:
     text = "# Ours\r\n\r\n Web :\tserve \\\r\n  'a #1' # why\r\nmail:poetry run send \r\n"
-    found = read_procfile(Project({"Procfile": text.encode(encoding)}))
+    found = read_procfile(ProjectFiles({"Procfile": text.encode(encoding)}))
     assert found == {"web": "serve 'a #1'", "mail": "send"}
 
 
 def test_a_line_without_a_name_is_refused() -> None:
     with pytest.raises(ProjectUnfit, match="not NAME: COMMAND: gunicorn hats:app"):
-        read_procfile(Project({"Procfile": b"gunicorn hats:app"}))
+        read_procfile(ProjectFiles({"Procfile": b"gunicorn hats:app"}))
 
 
 @pytest.mark.parametrize(

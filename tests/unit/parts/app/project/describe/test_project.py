@@ -2,8 +2,8 @@
 
 import pytest
 
-from flightmode.parts.app.project.describe.project import describe_project
-from flightmode.parts.app.project.files import Project
+from flightmode.parts.app.project.detect.project import describe_project
+from flightmode.parts.app.project.files import ProjectFiles
 from tests.unit.parts.app.project.describe.shapes import DJANGO, FASTAPI, FLASK, describe
 
 SETTINGS = "site_/settings.py"
@@ -43,9 +43,7 @@ def test_django_gets_postgresql_no_debugging_and_a_new_key() -> None:
         ('os.getenv("APP_ENV", "dev") == "dev"', {"APP_ENV": "production"}),
     ],
 )
-def test_debugging_is_switched_off_as_the_code_spells_it(
-    code: str, environment: dict[str, str]
-) -> None:
+def test_debugging_is_switched_off_as_the_code_spells_it(code: str, environment: dict[str, str]) -> None:
     found = describe({**DJANGO, SETTINGS: f"DEBUG = {code}"})
     assert found.environment == {"DJANGO_SETTINGS_MODULE": "site_.settings", **environment}
     assert found.dangers == []
@@ -156,6 +154,6 @@ def test_fastapi_in_a_workspace_with_a_front_end_and_a_committed_env_file() -> N
 
 
 def test_a_wildcard_is_an_allowed_host_but_not_the_site_s_address() -> None:
-    project = Project({path: text.encode() for path, text in DJANGO.items()}, ".")
+    project = ProjectFiles({path: text.encode() for path, text in DJANGO.items()}, ".")
     found = describe_project(project, ("*.a.test", "a.test")).environment
     assert (found["HOSTS"], found["SITE_ROOT"]) == (".a.test a.test", "https://a.test")

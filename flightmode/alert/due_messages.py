@@ -1,0 +1,183 @@
+"""Decides which messages to send next.  Pure: the same book gives the same messages on any node."""
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from flightmode.alert.alert_book import FLAP_S, Alert, AlertBook
+from flightmode.alert.message_budget import MessageUrgency
+from flightmode.alert.signal import AlertLevel
+from flightmode.alert.unreachable_people import CODE as UNREACHED
+from flightmode.alert.unreachable_people import surely_unreachable_people
+from flightmode.errors import FailoverWorked
+
+_SLOWEST_S: Final = 3600.0
+"""The time between repeats grows up to this."""
+_EARLY_S: Final = 1800.0
+"""For this long, the repeats of an alarm go before those of older alarms."""
+_FLAPS: Final = 3
+"""An alarm that was raised more often than this is flapping."""
+
+
+@dataclass(frozen=True, slots=True)
+class EscalationPlan:
+    """The people to alert, and the delays of the escalation."""
+
+    people: tuple[str, ...]
+    """In the order in which they are called."""
+    escalate_after_s: float = 600.0
+    """How long an alarm waits for one person before the next one is called too."""
+    repeat_every_s: float = 300.0
+    """The time between the first repeats."""
+    away: tuple[str, ...] = ()
+    """People who can't be reached, as during a flight: they are called last."""
+
+    @property
+    def call_order(self) -> tuple[str, ...]:
+        present = tuple(each for each in self.people if each not in self.away)
+        return (*present, *(each for each in self.people if each in self.away))
+
+
+class AlertMessageKind(StrEnum):
+    """What a message is."""
+
+    RAISED = "raised"
+    REPEATED = "repeated"
+    CLEARED = "cleared"
+
+
+@dataclass(frozen=True, slots=True)
+class AlertMessage:
+    """One alert for one person."""
+
+    kind: AlertMessageKind
+    alert: Alert
+    person: str
+
+    @property
+    def is_follow_up(self) -> bool:
+        """Whether an answer to an earlier message would make this one needless."""
+        alert = self.alert
+        told = any(not each.cleared and each.wall_s >= alert.began_wall_s for each in alert.sent)
+        return told and self.kind is not AlertMessageKind.CLEARED
+
+    @property
+    def urgency(self) -> MessageUrgency:
+        """The message's claim on a service's limits.
+
+        The end of a flapping alarm can wait.  Then its return needs no new message either.
+        """
+        alert = self.alert
+        if self.kind is AlertMessageKind.RAISED:
+            return MessageUrgency.NEW_ALARM if alert.signal.level is AlertLevel.ALARM else MessageUrgency.EARLY
+        if alert.count > _FLAPS:
+            return MessageUrgency.LATE
+        if self.kind is AlertMessageKind.CLEARED:
+            return MessageUrgency.RESOLVED
+        rang_s = _alarm_duration_s(alert, alert.last_sent_s(self.person) or 0.0)
+        return MessageUrgency.EARLY if rang_s < _EARLY_S else MessageUrgency.LATE
+
+
+def list_due_messages(
+    book: AlertBook, plan: EscalationPlan, wall_s: float, unreached: Collection[str] = ()
+) -> tuple[AlertMessage, ...]:
+    """Return all messages that are due, alarms first.
+
+    An alert that the last look did not see wakes nobody.  An alarm doesn't wait for the people in
+    `unreached`.
+    """
+    ripe = [each for each in book.alerts if book.may_send(each)]
+    alarms = [each for each in ripe if each.signal.level is AlertLevel.ALARM]
+    warnings = [each for each in ripe if each.signal.level is AlertLevel.WARNING]
+    found = [message for alert in alarms for message in _alarm_messages(alert, plan, wall_s, unreached)]
+    lost = surely_unreachable_people(book.troubles)
+    found += [message for alert in warnings for message in _warning_messages(alert, plan, lost)]
+    found += [message for alert in ripe for message in _failover_messages(alert, plan, wall_s)]
+    # A person who was removed from the file may still have an open test or alert.
+    return tuple(each for each in found if each.person in plan.people)
+
+
+def _alarm_messages(
+    alert: Alert, plan: EscalationPlan, wall_s: float, unreached: Collection[str]
+) -> Iterator[AlertMessage]:
+    if not alert.is_open:
+        yield from _all_clear_messages(alert)
+        return
+    if alert.acknowledged_by is not None:
+        return
+    for turn, person in enumerate(people_to_call(alert, plan, wall_s, unreached)):
+        last_s = alert.last_sent_s(person)
+        if last_s is None or _has_outage_returned(alert, last_s) or not alert.was_last_told_open(person):
+            yield AlertMessage(AlertMessageKind.RAISED, alert, person)
+            continue
+        ignored_s = _alarm_duration_s(alert, last_s) - turn * plan.escalate_after_s
+        if wall_s - last_s >= repeat_after_s(plan, ignored_s):
+            yield AlertMessage(AlertMessageKind.REPEATED, alert, person)
+
+
+def _has_outage_returned(alert: Alert, last_s: float) -> bool:
+    """Whether an outage has come back since that message, before its end could be told."""
+    return alert.signal.is_outage and last_s < alert.began_wall_s and alert.count <= _FLAPS
+
+
+def repeat_after_s(plan: EscalationPlan, ignored_s: float) -> float:
+    """Return the time until the next repeat, for a person who has not answered for `ignored_s`.
+
+    By default that makes 34 messages on the first day, and 24 on each further one.
+    """
+    return max(plan.repeat_every_s, min(ignored_s / 3, _SLOWEST_S))
+
+
+def _alarm_duration_s(alert: Alert, wall_s: float) -> float:
+    """Return the time since the first message, or since the alarm came back."""
+    first_s = min((each.wall_s for each in alert.sent if not each.cleared), default=None)
+    return 0.0 if first_s is None else wall_s - max(first_s, alert.began_wall_s)
+
+
+def people_to_call(alert: Alert, plan: EscalationPlan, wall_s: float, unreached: Collection[str] = ()) -> Sequence[str]:
+    """Return everybody whose turn has come: one more person for each `escalate_after_s`.
+
+    The time counts from the first message that was sent, not from the alarm, because a person can
+    only answer what has reached them.  If a person can't be reached, the next one is called too.
+    """
+    if alert.signal.person:
+        return (alert.signal.person,)
+    turns = 1 + int(_alarm_duration_s(alert, wall_s) // plan.escalate_after_s)
+    for count, person in enumerate(plan.call_order, 1):
+        turns -= person not in unreached
+        if turns == 0:
+            return plan.call_order[:count]
+    return plan.call_order
+
+
+def _warning_messages(alert: Alert, plan: EscalationPlan, lost: Collection[str]) -> Iterator[AlertMessage]:
+    """Yield one message to the first person.  A flapping warning stays one message.
+
+    A warning about an unreachable person goes to the first reachable one.  If there is none, it is
+    not sent, because it would fail too.
+    """
+    people = plan.call_order
+    if alert.signal.code == UNREACHED:
+        people = tuple(each for each in people if each not in lost)
+    # The deputy takes over the warnings that only the flying owner knows.
+    knowing = {each.person for each in alert.sent if not each.cleared}
+    told = bool(knowing - set(plan.away)) or any(each in knowing for each in people[:1])
+    if alert.is_open and not told and alert.acknowledged_by is None and people:
+        yield AlertMessage(AlertMessageKind.RAISED, alert, people[0])
+
+
+def _failover_messages(alert: Alert, plan: EscalationPlan, wall_s: float) -> Iterator[AlertMessage]:
+    """During a flight, tell the deputy of a failover, quietly.  Only the owner gets the digest."""
+    is_fresh = wall_s - alert.raised_wall_s < FLAP_S and not alert.sent and not alert.held
+    if alert.signal.code == FailoverWorked.code and is_fresh and plan.away:
+        yield AlertMessage(AlertMessageKind.RAISED, alert, plan.call_order[0])
+
+
+def _all_clear_messages(alert: Alert) -> Iterator[AlertMessage]:
+    """Tell each person who was called, once, that the alert is over."""
+    for person in dict.fromkeys(each.person for each in alert.sent):
+        raised_s = alert.last_sent_s(person)
+        ends = (each.wall_s for each in alert.sent if each.cleared and each.person == person)
+        if raised_s is not None and max(ends, default=-1.0) < raised_s:
+            yield AlertMessage(AlertMessageKind.CLEARED, alert, person)

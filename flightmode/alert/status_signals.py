@@ -1,0 +1,230 @@
+"""Turns the findings of `flightmode status` into signals, each with a level and a delay."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from flightmode.alert.service_periods import ServiceLevel
+from flightmode.alert.signal import AlertLevel, AlertSignal
+from flightmode.errors import AgentsSilent, FailoverWorked
+from flightmode.errors.notify import UpgradeGivenUp
+from flightmode.health import finding_codes as lacks
+from flightmode.health.service_reachability import ServiceOutOfReach, ServiceUnproved
+from flightmode.model.cluster_state import is_planned_change
+from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.status import Status, StatusFinding
+from flightmode.model.worker_lease import TAKE_OVER_S
+from flightmode.parts.app.rules.worker_findings import WORK_STOPS, FilesOnOneMachine, WorkerNowhere
+from flightmode.parts.cache.rules.findings import CacheDown, CacheFull
+from flightmode.parts.entry.rules import finding_kinds as entry_lacks
+from flightmode.parts.entry.rules.site_facts import PLANNED_S
+
+BLIND: Final = AgentsSilent.code
+"""The code of the signal that no node answers."""
+
+STOPPED: Final = "Your customers can't save anything."
+HURT: Final = "Your customers get errors or have to wait."
+PERHAPS: Final = "Your customers probably can't save anything."
+"""For a node that can't tell whether it is cut off, or is the last one left."""
+_NEXT: Final = "Your customers are served, but the next failure would stop them."
+_EXPIRES: Final = "Your customers are served, but a certificate expires soon."
+_NOTHING: Final = "Your customers notice nothing."
+_NO_CACHE: Final = "Your application has no cache, so your customers may get errors."
+_CACHE_FULL: Final = "Your cache is about to refuse new tasks, so your customers may get errors."
+_NO_WORK: Final = "Your customers are served, but background work may have stopped."
+
+FAILOVER_S: Final = 8.0
+"""A failover that keeps its promise is over by then: only what lasts longer is an alarm."""
+_MEASURED_S: Final = 3.0
+"""Measured harm has already lasted.  With a look every 5 s, it rings within `FAILOVER_S`."""
+_LEAVES_DNS_S: Final = 25.0
+"""A dead address is out of DNS by then, also if the duty `dns` has to pass to another node."""
+_STEERED: Final = frozenset({entry_lacks.DeadAddress.code, entry_lacks.AddressFails.code})
+"""A steward usually ends these by itself."""
+_BURST_S: Final = 25.0
+"""By then the steward has seen a full cache three times, so it is no burst of writes."""
+_HEALS_S: Final = 120.0
+"""A machine that reboots, or a standby that catches up, is back by then."""
+_ALARM_S: Final = 1800.0
+"""After this time, a warning that the next failure would turn into an outage becomes an alarm."""
+
+_MISSED_S: Final = 3.0
+"""After this time without etcd, a node counts the others as silent (`Policy.member_fresh_s`)."""
+_LATE_S: Final = 6.0
+"""The most time that a problem is backdated by, which is how late a steward may check.  More is not
+certain: etcd may be down for hours while the nodes serve, and one is then cut off briefly."""
+
+STOPS_CUSTOMERS: Final = frozenset({lacks.NobodyServes.code, lacks.PrimaryLost.code})
+NO_PRIMARY: Final = STOPS_CUSTOMERS | {BLIND}
+"""The codes that a failover or a restart shows for a moment."""
+_WANTED: Final = frozenset(
+    each.code
+    for each in (
+        lacks.Paused,
+        lacks.RestartPending,
+        entry_lacks.SingleEntry,
+        entry_lacks.DnsUnmanaged,
+        entry_lacks.SiteNotUp,
+        FilesOnOneMachine,
+    )
+)
+"""A person has chosen this, or has left it for later: they know it."""
+_WANTED_FOR_S: Final = 4 * 3600.0
+_PROOFS_S: Final = {ServiceOutOfReach.code: 600.0, ServiceUnproved.code: _WANTED_FOR_S}
+"""Providers have short outages.  A rolling upgrade leaves nodes without proofs for a while, and a
+silent steward has its own alert."""
+_NOT_YET: Final = frozenset({lacks.NoCluster.code})
+"""There is no cluster yet, so no customers are affected."""
+
+
+def signals_from_status(status: Status) -> tuple[AlertSignal, ...]:
+    """Return what is wrong according to one node's /status.  An outage is one signal."""
+    findings = [each for each in status.findings or () if each.code not in _NOT_YET]
+    # A maintenance alerts only once it has lasted too long.  It is then an outage.
+    others = tuple(
+        _signal_from_finding(each)
+        for each in findings
+        if not _hurts_customers(each) and each.code != entry_lacks.InMaintenance.code
+    )
+    others = (*_merge_proof_signals(others), *_failed_upgrade_signals(status))
+    outage = _outage_signal(status)
+    found = others if outage is None else (outage, *others)
+    return tuple({each.key: each for each in found}.values())
+
+
+def _merge_proof_signals(signals: Sequence[AlertSignal]) -> Iterator[AlertSignal]:
+    """Make one signal of all nodes' proofs.  One provider or one firewall can fail many of them."""
+    yield from (each for each in signals if each.code not in _PROOFS_S)
+    for code in _PROOFS_S:
+        if found := [each for each in signals if each.code == code]:
+            yield replace(found[0], subject="", cause="; ".join(each.cause for each in found))
+
+
+def _failed_upgrade_signals(status: Status) -> tuple[AlertSignal, ...]:
+    """The owner may have stopped watching the command.  An outage has its own alarm."""
+    upgrade = status.major_upgrade
+    if upgrade is None or not upgrade.just_failed:
+        return ()
+    customers = "Your customers had to wait, and no data was lost."
+    code, command = UpgradeGivenUp.code, UpgradeGivenUp.hint
+    return (AlertSignal(code, "", AlertLevel.WARNING, customers, upgrade.says, command),)
+
+
+def service_level_from_status(status: Status) -> ServiceLevel:
+    """Return what customers get according to one node's /status."""
+    harms = _harmful_findings(status)
+    if not harms:
+        if status.customers == CustomerVerdict.SERVED:
+            return ServiceLevel.SERVED
+        if status.customers == CustomerVerdict.MAINTENANCE:
+            return ServiceLevel.HURT
+        return ServiceLevel.UNKNOWN if status.writes is None else ServiceLevel.UNMEASURED
+    has_no_primary = harms[0].code in STOPS_CUSTOMERS
+    verdict = status.customers or _verdict_of_older_node(harms[0])
+    if verdict == CustomerVerdict.STOPPED:
+        is_cut_off = has_no_primary and not status.store_reachable
+        return ServiceLevel.PROBABLY_STOPPED if is_cut_off else ServiceLevel.STOPPED
+    return ServiceLevel.UNKNOWN if verdict == CustomerVerdict.UNKNOWN else ServiceLevel.HURT
+
+
+def _verdict_of_older_node(harm: StatusFinding) -> CustomerVerdict:
+    if harm.code not in STOPS_CUSTOMERS:
+        return CustomerVerdict.HURT
+    # A node is named when only its agent is silent: its PostgreSQL may still serve.
+    return CustomerVerdict.UNKNOWN if harm.node else CustomerVerdict.STOPPED
+
+
+def _hurts_customers(finding: StatusFinding) -> bool:
+    return finding.hurts or finding.code in STOPS_CUSTOMERS
+
+
+def _harmful_findings(status: Status) -> Sequence[StatusFinding]:
+    """Return the findings that hurt customers.  The first release reports no findings at all."""
+    if status.findings is not None:
+        return [each for each in status.findings if _hurts_customers(each)]
+    if status.state is None or status.writes is not None:
+        return ()
+    return (StatusFinding(lacks.NobodyServes.code, "alarm", "No node accepts writes."),)
+
+
+def _outage_signal(status: Status) -> AlertSignal | None:
+    harms = _harmful_findings(status)
+    if not harms:
+        return None
+    first, *further = harms
+    has_no_primary = first.code in STOPS_CUSTOMERS
+    is_cut_off = has_no_primary and not status.store_reachable
+    blind_s = (status.store_age_s or 0.0) - _MISSED_S if is_cut_off else 0.0
+    is_leaving_dns = all(each.code in _STEERED for each in harms)
+    measured_s = _LEAVES_DNS_S if is_leaving_dns else _MEASURED_S
+    return AlertSignal(
+        first.code,
+        first.node or "",
+        AlertLevel.ALARM,
+        {ServiceLevel.STOPPED: STOPPED, ServiceLevel.HURT: HURT}.get(service_level_from_status(status), PERHAPS),
+        first.what,
+        first.remedy,
+        after_s=FAILOVER_S if has_no_primary else measured_s,
+        lasted_s=min(max(blind_s, 0.0), _LATE_S),
+        hurts=True,
+        causes=tuple(each.what for each in further),
+        codes=tuple(dict.fromkeys(each.code for each in further)),
+    )
+
+
+def _signal_from_finding(finding: StatusFinding) -> AlertSignal:
+    code, subject = finding.code, finding.node or ""
+    cause, command = finding.what, finding.remedy
+    if code in _WANTED:
+        after_s = _WANTED_FOR_S
+        return AlertSignal(code, subject, AlertLevel.WARNING, _NOTHING, cause, command, after_s=after_s)
+    if code in _PROOFS_S:
+        after_s = _PROOFS_S[code]
+        return AlertSignal(code, subject, AlertLevel.WARNING, _NOTHING, cause, command, after_s=after_s)
+    if code == CacheDown.code:
+        return AlertSignal(code, subject, AlertLevel.ALARM, _NO_CACHE, cause, command, after_s=_HEALS_S)
+    if code == CacheFull.code:
+        return AlertSignal(code, subject, AlertLevel.ALARM, _CACHE_FULL, cause, command, after_s=_BURST_S)
+    if code in WORK_STOPS:
+        # A worker that moves runs nowhere for a while.  A flight halves the delay.
+        after_s = 3 * TAKE_OVER_S if code == WorkerNowhere.code else 1.5 * _HEALS_S
+        return AlertSignal(code, subject, AlertLevel.ALARM, _NO_WORK, cause, command, after_s=after_s)
+    if code == entry_lacks.Drained.code:
+        customers = _NEXT if finding.level == "alarm" else _NOTHING
+        signal = AlertSignal(code, subject, AlertLevel.WARNING, customers, cause, command, after_s=PLANNED_S)
+        return replace(signal, alarm_after_s=PLANNED_S + _ALARM_S)
+    if finding.level != "alarm":
+        return AlertSignal(code, subject, AlertLevel.WARNING, _NOTHING, cause, command, after_s=_HEALS_S)
+    return AlertSignal(
+        code,
+        subject,
+        AlertLevel.WARNING,
+        _EXPIRES if code in entry_lacks.EXPIRIES else _NEXT,
+        cause,
+        command,
+        after_s=_HEALS_S,
+        alarm_after_s=_ALARM_S,
+    )
+
+
+def shorten_delays_for_flight(signal: AlertSignal) -> AlertSignal:
+    """Shorten a signal's delays during a flight, because deputies need longer to help."""
+    return replace(
+        signal, after_s=min(signal.after_s, max(signal.after_s / 2, FAILOVER_S)), alarm_after_s=signal.alarm_after_s / 3
+    )
+
+
+def no_agent_answers_signal(nodes: Sequence[str]) -> AlertSignal:
+    """Build the signal that no agent answers, not even the one beside this steward."""
+    cause = f"None of the agents of {', '.join(nodes)} answers."
+    command = f"ssh root@{nodes[0]} systemctl status flightmode-agent" if nodes else "flightmode status"
+    return AlertSignal(BLIND, "", AlertLevel.ALARM, PERHAPS, cause, command, after_s=3 * FAILOVER_S)
+
+
+def failover_signal(term: int, leader: str, previous: str | None, reason: str) -> AlertSignal | None:
+    """News of a failover that worked; None for a switchover that a person asked for."""
+    if previous in (None, leader) or is_planned_change(reason):
+        return None
+    cause = f"{leader} took over from {previous}: {reason}."
+    customers = "Your customers waited for a moment."
+    return AlertSignal(FailoverWorked.code, f"term {term}", AlertLevel.NEWS, customers, cause, "flightmode why")

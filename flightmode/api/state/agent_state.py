@@ -1,0 +1,68 @@
+"""The interface through which the API reads the agent's state."""
+
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from flightmode.decide.describe_actions import describe_action, is_routine
+from flightmode.model.decision import Decision
+from flightmode.model.view import View
+
+
+@dataclass(frozen=True, slots=True)
+class DecisionSummary:
+    """One decision in words."""
+
+    wall_s: float
+    rule: str
+    why: str
+    problem: str | None
+    did: tuple[str, ...]
+    """The actions in order.  A failed one ends with its error."""
+    routine: bool = False
+    """Whether it succeeded, and only gave another sign of life."""
+
+
+def summarize_decision(wall_s: float, decision: Decision, errors: Sequence[str | None] = ()) -> DecisionSummary:
+    """A decision in words.  `errors`: one for each action that was tried."""
+    tried = [*errors, *[None] * len(decision.actions)]
+    did = tuple(
+        describe_action(action) if error is None else f"{describe_action(action)}: FAILED: {error}"
+        for action, error in zip(decision.actions, tried, strict=False)
+    )
+    quiet = decision.problem is None and not any(errors)
+    routine = quiet and all(map(is_routine, decision.actions))
+    return DecisionSummary(wall_s, decision.rule, decision.why, decision.problem, did, routine)
+
+
+def append_decision(tales: deque[DecisionSummary], tale: DecisionSummary) -> None:
+    """Append a decision.  Of consecutive routine ones only the last is kept, so that hours fit."""
+    if tales and tale.routine and tales[-1].routine and tales[-1].rule == tale.rule:
+        tales.pop()
+    tales.append(tale)
+
+
+class AgentStateReader(Protocol):
+    """The running agent, read only.  Every member answers at once, from memory."""
+
+    @property
+    def view(self) -> View | None:
+        """The last observation, or None before the first."""
+
+    @property
+    def decision(self) -> Decision | None:
+        """The decision for that observation."""
+
+    def now_s(self) -> float:
+        """CLOCK_BOOTTIME, as in `View.now_s`: their difference says whether the loop lives."""
+
+    def wall_s(self) -> float:
+        """Return the Unix time."""
+
+    @property
+    def dropped(self) -> int:
+        """Records of its journal that could not be written."""
+
+    def recent_decisions(self, count: int) -> Sequence[DecisionSummary]:
+        """Return the last `count` notable decisions, oldest first."""

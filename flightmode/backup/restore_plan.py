@@ -1,0 +1,142 @@
+"""Plans a restore, and says what it must reach to count as complete (B1, B2).
+
+PostgreSQL takes a missing file or a wrong checksum for the end of the WAL, and then opens normally.
+So its success proves nothing, and the plan fixes the goal beforehand.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Final
+
+from flightmode.backup.restorable_periods import backups_on_timeline, earliest_restore_time
+from flightmode.backup.timeline_lineage import SKEW_S, branch_at_time
+from flightmode.backup.wal_gaps import gap_cause_by_segment
+from flightmode.errors import MomentUnreachable
+from flightmode.model.backup_archive import (
+    ArchiveGapCause,
+    BackupCatalog,
+    BaseBackup,
+    LineageBranch,
+    RecoveryTarget,
+    StoredFile,
+    WalSegment,
+    segment_in_history,
+)
+from flightmode.model.lsn import NOWHERE, Lsn
+
+_SAME_S: Final = 5e-7
+"""Commit times have microseconds, so two that are closer than this are the same."""
+
+
+@dataclass(frozen=True, slots=True)
+class RestorePlan:
+    """The plan of one restore."""
+
+    target: RecoveryTarget
+    branch: LineageBranch
+    backups: tuple[BaseBackup, ...]
+    """The backups that it may start from, the best first."""
+    segment_bytes: int
+    files: Mapping[str, StoredFile]
+    foreign: frozenset[int]
+    """The numbers of the segments whose stored files must never be replayed."""
+    end: Lsn
+    """The end of the newest stored segment of this history."""
+    taken: int
+    """The restored server's new timeline must be higher than this (B3)."""
+    is_live: bool
+    """Whether the cluster still adds WAL to this history."""
+    next_wall_s: float | None = None
+    """The first moment of the history that has replaced this one."""
+
+    def segment_to_replay(self, number: int) -> WalSegment:
+        """Return the only file that may be replayed at this place."""
+        return segment_in_history(self.branch.history, number, self.segment_bytes)
+
+
+def plan_restore(catalog: BackupCatalog, wall_s: float | None, before: Lsn | None = None) -> RestorePlan:
+    """Plan a restore to `wall_s`, or to the newest moment.  Raises MomentUnreachable.
+
+    With `before` instead, recovery stops before that LSN of the live history.
+    """
+    # Only a later commit proves that a time lies on its branch, and an LSN target needs none.
+    assert wall_s is None or before is None
+    branch, size = branch_at_time(catalog.lineage, wall_s), catalog.contents.segment_bytes
+    causes = gap_cause_by_segment(branch.gaps, size)
+    foreign = frozenset(number for number, cause in causes.items() if cause is ArchiveGapCause.FOREIGN)
+    stored = (WalSegment.parse(name, size) for name, file in catalog.files.items() if file.checksum)
+    ends = (
+        each.end_lsn(size)
+        for each in stored
+        if each == segment_in_history(branch.history, each.number, size) and each.number not in foreign
+    )
+    end = max(ends, default=NOWHERE)
+    backups = _backups_before_target(catalog, branch, wall_s, end if before is None else Lsn(min(end, before)))
+    if not backups:
+        raise MomentUnreachable("there is no backup from before that moment")
+    later = (b.began_wall_s for a, b in pairwise(catalog.lineage.branches) if a is branch)
+    return RestorePlan(
+        target=RecoveryTarget(branch.history.timeline, wall_s, before),
+        branch=branch,
+        backups=backups,
+        segment_bytes=size,
+        files=catalog.files,
+        foreign=foreign,
+        end=end,
+        # Skip one number: that marks a new branch, and a lost leader may have used it unseen.
+        taken=catalog.lineage.highest + 1,
+        is_live=branch is catalog.lineage.live_branch,
+        next_wall_s=next(later, None),
+    )
+
+
+def _backups_before_target(
+    catalog: BackupCatalog, branch: LineageBranch, wall_s: float | None, end: Lsn
+) -> tuple[BaseBackup, ...]:
+    """Return the backups that end before `wall_s` and `end`, the newest first."""
+    ours = backups_on_timeline(branch.history, reversed(catalog.contents.usable_backups))
+    whole = tuple(each for each in ours if each.stop <= end)
+    if wall_s is None:
+        return whole
+    sure = tuple(each for each in whole if earliest_restore_time(each) <= wall_s)
+    # A backup that ended within the same second may be too new.  Recovery then fails.
+    maybe = tuple(each for each in whole if each.ended_wall_s < wall_s and each not in sure)
+    return sure + maybe
+
+
+def required_end_lsn(recovery: RestorePlan, last_commit_wall_s: float | None) -> Lsn | None:
+    """Return how far a recovery that ran out of WAL must have got to have every wanted commit.
+
+    None: no position proves that, because nothing says which WAL the moment needs.
+    """
+    branch, target = recovery.branch, recovery.target
+    if target.before is not None:
+        return target.before
+    if target.wall_s is None:
+        return branch.until if branch.closed else max(recovery.end, branch.until)
+    if last_commit_wall_s is not None and not is_after(target.wall_s, last_commit_wall_s):
+        return NOWHERE
+    covers = [(gap.from_wall_s, gap.begin) for gap in branch.gaps]
+    if branch.newest_wall_s is not None:
+        covers.append((branch.newest_wall_s, branch.until))
+    return min((lsn for wall_s, lsn in covers if target.wall_s <= wall_s), default=None)
+
+
+def has_stopped_early(recovery: RestorePlan, reached: Lsn, restored_wall_s: float) -> bool:
+    """Whether a recovery to a time has stopped at a commit whose own time is wrong.
+
+    It stops at the first commit with a later time, also if a clock that was ahead wrote that.  Then
+    its data is much older than the moment, and the storage had later WAL before the moment.
+    """
+    wall_s, size = recovery.target.wall_s, recovery.segment_bytes
+    if wall_s is None or restored_wall_s > wall_s - SKEW_S:
+        return False
+    later = set(range(reached // size, recovery.end // size)) - recovery.foreign
+    files = (recovery.files.get(recovery.segment_to_replay(number).file_name(size)) for number in later)
+    return any(file is not None and file.wall_s < wall_s - SKEW_S for file in files)
+
+
+def is_after(one_s: float | None, other_s: float) -> bool:
+    """Whether a time is known, and later than another."""
+    return one_s is not None and one_s > other_s + _SAME_S

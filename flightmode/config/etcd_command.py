@@ -1,0 +1,66 @@
+"""Builds the command line of an etcd member.
+
+`--pre-vote`: a member that comes back must not disturb the others (off by default in etcd
+3.4).  Timings: heartbeat 100 ms, election 1 s.  Source: etcd's operations guide,
+"Configuration flags" and "Tuning".
+"""
+
+from pathlib import Path
+from typing import Final
+
+from flightmode.config.schema import Config
+from flightmode.model.node_contact import bracket_ipv6
+
+_OF_A_NODE = "localhost"
+"""The host name that etcd requires in a peer's certificate, so that only nodes can be peers.
+
+Every node certificate has this name, and no application or operator certificate does.  The same
+rule for clients would lock out etcd's own JSON gateway.
+"""
+
+QUOTA_BYTES: Final = 512 << 20
+"""etcd's quota, about ten times the normal use.  At the quota, etcd refuses writes.
+
+decide/etcd_upkeep.py keeps etcd below it.
+"""
+
+
+def etcd_argv(config: Config, node: str, data: Path, tls: Path) -> list[str]:
+    """Build the command line of the member on `node`.  Clients and members need certificates.
+
+    The list of the other members is separate: see `etcd_initial_cluster`.
+    """
+    me = config.nodes[node]
+    host = bracket_ipv6(me.host)
+    options = {
+        "name": node,
+        "data-dir": str(data),
+        "listen-client-urls": f"https://{host}:{me.etcd_client_port}",
+        "advertise-client-urls": f"https://{host}:{me.etcd_client_port}",
+        "listen-peer-urls": f"https://{host}:{me.etcd_peer_port}",
+        "initial-advertise-peer-urls": f"https://{host}:{me.etcd_peer_port}",
+        "initial-cluster-token": config.cluster.name,
+        "trusted-ca-file": str(tls / "ca.crt"),
+        "cert-file": str(tls / "node.crt"),
+        "key-file": str(tls / "node.key"),
+        "peer-trusted-ca-file": str(tls / "ca.crt"),
+        "peer-cert-file": str(tls / "node.crt"),
+        "peer-key-file": str(tls / "node.key"),
+        "peer-cert-allowed-hostname": _OF_A_NODE,
+        "heartbeat-interval": "100",
+        "election-timeout": "1000",
+        "auto-compaction-mode": "revision",
+        "auto-compaction-retention": "10000",
+        "quota-backend-bytes": str(QUOTA_BYTES),
+        "log-level": "warn",
+        "logger": "zap",
+    }
+    switches = ["--client-cert-auth", "--peer-client-cert-auth", "--pre-vote"]
+    return ["etcd", *(f"--{name}={value}" for name, value in options.items()), *switches]
+
+
+def etcd_initial_cluster(config: Config) -> str:
+    """Return the value of ETCD_INITIAL_CLUSTER.  Only a member without data reads it."""
+    return ",".join(
+        f"{name}=https://{bracket_ipv6(each.host)}:{each.etcd_peer_port}" for name, each in config.nodes.items()
+    )

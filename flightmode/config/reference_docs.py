@@ -1,0 +1,188 @@
+"""The reference page and the commented sample, made from the schema: one source of truth."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from enum import Enum
+from pathlib import Path
+from textwrap import wrap
+from typing import Any, get_origin
+
+import tomlkit
+from pydantic import BaseModel
+from pydantic.fields import FieldInfo
+from pydantic_core import PydanticUndefined
+
+from flightmode.config.describe_fields import describe_allowed_values, section_model_of, unwrap_annotation
+from flightmode.config.schema import Config
+from flightmode.model.printable import escape_unprintable
+
+_WIDTH = 98
+_PASTED = ("entry", "app", "cache")
+"""The optional sections that the manual tells the user to add to the end of the file."""
+_EXAMPLES: Mapping[str, str] = {
+    "postgres.parameters": '[postgres.parameters]\nshared_buffers = "1GB"',
+    "postgres.hba": '[[postgres.hba]]\ndatabase = "app"\nuser = "app"\naddress = "10.0.0.0/8"',
+    "provision.apps": '[provision.apps.web]\nhost = "10.0.0.9"',
+    "databases": '[databases.app]\nextensions = ["pg_trgm"]',
+    "entry.addresses": '[entry.addresses]\nams = ["203.0.113.1", "2001:db8::1"]',
+    "app.environment": '[app.environment]\nDB_HOST = "{database.host}"',
+    "app.static": '[app.static]\n"/static/" = "staticfiles"',
+    "app.workers": '[app.workers]\nmail = "python manage.py send_mail_forever"',
+    "app.frontend": '[app.frontend]\ncommand = "npm ci && npm run build"\noutput = "dist"',
+    "jobs": '[jobs.invoices]\nschedule = "30 4 * * *"\ncommand = "python manage.py send_invoices"',
+    "people": '[people.owner]\nname = "Jo"\n\n[people.anna]\nname = "Anna"\ndeputy = true',
+    "websites": '[websites.shop]\nurl = "https://shop.example/"\ncontains = "Add to basket"',
+    "dependencies": '[dependencies.payments]\nurl = "https://payments.example/health"',
+    "proxy.databases": "[proxy.databases.app]\npool_size = 40",
+    "proxy.users": "[proxy.users.app]\nmax_connections = 100",
+    "proxy.auth_query": '[proxy.auth_query]\nuser = "asker"\nsecret_file = "asker.secret"',
+    "proxy.hba": '[[proxy.hba]]\ntype = "host"\nuser = "app"\naddress = "127.0.0.0/8"',
+}
+"""Examples for the tables that have no default content, by path."""
+
+
+def render_sample_config(given: Mapping[str, Any], guesses: Sequence[str] = ()) -> str:
+    """Render a full flightmode.toml with the `given` settings.  All others are commented out.
+
+    `given` is nested as the file is: {"cluster": {"name": "main"}, "nodes": {"ams": {…}}}.
+    `guesses` become comments above [app].
+    """
+    parts = [
+        "# flightmode.toml: one file for the whole cluster, the same on every node.\n"
+        "# Commented-out settings show the defaults. Remove the # to change a setting.\n"
+        "# `flightmode check` reports mistakes in this file."
+    ]
+    for name, field in Config.model_fields.items():
+        section = section_model_of(field)
+        assert section is not None
+        if name == "app" and guesses:
+            said = ("`flightmode init` has guessed [app] from your project.", *guesses)
+            parts.append("\n".join(_render_comment(escape_unprintable(each)) for each in said))
+        if name == "nodes":
+            parts += _render_node_tables(field, section, given.get("nodes", {}))
+        elif name in _EXAMPLES:
+            parts.append(_render_named_tables(name, field, given.get(name)))
+        elif name in _PASTED and name not in given:
+            # Without a header of their own, these tables can be added at the end of the file.
+            parts.append(f"# To use one of the tables of [{name}], remove the # from its name too.")
+            parts += (each.replace("\n[", "\n#[") for each in _render_table(name, section, {}))
+        else:
+            parts += _render_table(name, section, given.get(name, {}))
+    return "\n\n".join(parts) + "\n"
+
+
+def _render_node_tables(
+    field: FieldInfo, section: type[BaseModel], nodes: Mapping[str, Mapping[str, Any]]
+) -> Iterator[str]:
+    yield _render_comment(field.description or "")
+    for index, (name, values) in enumerate(nodes.items()):
+        lines = [f"[nodes.{name}]"]
+        for key, each in section.model_fields.items():
+            if index == 0:
+                lines.append(_render_comment(each.description or ""))
+            lines.append(_render_setting(key, each, values))
+        yield "\n".join(lines)
+
+
+def _render_named_tables(name: str, field: FieldInfo, tables: Any) -> str:
+    """Render a section of user-named tables, or a commented-out example if there are none."""
+    commented = "\n".join(f"#{line}" if line else "#" for line in _EXAMPLES[name].splitlines())
+    live = tomlkit.dumps({name: tables}).replace(f"[{name}]\n", "").strip() if tables else commented
+    return f"{_render_comment(field.description or '')}\n{live}"
+
+
+def _render_table(name: str, section: type[BaseModel], values: Mapping[str, Any]) -> Iterator[str]:
+    lines = [_render_comment(_docstring_first_line(section)), f"[{name}]"]
+    tables: list[str] = []
+    for key, field in section.model_fields.items():
+        example = _EXAMPLES.get(f"{name}.{key}")
+        inner = section_model_of(field)
+        if example is None and inner is not None:
+            tables += _render_table(f"{name}.{key}", inner, values.get(key, {}))
+        elif example is None:
+            lines += [_render_comment(field.description or ""), _render_setting(key, field, values)]
+        else:
+            commented = "\n".join(f"#{line}" for line in example.splitlines())
+            live = _render_given_subtables(name, key, values[key]) if values.get(key) else commented
+            tables.append(f"{_render_comment(field.description or '')}\n{live}")
+    yield "\n".join(lines)
+    yield from tables
+
+
+def _render_given_subtables(name: str, key: str, value: Any) -> str:
+    return tomlkit.dumps({name: {key: value}}).replace(f"[{name}]\n", "").strip()
+
+
+def _render_setting(key: str, field: FieldInfo, values: Mapping[str, Any]) -> str:
+    if key in values:
+        return f"{key} = {_toml_literal(values[key])}"
+    default = _field_default(field)
+    return f"#{key} = {'…' if default is None else _toml_literal(default)}"
+
+
+def _render_comment(text: str) -> str:
+    return "\n".join(f"# {line}" for line in wrap(text.replace("`", ""), _WIDTH))
+
+
+def _docstring_first_line(section: type[BaseModel]) -> str:
+    return (section.__doc__ or "").strip().splitlines()[0]
+
+
+def _field_default(field: FieldInfo) -> Any:
+    if field.default is PydanticUndefined:
+        return None
+    return field.default
+
+
+def _toml_literal(value: Any) -> str:
+    if isinstance(value, Enum):
+        value = value.value
+    if isinstance(value, tuple):
+        value = list(value)
+    return tomlkit.item(str(value) if isinstance(value, Path) else value).as_string()
+
+
+# ------------------------------------------------------------------------- the page
+
+
+def render_reference_page() -> str:
+    """Render docs/reference/configuration.md."""
+    parts = [
+        "# flightmode.toml\n\n"
+        "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->\n\n"
+        "One file for the whole cluster, the same on every node. `flightmode init` writes it with "
+        "every setting explained, and `flightmode check` reports mistakes in it. An unknown key "
+        "is an error. Times are in seconds. Relative paths start at the directory "
+        "of the file; `{node}` in a path stands for the name of the node that reads it. "
+        "[`provision` copies the files](../how-to/files.md) that the machines need."
+    ]
+    for name, field in Config.model_fields.items():
+        section = section_model_of(field)
+        assert section is not None
+        title = _table_heading(name, unwrap_annotation(field.annotation))
+        parts.append(f"## `{title}`\n\n{_section_docstring(section)}\n\n{_render_setting_rows(section)}")
+        for key, inner in section.model_fields.items():
+            many = section_model_of(inner)
+            if many is not None:
+                title = _table_heading(f"{name}.{key}", unwrap_annotation(inner.annotation))
+                parts.append(f"## `{title}`\n\n{_section_docstring(many)}\n\n{_render_setting_rows(many)}")
+    return "\n\n".join(parts) + "\n"
+
+
+def _table_heading(path: str, kind: Any) -> str:
+    if get_origin(kind) is tuple:
+        return f"[[{path}]]"
+    return f"[{path}.NAME]" if get_origin(kind) is dict else f"[{path}]"
+
+
+def _section_docstring(section: type[BaseModel]) -> str:
+    return " ".join((section.__doc__ or "").split())
+
+
+def _render_setting_rows(section: type[BaseModel]) -> str:
+    lines = []
+    for key, field in section.model_fields.items():
+        default = _field_default(field)
+        shown = "" if default in (None, (), {}) else f" = `{_toml_literal(default)}`"
+        must = "required; " if field.is_required() else ""
+        lines.append(f"- `{key}`{shown} ({must}{describe_allowed_values(field)}): {field.description}")
+    return "\n".join(lines)

@@ -1,0 +1,77 @@
+"""Connects the API's web page to flightmode.toml, the other nodes and PostgreSQL."""
+
+import asyncio
+import importlib
+import json
+import ssl
+from typing import TYPE_CHECKING, Any, Final
+
+import aiohttp
+
+from flightmode.config import Config, locations_of
+from flightmode.config.derived_values import api_url
+from flightmode.daemon.factories import postgres_config
+from flightmode.errors import NodeUnreachable
+from flightmode.model.statement_stats import TopStatements
+
+if TYPE_CHECKING:
+    from flightmode.health.preflight_facts import FlightExpectations
+
+_WITHIN_S: Final = 3.0
+
+
+class NodeOutside:
+    """The `ExternalSources` of one node.  It imports what it needs late, and in a thread."""
+
+    def __init__(self, config: Config, node: str, tls: ssl.SSLContext) -> None:
+        self._config, self._node, self._tls = config, node, tls
+        self._expected: FlightExpectations | None = None
+        self._asking = asyncio.Lock()
+
+    async def preflight_expectations(self) -> "FlightExpectations":
+        if self._expected is None:
+            await asyncio.to_thread(importlib.import_module, "flightmode.notify.token_expiry")
+            self._expected = await self._expected_from_config()
+        return self._expected
+
+    async def _expected_from_config(self) -> "FlightExpectations":
+        from flightmode.health.preflight_facts import FlightExpectations
+        from flightmode.notify.build_channels import HEARTBEAT_SECRET
+        from flightmode.notify.token_expiry import list_expiring_tokens
+
+        config = self._config
+        return FlightExpectations(
+            {key: each.name or key for key, each in config.people.items()},
+            tuple(config.dependencies),
+            # Without addresses, it asks no service, and lists the dates of flightmode.toml.
+            await list_expiring_tokens(config, {}),
+            deputies=[key for key, each in config.people.items() if each.deputy],
+            websites=tuple(config.websites),
+            has_entry=bool(config.entry.domains),
+            has_heartbeat=(locations_of(config, self._node).secrets_dir / HEARTBEAT_SECRET).exists(),
+        )
+
+    async def get_from_node(self, node: str, path: str) -> Any:
+        timeout = aiohttp.ClientTimeout(total=_WITHIN_S)
+        try:
+            async with (
+                aiohttp.ClientSession(timeout=timeout) as session,
+                session.get(api_url(self._config, node) + path, ssl=self._tls) as reply,
+            ):
+                status, answer = reply.status, json.loads(await reply.read())
+        except (aiohttp.ClientError, TimeoutError, OSError, ValueError):
+            raise NodeUnreachable(f"{node} does not answer") from None
+        if status == 404:
+            raise NodeUnreachable(f"{node} runs an older release")
+        if status != 200:
+            raise NodeUnreachable(answer["error"]["message"])
+        return answer
+
+    async def read_statement_stats(self) -> TopStatements:
+        await asyncio.to_thread(importlib.import_module, "flightmode.postgres.health.slow_statements")
+        from flightmode.postgres.health.slow_statements import slowest_statements
+
+        # One connection at most, however many pages are open.
+        async with self._asking:
+            server = await asyncio.to_thread(postgres_config, self._config, self._node)
+            return await slowest_statements(server)

@@ -1,0 +1,160 @@
+"""What the next failover needs of each machine."""
+
+from collections.abc import Iterator
+
+from flightmode.errors import hint_for_message
+from flightmode.health import finding_codes as lacks
+from flightmode.health.facts import HealthFacts
+from flightmode.health.finding import Finding, Level
+from flightmode.model.duration import humanize_duration
+from flightmode.model.member import NO_FENCE, MemberRecord, NodeKind
+from flightmode.model.plural import format_count
+from flightmode.model.postgres_state import PostgresRunState
+
+_SCARCE = 0.2
+_NEARLY_FULL = 0.1
+_CERTIFICATE_DAYS = 30
+_CLOCK_S = 5.0
+_DAY_S = 86400.0
+
+
+def check_agents_report(facts: HealthFacts) -> Iterator[Finding]:
+    """Check that every node's agent is publishing, because the agent acts in a failover."""
+    votes = facts.recent_etcd_health
+    for node in facts.policy.nodes:
+        if facts.is_reporting(node.name) or _is_silenced_by_etcd(facts, node.name):
+            continue
+        silent_s, seen = facts.silent_s(node.name), facts.find_member(node.name)
+        since = "" if silent_s is None else f" for {humanize_duration(silent_s)}"
+        last = "" if seen is None else f"; it was last seen as {_describe_role(seen.member)}"
+        if votes is not None and node.name not in votes.well:
+            text = (
+                f"{node.name} is down or cut off: it has not answered{since}{last}. Use the "
+                "command only if the machine is gone for good"
+            )
+            yield lacks.MachineDown.build_finding(text, node.name)
+        else:
+            text = f"the agent of {node.name} has been silent{since}{last}"
+            yield lacks.NodeSilent.build_finding(text, node.name)
+
+
+def _is_silenced_by_etcd(facts: HealthFacts, name: str) -> bool:
+    """Whether an etcd outage explains the node's silence, because this node's record is as old."""
+    if facts.has_never_read_etcd:
+        return True
+    silent_s, own_s = facts.silent_s(name), facts.silent_s(facts.node)
+    if facts.store.reachable or silent_s is None or own_s is None:
+        return False
+    return silent_s <= own_s + facts.policy.member_fresh_s
+
+
+def _describe_role(member: MemberRecord) -> str:
+    return "witness" if member.kind is NodeKind.WITNESS else str(member.run)
+
+
+def check_node_warnings(facts: HealthFacts) -> Iterator[Finding]:
+    """Report the problems and warnings that the nodes publish,
+    with their own codes and remedies."""
+    for seen in facts.store.members:
+        member, heard = seen.member, facts.is_reporting(seen.member.name)
+        if facts.policy.find_node(member.name) is None:
+            continue
+        if member.problem is not None:
+            yield _finding_from_warning(member, Level.ALARM, member.problem, "" if heard else " last reported")
+        for warning in member.warnings if heard else ():
+            yield _finding_from_warning(member, Level.WARNING, warning)
+
+
+def _finding_from_warning(member: MemberRecord, level: Level, text: str, said: str = "") -> Finding:
+    code, _, words = text.partition(": ")
+    remedy, who = hint_for_message(text), f"{member.name}{said}"
+    if remedy is None:
+        return lacks.Warned.build_finding(f"{who}: {text}", member.name)
+    return Finding(level, code, f"{who}: {words}", remedy, member.name)
+
+
+def check_fences_answer(facts: HealthFacts) -> Iterator[Finding]:
+    """Check that every fence answers.  Without it, a node can't promote."""
+    for member in facts.reporting_databases():
+        if member.fence_level == NO_FENCE:
+            text = (
+                f"the fence of {member.name} does not answer: without it, PostgreSQL can't be started or promoted there"
+            )
+            yield lacks.FenceSilent.build_finding(text, member.name)
+
+
+def check_disk_space(facts: HealthFacts) -> Iterator[Finding]:
+    """Warn long before a disk is full, because then every INSERT fails."""
+    for node, member in facts.reporting_nodes():
+        own = 1.0 if member.readiness is None else member.readiness.room
+        free = own if node.kind is NodeKind.WITNESS else min(own, member.disk_free)
+        if free >= _SCARCE:
+            continue
+        kind = lacks.DiskFills if free >= _NEARLY_FULL else lacks.DiskNearlyFull
+        text = f"only {free:.0%} of the disk of {member.name} is free"
+        if member.replaced:
+            names = ", ".join(member.replaced)
+            text += f"; old data that a new copy replaced is kept in {names}: remove it if you"
+            text += " don't need it"
+        yield kind.build_finding(text, member.name)
+
+
+def check_certificate_expiry(facts: HealthFacts) -> Iterator[Finding]:
+    """Warn before the certificates expire.
+
+    They all expire together, and new connections then fail.
+    """
+    for _, member in facts.reporting_nodes():
+        if member.certificate_ends_wall_s is None:
+            continue
+        days = (member.certificate_ends_wall_s - facts.wall_s) / _DAY_S
+        if days <= _CERTIFICATE_DAYS:
+            text = f"the certificates of {member.name} expire in {format_count(max(days, 0), 'day')}"
+            yield lacks.CertificateEnds.build_finding(text, member.name)
+
+
+def check_pending_restarts(facts: HealthFacts) -> Iterator[Finding]:
+    for member in facts.reporting_databases():
+        if member.pending_restart:
+            names = ", ".join(member.pending_restart)
+            text = f"{member.name}: waiting for a restart: {names}"
+            yield lacks.RestartPending.build_finding(text, member.name)
+
+
+def check_clock_skew(facts: HealthFacts) -> Iterator[Finding]:
+    """Check that the nodes' clocks agree,
+    as far as records that are up to a second old can show."""
+    for _, member in facts.reporting_nodes():
+        silent_s = facts.silent_s(member.name)
+        if member.wall_s is None or silent_s is None or member.name == facts.node:
+            continue
+        off_s = member.wall_s - (facts.wall_s - silent_s)
+        if abs(off_s) > _CLOCK_S:
+            way = "ahead of" if off_s > 0 else "behind"
+            text = f"the clock of {member.name} is {humanize_duration(abs(off_s))} {way} that of "
+            yield lacks.ClocksDiffer.build_finding(text + facts.node, member.name)
+
+
+def check_for_unknown_facts(facts: HealthFacts) -> Iterator[Finding]:
+    """Report the facts that nobody has checked, which never count as good."""
+    if facts.recent_etcd_health is None:
+        text = f"{facts.node} has not checked the etcd members recently"
+        yield lacks.Unseen.build_finding(text, facts.node)
+    for node, member in facts.reporting_nodes():
+        # Other findings report a PostgreSQL that is down.
+        looks = node.kind is NodeKind.WITNESS or member.run in (PostgresRunState.PRIMARY, PostgresRunState.STANDBY)
+        if looks and member.readiness is None:
+            yield _no_readiness_finding(facts, member)
+
+
+def _no_readiness_finding(facts: HealthFacts, member: MemberRecord) -> Finding:
+    """Build the finding for missing readiness.
+
+    It suggests an upgrade only if the versions differ.
+    """
+    text = f"{member.name} has not reported whether it is ready for a failover: it just started, or"
+    own = facts.find_member(facts.node)
+    if own is None or own.member.version == member.version:
+        return lacks.Unseen.build_finding(f"{text} its checks are failing", member.name)
+    text += f" runs another version ({member.version}; {facts.node} runs {own.member.version})"
+    return lacks.Unseen.build_finding(text, member.name, "flightmode upgrade")

@@ -1,0 +1,221 @@
+"""Converts the answers of the nodes' APIs into the facts for the flight checks.  Pure."""
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, fields
+from typing import Any, Final
+
+from flightmode.errors import ReachTested
+from flightmode.health import finding_codes as lacks
+from flightmode.health.machine_load import HourlyPeak, MachineReadings
+from flightmode.health.outside_heartbeat import HeartbeatPing
+from flightmode.health.preflight import CALM_S, BackupFacts, DependencyState, ExpiringToken, FlightFacts
+from flightmode.health.resource_limit_checks import check_resource_limits
+from flightmode.health.stolen_key_check import check_stolen_key_risk
+from flightmode.model.cluster_state import is_planned_change
+from flightmode.model.resource_limits import LimitsReport
+from flightmode.model.status import Status
+from flightmode.parts.drills.rules.alert_suppression import is_drilled_failover
+from flightmode.parts.drills.rules.preflight import DrillFacts, run_drill_checks
+from flightmode.parts.entry.rules.preflight import EntryPreflightFacts, run_entry_checks
+
+_DEPENDENCIES_FRESH_S: Final = 600.0
+_ADVICE: Final = (lacks.IndexesOutdated.code,)
+_READINGS_FRESH_S: Final = 1800.0
+
+_AWAY: Final = frozenset(
+    each.code for each in (lacks.NodeSilent, lacks.MachineDown, lacks.StandbyAstray, lacks.EtcdVoteMissing)
+)
+"""Codes of absent nodes.  Even as mere warnings, they rule out a calm day."""
+
+Body = Mapping[str, Any]
+
+
+ASKED: Final = ("/alerts", "/backups", "/readings", "/history?count=200", "/limits")
+"""Where `FlightApiAnswers` come from, beside /status, in the order of its fields.  The last is decoded."""
+
+
+@dataclass(frozen=True, slots=True)
+class FlightApiAnswers:
+    """The API's answers.
+
+    None means that no node could answer, which the checks turn into a NO-GO.
+    """
+
+    status: Status
+    alerts: Body | None
+    backups: Body | None
+    readings: Body | None
+    history: Sequence[Body] | None
+    """The last changes of leader, as `GET /history` has them."""
+    limits: Sequence[LimitsReport] | None = None
+    entry: EntryPreflightFacts | None = None
+    """None only if flightmode.toml has no web entry."""
+    drills: DrillFacts | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class FlightExpectations:
+    """What flightmode.toml configures."""
+
+    people: Mapping[str, str]
+    """Each person's display name."""
+    services: Sequence[str]
+    tokens: Sequence[ExpiringToken] = ()
+    app_certificates: Mapping[str, float] = field(default_factory=dict)
+    """When each application machine's certificate expires, as far as this machine knows."""
+    deputies: Collection[str] = ()
+    """Keys of `people`."""
+    websites: Sequence[str] = ()
+    has_heartbeat: bool = False
+    broken_buttons: Sequence[str] = ()
+    has_entry: bool = False
+
+
+def build_flight_facts(
+    answers: FlightApiAnswers, expected: FlightExpectations, wall_s: float, until_wall_s: float
+) -> FlightFacts:
+    """Collect the facts that the checks need."""
+    status, alerts, found = answers.status, answers.alerts, answers.readings
+    databases = [each.name for each in status.nodes if each.kind != "witness"]
+    ends = {each.name: each.certificate_ends_wall_s for each in status.nodes}
+    alarms = None if alerts is None or not alerts["heard"] else _list_recent_alarms(alerts, wall_s)
+    cleared = [each["cleared_wall_s"] for each in alarms or ()]
+    births = (each["wall_s"] for each in answers.history or () if each["previous"] is None)
+    born_s = max(births, default=None)
+    return FlightFacts(
+        wall_s=wall_s,
+        until_wall_s=until_wall_s,
+        headline=status.headline,
+        lacks=_list_status_problems(status),
+        notes=[(x.what, x.remedy) for x in status.findings or () if x.code in _ADVICE],
+        primary=status.writes,
+        standbys=[each for each in databases if each != status.writes],
+        last_failover_wall_s=_last_failover_s(answers.history or (), answers.drills),
+        failovers_seen=answers.history is not None,
+        alarms=None if alarms is None else [f"{e['code']} {e['cause']}" for e in alarms],
+        alarms_ended_wall_s=None if None in cleared else max(cleared, default=None),
+        customers=status.customers,
+        born_wall_s=born_s,
+        limits=check_resource_limits(answers.limits, list(ends), wall_s, until_wall_s, born_s),
+        entry=run_entry_checks(answers.entry, databases, until_wall_s) if answers.entry else (),
+        drills=tuple(run_drill_checks(answers.drills, wall_s, has_entry=answers.entry is not None)),
+        backups=None if answers.backups is None else _parse_backup_facts(answers.backups),
+        theft=check_stolen_key_risk(answers.backups),
+        readings={} if found is None else fresh_readings(found["nodes"], wall_s),
+        databases=databases,
+        machines=[each.name for each in status.nodes],
+        certificates_end_wall_s=min((each for each in ends.values() if each), default=None),
+        certificates_unseen=[name for name, each in ends.items() if each is None],
+        answered=None if alerts is None else _last_ack_by_person(expected.people, alerts),
+        dependencies=_parse_dependency_states(expected, found, wall_s),
+        heartbeat=_parse_last_heartbeat(found),
+        expects_heartbeat=expected.has_heartbeat,
+        broken_buttons=expected.broken_buttons,
+        tokens=expected.tokens,
+        app_certificates=expected.app_certificates,
+        unreached={} if alerts is None else _unreached_people(expected.people, alerts),
+        deputies=[expected.people[key] for key in expected.deputies],
+    )
+
+
+def _list_status_problems(status: Status) -> Sequence[tuple[str, str]]:
+    if status.findings is None:
+        text = f"{status.node} runs an older version, which does not report what a failover lacks"
+        return [(text, "flightmode upgrade")]
+    return [(each.what, each.remedy) for each in status.findings if each.code not in _ADVICE]
+
+
+def _last_failover_s(history: Sequence[Body], drills: DrillFacts | None) -> float | None:
+    """Return the time of the last failover that was no drill's.
+
+    It also counts if a switchover has since moved the primary back.
+    """
+    windows = () if drills is None else drills.windows
+    times = (
+        each["wall_s"]
+        for each in history
+        if each["previous"] not in (None, each["leader"])
+        and not is_planned_change(each["reason"])
+        and not is_drilled_failover(windows, each["previous"], each["term"], each["wall_s"])
+    )
+    return max(times, default=None)
+
+
+def _list_recent_alarms(alerts: Body, wall_s: float) -> Sequence[Body]:
+    """List the alarms and absent nodes that are current or from the last day,
+    without test alerts."""
+    return [
+        each
+        for each in alerts["alerts"]
+        if (each["level"] == "alarm" or (each["code"] in _AWAY and each["told"]))
+        and each["code"] != ReachTested.code
+        and (each["cleared_wall_s"] is None or wall_s - each["cleared_wall_s"] < CALM_S)
+    ]
+
+
+def _parse_backup_facts(found: Body) -> BackupFacts:
+    return BackupFacts(
+        found["newest_wall_s"],
+        found["rehearsed_wall_s"],
+        found["problem"],
+        found["rehearsal_problem"],
+        found.get("damage"),
+        found.get("wal_damage"),
+        running=found.get("running") is not None,
+    )
+
+
+def fresh_readings(nodes: Sequence[dict[str, Any]], wall_s: float) -> dict[str, MachineReadings]:
+    """Return only the fresh readings, because a stopped steward measures nothing."""
+    return {
+        each["node"]: MachineReadings(
+            **{
+                **_drop_unknown_fields(MachineReadings, each),
+                "hours": tuple(HourlyPeak(**_drop_unknown_fields(HourlyPeak, hour)) for hour in each["hours"]),
+                "stale": tuple(each.get("stale", ())),
+            }
+        )
+        for each in nodes
+        if wall_s - each["wall_s"] < _READINGS_FRESH_S
+    }
+
+
+def _last_ack_by_person(people: Mapping[str, str], alerts: Body) -> dict[str, float | None]:
+    return {people.get(each["who"], each["who"]): each["answered_wall_s"] for each in alerts["people"]}
+
+
+def _unreached_people(people: Mapping[str, str], alerts: Body) -> dict[str, str]:
+    """Return why each unreached person was not reached.  An older node doesn't report this."""
+    return {
+        people.get(each["who"], each["who"]): each["unreached"] for each in alerts["people"] if each.get("unreached")
+    }
+
+
+def _parse_dependency_states(
+    expected: FlightExpectations, found: Body | None, wall_s: float
+) -> Sequence[DependencyState]:
+    """Return each configured service's state.
+
+    One that was not checked recently counts as failing.
+    """
+    asked_s = None if found is None else found["dependencies_wall_s"]
+    fresh = asked_s is not None and wall_s - asked_s < _DEPENDENCIES_FRESH_S
+    told = found["dependencies"] if found is not None and fresh else ()
+    known = {each["name"]: DependencyState(**_drop_unknown_fields(DependencyState, each)) for each in told}
+    nobody = "no steward has checked it recently"
+    return [
+        known.get(name, DependencyState(name, False, nobody, is_own=name in expected.websites))
+        for name in (*expected.websites, *expected.services)
+    ]
+
+
+def _parse_last_heartbeat(found: Body | None) -> HeartbeatPing | None:
+    """Return the last outside heartbeat.  An older node doesn't report it."""
+    told = None if found is None else found.get("heartbeat")
+    return None if told is None else HeartbeatPing(**_drop_unknown_fields(HeartbeatPing, told))
+
+
+def _drop_unknown_fields(kind: type[Any], found: dict[str, Any]) -> dict[str, Any]:
+    """Drop the fields that only a newer version knows."""
+    names = {each.name for each in fields(kind)}
+    return {key: value for key, value in found.items() if key in names}

@@ -1,0 +1,28 @@
+"""The finding about the replication origins, without which proxies can't mark commits."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from flightmode.health import finding_codes as lacks
+from flightmode.health.facts import HealthFacts
+from flightmode.health.finding import Finding
+
+GRACE_S: Final = 60.0
+"""A new cluster, a new database and a new leader each need a few rounds of the steward."""
+
+
+def check_replication_origins(facts: HealthFacts) -> Iterator[Finding]:
+    """Judge the steward's report, unless replay is off.  Without a primary, nobody can look."""
+    evidence, report = facts.evidence, facts.evidence.origins
+    if not evidence.expected.uses_origins or facts.writes is None:
+        return
+    unknown = "it is unknown whether the proxies have their replication origins"
+    if report is None:
+        if evidence.listened_s > GRACE_S:
+            yield lacks.Unseen.build_finding(f"{unknown}: no steward has reported on them")
+    elif not report.is_ready and facts.wall_s - report.since_wall_s > GRACE_S:
+        if report.failure:
+            yield lacks.Unseen.build_finding(f"{unknown}: {report.failure}")
+        else:
+            text = "proxies lack replication origins, so a failover can leave commits in doubt"
+            yield lacks.OriginsMissing.build_finding(f"{text}: {'; '.join(report.obstacles)}")

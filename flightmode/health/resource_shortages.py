@@ -1,0 +1,183 @@
+"""Decides what runs out too soon.  Pure.
+
+`status`, the alerts and `preflight` all use this rule.  Only their horizons differ.
+"""
+
+import math
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from itertools import groupby
+from typing import Final
+
+from flightmode.errors import limits as codes
+from flightmode.health.resource_trends import DAY_S, HOUR_S, long_term_rate, recent_rate, seconds_until_exhausted
+from flightmode.model.duration import humanize_duration
+from flightmode.model.resource_limits import LimitDeadline, LimitGauge, LimitKind, LimitsReport
+
+NOTICE_S: Final = 14 * DAY_S
+"""People are warned this long before something runs out."""
+NEAR_S: Final = DAY_S
+"""From this long before the end, the warning is an alarm."""
+SPARE_S: Final = 3 * DAY_S
+"""Everything must last this long after the landing."""
+STALE_S: Final = 300.0
+"""A steward publishes every minute.  A failover or a restart interrupts it for less than this."""
+FAR_S: Final = 3650 * DAY_S
+_SURGE_S: Final = 6 * HOUR_S
+_SURGES: Final = frozenset({LimitKind.SLOT, LimitKind.TEMPORARY})
+"""These can fill a disk within hours, so the trend of the last minutes counts too."""
+_SHOWN: Final = 3
+
+CODES: Final = {
+    LimitKind.XIDS: codes.XidsRunOut.code,
+    LimitKind.MULTIXACTS: codes.MultixactsRunOut.code,
+    LimitKind.SEQUENCE: codes.KeysRunOut.code,
+    LimitKind.INODES: codes.InodesRunOut.code,
+    LimitKind.SLOT: codes.SlotHoldsWal.code,
+    LimitKind.TEMPORARY: codes.TemporaryFilesGrow.code,
+    LimitKind.EXPIRY: codes.ExpiresSoon.code,
+    LimitKind.VACUUM_OFF: codes.VacuumOff.code,
+    LimitKind.VACUUM_HELD: codes.VacuumHeldBack.code,
+}
+UNKNOWN: Final = codes.LimitsUnknown.code
+_SHARES: Final = {
+    LimitKind.XIDS: (0.5, 0.9),
+    LimitKind.MULTIXACTS: (0.5, 0.9),
+    LimitKind.SEQUENCE: (0.85, 0.99),
+    LimitKind.INODES: (0.85, 0.97),
+    LimitKind.SLOT: (0.5, 0.85),
+    LimitKind.TEMPORARY: (0.5, 0.85),
+}
+"""The used fractions that are a warning and an alarm, whatever the trend."""
+
+
+@dataclass(frozen=True, slots=True)
+class Shortage:
+    """One thing that runs out too soon, or could not be measured."""
+
+    code: str
+    node: str
+    """The node that it is about.  Empty for the database."""
+    text: str
+    alarm: bool = False
+    ends_wall_s: float = math.inf
+    gone: bool = False
+    """Whether nothing is left of something that customers need."""
+
+    @property
+    def remedy(self) -> str:
+        return f"flightmode explain {self.code}"
+
+
+def find_shortages(
+    report: LimitsReport, wall_s: float, landing_wall_s: float = 0.0, *, boarding: bool = False
+) -> list[Shortage]:
+    """List what runs out too soon, at most three of a kind and the most urgent first.
+
+    `landing_wall_s` is the end of the owner's flight, or 0.  `boarding` asks only whether that
+    flight is safe: later dates don't count, but every doubt does.
+    """
+    needed_s = landing_wall_s + SPARE_S if landing_wall_s > 0 else wall_s
+    until_s = needed_s if boarding else max(needed_s, wall_s + NOTICE_S)
+    found = list(_find_gauge_shortages(report, wall_s, until_s))
+    for each in report.found.deadlines:
+        if each.ends_wall_s <= (needed_s if boarding else wall_s + each.notice_s):
+            found.append(_build_expiry_shortage(each, wall_s))
+    found += [
+        Shortage(CODES[each.kind], report.node, each.text, each.urgent)
+        for each in report.found.hazards
+        if report.wall_s - each.since_wall_s >= each.after_s and (boarding or not each.dormant)
+    ]
+    return [*_keep_most_urgent(found), *_report_unmeasured(report, wall_s, 0.0 if boarding else STALE_S)]
+
+
+def exhaustion_wall_s(report: LimitsReport, gauge: LimitGauge) -> float:
+    """Return when a supply is used up, by the trend that counts.  Infinite if it never is."""
+    lasts_s, surge_s = (
+        seconds_until_exhausted(gauge, long_term_rate(gauge)),
+        seconds_until_exhausted(gauge, recent_rate(gauge)),
+    )
+    if gauge.kind in _SURGES and surge_s < _SURGE_S:
+        lasts_s = min(lasts_s, surge_s)
+    return report.wall_s + lasts_s
+
+
+def _find_gauge_shortages(report: LimitsReport, wall_s: float, until_s: float) -> Iterator[Shortage]:
+    for each in report.found.gauges:
+        ends_s, (warning, alarm) = exhaustion_wall_s(report, each), _SHARES[each.kind]
+        if ends_s <= until_s or (each.used_fraction >= warning and each.used > each.normal):
+            near = each.used_fraction >= alarm or ends_s <= wall_s + NEAR_S
+            text = describe_forecast(report, each, wall_s)
+            gone = each.urgent and each.used_fraction >= 1
+            yield Shortage(CODES[each.kind], report.node, text, near and each.urgent, ends_s, gone)
+
+
+def describe_forecast(report: LimitsReport, gauge: LimitGauge, wall_s: float) -> str:
+    """Say how much of a supply is used, and when it runs out."""
+    who, percent = report.node or "PostgreSQL", math.floor(gauge.used_fraction * 100)
+    used = f"{who} has used {percent}% of {gauge.name}."
+    if gauge.used_fraction >= 1:
+        return f"{used} Nothing is left."
+    ends_s, rate = exhaustion_wall_s(report, gauge), "this rate"
+    if ends_s - wall_s > FAR_S:
+        ends_s = report.wall_s + seconds_until_exhausted(gauge, recent_rate(gauge))
+        rate = "the rate of the last minutes"
+    if ends_s - wall_s > FAR_S:
+        return f"{used} No steady rise has been measured, so there is no date."
+    return f"{used} At {rate}, the rest is gone {format_time_and_distance(ends_s, wall_s)}."
+
+
+def format_time_and_distance(at_wall_s: float, wall_s: float) -> str:
+    """Return a text like `in 3 days (2027-01-03 14:00 UTC)`."""
+    date = f"{datetime.fromtimestamp(at_wall_s, UTC):%Y-%m-%d %H:%M} UTC"
+    if at_wall_s < wall_s:
+        return f"{humanize_duration(wall_s - at_wall_s)} ago ({date})"
+    return f"in {humanize_duration(at_wall_s - wall_s)} ({date})"
+
+
+def _build_expiry_shortage(deadline: LimitDeadline, wall_s: float) -> Shortage:
+    ends_s = deadline.ends_wall_s
+    verb = "expired" if ends_s < wall_s else "expires"
+    text = f"{deadline.name} {verb} {format_time_and_distance(ends_s, wall_s)}."
+    near = deadline.urgent and ends_s - wall_s <= min(NEAR_S, deadline.notice_s / 2)
+    return Shortage(CODES[LimitKind.EXPIRY], "", text, near, ends_s)
+
+
+def _keep_most_urgent(found: Iterable[Shortage]) -> Iterator[Shortage]:
+    ordered = sorted(found, key=lambda each: (each.code, not each.alarm, each.ends_wall_s))
+    for _, group in groupby(ordered, key=lambda each: each.code):
+        same = list(group)
+        if len(same) > _SHOWN:
+            last = same[_SHOWN - 1]
+            same[_SHOWN - 1] = replace(last, text=f"{last.text} There are more of this kind.")
+        yield from same[:_SHOWN]
+
+
+def _report_unmeasured(report: LimitsReport, wall_s: float, patience_s: float) -> Iterator[Shortage]:
+    what = describe_report_subject(report.node)
+    if wall_s - report.wall_s > STALE_S:
+        text = f"No steward has measured {what} for {humanize_duration(wall_s - report.wall_s)}."
+        yield Shortage(UNKNOWN, report.node, text)
+    elif report.problem and report.wall_s - report.problem_wall_s >= patience_s:
+        yield Shortage(UNKNOWN, report.node, f"The steward can't measure {what}: {report.problem}")
+
+
+def describe_report_subject(node: str) -> str:
+    """Name what a report measures."""
+    return f"the inodes and temporary files of {node}" if node else "what runs out in PostgreSQL"
+
+
+def find_cluster_shortages(
+    reports: Iterable[LimitsReport], heard: Collection[str], wall_s: float, landing_wall_s: float = 0
+) -> list[Shortage]:
+    """List the shortages of all reports.  A node that is not `heard` has a finding of its own."""
+    current = (each for each in reports if not each.node or each.node in heard)
+    return [each for report in current for each in find_shortages(report, wall_s, landing_wall_s)]
+
+
+def judge_missing_report(node: str, able_s: float) -> list[Shortage]:
+    """Judge a report that does not exist.  Its steward has been able to publish it for `able_s`."""
+    if able_s <= STALE_S:
+        return []
+    return [Shortage(UNKNOWN, node, f"No steward has ever measured {describe_report_subject(node)}.")]

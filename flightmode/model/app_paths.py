@@ -1,0 +1,142 @@
+"""Where the application lives on its machines.  `provision`, `deploy` and the jobs share this."""
+
+from dataclasses import dataclass
+from typing import Final
+
+USER: Final = "flightmode-app"
+HOME: Final = "/var/lib/flightmode-app"
+"""The only directory that the application may write, apart from its private /tmp."""
+ROOT: Final = "/opt/flightmode-app"
+RELEASES: Final = f"{ROOT}/releases"
+"""Each release is a directory here, with its own `.venv`."""
+PROJECT_LINK: Final = ".flightmode-project"
+"""A relative link in a release, to the project's directory.  Without it, that is the release."""
+CURRENT: Final = f"{ROOT}/current"
+"""A link to the release that runs.  Without it, the units don't start."""
+RECORD: Final = f"{ROOT}/deploys.json"
+"""Names the release that all machines should run."""
+DIRECTORY: Final = "/etc/flightmode/app"
+ENVIRONMENT: Final = f"{DIRECTORY}/environment"
+"""For systemd's `EnvironmentFile`: the user's secrets and our variables.  Only root reads it."""
+RUN: Final = f"{DIRECTORY}/run"
+"""The script `run RELEASE_DIRECTORY COMMAND`.  It runs a shell command in the project's directory,
+behind links, with the release's `.venv/bin` first on the PATH."""
+WEB_UNIT: Final = "flightmode-app.service"
+
+
+def worker_unit(name: str) -> str:
+    """Return the unit of one of `app.workers`."""
+    return f"flightmode-worker-{name}.service"
+
+
+@dataclass(frozen=True, slots=True)
+class AppInstance:
+    """One installation of the application: production or the staging site.
+
+    They share no user, directory, unit or lock.  The constants above are production's.
+    """
+
+    prefix: str
+    """Each name begins with it."""
+    directory: str
+    slice: str
+
+    @property
+    def user(self) -> str:
+        return f"{self.prefix}-app"
+
+    @property
+    def home(self) -> str:
+        return f"/var/lib/{self.user}"
+
+    @property
+    def root(self) -> str:
+        return f"/opt/{self.user}"
+
+    @property
+    def releases_dir(self) -> str:
+        return f"{self.root}/releases"
+
+    @property
+    def current_link(self) -> str:
+        return f"{self.root}/current"
+
+    @property
+    def deploy_record_file(self) -> str:
+        return f"{self.root}/deploys.json"
+
+    @property
+    def archives_dir(self) -> str:
+        """The source of each release, for a machine that is added later."""
+        return f"{self.root}/archives"
+
+    @property
+    def built_markers_dir(self) -> str:
+        """Has a file for each complete release, which names its Python.  Only root writes here."""
+        return f"{self.root}/built"
+
+    @property
+    def last_python_file(self) -> str:
+        """Names the Python of the last build, so that one that fails need not download it again."""
+        return f"{self.built_markers_dir}/.python"
+
+    @property
+    def cache_dir(self) -> str:
+        return f"{self.root}/cache"
+
+    @property
+    def log_file(self) -> str:
+        return f"{self.root}/output.log"
+
+    @property
+    def previous_link(self) -> str:
+        return f"{self.root}/previous"
+
+    @property
+    def passed_marker(self) -> str:
+        return f"{self.root}/passed"
+
+    @property
+    def migrated_marker(self) -> str:
+        return f"{self.root}/migrated"
+
+    @property
+    def environment_file(self) -> str:
+        return f"{self.directory}/environment"
+
+    @property
+    def run_script(self) -> str:
+        return f"{self.directory}/run"
+
+    @property
+    def deploy_dir(self) -> str:
+        """Holds the lock of its deploys, and the script of a step."""
+        return f"/run/{self.prefix}-deploy"
+
+    @property
+    def lock_owner_file(self) -> str:
+        return f"{self.deploy_dir}/owner"
+
+    @property
+    def build_unit(self) -> str:
+        return self.unit_name("build")
+
+    @property
+    def migrate_unit(self) -> str:
+        return self.unit_name("migrate")
+
+    @property
+    def web_unit(self) -> str:
+        return self.unit_name("app")
+
+    def worker_unit_name(self, name: str) -> str:
+        """Return the unit of one of `app.workers`."""
+        return self.unit_name(f"worker-{name}")
+
+    def unit_name(self, part: str) -> str:
+        """Return the service of a part, like `build`."""
+        return f"{self.prefix}-{part}.service"
+
+
+PRODUCTION: Final = AppInstance("flightmode", DIRECTORY, "system-flightmode_app.slice")
+STAGING: Final = AppInstance("flightmode-staging", "/etc/flightmode/staging-app", "system-flightmode_staging.slice")

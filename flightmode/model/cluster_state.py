@@ -1,0 +1,165 @@
+"""The cluster's agreed state (the single `state` key), and the requests that people make.
+
+Invariants I1, I4: leader, term, mode and sync set change only together, by one compare-and-swap on
+this one value.
+"""
+
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from flightmode.model.lsn import Lsn
+from flightmode.model.major_upgrade import MajorUpgradeRecord
+
+
+class CommitMode(StrEnum):
+    """How a commit of the leader gets acknowledged."""
+
+    SYNC = "sync"
+    """Only when a node of `ClusterState.sync` has flushed it."""
+    SOLO = "solo"
+    """By the leader alone; no other node is promotable."""
+
+
+@dataclass(frozen=True, slots=True)
+class Handover:
+    """Invites `to` to claim. The leader's PostgreSQL stays stopped until this is withdrawn."""
+
+    to: str
+    why: str
+
+
+@dataclass(frozen=True, slots=True)
+class LeaderStopReason:
+    """Why a leader had no PostgreSQL when it handed over.  No decision reads it."""
+
+    wall_s: float
+    """Its entry in `ClusterState.crashes_wall_s`."""
+    what: str
+    load: str = ""
+    """The overload that its machine has measured just before."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterPause:
+    """No role changes and no fencing until `until_wall_s` (I7). A pause ends by itself."""
+
+    until_wall_s: float
+    asked_by: str
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterState:
+    """The value of the `state` key."""
+
+    system_identifier: str
+    term: int
+    leader: str
+    mode: CommitMode
+    sync: tuple[str, ...]
+    """The standbys that hold every acknowledged commit, and are therefore promotable; sorted."""
+    renewal: int
+    """Incremented by the leader every `renew_every_s`. Other nodes time it on their own clocks."""
+    reason: str
+    """Why this term began."""
+    since_wall_s: float
+    previous: str | None = None
+    """The leader of the previous term."""
+    handover: Handover | None = None
+    pause: ClusterPause | None = None
+    crashes_wall_s: tuple[float, ...] = ()
+    """The last few times that a leader handed over without PostgreSQL (S10's crash-loop guard)."""
+    ttl_s: float = 0.0
+    """How long the leader must be silent before a takeover, if longer than the standby's own ttl.
+    No permission of the leader lasts longer (0: written by a version without this field)."""
+    passed_over: tuple[str, ...] = ()
+    """The nodes that a forced failover did not choose, above all the old leader; sorted. They may
+    hold the only copy of some acknowledged commits. So they rejoin by a clone beside the old
+    directory, never by a rewind (I10)."""
+    given: bool = False
+    """A switchover gave this term to the leader, which has not accepted it yet. The leader must
+    clear this flag by its own swap before it promotes. Until then, `previous` may take the term
+    back (S7). A version without this field clears it with any swap."""
+    timeline: int = 0
+    """The timeline number that the last claim has reserved for its promotion (B3). No later
+    promotion takes a lower one. A version without this field resets it to 0 with any swap."""
+    upgrade: MajorUpgradeRecord | None = None
+    """The last major upgrade. A version without this field drops it with any swap."""
+    stops: tuple[LeaderStopReason, ...] = ()
+    """What each of `crashes_wall_s` was.  A version without this field drops it with any swap."""
+
+    def postgres_major(self, configured: int) -> int:
+        """Return the cluster's PostgreSQL major. After an upgrade, `configured` may be outdated."""
+        known = None if self.upgrade is None else self.upgrade.major_for_system_id(self.system_identifier)
+        return known or configured
+
+
+DISK_FULL: Final = "whose disk is full"
+"""The suffix of `asked_by` when a leader requests a switchover because its disk is full."""
+
+FORCED: Final = " accepted a loss of data"
+"""The end of the reason for a forced failover, in every release."""
+
+
+def is_planned_change(reason: str) -> bool:
+    """Whether a person requested the change of leader that has this reason."""
+    return "switchover" in reason and DISK_FULL not in reason
+
+
+@dataclass(frozen=True, slots=True)
+class LeaderChange:
+    """One change of leader, kept at `history/<term>`."""
+
+    term: int
+    leader: str
+    previous: str | None
+    reason: str
+    wall_s: float
+    lsn: Lsn | None
+    """The new leader's WAL position when it took over."""
+
+
+class RequestKind(StrEnum):
+    """The kinds of request that a person can make."""
+
+    SWITCHOVER = "switchover"
+    FAILOVER = "failover"
+    """Promote a node although it may lack acknowledged commits. Only a person can ask for this."""
+    PAUSE = "pause"
+    RESUME = "resume"
+    RESTART = "restart"
+    RELOAD = "reload"
+    REINIT = "reinit"
+    MAJOR_UPGRADE = "major-upgrade"
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterRequest:
+    """A request with an expiry, kept at `requests/<kind>` or `requests/<kind>/<node>`."""
+
+    id: str
+    kind: RequestKind
+    node: str | None
+    """The node it concerns: the target of a switchover, the node to restart."""
+    asked_by: str
+    expires_wall_s: float
+    until_wall_s: float | None = None
+    """For a pause: when it ends."""
+    standby_only: bool = False
+    """Refuse the request if the node has become the leader before the work starts."""
+    major: int = 0
+    """For a major upgrade: the new major."""
+    within_s: float = 0.0
+    """For a major upgrade: how long clients may be held."""
+
+
+@dataclass(frozen=True, slots=True)
+class RequestOutcome:
+    """How the last request of a kind ended, kept at `events/<kind>` or `events/<kind>/<node>`."""
+
+    request_id: str
+    kind: RequestKind
+    node: str | None
+    ok: bool
+    why: str
+    wall_s: float

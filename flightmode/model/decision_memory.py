@@ -1,0 +1,93 @@
+"""What a node remembers between decisions: one frozen value, passed in and out."""
+
+from dataclasses import dataclass
+
+from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.member import MemberRecord
+
+
+@dataclass(frozen=True, slots=True)
+class WatchedStandby:
+    """A streaming standby: since when it has streamed without a break, and its last reply."""
+
+    name: str
+    since_s: float
+    spoke_s: float
+    marker: str
+    """The `reply_marker` of its last reply."""
+    flushed: Lsn
+    """The highest flush position that it has reported."""
+    pid: int
+    """The pid of its walsender. A different pid means a new connection."""
+    gone_s: float | None = None
+    """The start of the iteration that first saw it no longer streaming."""
+
+
+@dataclass(frozen=True, slots=True)
+class CatchUpSpeed:
+    """A switchover target's progress: its positions at `since_s`, and its speed until then."""
+
+    since_s: float
+    flushed: Lsn
+    replayed: Lsn
+    flushes: float | None = None
+    """The flush speed, in bytes a second like `replays`; None: not measured yet."""
+    replays: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class DecisionMemory:
+    """The state that a node keeps between decisions. Losing it in an agent restart is safe."""
+
+    term: int = 0
+    """The term of the other fields. A new term clears all but `published*` and `namesake*`."""
+    primary_since_s: float | None = None
+    """Since when Postgres has been seen running here as this term's primary."""
+    crashed: bool = False
+    """PostgreSQL ran as this term's primary and died: a standby is asked to take over."""
+    fenced: bool = False
+    """The fence's permission had expired when PostgreSQL stopped, so it was not a real crash."""
+    promoting_since_s: float | None = None
+    promote_asked: bool = False
+    """This agent may have asked Postgres to promote in this term: it may yet become a primary."""
+    standing_at: Lsn | None = None
+    standing_since_s: float | None = None
+    """Since when replay has stayed at `standing_at`, after a promotion was requested."""
+    unguarded_since_s: float | None = None
+    """Since when the fence has not answered, while the local standby waits to be promoted."""
+    starting_since_s: float | None = None
+    dying_since_s: float | None = None
+    """Since when PostgreSQL has been dead or killed, while some of its processes remain."""
+    started_anew_s: float | None = None
+    """When a hung PostgreSQL was last stopped for a restart in place."""
+    offered_since_s: float | None = None
+    watched: tuple[WatchedStandby, ...] = ()
+    removed: tuple[tuple[str, float], ...] = ()
+    """Standbys removed from the sync set, and when. A flapping standby must wait longer (S2)."""
+    unfit_since_s: float | None = None
+    """Since when the sync standby has been unable to take over."""
+    overruled: bool = False
+    """A synchronous_standby_names set outside Flightmode overrides ours."""
+    admit_from: Lsn | None = None
+    """A primary admits clients once the sync standby has flushed this LSN (S8)."""
+    moved_out_s: float | None = None
+    """When this node last asked for a switchover because its disk is full."""
+    task: str | None = None
+    """The id of the request that this node is carrying out."""
+    task_since_s: float = 0.0
+    task_stage: str = ""
+    """The stage of that work: "checkpoint", "catch up", "stop", "clone" or "settings"."""
+    pace: CatchUpSpeed | None = None
+    """Set while a switchover waits for its target."""
+    namesake: str | None = None
+    """The id of the other machine that was last seen publishing under this node's name."""
+    namesake_s: float | None = None
+    """When `namesake` was last seen. Time during which etcd is unreachable does not count."""
+    published: MemberRecord | None = None
+    published_s: float = -1e9
+    wal_heard_s: float | None = None
+    """When the primary last sent anything here. A recent message blocks the fast path (S3.1)."""
+    wal_seen: Lsn = NOWHERE
+    """This standby's WAL position at the last observation."""
+    astray_since_s: float | None = None
+    """Since when this standby has not been streaming although it should."""

@@ -1,0 +1,71 @@
+"""One look at the sessions, the locks and the transaction IDs of the primary."""
+
+from dataclasses import dataclass
+from typing import Final
+
+CLIENT: Final = "client backend"
+PREPARED: Final = 0
+"""The pid that `pg_blocking_pids` gives to a prepared transaction."""
+
+
+@dataclass(frozen=True, slots=True)
+class LockWait:
+    """The lock that a session waits for."""
+
+    kind: str
+    """The `locktype` of pg_locks."""
+    mode: str
+    for_s: float
+    since_us: int
+    blockers: tuple[int, ...]
+    """The sessions that hold the lock, or are ahead in its queue."""
+
+
+@dataclass(frozen=True, slots=True)
+class PostgresSession:
+    """A row of pg_stat_activity.  Times in microseconds identify it, and are the server's."""
+
+    pid: int
+    started_us: int = 0
+    kind: str = CLIENT
+    role: str = ""
+    database: str = ""
+    application: str = ""
+    address: str = ""
+    state: str = "active"
+    state_s: float = 0.0
+    """How long it has been in this state."""
+    state_us: int = 0
+    event: str = ""
+    """What it waits for, like `IPC:SyncRep`."""
+    statement: str = ""
+    """Unmasked: it may hold passwords and customers' data."""
+    wait: LockWait | None = None
+
+    @property
+    def is_idle_in_transaction(self) -> bool:
+        return self.state.startswith("idle in transaction")
+
+
+@dataclass(frozen=True, slots=True)
+class VacuumHorizon:
+    """The oldest thing that keeps VACUUM from freezing rows."""
+
+    kind: str
+    """`prepared`, `slot` or `session`."""
+    name: str
+    database: str
+    age: int
+
+
+@dataclass(frozen=True, slots=True)
+class PostgresActivity:
+    """What the primary is doing."""
+
+    sessions: tuple[PostgresSession, ...] = ()
+    room: int = 100
+    """How many connections ordinary roles may have."""
+    xid_age: int = 0
+    multixact_age: int = 0
+    horizon: VacuumHorizon | None = None
+    """It is only looked up when a wraparound is near."""

@@ -1,0 +1,124 @@
+"""HTTP calls to a notification provider, with a deadline and helpful errors."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import Any, Final, Self
+
+import aiohttp
+
+from flightmode.errors import NotDelivered
+
+WITHIN_S: Final = 10.0
+_LONGEST_WAIT_S: Final = 600.0
+_MOST_BYTES: Final = 1 << 20
+_PASSING: Final = frozenset((408, 425, 429))
+"""The 4xx codes that may be gone at a later attempt."""
+_TOO_MANY_S: Final = 5.0
+"""The wait after a 429 that names none.  By default, ntfy allows one more request by then."""
+_NTFY_DAILY_LIMIT: Final = 42908
+
+
+@dataclass(frozen=True, slots=True)
+class ProviderReply:
+    """A provider's answer."""
+
+    status: int
+    body: bytes
+    retry_after: str | None = None
+
+
+class ProviderHttpClient:
+    """The provider behind one base URL.  Secrets in its URL never appear in an error."""
+
+    def __init__(self, label: str, base: str, *, headers: Mapping[str, str] | None = None) -> None:
+        self.label = label
+        self._base = base.rstrip("/")
+        self._headers = dict(headers or {})
+        self._session: aiohttp.ClientSession | None = None
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        if self._session is not None:
+            await self._session.close()
+            self._session = None
+
+    async def request(self, method: str, path: str, **options: Any) -> bytes:
+        """Make a request, and return its body.
+
+        Raises NotDelivered unless the status is below 300.
+        """
+        reply = await self._send_request(method, path, **options)
+        if reply.status >= 300:
+            raise self._build_refusal_error(reply)
+        return reply.body
+
+    async def _send_request(self, method: str, path: str, **options: Any) -> ProviderReply:
+        if self._session is None:
+            timeout = aiohttp.ClientTimeout(total=WITHIN_S)
+            self._session = aiohttp.ClientSession(headers=self._headers, timeout=timeout)
+        try:
+            async with self._session.request(method, self._base + path, **options) as reply:
+                return ProviderReply(reply.status, await _read_body(reply), reply.headers.get("Retry-After"))
+        except (TimeoutError, aiohttp.ClientError, OSError, ValueError) as failure:
+            reason = type(failure).__name__
+            raise NotDelivered(f"{self.label} can't be reached: {reason}") from None
+
+    async def request_json(self, method: str, path: str, **options: Any) -> dict[str, Any]:
+        """Like `request`, for an answer that is a JSON object."""
+        body = await self.request(method, path, **options)
+        try:
+            value = json.loads(body)
+        except ValueError:
+            value = None
+        if not isinstance(value, dict):
+            raise NotDelivered(f"{self.label} did not answer with JSON")
+        return value
+
+    def _build_refusal_error(self, reply: ProviderReply) -> NotDelivered:
+        text = f"{self.label} refused the message: HTTP {reply.status}"
+        if _read_json_number(reply.body, "code") == _NTFY_DAILY_LIMIT:
+            text += ", the daily limit of messages is reached"
+            return NotDelivered(text, daily=True, status=reply.status)
+        # Telegram says in the body how long to wait.
+        wait_s = _parse_retry_after(reply.retry_after) or _read_json_number(reply.body, "parameters", "retry_after")
+        if reply.status == HTTPStatus.TOO_MANY_REQUESTS:
+            wait_s = wait_s or _TOO_MANY_S
+        refused = 400 <= reply.status < 500 and reply.status not in _PASSING
+        wait_s = min(wait_s, _LONGEST_WAIT_S)
+        return NotDelivered(text, wait_s=wait_s, refused=refused, status=reply.status)
+
+
+async def _read_body(reply: aiohttp.ClientResponse) -> bytes:
+    """Read the body up to the limit.  One read is not enough, because ntfy sends line by line."""
+    body = bytearray()
+    async for piece in reply.content.iter_any():
+        body += piece
+        if len(body) >= _MOST_BYTES:
+            break
+    return bytes(body[:_MOST_BYTES])
+
+
+def _parse_retry_after(text: str | None) -> float:
+    """Parse Retry-After in seconds.
+
+    A date counts as no wait: the next attempt comes soon enough.
+    """
+    return float(text) if text is not None and text.strip().isdigit() else 0.0
+
+
+def _read_json_number(body: bytes, *keys: str) -> float:
+    """Return the positive number at that place in a JSON answer, or 0."""
+    try:
+        found = json.loads(body)
+        for key in keys:
+            found = found[key]
+    except (ValueError, KeyError, TypeError):
+        return 0.0
+    return float(found) if isinstance(found, int | float) and found > 0 else 0.0

@@ -1,0 +1,64 @@
+"""Finds out when the keys and tokens for third-party services expire.
+
+Our API token and PostgreSQL's passwords never expire, and neither do the tokens of Telegram and
+Pushover.  An ntfy token may, and ntfy reports when.  For all others, only the owner can know.
+"""
+
+from collections.abc import AsyncIterator, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.errors import AddressWrong, NotDelivered
+from flightmode.health.preflight import ExpiringToken
+from flightmode.notify.build_channels import build_target_channels
+from flightmode.notify.ntfy import Ntfy
+
+if TYPE_CHECKING:
+    from flightmode.config import Config
+
+_NEVER = "never"
+
+
+async def list_expiring_tokens(config: "Config", addresses: Mapping[str, Sequence[str]]) -> tuple[ExpiringToken, ...]:
+    """Return the tokens that may expire, as far as this machine knows.
+
+    `addresses` has each person's addresses, or none if this machine lacks them.
+    """
+    found = [_token_from_expiry_date("the key of the backup storage", config.backup.key_ends)]
+    if config.backup.kind is BackupStorageKind.S3 and not config.backup.key_ends:
+        found = [ExpiringToken("the key of the backup storage", None, "backup.key_ends is not set")]
+    for key, person in config.people.items():
+        what = f"the token for alerts to {person.name or key}"
+        if person.token_ends:
+            found.append(_token_from_expiry_date(what, person.token_ends))
+            continue
+        found += [each async for each in _query_ntfy_expiries(what, key, addresses.get(key, ()))]
+    return tuple(each for each in found if each is not None)
+
+
+def _token_from_expiry_date(what: str, ends: str) -> ExpiringToken | None:
+    """Build a token from its configured expiry date.  It expires at the start of that day."""
+    if not ends:
+        return None
+    if ends == _NEVER:
+        return ExpiringToken(what, None)
+    return ExpiringToken(what, datetime.fromisoformat(ends).replace(tzinfo=UTC).timestamp())
+
+
+async def _query_ntfy_expiries(what: str, person: str, addresses: Sequence[str]) -> AsyncIterator[ExpiringToken]:
+    """Ask each ntfy server when its token expires."""
+    for address in addresses:
+        try:
+            one = build_target_channels(address)[0]
+        except AddressWrong:
+            # `people test` reports invalid addresses.
+            continue
+        try:
+            if isinstance(one, Ntfy) and one.has_token:
+                yield ExpiringToken(what, await one.fetch_token_expiry())
+        except NotDelivered as failure:
+            text = f"{failure.message}, and people.{person}.token_ends is not set"
+            yield ExpiringToken(what, None, text)
+        finally:
+            await one.close()

@@ -1,0 +1,141 @@
+"""Restores the backups into an empty node, from which its agent starts a new cluster (B4).
+
+The first cluster may still run, or come back.  So the new one gets its own system identifier and
+its own stanza.  Only if etcd has survived is it the same cluster, because etcd allows one leader.
+"""
+
+import asyncio
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from datetime import tzinfo
+from functools import partial
+
+from flightmode.backup.stanzas import new_cluster_ancestry
+from flightmode.backup.time_parsing import format_full_time
+from flightmode.errors import BeforeUpgrade, DataDirNotEmpty, StoreError, shell_quote
+from flightmode.model.cluster_state import ClusterState
+from flightmode.model.stanza import Ancestry, ClusterOrigin
+from flightmode.operations.backups.choose_stanza import StanzaChooser
+from flightmode.operations.backups.parse_time import local_zone
+from flightmode.operations.backups.restore import NodeRestore
+from flightmode.postgres.datadir.system_identifier import change_system_identifier
+from flightmode.postgres.settings import STARTED, PostgresConfig
+from flightmode.postgres.system import files
+from flightmode.repository import ancestry_file
+from flightmode.store import codec, keys
+from flightmode.store.port import Store
+
+
+@dataclass(frozen=True, slots=True)
+class RestoredDatabase:
+    """The restored data in this node's data directory."""
+
+    source: str
+    """The stanza that it came from."""
+    stanza: str
+    """The stanza that it will write to."""
+    restored_wall_s: float
+    """The time of its last commit."""
+    lost: Sequence[str] = ()
+    """The clusters that were made from `source` too, and never finished a backup."""
+    leader: str | None = None
+    """The leader in etcd, if etcd has survived."""
+
+    def describe(self, zone: tzinfo) -> list[str]:
+        """Say what was restored, so that the operator knows what to reconcile."""
+        last = format_full_time(self.restored_wall_s, zone)
+        found = [f"restored the backups of {self.source} up to {last}: later changes are missing"]
+        found += [f"{each} never finished a backup: its changes are missing" for each in self.lost]
+        if self.leader is not None:
+            return [*found, f"etcd still knows the cluster, and names {self.leader} as its leader"]
+        return [*found, f"the new cluster stores its own backups as {self.stanza}"]
+
+
+async def read_cluster_state(store: Store, cluster: str) -> ClusterState | None:
+    """Return the cluster's state in etcd.  None if there is none, or etcd is silent.
+
+    A new etcd is silent until its other members run.  Silence leads to a new identity, which can't
+    harm any backup.
+    """
+    key = keys.state(cluster)
+    try:
+        return codec.load_from_snapshot(ClusterState, await store.read(key), key)
+    except StoreError:
+        return None
+
+
+async def restore_into_empty_node(
+    doing: NodeRestore, choosing: StanzaChooser, wall_s: float | None, known: ClusterState | None
+) -> RestoredDatabase:
+    """Restore into this node's empty data directory.  May be repeated until PostgreSQL starts.
+
+    The data directory appears in one rename, after the restore is proven.  `known` is the state in
+    etcd.  Raises DataInTheWay, and what `NodeRestore` and `StanzaChooser` raise.
+    """
+    stanzas, scratch = choosing.stanzas, doing.scratch
+    if known is None and (done := _find_earlier_restore(choosing, wall_s)) is not None:
+        return done
+    scratch.check_data_dir_empty()
+    if known is None:
+        source, lost = await choosing.choose_for_new_cluster(wall_s)
+    else:
+        source, lost = await choosing.choose_for_known_cluster(known.system_identifier, wall_s), ()
+    _check_major_version(source, (await stanzas.open_for_restore(source).read_contents()).pg_major, scratch.own_major)
+    doing.report(f"reading the backups of the cluster {source}")
+    reported = None if known is None else doing.reported
+    restored = await replace(
+        doing.with_archive(stanzas.open_for_restore(source)), reported=reported
+    ).start_scratch_server(wall_s)
+    try:
+        if known is not None:
+            await scratch.move_into_data_dir()
+            return RestoredDatabase(source, source, restored.wall_s, leader=known.leader)
+        parent = ancestry_file.read_ancestry(scratch.data_dir, stanzas.name)
+        recorded = await stanzas.read_ancestry(ClusterOrigin(source))
+        if any(each.sealed_passphrase for each in recorded):
+            # The data knows nothing of the stanzas that new passphrases have begun.
+            parent = recorded
+        ancestry = new_cluster_ancestry(parent, time.time(), restored.wall_s, wall_s)
+        await scratch.move_into_data_dir(partial(_assign_new_identity, ancestry))
+        return RestoredDatabase(source, ancestry[-1].stanza, restored.wall_s, lost)
+    finally:
+        await scratch.remove()
+
+
+def _check_major_version(source: str, theirs: int | None, ours: int) -> None:
+    """Raise BeforeUpgrade unless this node is set up for the version that wrote the backups."""
+    if theirs not in (None, ours):
+        text = (
+            f"the backups of {source} are from PostgreSQL {theirs}, but flightmode.toml names "
+            f"{ours}: set postgres_major = {theirs}, and run the command again"
+        )
+        raise BeforeUpgrade(text, hint="sensible-editor flightmode.toml")
+
+
+async def _assign_new_identity(ancestry: Ancestry, copy: PostgresConfig) -> None:
+    """Give the stopped copy its identity.  pgBackRest then refuses its WAL in any other stanza."""
+    await change_system_identifier(copy)
+    path = copy.data_dir / ancestry_file.NAME
+    await asyncio.to_thread(files.write_durably, copy, path, ancestry_file.dump(ancestry))
+    await asyncio.to_thread(files.remove, copy.data_dir / STARTED)
+
+
+def _find_earlier_restore(choosing: StanzaChooser, wall_s: float | None) -> RestoredDatabase | None:
+    """Return the result of an earlier run whose data has never been used.
+
+    Raises DataInTheWay if that run restored something else.
+    """
+    *ancestors, birth = choosing.stanzas.read_local_ancestry()
+    data_dir = choosing.stanzas.data_dir
+    if birth.restored_wall_s is None or (data_dir / STARTED).exists():
+        return None
+    source = ancestors[-1].stanza
+    if birth.asked_wall_s != wall_s or choosing.named not in (None, source):
+        text = (
+            f"an earlier run with other options has restored {source} up to "
+            f"{format_full_time(birth.restored_wall_s, local_zone())}. To keep that data, run `flightmode "
+            f"provision` without --from-backup. To restore again, first delete {data_dir}"
+        )
+        raise DataDirNotEmpty(text, hint=f"ls {shell_quote(data_dir)}")
+    return RestoredDatabase(source, birth.stanza, birth.restored_wall_s)

@@ -1,0 +1,42 @@
+"""The findings of `flightmode status` about changes of a password that were not finished."""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import asdict
+from http import HTTPStatus
+from typing import Any
+
+from flightmode.errors import FlightmodeError, PasswordChangeOpen, shell_quote
+from flightmode.health.finding import Finding, Level
+from flightmode.health.finding_codes import Unseen
+from flightmode.operations.clients.api import ClusterClient
+
+
+async def fetch_password_findings(cluster: ClusterClient, nodes: Sequence[str]) -> list[dict[str, Any]]:
+    """Return the findings in the form of /status.  Older nodes add none."""
+    unseen = []
+
+    async def ask(node: str) -> dict[str, str]:
+        try:
+            answer = await cluster.get(node, "/passwords")
+        except FlightmodeError as failure:
+            why = failure.message
+        else:
+            if answer.status == HTTPStatus.OK:
+                return dict(answer.body["unfinished"])
+            if answer.status == HTTPStatus.NOT_FOUND:
+                return {}
+            why = f"HTTP {answer.status}"
+        what = f"It is unknown whether {node} has an unfinished change of a password: {why}."
+        unseen.append(asdict(Unseen.build_finding(what, node)))
+        return {}
+
+    told = await asyncio.gather(*map(ask, nodes))
+    found = []
+    for role in sorted({role for each in told for role in each}):
+        verb = "change" if any(each.get(role) == "change" for each in told) else "finish"
+        then = "Finish it when every client has the new one" if verb == "finish" else "Continue it"
+        what = f"The proxies accept two passwords of {role}: its change is not finished. {then}."
+        remedy = f"flightmode passwords {verb} {shell_quote(role)}"
+        found.append(asdict(Finding(Level.WARNING, PasswordChangeOpen.code, what, remedy)))
+    return [*found, *unseen]

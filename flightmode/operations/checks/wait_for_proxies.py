@@ -1,0 +1,49 @@
+"""Waits until the nodes have heard from the proxies that a command has started."""
+
+import asyncio
+import time
+from collections.abc import Collection, Iterable
+from typing import Any, Final
+
+from flightmode.errors import FlightmodeError, shell_quote
+from flightmode.health.finding_codes import CustomersUnseen, ProxySilent
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress import Caution, Report
+
+_WITHIN_S: Final = 45.0
+"""A proxy reports every five seconds."""
+_POLL_S: Final = 0.5
+
+
+async def wait_for_proxies(here: ClusterDir, names: Collection[str], wait_s: float, report: Report) -> None:
+    """Wait until no node misses the proxy of an application's machine among `names`.
+
+    If one stays unheard, this reports it and returns.  The caller may be in the middle of a repair,
+    such as the replacement of a node, which must not stop for that.
+    """
+    apps = here.config.provision.apps.keys() & set(names)
+    until_s, missed = time.monotonic() + min(wait_s, _WITHIN_S), list[str]()
+    while apps:
+        try:
+            async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
+                answers, _ = await cluster.get_from_all("/status")
+            missed = describe_missing_proxies((each.body for each in answers), apps)
+        except FlightmodeError as failure:
+            missed = [f"it is unknown whether the proxies report: {failure.message}"]
+        if not missed or time.monotonic() > until_s:
+            break
+        await asyncio.sleep(_POLL_S)
+    for text in missed:
+        report(Caution(f"{text}. Next: flightmode status --config {shell_quote(here.path)}"))
+
+
+def describe_missing_proxies(statuses: Iterable[dict[str, Any]], apps: Collection[str]) -> list[str]:
+    """Return one finding's text for each of these proxies that a node misses.  Pure."""
+    found = {
+        each["node"]: each["what"]
+        for status in statuses
+        for each in status.get("findings", ())
+        if each["code"] in (ProxySilent.code, CustomersUnseen.code) and each["node"] in apps
+    }
+    return list(found.values())

@@ -1,0 +1,119 @@
+"""`flightmode why` and `replay_journal`: lists the nodes' decisions, and replays a journal."""
+
+import os
+from collections import deque
+from collections.abc import Iterable, Iterator
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+from flightmode.agent.journal_replay import ReplayedDecision, read_journal_records, replay_journal
+from flightmode.api.state.agent_snapshot import TALES
+from flightmode.api.state.agent_state import DecisionSummary, summarize_decision
+from flightmode.decide.describe_actions import PUBLISHED, describe_action
+from flightmode.errors import FileMissing, FlightmodeError
+from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.parts.entry.operations.node_requests import fetch_address_changes
+from flightmode.parts.entry.rules.overview import AddressChange
+from flightmode.process.guarded_path import OwnerPath
+
+
+async def fetch_last_decisions(
+    here: ClusterDir, tls: Path | None, node: str | None, count: int, *, every: bool
+) -> tuple[list[dict[str, Any]], list[FlightmodeError]]:
+    """Return the last decisions, oldest first, and the errors of nodes that didn't answer.
+
+    `every` includes routine decisions.  On a node, and without `node`, they come from the local
+    journal.  Otherwise they come from the nodes' APIs.
+    """
+    local = here.find_own_node() if node is None else None
+    journal = None if local is None else here.node_locations(local).state_dir / "journal.jsonl"
+    silent: list[FlightmodeError] = []
+    if journal is not None and os.access(journal, os.R_OK):
+        tales = read_journal_decisions(OwnerPath(journal), str(local))
+    else:
+        only = None if node is None else here.require_node(node)
+        most = count if every else TALES
+        found, silent = await fetch_node_decisions(here, here.find_operator_cert(tls, node), only, most)
+        tales = iter(found)
+    shown = list(deque(tales, maxlen=count)) if every else filter_notable_decisions(tales, count)
+    if not here.config.entry.domains:
+        return shown, silent
+    try:
+        async with operator_client(here, here.find_operator_cert(tls, node)) as cluster:
+            changes = [each for each in await fetch_address_changes(cluster) if node in (None, each.node)]
+    except FlightmodeError as failure:
+        failure.message = f"the changes of DNS: {failure.message}"
+        return shown, [*silent, failure]
+    # They are counted apart, so that the decisions of a failover don't push them out.
+    both = [*shown, *map(_dns_change_to_decision, changes[-count:])]
+    return sorted(both, key=lambda each: float(each["wall_s"])), silent
+
+
+def _dns_change_to_decision(change: AddressChange) -> dict[str, Any]:
+    tale = DecisionSummary(change.wall_s, "dns", change.why, problem=None, did=(change.what,))
+    return {"node": change.node, **asdict(tale)}
+
+
+async def fetch_node_decisions(
+    here: ClusterDir, tls: tuple[Path, str], only: str | None, count: int
+) -> tuple[list[dict[str, Any]], list[FlightmodeError]]:
+    """Fetch decisions from all nodes or `only` one, oldest first, with the errors of the others."""
+    async with operator_client(here, tls, only) as cluster:
+        answers, missing = await cluster.get_from_all(f"/why?count={count}")
+    tales = [{"node": each.node, **tale} for each in answers for tale in each.body]
+    ordered = sorted(tales, key=lambda tale: float(tale["wall_s"]))
+    return ordered[-count:], list(missing.values())
+
+
+def read_journal_decisions(journal: Path, node: str) -> Iterator[dict[str, Any]]:
+    """Yield the decisions of a journal, oldest first.  Raises RecordUnreadable."""
+    for _, each in read_journal_records(journal):
+        yield {"node": node, **asdict(summarize_decision(each.view.wall_s, each.decision, each.errors))}
+
+
+def filter_notable_decisions(tales: Iterable[dict[str, Any]], count: int) -> list[dict[str, Any]]:
+    """Return the last decisions that did something, or that changed a node's rule.
+
+    If there are none, returns the very last, which shows the current state.  Nearly every decision
+    also publishes the node's state to etcd.  That action is left out unless it failed.
+    """
+    kept: deque[dict[str, Any]] = deque(maxlen=count)
+    rules: dict[str, str] = {}
+    tale: dict[str, Any] | None = None
+    for tale in tales:
+        before = rules.get(tale["node"])
+        rules[tale["node"]] = tale["rule"]
+        # An agent of an earlier release does not say what is routine.
+        if not tale.get("routine", False) or before not in (None, tale["rule"]):
+            kept.append(tale)
+    shown = list(kept) or ([] if tale is None else [tale])
+    return [each | {"did": [one for one in each["did"] if one != PUBLISHED]} for each in shown]
+
+
+def find_replay_differences(journal: Path) -> tuple[int, list[dict[str, Any]]]:
+    """Return the number of decisions in the journal, and those that this version makes differently.
+
+    Raises FileMissing, RecordUnreadable.
+    """
+    if not journal.is_file():
+        raise FileMissing(f"{journal} is not a file")
+    total, changed = 0, []
+    for each in replay_journal(journal):
+        total += 1
+        if not each.is_unchanged:
+            changed.append(_describe_difference(each))
+    return total, changed
+
+
+def _describe_difference(each: ReplayedDecision) -> dict[str, Any]:
+    then, now = each.record.decision, each.now
+    return {
+        "line": each.line,
+        "wall_s": each.record.view.wall_s,
+        "then": then.rule,
+        "now": now.rule,
+        "did_then": [describe_action(action) for action in then.actions],
+        "did_now": [describe_action(action) for action in now.actions],
+    }

@@ -1,0 +1,81 @@
+"""Plans which node leaves and which machine comes, and the flightmode.toml after that."""
+
+from flightmode.config import Config
+from flightmode.config.edit import replace_node
+from flightmode.config.entry_edit import entry_for_new_node, update_entry_machines
+from flightmode.config.entry_site import entry_machines
+from flightmode.config.schema import NodeSettings
+from flightmode.config.validation_rules import is_ip_address
+from flightmode.errors import RequestWrong
+from flightmode.model.member import NodeKind
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.pending_changes import list_tolerated_records, require_nothing_pending
+from flightmode.provision.rollout.node_replacement_order import NodeExchange
+
+
+def config_text_after_exchange(text: str, before: Config, exchange: NodeExchange, target: Config | None) -> str:
+    """Return flightmode.toml after the exchange.  `target` is that of a move.
+
+    Raises RequestWrong if no web entry would be left.
+    """
+    out, name, settings = exchange.out, exchange.name, exchange.settings
+    joining = entry_for_new_node(before, out, name, target) if settings.kind is NodeKind.DATABASE else {}
+    return update_entry_machines(replace_node(text, out, name, settings), before, out, joining)
+
+
+def warn_if_entry_is_lost(before: Config, after: Config, exchange: NodeExchange) -> list[str]:
+    """Return a warning if the new database node does not take over the old one's web entry."""
+    is_lost = exchange.out in entry_machines(before) and exchange.name not in entry_machines(after)
+    if not is_lost or exchange.settings.kind is NodeKind.WITNESS:
+        return []
+    return [
+        f"{exchange.name} gets no web entry yet. To give it one, add it to entry.machines, put its "
+        "public address into entry.addresses, and run `flightmode provision`."
+    ]
+
+
+def plan_replacement(here: ClusterDir, gone: str, text: str, kind: NodeKind) -> NodeExchange:
+    """Build a replacement from `text`, the new machine as NAME=HOST.  Raises RequestWrong."""
+    name, equals, host = text.partition("=")
+    if not (equals and name and host):
+        raise RequestWrong(f"{text!r} is not NAME=HOST", hint="flightmode node --help")
+    if not is_ip_address(host):
+        text = f"{host!r} is not an IP address: etcd can't listen on a host name"
+        raise RequestWrong(text, hint="flightmode node --help")
+    if name in here.config.nodes:
+        raise RequestWrong(f"node {name} already exists: give the new node a different name")
+    settings = _template_node(here, gone, kind).model_copy(update={"kind": kind, "host": host})
+    return NodeExchange(gone, name, settings)
+
+
+def _template_node(here: ClusterDir, gone: str, kind: NodeKind) -> NodeSettings:
+    """Return the node whose ports the new one inherits: the outgoing one, or another of that kind.
+
+    Clients expect PostgreSQL on the port that they know.
+    """
+    nodes = here.config.nodes
+    return next((n for n in (nodes[gone], *nodes.values()) if n.kind is kind), nodes[gone])
+
+
+def plan_third_database(here: ClusterDir, text: str) -> NodeExchange:
+    """Plan to replace the witness with a database node, NAME=HOST.  Raises RequestWrong."""
+    witness = _find_witness(here)
+    require_nothing_pending(here, () if witness is None else list_tolerated_records(here.path, witness))
+    if witness is None:
+        text = "there are already three database nodes, and a cluster has exactly three nodes"
+        raise RequestWrong(text, hint="flightmode node replace --help")
+    return plan_replacement(here, witness, text, NodeKind.DATABASE)
+
+
+def plan_swap_to_witness(here: ClusterDir, gone: str, text: str) -> NodeExchange:
+    """Plan to replace a database node with a witness, NAME=HOST.  Raises RequestWrong."""
+    require_nothing_pending(here, list_tolerated_records(here.path, gone))
+    if _find_witness(here) is not None:
+        text = "there are only two database nodes: with one, no standby could take over"
+        raise RequestWrong(text, hint="flightmode node replace --help")
+    return plan_replacement(here, here.require_node(gone), text, NodeKind.WITNESS)
+
+
+def _find_witness(here: ClusterDir) -> str | None:
+    nodes = here.config.nodes.items()
+    return next((name for name, each in nodes if each.kind is NodeKind.WITNESS), None)

@@ -1,0 +1,252 @@
+"""The shell commands with which a deploy changes one machine.  Each may be repeated.  Pure."""
+
+import hashlib
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict
+from shlex import join, quote
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.config.entry_site import health_check_path, site_of
+from flightmode.model.app_paths import PROJECT_LINK, AppInstance
+from flightmode.parts.app.operations import health_check, static_scripts
+from flightmode.parts.app.operations.install_scripts import install_packages, install_tools, prune_pythons
+from flightmode.parts.app.operations.user_shell import wrap_command
+from flightmode.parts.app.project.build_failures import OLD_RUN_SCRIPT
+from flightmode.parts.app.project.build_plan import BuildPlan
+from flightmode.parts.app.provision.commands import list_units_command
+from flightmode.parts.app.provision.units import render_sandbox
+from flightmode.provision.desired_state import UNITS
+from flightmode.remote.system_python import module_source_argv
+
+BUILD_S: Final = 1800
+STEADY_S: Final = 5.0
+"""How long workers must stay up."""
+SPARE_MB: Final = 500
+"""What a build leaves free, because PostgreSQL may use the same disk."""
+_OUTPUT_LINES: Final = 1000
+"""Enough to reach the line above a long traceback, which names the migration."""
+
+
+def list_app_units(config: Config) -> list[str]:
+    """Return the web server's unit, and then those of the workers."""
+    at = config.app.instance
+    return [at.web_unit, *map(at.worker_unit_name, config.app.workers)] if config.app.command else []
+
+
+def inspect_machine(config: Config) -> str:
+    """Print a line `key value` for each fact."""
+    at = config.app.instance
+    units = [f"{UNITS}/{each}" for each in list_app_units(config)]
+    needed = [at.run_script, *units] if config.app.command else []
+    return f"""echo "now $(date +%s)"
+for each in {join(needed)}; do [ -e "$each" ] || echo "missing $each"; done
+[ ! -e {at.current_link} ] || echo "current $(basename "$(readlink {at.current_link})")"
+for each in {at.built_markers_dir}/*; do
+    [ ! -f "$each" ] || [ ! -d "{at.releases_dir}/${{each##*/}}" ] || echo "built ${{each##*/}}"
+done
+for each in {at.passed_marker} {at.migrated_marker} {at.deploy_record_file}; do
+    [ ! -e "$each" ] || printf '%s %s\\n' "${{each##*/}}" "$(cat "$each")"
+done"""
+
+
+def hash_archives(at: AppInstance) -> str:
+    """Print a line `digest  release` for each archive."""
+    return f"cd {at.archives_dir} && sha256sum -- *"
+
+
+def find_changed_files(files: Mapping[str, bytes]) -> tuple[str, bytes]:
+    """Return a command and its input.  It prints the paths that have another content."""
+    sums = "".join(f"{hashlib.sha256(text).hexdigest()}  {path}\n" for path, text in files.items())
+    return "sha256sum --check --quiet 2>/dev/null | cut -d : -f 1", sums.encode()
+
+
+def save_record(at: AppInstance, record: str) -> str:
+    """Replace the machine's copy of the record."""
+    return f"mkdir -p {at.root}\n{_write_atomically(at, at.deploy_record_file, record)}"
+
+
+def prune_releases(at: AppInstance, keep: Iterable[str]) -> str:
+    """Delete the other releases, unless a process uses them.
+
+    The release before the last switch stays too: a job may be starting from it at this moment.
+    """
+    return f"""mkdir -p {at.releases_dir} {at.archives_dir} {at.built_markers_dir}
+find {at.archives_dir} -name '.coming.*' -mmin +120 -delete
+used=$({{
+    printf '{at.releases_dir}/%s\\n' {join(keep)}
+    readlink {at.current_link} {at.previous_link} /proc/[0-9]*/cwd || :
+    cat /proc/[0-9]*/cmdline /proc/[0-9]*/environ | tr '\\0' '\\n'
+}} 2>/dev/null | grep -aoE '{at.releases_dir}/[0-9a-f-]+' | sort -u)
+for each in {at.releases_dir}/* {at.archives_dir}/*; do
+    name=${{each##*/}}
+    [ -e "$each" ] || continue
+    if ! echo "$used" | grep -qxF "{at.releases_dir}/$name"; then
+        rm -f "{at.built_markers_dir}/$name" "{at.archives_dir}/$name"
+        rm -rf "{at.releases_dir}/$name"
+    fi
+done
+{prune_pythons(at.root, at.built_markers_dir)}"""
+
+
+def free_disk_space(at: AppInstance, keep: Iterable[str], archive_bytes: int) -> str:
+    """Prune, and fail unless another release fits.  uv's cache holds its packages once more."""
+    return f"""{prune_releases(at, keep)}
+size=$(du -sm {at.current_link}/ 2>/dev/null | cut -f 1)
+needed=$((2 * ${{size:-0}} + {4 * archive_bytes // 2**20 + SPARE_MB}))
+[ {_measure_free_mb(at)} -ge $needed ] || rm -rf {at.cache_dir}
+free=$(({_measure_free_mb(at)}))
+if [ $free -lt $needed ]; then
+    echo "the disk of {at.root} has $free MB free, and a new release needs $needed MB"
+    exit 1
+fi"""
+
+
+def receive_archive(at: AppInstance, release: str, sha256: str) -> str:
+    """Store the archive from standard input, if all of it arrives."""
+    return f"""set -e
+draft=$(mktemp {at.archives_dir}/.coming.XXXXXX)
+trap 'rm -f "$draft"' EXIT
+cat > "$draft"
+echo "{sha256}  $draft" | sha256sum --check --quiet
+chgrp {at.user} "$draft"
+chmod 640 "$draft"
+mv "$draft" {at.archives_dir}/{release}"""
+
+
+def build_release(config: Config, release: str, plan: BuildPlan | None = None) -> str:
+    """Unpack and build a release as the application's user, and then make it read-only."""
+    at = config.app.instance
+    home = f"{at.releases_dir}/{release}"
+    lines = [f"ReadWritePaths={home} {at.cache_dir}", f"TimeoutStartSec={BUILD_S}", "Nice=19"]
+    lines += ["CPUWeight=10", "IOSchedulingClass=best-effort", "IOSchedulingPriority=7"]
+    lines += ["OOMScoreAdjust=1000"]
+    script = _render_build(config, release, plan)
+    return f"""{_refuse_old_run_script(at) if plan and plan.directory != "." else ""}
+{install_tools(at, plan, config.app.python_mirror)}
+echo "$python" > {at.last_python_file}
+rm -rf {at.built_markers_dir}/{release} {home}
+install -d -m 750 -o {at.user} -g {at.user} {home} {at.cache_dir}
+{_run_in_sandbox(config, at.build_unit, release, script, lines, f"rm -rf {home}")}
+chown -hR root:{at.user} {home}
+chmod -R u=rwX,g=rX,o= {home}
+sync -f {home}
+cp {at.last_python_file} {at.root}/draft
+sync {at.root}/draft
+mv {at.root}/draft {at.built_markers_dir}/{release}
+sync {at.built_markers_dir}"""
+
+
+def _refuse_old_run_script(at: AppInstance) -> str:
+    """The script of an older Flightmode would start a workspace's member in the wrong directory."""
+    return f"grep -qF {PROJECT_LINK} {at.run_script} || {{ echo {quote(OLD_RUN_SCRIPT)}; exit 1; }}"
+
+
+def _render_build(config: Config, release: str, plan: BuildPlan | None) -> str:
+    at = config.app.instance
+    return f"""set -e
+tar -xzf {at.archives_dir}/{release}
+python=$(cat {at.last_python_file})
+{install_packages(at.root, plan)}
+(cd -P {quote(f"./{plan.directory if plan else ''}")} && {join(wrap_command(config.app.build))})
+# The application can't write its own bytecode.  A file that is no Python 3 does no harm here.
+.venv/bin/python -I -m compileall -qq -x '/[.]venv/' . || :"""
+
+
+def run_migration(config: Config, release: str, attempt: str) -> str:
+    """Run `app.run_migration`.  libpq sends PGOPTIONS, and the proxy sets them on each server."""
+    at = config.app.instance
+    timeout = f"-c lock_timeout={round(config.app.lock_timeout_s * 1000)}"
+    script = f"""export PGOPTIONS="${{PGOPTIONS:+$PGOPTIONS }}{timeout}"
+exec {join(wrap_command(config.app.migrate))}"""
+    run = _run_in_sandbox(config, at.migrate_unit, release, script, ["TimeoutStartSec=infinity"], ":")
+    return f"{run}\n{_write_atomically(at, at.migrated_marker, attempt)}"
+
+
+def _run_in_sandbox(config: Config, unit: str, release: str, script: str, lines: Sequence[str], clean_up: str) -> str:
+    """Run a script in the application's sandbox, and print its last lines if it fails.
+
+    It runs on if the connection breaks.  It is in a file, because systemd would expand each `$` of
+    an argument.  `systemd-run` waits for a oneshot unit without `--wait`, which would need D-Bus.
+    """
+    at = config.app.instance
+    given = [each.strip() for each in render_sandbox(config).splitlines()]
+    given = [each for each in given if each and not each.startswith("#")]
+    given += ["Type=oneshot", f"StandardOutput=append:{at.log_file}", "StandardError=inherit", *lines]
+    file = f"{at.deploy_dir}/script"
+    words = ["systemd-run", "--quiet", "--collect", f"--unit={unit}"]
+    words += [f"--property={each}" for each in given]
+    words += [at.run_script, f"{at.releases_dir}/{release}", f"sh {file}"]
+    return f"""printf '%s\\n' {quote(script)} > {file}
+install -m 600 /dev/null {at.log_file}
+if ! said=$({join(words)} 2>&1); then
+    free={_measure_free_mb(at)}
+    {clean_up}
+    if [ -s {at.log_file} ]; then tail -n {_OUTPUT_LINES} {at.log_file} | cut -c 1-500; else echo "$said"; fi
+    [ $free -ge 50 ] || echo "the disk of {at.root} is full"
+    exit 1
+fi"""
+
+
+def switch_release(config: Config, release: str) -> str:
+    """Make the release the current one, restart the units, and check them.
+
+    A worker that this flightmode.toml does not name restarts too, or it would keep its old code.
+    """
+    at = config.app.instance
+    return f"""rm -f {at.passed_marker}
+[ ! -L {at.current_link} ] || ln -sfn "$(readlink {at.current_link})" {at.previous_link}
+ln -sfn {at.releases_dir}/{release} {at.current_link}.new
+mv -T {at.current_link}.new {at.current_link}
+sync {at.root}
+{static_scripts.publish_current_release(at.root)}
+since=$(date +%s)
+units=$({list_units_command(at)})
+systemctl reset-failed $units 2>/dev/null || :
+# The check says more about a unit that does not start.
+systemctl restart $units || :
+{check_health(config, within_s=config.app.start_s, is_steady=True, since="$since")}
+{_write_atomically(at, at.passed_marker, release)}"""
+
+
+def stop_app(config: Config) -> str:
+    """Leave the machine without a release."""
+    at = config.app.instance
+    return f"""systemctl stop {join(list_app_units(config))}
+rm -f {at.passed_marker} {at.current_link}
+sync {at.root}"""
+
+
+def check_health(
+    config: Config,
+    *,
+    within_s: float,
+    is_steady: bool,
+    units: Sequence[str] | None = None,
+    since: str = "$(($(date +%s) - 60))",
+) -> str:
+    """Wait until the application is healthy, or exit with `health_check.UNHEALTHY`."""
+    site, units = site_of(config), list_app_units(config) if units is None else units
+    wanted = health_check.AppHealthCheck(
+        config.entry.port,
+        site.host if site else "localhost",
+        health_check_path(config),
+        None if config.app.check_path else config.entry.health_status,
+        list(units),
+        within_s,
+        STEADY_S if is_steady and units[1:] else 0.0,
+    )
+    return f"{join([*module_source_argv(health_check), json.dumps(asdict(wanted))])} {since}"
+
+
+def _measure_free_mb(at: AppInstance) -> str:
+    return f"$(df -B1M --output=avail {at.root} | tail -n 1)"
+
+
+def _write_atomically(at: AppInstance, path: str, text: str) -> str:
+    draft, directory = f"{at.root}/draft", path.rpartition("/")[0]
+    return f"""printf '%s\\n' {quote(text)} > {draft}
+sync {draft}
+mv {draft} {path}
+sync {directory}"""

@@ -1,0 +1,132 @@
+"""Turns `init`'s options --app, --domain and --dns into tables of flightmode.toml, and secrets."""
+
+import os
+import secrets
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from textwrap import fill
+from typing import Any, Final
+
+from flightmode.config.entry_site import normalize_domain
+from flightmode.errors import ProjectUnclear, RequestWrong
+from flightmode.parts.app.operations.commit import read_project
+from flightmode.parts.app.project.detect.description import ProjectDescription
+from flightmode.parts.app.project.detect.project import describe_project
+from flightmode.pki.authority import CA_DAYS, CertificateAuthority
+from flightmode.pki.private_files import make_private_directory, write_private
+
+SECRETS_FILE: Final = "secrets/app.env"
+_PROXY_TLS: Final = {"tls_cert": "secrets/proxy.crt", "tls_key": "secrets/proxy.key"}
+_CACHE_MB: Final = 128
+"""Fits the smallest database node."""
+
+
+@dataclass(frozen=True, slots=True)
+class SiteOptions:
+    """What the user has typed about the application and its names."""
+
+    project: Path | None = None
+    domains: tuple[str, ...] = ()
+    dns_provider: str = ""
+    dns_zones: tuple[str, ...] = ()
+
+
+def describe_app(options: SiteOptions) -> ProjectDescription | None:
+    """Read the project's last commit, if there is a project.  Raises ProjectUnfit."""
+    if options.project is None:
+        return None
+    found = describe_project(read_project(options.project), _normalize_domains(options.domains))
+    if not found.command:
+        raise ProjectUnclear(
+            f"the last commit of {options.project} has no Procfile with a web command, and no "
+            "Django, Flask or FastAPI application.\nName the directory of your project. Or commit "
+            "a Procfile like `web: gunicorn shop:app`, or leave out --app and write [app] yourself."
+        )
+    return found
+
+
+def _normalize_domains(typed: tuple[str, ...]) -> list[str]:
+    """Names that are wrong stay as they are, because the rules of [entry] explain those."""
+    try:
+        return list(map(normalize_domain, typed))
+    except UnicodeError:
+        return list(typed)
+
+
+def build_entry_table(options: SiteOptions) -> dict[str, Any]:
+    """Return [entry] by its name, or nothing without a domain.  Raises RequestWrong."""
+    if options.dns_zones and not options.dns_provider:
+        raise RequestWrong("--dns-zone needs --dns", hint="flightmode init --help")
+    if options.dns_provider and not options.domains:
+        raise RequestWrong("--dns needs --domain", hint="flightmode init --help")
+    if not options.domains:
+        return {}
+    entry: dict[str, Any] = {"domains": options.domains}
+    if options.dns_provider:
+        zones = options.dns_zones or _guess_dns_zones(options.domains)
+        entry["dns"] = {"provider": options.dns_provider, "zones": zones}
+    return {"entry": entry}
+
+
+def _guess_dns_zones(domains: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the registered domains, by the copy of the Public Suffix List in the library."""
+    # Imported here, because it is large.
+    from tldextract import TLDExtract
+
+    split = TLDExtract(cache_dir=None, suffix_list_urls=())
+    names = _normalize_domains(domains)
+    labels = (split(each).suffix.count(".") + 2 for each in names)
+    zones = (".".join(each.split(".")[-n:]) for each, n in zip(names, labels, strict=True))
+    return tuple(dict.fromkeys(zones))
+
+
+def build_app_tables(found: ProjectDescription, project: Path, home: Path) -> dict[str, Any]:
+    """Return [app], [databases] and perhaps [cache].  `home` is the cluster's directory."""
+    app = {
+        "command": found.command,
+        "project": os.path.relpath(project.resolve(), home.resolve()),
+        "check_path": "/",
+        "secrets_file": SECRETS_FILE,
+        "build": " && ".join(found.build),
+        "migrate": " && ".join(dict.fromkeys(found.migrate)),
+        "workers": found.workers,
+        "run_once": found.run_once,
+        "packages": found.packages,
+        "python_packages": found.python_packages,
+        "frontend": found.frontend,
+        "static": found.static,
+        "environment": found.environment,
+    }
+    return {
+        "app": {key: value for key, value in app.items() if value},
+        "databases": {"app": {}},
+        **({"cache": {"memory_mb": _CACHE_MB}} if found.uses_redis else {}),
+        **({"proxy": _PROXY_TLS} if found.requires_tls else {}),
+    }
+
+
+def write_secrets(found: ProjectDescription, home: Path) -> None:
+    """Create the secrets file and the proxy's key, unless they exist.  Raises OSError."""
+    path = home / SECRETS_FILE
+    if not path.exists():
+        make_private_directory(path.parent)
+        write_private(path, "".join(f"{line}\n" for line in _render_secrets(found)))
+    if found.requires_tls and not (home / _PROXY_TLS["tls_key"]).exists():
+        # Only the same machine connects.  Nobody trusts this authority, so the key opens nothing.
+        leaf = CertificateAuthority.create("proxy").issue_node("proxy", (), days=CA_DAYS)
+        write_private(home / _PROXY_TLS["tls_key"], leaf.key)
+        write_private(home / _PROXY_TLS["tls_cert"], leaf.certificate)
+
+
+def _render_secrets(found: ProjectDescription) -> Iterator[str]:
+    yield "# Your application's secrets and settings. After an edit, run `flightmode provision`."
+    if found.generated:
+        yield "\n# These are new. If you move a running site, put its values here instead."
+        yield from (f"{name}={secrets.token_hex(32)}" for name in found.generated)
+    if found.needed:
+        yield "\n# The application does not start without these. Remove the #, and add the value."
+        yield from (f"#{name}=" for name in found.needed)
+    if found.optional:
+        yield "\n# The project also reads these. Its own documentation says which you need."
+        yield fill(", ".join(found.optional), 100, initial_indent="# ", subsequent_indent="# ")

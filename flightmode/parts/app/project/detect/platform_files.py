@@ -1,0 +1,129 @@
+"""Reads what a project declares for containers and for other platforms: commands and variables."""
+
+import json
+import re
+import shlex
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+import yaml
+
+from flightmode.errors import ProjectUnfit
+from flightmode.parts.app.project.files import ProjectFiles, find_nested_table
+
+_COMPOSE: Final = re.compile(r"(docker-)?compose([.-]prod(uction)?)?\.ya?ml")
+_PLATFORMS: Final = re.compile(r"app\.json|heroku\.yml|render\.yaml|(nixpacks|fly)\.toml|\.do/.*ml")
+_SERVER: Final = re.compile(r"(gunicorn|uvicorn|hypercorn|daphne|granian) ")
+_WORKER: Final = re.compile(
+    r"celery .*\b(worker|beat)\b|(rq worker|dramatiq|arq|huey_consumer)\b"
+    r"|python3? manage\.py (rqworker|rqscheduler|qcluster|run_huey|rundramatiq|db_worker)\b"
+)
+_NOT_PORTABLE: Final = re.compile(r"""[\s="':]/\w|\$(?!\{?PORT\b)|--reload|[;&|\n]""")
+"""Paths, hosts and variables that only the container has, and commands for development."""
+
+
+def find_server_command(project: ProjectFiles) -> tuple[str, str] | None:
+    """Return a file and its command for the web server, if that also works outside a container."""
+    every = ((path, text) for path, _, text in _list_commands(project) if _SERVER.match(text))
+    return next(every, None)
+
+
+def find_worker_commands(project: ProjectFiles) -> dict[str, str]:
+    """Return the commands of well-known task queues, by the name of their service."""
+    workers = dict[str, str]()
+    for _, name, command in _list_commands(project):
+        if _WORKER.match(command) and command not in workers.values():
+            workers.setdefault(name, command)
+    return workers
+
+
+def _list_commands(project: ProjectFiles) -> Iterator[tuple[str, str, str]]:
+    """Yield the file, the process and the command.  Files for production come first."""
+    run = find_nested_table(_read_document(project, "heroku.yml"), "run")
+    every = [("heroku.yml", name, each) for name, each in run.items()]
+    start = find_nested_table(_read_document(project, "nixpacks.toml"), "start")
+    every.append(("nixpacks.toml", "web", start.get("cmd")))
+    last = dict(_parse_dockerfile_stages(project)[-1])
+    parts = (_format_command(last.get(each, "")) for each in ("ENTRYPOINT", "CMD"))
+    entry, arguments = parts
+    every.append(("Dockerfile", "web", f"{entry} {arguments}" if _SERVER.match(f"{entry} ") else arguments))
+    for path in sorted(filter(_COMPOSE.fullmatch, project.list_paths()), key=lambda e: "prod" not in e):
+        services = find_nested_table(_read_document(project, path), "services")
+        every += ((path, name, each) for name, each in services.items())
+    for path, name, value in every:
+        command = _format_command(value.get("command") if isinstance(value, dict) else value)
+        if not _NOT_PORTABLE.search(command):
+            yield path, str(name), command
+
+
+def _format_command(value: object) -> str:
+    if isinstance(value, str) and value.startswith("["):
+        with suppress(ValueError):  # Docker too gives such a line to the shell.
+            value = json.loads(value)
+    if isinstance(value, list):
+        words = list(map(str, value))
+        is_shell = len(words) == 3 and words[0].endswith("sh") and words[1] == "-c"
+        value = words[-1] if is_shell or len(words) == 1 else shlex.join(words)
+    return value.strip().removeprefix("exec ") if isinstance(value, str) else ""
+
+
+def find_production_value(project: ProjectFiles, name: str) -> str:
+    """Return a variable's value for production.  Compose files are mostly for development."""
+    stage = _parse_dockerfile_stages(project)[-1]
+    # Python's official image sets this variable itself.
+    images = (re.search(r"\bpython:(\d[\d.]*)", text) for word, text in stage if word == "FROM")
+    lines = [f"PYTHON_VERSION={each[1]}" for each in images if each]
+    lines += (text for word, text in stage if word == "ENV")
+    pattern = rf"""(?<!\S){re.escape(name)}[= ]["']?([^\s"']*)"""
+    values = [each for line in lines for each in re.findall(pattern, line)][-1:]
+    for path in filter(_PLATFORMS.fullmatch, project.list_paths()):
+        values += _search_values(_read_document(project, path), name, set())
+    return next((each for each in values if each and "$" not in each), "")
+
+
+def _search_values(node: object, name: str, seen: set[int]) -> Iterator[str]:
+    """Platforms write NAME: VALUE, NAME: {value: VALUE}, or {key: NAME, value: VALUE}."""
+    if not isinstance(node, dict | list) or id(node) in seen:
+        return
+    seen.add(id(node))
+    if isinstance(node, dict):
+        value = node if node.get("key") == name else node.get(name)
+        value = value.get("value") if isinstance(value, dict) else value
+        if isinstance(value, str | int):
+            yield str(value)
+        node = [each for key, each in node.items() if key != "environments"]
+    for each in node:
+        yield from _search_values(each, name, seen)
+
+
+def has_node_stage(project: ProjectFiles) -> bool:
+    """Whether the Dockerfile builds something with Node.js or Bun before its last stage."""
+    lines = (text for stage in _parse_dockerfile_stages(project)[:-1] for word, text in stage if word == "FROM")
+    return any(re.search(r"(^|[ /])(node|bun)[:@ ]", each) for each in lines)
+
+
+def _parse_dockerfile_stages(project: ProjectFiles) -> list[list[tuple[str, str]]]:
+    """Return the Dockerfile's stages.  There is at least one."""
+    try:
+        text = re.sub(r"(?m)^\s*#.*\n", "", project.read_text("Dockerfile"))
+    except ProjectUnfit:
+        return [[]]
+    stages: list[list[tuple[str, str]]] = [[]]
+    for word, rest in re.findall(r"(?m)^[ \t]*(\w+)[ \t]+(.*)", re.sub(r"\\[ \t]*\n", " ", text)):
+        if word.upper() == "FROM":
+            stages.append([])
+        stages[-1].append((word.upper(), rest.strip()))
+    return stages
+
+
+def _read_document(project: ProjectFiles, path: str) -> dict[str, Any]:
+    """A deploy does not need these files, so one that can't be read declares nothing."""
+    try:
+        if path.endswith(".toml"):
+            return project.read_toml(path)
+        if path.endswith(".json"):
+            return project.read_json(path)
+        return find_nested_table(yaml.safe_load(project.read_text(path)))
+    except (ProjectUnfit, yaml.YAMLError, ValueError, RecursionError):
+        return {}

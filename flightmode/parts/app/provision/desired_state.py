@@ -1,0 +1,49 @@
+"""Adds the application to the desired state of its machines.  Pure."""
+
+from dataclasses import replace
+
+from flightmode.config import Config
+from flightmode.config.app import app_machines
+from flightmode.model import app_paths
+from flightmode.parts.app.provision.environment import render_environment_file
+from flightmode.parts.app.provision.units import RUN_SCRIPT, SLICE, render_app_units, render_slice_unit
+from flightmode.provision.desired_state import (
+    PROXY,
+    PUBLIC,
+    UNITS,
+    DesiredFile,
+    DesiredHost,
+    HostBundle,
+    HostRole,
+    Ownership,
+)
+
+_ROOT_S = Ownership(0o755, "root:root")
+
+
+def add_app(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredHost:
+    """Add the user, the packages, the units and the environment."""
+    if host.name not in app_machines(config):
+        return host
+    is_node = host.role is not HostRole.APP
+    limits = DesiredFile(f"{UNITS}/{SLICE}", render_slice_unit(beside_database=is_node).encode(), PUBLIC)
+    units = render_app_units(config).items()
+    return replace(
+        host,
+        # `flightmode run` needs D-Bus, which a minimal image lacks.
+        packages=tuple(dict.fromkeys((*host.packages, "dbus", *config.app.packages))),
+        directories={
+            **host.directories,
+            **dict.fromkeys((app_paths.DIRECTORY, app_paths.ROOT, app_paths.RELEASES), _ROOT_S),
+            app_paths.HOME: Ownership(0o700, f"{app_paths.USER}:{app_paths.USER}"),
+        },
+        files=(*host.files, limits, DesiredFile(app_paths.RUN, RUN_SCRIPT.encode(), _ROOT_S)),
+        app_files=(
+            DesiredFile(
+                app_paths.ENVIRONMENT, render_environment_file(bundle.environment), Ownership(0o600, "root:root")
+            ),
+            *(DesiredFile(f"{UNITS}/{name}", text.encode(), PUBLIC) for name, text in units),
+        ),
+        # A node's proxy comes with the application, also without an entry.
+        entry_ports={**host.entry_ports, config.proxy.port: PROXY} if is_node else host.entry_ports,
+    )

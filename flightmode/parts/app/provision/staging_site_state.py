@@ -1,0 +1,71 @@
+"""Prepares the machine of the staging site, and removes the site again.  Pure.
+
+The site's own units and its environment depend on the copy, so `deploy --staging` installs them.
+"""
+
+from dataclasses import replace
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.config.staging_site import find_staging_machine
+from flightmode.model.app_paths import STAGING
+from flightmode.parts.app.provision import staging_site_units
+from flightmode.provision.desired_state import (
+    PUBLIC,
+    UNITS,
+    DesiredFile,
+    DesiredHost,
+    HostBundle,
+    Ownership,
+    unit_files,
+)
+
+_OF_ROOT: Final = Ownership(0o755, "root:root")
+
+LIST_UNITS: Final = f"ls {UNITS} | sed -n '/^{STAGING.prefix}-.*[.]service$/p'"
+"""Prints the site's units.  Those of the staging copy have no dash after the prefix."""
+
+REMOVE_UNITS: Final = f"""systemctl stop {STAGING.slice}
+[ -z "$units" ] || systemctl disable --quiet --now $units
+systemctl reset-failed '{STAGING.prefix}-*' 2>/dev/null || true
+(cd {UNITS} && rm -f $units)"""
+"""Ends all of the site's processes, and removes the units in `$units`."""
+
+REMOVAL: Final = f"""set -e
+units=$({LIST_UNITS})
+{REMOVE_UNITS}
+rm -f {UNITS}/{STAGING.slice}
+systemctl daemon-reload
+rm -rf --one-file-system {STAGING.root} {STAGING.home} {STAGING.deploy_dir}
+! getent passwd {STAGING.user} >/dev/null || userdel {STAGING.user}
+rm -rf {STAGING.directory}
+"""
+"""Deletes all of the site.  The directory goes last: it tells a repeated run that work is left."""
+
+
+def add_staging_site(config: Config, host: DesiredHost, _: HostBundle) -> DesiredHost:
+    """Add the site's directories, its firewall and its limits."""
+    if host.name != find_staging_machine(config):
+        return host
+    files = (
+        *unit_files({staging_site_units.FIREWALL_UNIT: staging_site_units.render_firewall_unit(config)}),
+        DesiredFile(
+            staging_site_units.RULES,
+            staging_site_units.render_firewall_rules(config).encode(),
+            PUBLIC,
+            (staging_site_units.FIREWALL_UNIT,),
+        ),
+        DesiredFile(f"{UNITS}/{STAGING.slice}", staging_site_units.SLICE_UNIT.encode(), PUBLIC),
+    )
+    cache = () if config.cache.memory_mb is None else (f"{config.cache.server}-server",)
+    return replace(
+        host,
+        packages=tuple(dict.fromkeys((*host.packages, *cache))),
+        directories={
+            **host.directories,
+            **dict.fromkeys((STAGING.directory, STAGING.root, STAGING.releases_dir), _OF_ROOT),
+            STAGING.home: Ownership(0o700, f"{STAGING.user}:{STAGING.user}"),
+        },
+        files=(*host.files, *files),
+        units=(*host.units, staging_site_units.FIREWALL_UNIT),
+    )

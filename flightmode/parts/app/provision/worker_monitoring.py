@@ -1,0 +1,91 @@
+"""Adds what watches the application's workers and files to its machines.  Pure."""
+
+import inspect
+from dataclasses import replace
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.config.app import app_machines
+from flightmode.machine import home_scan
+from flightmode.model import app_paths, app_report
+from flightmode.parts.app.provision.units import STOP_LINE, render_sandbox
+from flightmode.parts.app.provision.worker_script import WORKER_SCRIPT, render_exit_hooks
+from flightmode.provision.desired_state import (
+    PUBLIC,
+    UNITS,
+    DesiredFile,
+    DesiredHost,
+    HostBundle,
+    Ownership,
+    unit_files,
+)
+
+SCAN_TIMER: Final = "flightmode-files.timer"
+_SCAN_UNIT: Final = "flightmode-files.service"
+_SCAN_PROGRAM: Final = f"{app_paths.DIRECTORY}/scan-home"
+_DROP_INS: Final = f"{UNITS}/{app_paths.worker_unit('')}.d"
+"""systemd applies these to every unit whose name begins with `flightmode-worker-`."""
+AT_BOOT: Final = "/etc/tmpfiles.d/flightmode-leases.conf"
+
+_TIMER: Final = """[Unit]
+Description=Flightmode: looks for files that only this machine has, every ten minutes
+
+[Timer]
+OnActiveSec=1
+OnUnitInactiveSec=10min
+AccuracySec=5
+
+[Install]
+WantedBy=timers.target
+"""
+
+REMOVAL: Final = f"""set -e
+[ ! -e {UNITS}/{SCAN_TIMER} ] || systemctl disable --quiet --now {SCAN_TIMER}
+rm -rf {UNITS}/{SCAN_TIMER} {UNITS}/{_SCAN_UNIT} {_DROP_INS} {AT_BOOT}
+rm -rf {app_report.LEASES} /run/{app_report.RUNTIME} /run/{app_report.SCAN_RUNTIME}
+"""
+"""A command that removes all of it, after the workers have stopped."""
+
+
+def _render_scan_unit(config: Config) -> str:
+    """Only the application's user can read its home.  The scan gets no secret and no network."""
+    result = f"/run/{app_report.SCAN_RUNTIME}/{app_report.SCAN}"
+    return f"""[Unit]
+Description=Flightmode: looks for files that only this machine has
+
+[Service]
+Type=oneshot
+ExecStart=/usr/bin/python3 -I -S {_SCAN_PROGRAM} {app_paths.HOME} {result}
+TimeoutStartSec=120
+Nice=19
+IOSchedulingClass=idle
+LogLevelMax=notice
+SyslogLevel=warning
+{render_sandbox(config)}EnvironmentFile=
+ReadWritePaths=
+RestrictAddressFamilies=none
+RuntimeDirectory={app_report.SCAN_RUNTIME}
+RuntimeDirectoryPreserve=yes
+"""
+
+
+def add_worker_watch(config: Config, host: DesiredHost, _: HostBundle) -> DesiredHost:
+    """Add the workers' script and hooks, the directory of their leases, and the scan."""
+    if host.name not in app_machines(config):
+        return host
+    proxy_user, of_root = host.proxy_user, Ownership(0o755, "root:root")
+    files = (
+        DesiredFile(app_report.SCRIPT, WORKER_SCRIPT.encode(), of_root),
+        DesiredFile(f"{_DROP_INS}/exits.conf", render_exit_hooks(STOP_LINE).encode(), PUBLIC),
+        DesiredFile(_SCAN_PROGRAM, inspect.getsource(home_scan).encode(), PUBLIC),
+        DesiredFile(f"{UNITS}/{_SCAN_UNIT}", _render_scan_unit(config).encode(), PUBLIC),
+        DesiredFile(AT_BOOT, f"d {app_report.LEASES} 0755 {proxy_user} {proxy_user}\n".encode(), PUBLIC),
+        *unit_files({SCAN_TIMER: _TIMER}),
+    )
+    leases = Ownership(0o755, f"{proxy_user}:{proxy_user}")
+    return replace(
+        host,
+        directories={**host.directories, _DROP_INS: of_root, app_report.LEASES: leases},
+        files=(*host.files, *files),
+        units=(*host.units, SCAN_TIMER),
+    )

@@ -1,0 +1,108 @@
+"""Looks at the application on this machine: its release, its workers, and its scanned files.
+
+Any user may.  It needs no D-Bus: processes come from /proc, and each worker records its own exits.
+"""
+
+import json
+import os
+import re
+import stat
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from flightmode.model import app_paths, app_report
+from flightmode.model.app_report import AppReport, LocalFiles
+from flightmode.parts.app.rules.worker_crashes import WorkerFacts, assess_worker, parse_exits
+
+_UNIT: Final = re.compile(r"/flightmode-worker-([a-z0-9_-]+)\.service(?:/|$)", re.M)
+_MOST_BYTES: Final = 16384
+_SCAN_LASTS_S: Final = 3600.0
+
+
+class AppWatcher:
+    """Remembers only when it last saw each worker's process."""
+
+    def __init__(self, root: Path = Path("/")) -> None:
+        self._root = root
+        self._seen_s: dict[str, float] = {}
+
+    def read_report(self) -> AppReport | None:
+        """Look once.  Returns None on a machine without an application."""
+        try:
+            return self._build_report() if self._resolve_path(app_paths.DIRECTORY).exists() else None
+        except OSError as failure:
+            return AppReport(problem=str(failure)[:200])
+
+    def read_uptime_s(self) -> float:
+        """Return the time since the boot, as the workers' units read it."""
+        return float(self._resolve_path("/proc/uptime").read_text().split()[0])
+
+    def _resolve_path(self, path: str) -> Path:
+        return self._root / path.removeprefix("/")
+
+    def _build_report(self) -> AppReport:
+        current = self._resolve_path(app_paths.CURRENT)
+        release = current.readlink().name if current.is_symlink() else ""
+        if not release:
+            self._seen_s.clear()
+        running, now_s, found = self._find_running_workers(), self.read_uptime_s(), []
+        for unit in sorted(self._resolve_path("/etc/systemd/system").glob(app_paths.worker_unit("*"))):
+            name = unit.stem.removeprefix("flightmode-worker-")
+            if name in running or name not in self._seen_s:
+                self._seen_s[name] = now_s
+            room = self._resolve_path(f"/run/{app_report.RUNTIME}/{unit.stem}")
+            runs_once = f"\nExecStart={app_report.SCRIPT} once " in unit.read_text(errors="replace")
+            facts = WorkerFacts(
+                name,
+                has_process=name in running,
+                seen_s=self._seen_s[name],
+                exits=parse_exits(_read_untrusted(room / app_report.EXITS)),
+                runs_once=runs_once,
+                has_begun=not runs_once or os.path.lexists(room / app_report.RUNNING),
+            )
+            found.append(assess_worker(facts, now_s))
+        return AppReport(release, tuple(found), self._read_file_scan(now_s))
+
+    def _find_running_workers(self) -> set[str]:
+        """Return the workers whose oldest process exists, and is not suspended."""
+        proc = self._resolve_path("/proc")
+        # With the mount option hidepid this fails.  Every worker would seem to be stopped.
+        (proc / "1/cgroup").read_bytes()
+        found: dict[str, list[tuple[int, int, bytes]]] = {}
+        for each in proc.glob("[0-9]*"):
+            with suppress(FileNotFoundError, ProcessLookupError):
+                if unit := _UNIT.search((each / "cgroup").read_text(errors="replace")):
+                    fields = (each / "stat").read_bytes().rpartition(b")")[2].split()
+                    state, began = fields[0], int(fields[19])
+                    found.setdefault(unit[1], []).append((began, int(each.name), state))
+        return {name for name, processes in found.items() if min(processes)[2] != b"T"}
+
+    def _read_file_scan(self, now_s: float) -> LocalFiles | None:
+        try:
+            text = _read_untrusted(self._resolve_path(f"/run/{app_report.SCAN_RUNTIME}/{app_report.SCAN}"))
+            scan = json.loads(text)
+            found = LocalFiles(
+                min(abs(int(scan["count"])), 10**9),
+                min(abs(int(scan["size_bytes"])), 10**13),
+                str(scan["example"]).encode(errors="replace").decode()[:200],
+                bool(scan["has_sqlite"]),
+                bool(scan["is_partial"]),
+            )
+            return found if now_s - scan["at_s"] < _SCAN_LASTS_S else None
+        except (OSError, ValueError, TypeError, KeyError, OverflowError, RecursionError):
+            return None
+
+
+def _read_untrusted(path: Path) -> str:
+    """Read a file that the application can replace.  Follows no link, and waits for no pipe."""
+    try:
+        number = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+    except FileNotFoundError:
+        return ""
+    try:
+        if not stat.S_ISREG(os.fstat(number).st_mode):
+            raise OSError(f"{path} is not a regular file")
+        return os.read(number, _MOST_BYTES).decode(errors="replace")
+    finally:
+        os.close(number)

@@ -1,0 +1,185 @@
+"""Collects what is true now, leaves out what the caller may not read, and renders it."""
+
+import asyncio
+from dataclasses import dataclass, replace
+from typing import Final
+
+from flightmode.api.routes.alerts import Alerts, ReadingStatus, build_alerts_answer, build_readings_answer
+from flightmode.api.routes.backups import Backups, build_backups_answer
+from flightmode.api.routes.operator_requests import read_leader_history
+from flightmode.api.routes.resource_limits import build_limits_answer
+from flightmode.api.routes.status import ClusterStatus, redact_status
+from flightmode.api.server.auth import KNOWN, OWNER, OWNER_OR_DEPUTY, CallerKind
+from flightmode.api.state.response_cache import KEPT_S
+from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence
+from flightmode.health.preflight import DAY_S
+from flightmode.health.preflight_facts import FlightExpectations, build_flight_facts
+from flightmode.model.first_aid import Remedy
+from flightmode.parts.dashboard.api import diagram_layout
+from flightmode.parts.dashboard.api.cached_source import CachedSource
+from flightmode.parts.dashboard.api.diagram_machines import collect_machines
+from flightmode.parts.dashboard.api.headline import build_headline, is_status_fresh, list_open_alerts
+from flightmode.parts.dashboard.api.preflight_readiness import (
+    ReadinessInputs,
+    ReadinessSummary,
+    build_preflight_answers,
+    run_readiness_checks,
+)
+from flightmode.parts.dashboard.api.render import render_template, run_in_render_thread
+from flightmode.parts.dashboard.api.restore_window import describe_restore_window
+from flightmode.parts.dashboard.api.sources import DashboardSources
+from flightmode.parts.drills.rules.preflight import DrillFacts
+from flightmode.parts.drills.store.records import DrillRecords
+from flightmode.parts.entry.rules.preflight import EntryPreflightFacts
+from flightmode.store import codec
+
+_PARTS: Final = ("headline", "alerts", "ready", "restore", "machines", "findings", "deeds")
+_MORE_PARTS: Final = ("application", "periods", "checks", "drills", "source")
+
+
+@dataclass(frozen=True, slots=True)
+class ViewerRights:
+    """What a caller may read.  It follows the rights of the API's other endpoints."""
+
+    names: bool
+    """The alerts, and the names of databases, roles and application machines."""
+    past: bool
+    """The record, the drills, first aid, and which checks pass."""
+    owner: bool
+    """The evidence of the checks, and the queries."""
+
+    @staticmethod
+    def for_caller_kind(kind: CallerKind) -> "ViewerRights":
+        return ViewerRights(kind in KNOWN, kind in OWNER_OR_DEPUTY, kind in OWNER)
+
+
+@dataclass(frozen=True, slots=True)
+class DashboardFacts:
+    """One moment, as one caller may see it.  None is unknown or withheld."""
+
+    wall_s: float
+    status: ClusterStatus | None
+    evidence: CustomerEvidence
+    backups: Backups | None
+    alerts: Alerts | None = None
+    measured: ReadinessInputs | None = None
+    expected: FlightExpectations | None = None
+    drills: DrillFacts | None = None
+    remedies: tuple[Remedy, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class RenderedView:
+    parts: dict[str, str]
+    """The HTML of each element, by its name."""
+    is_fresh: bool
+    state: str
+    """Changes when something has happened, so that the page asks for the past again."""
+
+
+class LiveView:
+    """Renders the present at most once at a time for each kind of caller."""
+
+    def __init__(self, means: DashboardSources) -> None:
+        self._means, now_s = means, means.face.now_s
+        self._alerts = CachedSource(self._read_alerts, now_s, KEPT_S)
+        self._backups = CachedSource(self._read_backups, now_s, 1.0)
+        self._measured = CachedSource(self._read_measurements, now_s, 5.0)
+        self._drills = CachedSource(self._read_drills, now_s, 3.0)
+        self._shown: dict[ViewerRights, tuple[float, asyncio.Task[RenderedView]]] = {}
+
+    async def render_cached(self, rights: ViewerRights) -> RenderedView:
+        now_s = self._means.face.now_s()
+        began_s, showing = self._shown.get(rights, (now_s, None))
+        if showing is None or (showing.done() and now_s - began_s >= KEPT_S):
+            showing = asyncio.create_task(self._collect_and_render(rights))
+            self._shown[rights] = now_s, showing
+        return await asyncio.shield(showing)
+
+    async def leader_readings(self) -> ReadingStatus | None:
+        """Return what the leader's steward has measured."""
+        measured, view = await self._measured.get(), self._means.face.view
+        if measured is None or view is None or view.store.state is None:
+            return None
+        leader = view.store.state.leader
+        return next((each for each in measured.readings.nodes if each.node == leader), None)
+
+    async def _collect_and_render(self, rights: ViewerRights) -> RenderedView:
+        facts = await self._collect_facts(rights)
+        return await run_in_render_thread(lambda: render_parts(facts, rights))
+
+    async def _collect_facts(self, rights: ViewerRights) -> DashboardFacts:
+        """The status is taken last, so that it is not older than a slow answer of etcd."""
+        means = self._means
+        backups, alerts, measured, drills = await asyncio.gather(
+            self._backups.get(),
+            self._alerts.get() if rights.names else _return_none(),
+            self._measured.get() if rights.past else _return_none(),
+            self._drills.get() if rights.past else _return_none(),
+        )
+        expected = await means.outside.preflight_expectations() if rights.past and means.outside else None
+        wall_s, status = means.face.wall_s(), means.cluster_status()
+        if not rights.names:
+            return DashboardFacts(wall_s, status and redact_status(status), NO_EVIDENCE, backups)
+        remedies = means.aid.current_remedies() if rights.past else ()
+        evidence = means.inbox.current_evidence()
+        return DashboardFacts(wall_s, status, evidence, backups, alerts, measured, expected, drills, remedies)
+
+    async def _read_alerts(self) -> Alerts:
+        face = self._means.face
+        people = () if face.view is None else face.view.policy.people
+        return await build_alerts_answer(self._means.sources, people, face.wall_s())
+
+    async def _read_backups(self) -> Backups:
+        sources = self._means.sources
+        return await build_backups_answer(sources.store, sources.cluster, self._means.face.wall_s())
+
+    async def _read_measurements(self) -> ReadinessInputs:
+        store, cluster = self._means.sources.store, self._means.sources.cluster
+        return ReadinessInputs(
+            await build_readings_answer(store, cluster),
+            await build_limits_answer(store, cluster, self._means.face.wall_s(), 0.0),
+            [codec.to_data(each) for each in await read_leader_history(store, cluster, 200)],
+        )
+
+    async def _read_drills(self) -> DrillFacts:
+        records = DrillRecords(self._means.sources.store, self._means.sources.cluster)
+        return DrillFacts((await records.read()).value, await records.read_history())
+
+
+async def _return_none() -> None:
+    return None
+
+
+def render_parts(facts: DashboardFacts, rights: ViewerRights) -> RenderedView:
+    """Render every part."""
+    status, restorable = facts.status, describe_restore_window(facts.backups, facts.wall_s)
+    machines = status and collect_machines(status, facts.evidence, restorable)
+    why_unseen = "etcd does not answer" if rights.names else "this needs a deputy's certificate"
+    values = {
+        "facts": facts,
+        "status": status,
+        "rights": rights,
+        "headline": build_headline(status, facts.alerts, why_unseen),
+        "alerts": list_open_alerts(facts.alerts),
+        "readiness": _readiness_if_allowed(facts),
+        "restorable": restorable,
+        "machines": machines,
+        "drawings": {"wide": diagram_layout.lay_out_wide(machines), "narrow": diagram_layout.lay_out_narrow(machines)}
+        if machines
+        else {},
+    }
+    parts: dict[str, str] = {name: render_template(name, **values) for name in (*_PARTS, *_MORE_PARTS)}
+    state = status and f"{status.state and status.state.term} {status.customers} {status.green}"
+    return RenderedView(parts, is_status_fresh(status), state or "")
+
+
+def _readiness_if_allowed(facts: DashboardFacts) -> ReadinessSummary | None:
+    """Return None without a fresh status, and for a caller who may not see the checks."""
+    status, entry, expected = facts.status, facts.evidence.entry, facts.expected
+    if status is None or not is_status_fresh(status) or expected is None:
+        return None
+    seen = None if entry is None else entry.seen
+    answers = build_preflight_answers(status, facts.alerts, facts.backups, facts.measured)
+    answers = replace(answers, entry=EntryPreflightFacts(seen) if expected.has_entry else None, drills=facts.drills)
+    return run_readiness_checks(build_flight_facts(answers, expected, facts.wall_s, facts.wall_s + DAY_S))

@@ -1,0 +1,201 @@
+"""The steps that a disaster drill adds to those of `provision`, and those that remove it.  Pure.
+
+The storage's key exists on one spare, in memory, and only while the restore runs.  The copy itself
+has no [backup], so it can't write to the storage after a reboot or a failover either.
+"""
+
+import io
+import shlex
+import tarfile
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from flightmode.config import Config, locations_of
+from flightmode.config.backup import Backup
+from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.derived_values import bootstrap_node_name
+from flightmode.model.configured_file import NamedFile
+from flightmode.model.member import NodeKind
+from flightmode.model.node_users import NODE_GROUP
+from flightmode.parts.drills.disaster.copy_config import SILENCED, STORAGE_CA, render_restore_toml
+from flightmode.parts.drills.disaster.spare_checks import MARK
+from flightmode.postgres.settings import quote_conf_value
+from flightmode.provision.desired_state import ETC, FENCE, STATE, UNITS, DesiredHost
+from flightmode.provision.from_backup import BackupStartPoint, insert_before_first_start, restore_step
+from flightmode.provision.postgres_packages import RequiredPackages, install_step, min_pgbackrest_version
+from flightmode.provision.referenced_files_plan import locate_on_host
+from flightmode.provision.step import HostPlan, ProvisionStep
+from flightmode.provision.symlink_safe_commands import render_as_user, render_in_data_parent
+from flightmode.provision.uninstall import KEPT, plan_uninstall, stop_units_command
+from flightmode.repository import ancestry_file
+from flightmode.repository.settings import PROGRAM
+
+RESTORE: Final = "restore production's backups, and delete the storage's key"
+"""The title of the step that prints when it began, in Unix time, and then the ancestry file."""
+ROOM: Final = Path("/run/flightmode-drill")
+TABLE: Final = "inet flightmode_drill"
+
+_RULES: Final = f"{ETC}/drill.nft"
+_UNIT: Final = "flightmode-drill-restore.service"
+_UNIT_FILE: Final = f"/run/systemd/system/{_UNIT}"
+_LOG: Final = f"{ROOM}.log"
+_DROP_IN: Final = f"[Service]\nExecStartPre=+/usr/sbin/nft -f {_RULES}\n"
+
+# systemd closes the firewall and deletes the key, also if the operator's command is gone by then.
+_RESTORE_UNIT: Final = f"""[Unit]
+Description=Flightmode: the restore of a disaster drill
+
+[Service]
+Type=oneshot
+RuntimeDirectory={ROOM.name}
+ExecStartPre=/usr/sbin/nft -f {ROOM}/rules.nft
+ExecStart=/bin/sh -e {ROOM}/restore.sh
+ExecStopPost=/usr/sbin/nft -f {_RULES}
+StandardOutput=null
+StandardError=append:{_LOG}
+"""
+
+
+def claim_command(name: str) -> str:
+    """Return a command that marks a machine as this copy's.  It fails if another was first."""
+    return f"mkdir {ETC} && echo {shlex.quote(name)} > {MARK} && sync {MARK} {ETC}"
+
+
+def render_firewall_rules(copy: Config, storage: Backup | None = None) -> str:
+    """Render rules that let PostgreSQL's user call the copy's nodes, and nothing else.
+
+    They stop what no setting can: foreign tables, dblink, and functions that send mail.  With
+    `storage`, the user may also call that port and resolve names, as pgBackRest must.
+    """
+    hosts = [each.host for each in copy.nodes.values()]
+    allowed = ["ct direction reply", 'oifname "lo"']
+    allowed += [f"{'ip6' if ':' in host else 'ip'} daddr {host}" for host in hosts]
+    if storage is not None and storage.kind is not BackupStorageKind.DIRECTORY:
+        of_s3 = storage.endpoint.partition(":")[2] or "443"
+        port = storage.port if storage.kind is BackupStorageKind.SFTP else of_s3
+        allowed += ["udp dport 53", f"tcp dport {{ 53, {port} }}"]
+    whose = f'meta skuid "{copy.postgres.user}"'
+    lines = [*(f"{each} accept" for each in allowed), "meta l4proto tcp reject with tcp reset"]
+    listed = "".join(f"    {whose} {each}\n" for each in (*lines, "reject"))
+    return f"""# Made by `flightmode drill disaster`.
+table {TABLE}
+delete table {TABLE}
+table {TABLE} {{
+  chain output {{
+    type filter hook output priority filter; policy accept;
+{listed}  }}
+}}
+"""
+
+
+def add_drill_steps(
+    production: Config,
+    copy: Config,
+    secrets: Mapping[str, str],
+    backup: BackupStartPoint,
+    plans: list[HostPlan],
+    ca_file: NamedFile | None = None,
+) -> list[HostPlan]:
+    """Add the firewall to each database node's plan, and the restore to the first one's."""
+    install = install_step(RequiredPackages((PROGRAM,), min_pgbackrest_version(copy.cluster.postgres_major)))
+    restore = _restore_step(production, copy, secrets, backup, ca_file)
+
+    def amended(plan: HostPlan) -> HostPlan:
+        if copy.nodes[plan.name].kind is NodeKind.WITNESS:
+            return plan
+        closed = replace(plan, steps=(_firewall_step(copy), *plan.steps))
+        is_first = plan.name == bootstrap_node_name(copy)
+        return insert_before_first_start(closed, install, restore) if is_first else closed
+
+    return [amended(each) for each in plans]
+
+
+def _firewall_step(copy: Config) -> ProvisionStep:
+    """The fence is PostgreSQL's parent, and does not start without the rules."""
+    home = f"{UNITS}/{FENCE}.d"
+    drop_in = f"mkdir -p {home} && printf %s {shlex.quote(_DROP_IN)} > {home}/drill.conf"
+    command = f"cat > {_RULES} && {drop_in} && sync {_RULES} {home}/drill.conf {home}"
+    return ProvisionStep("keep PostgreSQL from calling other machines", command, render_firewall_rules(copy).encode())
+
+
+def _restore_step(
+    production: Config, copy: Config, secrets: Mapping[str, str], backup: BackupStartPoint, ca_file: NamedFile | None
+) -> ProvisionStep:
+    name = bootstrap_node_name(copy)
+    data_dir, user = locations_of(copy, name).data_dir, shlex.quote(copy.postgres.user)
+    # What production has set with ALTER SYSTEM came with the data, and overrides flightmode.toml.
+    silenced = "".join(f"\n{key} = {quote_conf_value(value)}" for key, value in SILENCED.items())
+    auto = shlex.quote(str(data_dir / "postgresql.auto.conf"))
+    silence = f"printf '%s\\n' {shlex.quote(silenced)} >> {auto} && sync {auto}"
+    # The restore trusts the operator's file, and one that was put on the spare by hand.
+    by_hand = shlex.quote(locate_on_host(ca_file) if ca_file else "")
+    script = f"""cp -p {ETC}/secrets/* {ROOM}/secrets/
+[ ! -f {by_hand} ] || cat {by_hand} >> {ROOM}/{STORAGE_CA}
+install -d -o {user} -m 0700 {ROOM}/state
+chown {user} {ROOM}/secrets/*
+chgrp {NODE_GROUP} {ROOM}/secrets
+chmod 0750 {ROOM}/secrets
+export FLIGHTMODE_CONFIG={ROOM}/flightmode.toml
+{restore_step(copy, name, backup).command}
+{render_as_user(copy.postgres.user, silence)}
+"""
+    files = {
+        "flightmode.toml": render_restore_toml(production, copy, ROOM),
+        "rules.nft": render_firewall_rules(copy, production.backup),
+        "restore.sh": script,
+        **{f"secrets/{key}": f"{value}\n" for key, value in secrets.items()},
+    }
+    if ca_file is not None and ca_file.content is not None:
+        files[STORAGE_CA] = f"{ca_file.content.decode()}\n"
+    command = f"""set -e
+printf %s {shlex.quote(_RESTORE_UNIT)} > {_UNIT_FILE}
+systemctl daemon-reload
+trap 'rm -rf {ROOM} {_LOG}' EXIT
+install -d -m 0755 {ROOM}
+install -d -m 0700 {ROOM}/secrets
+install -m 0600 /dev/null {_LOG}
+tar -xmf - -C {ROOM}
+date +%s.%N
+systemctl start --quiet {_UNIT} 2>/dev/null || {{
+    if [ -s {_LOG} ]; then cat {_LOG}; else journalctl --no-pager -n 4 -u {_UNIT}; fi >&2
+    exit 1
+}}
+{render_as_user(copy.postgres.user, shlex.join(["cat", str(data_dir / ancestry_file.NAME)]))}
+"""
+    return ProvisionStep(RESTORE, command, _pack_files(files), tells=True, lasts=True)
+
+
+def _pack_files(files: Mapping[str, str]) -> bytes:
+    """Pack files for a step's input, because everybody on the host can see its arguments."""
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as archive:
+        for name, text in files.items():
+            member = tarfile.TarInfo(name)
+            member.size, member.mode = len(text.encode()), 0o600
+            archive.addfile(member, io.BytesIO(text.encode()))
+    return packed.getvalue()
+
+
+def plan_copy_removal(host: DesiredHost) -> HostPlan:
+    """Plan to remove the copy from a machine that has its mark, with all of its data.
+
+    The mark goes with the settings, after the data.  So an interrupted removal can be repeated.
+    """
+    *first, programs = (each for each in plan_uninstall(host).steps if each.title != KEPT)
+    # The log may quote rows.  Tablespaces, clones and the restore are all beside the data.
+    remove = "rm -rf --one-file-system"
+    gone = f"{remove} {STATE} {STATE}-* {ROOM} {_LOG} {_UNIT_FILE}"
+    if host.data_dir:
+        data = render_in_data_parent(host.data_dir, host.postgres_user, f'{remove} "$data" "$data".*')
+        gone = f"{{ {data}; }} && {gone}"
+    opening = f"! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}"
+    steps = (
+        ProvisionStep("stop the restore", stop_units_command((_UNIT,))),
+        *first,
+        ProvisionStep("delete the data", gone, lasts=True),
+        ProvisionStep("let PostgreSQL's user call other machines again", opening),
+        programs,
+    )
+    return HostPlan(host.name, (), steps)

@@ -1,0 +1,113 @@
+"""The state of a host's web entry: a read-only script, and the parser of its output.  Pure."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from flightmode.model import nginx
+from flightmode.model.entry_settings import DIRECTORY
+from flightmode.model.processes import CURRENT
+from flightmode.parts.entry.provision.units import DEBIAN_HAPROXY, HAPROXY, TABLE
+from flightmode.provision.desired_state import UNITS, DesiredHost
+
+
+@dataclass(frozen=True, slots=True)
+class PortHolder:
+    """A process that listens on a port."""
+
+    port: int
+    unit: str
+    program: str
+
+
+@dataclass(frozen=True, slots=True)
+class EntryHostFacts:
+    """What a host has of an entry, and what is in its way."""
+
+    is_installed: bool = False
+    """Whether any part of an entry is there."""
+    lacks_rules: bool = False
+    """Whether the rules for the peer port are not loaded."""
+    release_predates: bool = False
+    """Whether the installed release knows no [entry]."""
+    debian_unit: str = ""
+    """`masked`, `used` if it runs or starts at boot, or empty."""
+    holders: tuple[PortHolder, ...] = ()
+    has_foreign_nginx: bool = False
+    """Whether an nginx runs under Debian's unit name, or has its path and no package."""
+    callers: tuple[str, ...] = ()
+    """The other machines that use the application's port, as long as it is open."""
+
+
+def build_facts_script(wanted: DesiredHost) -> str:
+    """A shell script that prints a line for each fact.
+
+    Every host is asked whether it has an entry, because flightmode.toml may no longer say so.
+    """
+    module = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/entry.py"
+    of_all = f"""[ ! -e {DIRECTORY} ] && [ ! -e {UNITS}/{HAPROXY} ] || echo "entry installed"
+[ ! -e {CURRENT} ] || ls {module} >/dev/null 2>&1 || echo "entry predates"
+"""
+    if not wanted.entry_ports:
+        return of_all
+    return f"""{of_all}nft list table {TABLE} >/dev/null 2>&1 || echo "entry open"
+enabled=$(systemctl is-enabled {DEBIAN_HAPROXY} 2>/dev/null)
+if [ "$enabled" = masked ]; then echo "entry debian masked"
+elif [ "$enabled" = enabled ] || systemctl is-active --quiet {DEBIAN_HAPROXY}; then
+    echo "entry debian used"
+fi
+! systemctl is-active --quiet {nginx.DEBIAN_UNIT} || echo "entry nginx"
+[ ! -e {nginx.PROGRAM} ] || dpkg -S {nginx.PROGRAM} >/dev/null 2>&1 || echo "entry nginx"
+{_list_clients_script(wanted.closed_port)}{port_holders_script("entry", wanted.entry_ports)}"""
+
+
+def _list_clients_script(port: int) -> str:
+    """Closed connections count for a minute, so a load balancer's health checks show too."""
+    if not port:
+        return ""
+    return f"""nft list table {TABLE} 2>/dev/null | grep -q "dport {port} reject" ||
+    ss -Htn state connected "sport = :{port}" 2>/dev/null |
+    awk '{{ print "entry caller", $(NF - 1), $NF }}'
+"""
+
+
+def _parse_address(end: str) -> str:
+    """Return the address of one end of a connection, as `ss` prints it."""
+    bare = end.rpartition(":")[0].partition("%")[0].strip("[]")
+    return bare.removeprefix("::ffff:")
+
+
+def port_holders_script(part: str, ports: Iterable[int]) -> str:
+    """A shell script that prints `PART holder PORT UNIT PROGRAM` for each listening process."""
+    return f"""for port in {" ".join(map(str, ports))}; do
+    for pid in $(ss -Hltnp "sport = :$port" 2>/dev/null | grep -oE 'pid=[0-9]+' | cut -c5-); do
+        program=$(cat "/proc/$pid/comm" 2>/dev/null) || continue
+        unit=$(grep -oE '[^/]+[.]service' "/proc/$pid/cgroup" 2>/dev/null | tail -n 1)
+        echo "{part} holder $port ${{unit:--}} $program"
+    done
+done
+"""
+
+
+def parse_facts(answer: str) -> EntryHostFacts:
+    """Parse the output of `build_facts_script`.  Other lines are ignored."""
+    words, debian, holders = set[str](), "", list[PortHolder]()
+    callers = set[str]()
+    for line in answer.splitlines():
+        match line.split():
+            case ["entry", "holder", port, unit, *program]:
+                holders.append(PortHolder(int(port), unit.removeprefix("-"), " ".join(program)))
+            case ["entry", "caller", own, other]:
+                callers |= {_parse_address(other)} - {_parse_address(own)}
+            case ["entry", "debian", state]:
+                debian = state
+            case ["entry", word]:
+                words.add(word)
+    return EntryHostFacts(
+        is_installed="installed" in words,
+        lacks_rules="open" in words,
+        release_predates="predates" in words,
+        debian_unit=debian,
+        holders=tuple(dict.fromkeys(holders)),
+        has_foreign_nginx="nginx" in words,
+        callers=tuple(sorted(each for each in callers if not each.startswith("127."))),
+    )

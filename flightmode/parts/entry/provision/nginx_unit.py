@@ -1,0 +1,77 @@
+"""Adds nginx to each host that has a web entry.  Pure."""
+
+from dataclasses import replace
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.model import app_paths, entry_settings, nginx
+from flightmode.parts.entry.provision.units import HAPROXY, RUN_DIR
+from flightmode.parts.entry.rules.nginx_config import render_nginx_config
+from flightmode.provision.desired_state import ETC, PUBLIC, DesiredFile, DesiredHost, HostBundle, unit_files
+from flightmode.provision.systemd_units import render_sandbox_options
+
+PACKAGE: Final = "nginx"
+CONFIG: Final = f"{ETC}/nginx.conf"
+
+
+def add_nginx(_config: Config, host: DesiredHost, _bundle: HostBundle) -> DesiredHost:
+    """Add the package, the configuration and the unit.  It starts before HAProxy."""
+    if not host.has_entry:
+        return host
+    text = render_nginx_config(RUN_DIR, nginx.BODIES_DIR, app_paths.ROOT, app_paths.STAGING.root)
+    at = host.units.index(HAPROXY)
+    return replace(
+        host,
+        packages=(*host.packages, PACKAGE),
+        files=(
+            *host.files,
+            DesiredFile(CONFIG, text.encode(), PUBLIC, (nginx.UNIT,)),
+            *unit_files({nginx.UNIT: render_nginx_unit()}),
+        ),
+        units=(*host.units[:at], nginx.UNIT, *host.units[at:]),
+    )
+
+
+def render_nginx_unit() -> str:
+    """Render the unit.  nginx shares HAProxy's user for the sockets, but has no network.
+
+    It counts as started only when it listens.  It finishes its requests when it stops, and HAProxy
+    holds new ones meanwhile.
+    """
+    user, last_socket = entry_settings.USER, f"{RUN_DIR}/{nginx.FILES_SOCKET}"
+    return f"""[Unit]
+Description=Flightmode: nginx, for static files and request bodies of unknown length
+Before={HAPROXY}
+StartLimitIntervalSec=0
+
+[Service]
+Type=simple
+ExecStartPre=/usr/bin/find {RUN_DIR} -name nginx-*.sock -delete
+ExecStart={nginx.PROGRAM} -c {CONFIG}
+ExecStartPost=/bin/sh -c 'until [ -S {last_socket} ]; do sleep 0.05; done'
+TimeoutStartSec=30
+KillMode=mixed
+KillSignal=SIGQUIT
+TimeoutStopSec=8
+Restart=always
+RestartSec=1
+User={user}
+StateDirectory={nginx.BODIES_DIR.removeprefix("/var/lib/")}
+StateDirectoryMode=0700
+RuntimeDirectory={user}
+RuntimeDirectoryMode=0700
+RuntimeDirectoryPreserve=yes
+# The entry's keys are in these two places.
+InaccessiblePaths={entry_settings.DIRECTORY}
+TemporaryFileSystem=/var/lib:ro
+BindPaths={nginx.BODIES_DIR}
+LimitNOFILE=32768
+MemoryMax=20%
+CapabilityBoundingSet=
+PrivateDevices=yes
+RestrictNamespaces=yes
+RestrictAddressFamilies=AF_UNIX
+{render_sandbox_options()}
+[Install]
+WantedBy=multi-user.target
+"""

@@ -1,0 +1,65 @@
+"""The routes through which facts reach the record: the steward's request, and deploys."""
+
+from dataclasses import dataclass
+from typing import Literal
+
+from pydantic import BaseModel, Field, RootModel
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+
+from flightmode.api.routes import bodies
+from flightmode.api.server.auth import caller_of
+from flightmode.api.state.agent_state import AgentStateReader
+from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.errors import RecordUnavailable
+from flightmode.model.history_record import HistoryEvent, HistoryEventKind
+from flightmode.model.record_news import RecordNews, RecordNewsRequest
+from flightmode.parts.history.api.change_tracker import ChangeTracker
+from flightmode.store import codec
+
+
+class AskedBody(RootModel[RecordNewsRequest]):
+    """A steward's request for news."""
+
+
+class NewsAnswer(RootModel[RecordNews]):
+    """What a steward records."""
+
+
+class DeployBody(BaseModel):
+    """A step of a deploy or a rollback."""
+
+    id: str = Field(pattern=r"^[0-9a-f]{1,32}$", description="The same for all steps of one run.")
+    kind: Literal["deploy", "rollback"]
+    step: Literal["began", "done", "failed"]
+    release: str = Field(default="", pattern=r"^[\w.+-]{0,80}$", description="Empty for a command of your own.")
+
+
+@dataclass(frozen=True, slots=True)
+class RecordIngestRoutes:
+    """Handles /record/news and /record/deploys."""
+
+    face: AgentStateReader
+    changes: ChangeTracker | None
+    inbox: ReportInbox
+
+    async def record_news(self, request: Request) -> Response:
+        asked = (await bodies.parse_body(request, AskedBody)).root
+        news = self._require_change_tracker().collect_changes(asked, caller_of(request).name)
+        return Response(codec.dump(news), media_type="application/json")
+
+    async def record_deploy(self, request: Request) -> Response:
+        body, who = await bodies.parse_body(request, DeployBody), caller_of(request).name
+        self.inbox.record_deploy(body.id, has_ended=body.step != "began")
+        to = f" {'of' if body.kind == 'deploy' else 'to'} {body.release}" if body.release else ""
+        text = f"the {body.kind}{to} {'is done' if body.step == 'done' else body.step}"
+        key, wall_s = f"deploy:{body.id}:{body.step}", self.face.wall_s()
+        self._require_change_tracker().add_event(
+            HistoryEvent(wall_s, HistoryEventKind.DEPLOY, text, "", body.kind, key, "", body.release, body.step, who)
+        )
+        return JSONResponse({}, 202)
+
+    def _require_change_tracker(self) -> ChangeTracker:
+        if self.changes is None:
+            raise RecordUnavailable("this node keeps no record")
+        return self.changes

@@ -1,0 +1,157 @@
+"""Runs pg_waldump over a range of WAL, a few segments at a time."""
+
+import asyncio
+import struct
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from flightmode import process
+from flightmode.errors import PostgresCommandFailed
+from flightmode.model.backup_archive import AT_ONCE, WalSegment
+from flightmode.model.lsn import Lsn
+from flightmode.parts.undo.changes.catalogs import CatalogHistory
+from flightmode.parts.undo.changes.wal_record import WalRecord, read_wal_record
+from flightmode.parts.undo.changes.waldump_parser import MANAGERS, CommittedTransaction, TransactionTally, last_lsn
+from flightmode.postgres.settings import PostgresConfig
+from flightmode.postgres.system import files
+
+_BATCH_BYTES: Final = 64 << 20
+_ENVIRONMENT: Final = {"LC_ALL": "C", "TZ": "UTC"}
+
+Provide = Callable[[int, Path], Awaitable[str | None]]
+"""Writes the segment with a number to a file.  Returns None, or why it can't be had."""
+
+
+@dataclass(frozen=True, slots=True)
+class WalGap:
+    """A range of WAL that could not be read."""
+
+    begin: Lsn
+    end: Lsn
+    why: str
+
+
+def copy_segment(config: PostgresConfig, source: Path, into: Path, begin: Lsn) -> bool:
+    """Copy a file of pg_wal.  False: it is gone, or PostgreSQL uses it for other WAL."""
+    # pg_waldump may open `into` at any moment, to read the end of a record.
+    draft = into.with_suffix(".draft")
+    try:
+        files.copy(source, draft)
+    except FileNotFoundError:
+        return False
+    with draft.open("rb") as file:
+        header = file.read(16).ljust(16, b"\0")
+    # PostgreSQL renames a file before it writes it again.
+    if struct.unpack_from("=Q", header, 8) != (begin,) or not source.exists():
+        draft.unlink()
+        return False
+    files.chown_to_postgres(config, draft)
+    draft.replace(into)
+    return True
+
+
+@dataclass(slots=True)
+class WalScan:
+    """One pass over the WAL.  `room` is an empty directory that PostgreSQL's user can read."""
+
+    config: PostgresConfig
+    room: Path
+    segment_bytes: int
+    catalogs: CatalogHistory
+    provide: Provide
+    take: Callable[[CommittedTransaction, TransactionTally], None]
+    progress: Callable[[Lsn], None]
+    holes: list[WalGap] = field(default_factory=list)
+    _tally: TransactionTally | None = None
+    _last: Lsn | None = None
+    """The last record that the tally has got."""
+    _segment: tuple[int, bytes] = (-1, b"")
+    """The number and content of the segment from which a record was last decoded."""
+
+    async def read_segments(self, first: int, end: Lsn) -> None:
+        """Read from the segment `first` to `end`, while the next segments are being fetched."""
+        size, limit = self.segment_bytes, asyncio.Semaphore(AT_ONCE)
+        numbers, step = range(first, -(-end // size)), max(_BATCH_BYTES // size, 1)
+
+        async def provided(number: int) -> str | None:
+            async with limit:
+                return await self.provide(number, self._segment_path(number))
+
+        tasks: dict[int, asyncio.Task[str | None]] = {}
+        begin, kept = first, first
+        try:
+            for number in numbers:
+                for each in range(number, min(number + step + 1, numbers.stop)):
+                    tasks[each] = tasks.get(each) or asyncio.create_task(provided(each))
+                why = await tasks.pop(number)
+                until = number + (why is None)
+                if why is not None or until - begin >= step or until == numbers.stop:
+                    if begin < until:
+                        await self._scan_range(Lsn(begin * size), Lsn(min(until * size, end)))
+                    if why is not None:
+                        self._record_gap(Lsn(number * size), Lsn((number + 1) * size), why)
+                    begin = number + 1
+                    needed = begin if self._last is None else self._last // size
+                    for each in range(kept, needed):
+                        self._segment_path(each).unlink(missing_ok=True)
+                    kept = max(kept, needed)
+                    self.progress(Lsn(min(begin * size, end)))
+        finally:
+            for task in tasks.values():
+                task.cancel()
+            await asyncio.gather(*tasks.values(), return_exceptions=True)
+
+    def _segment_path(self, number: int) -> Path:
+        """All files get the name of timeline 1, because pg_waldump follows no switch."""
+        return self.room / WalSegment(1, number).file_name(self.segment_bytes)
+
+    def _record_gap(self, begin: Lsn, end: Lsn, why: str) -> None:
+        if self.holes and self.holes[-1].end >= begin:
+            before = self.holes.pop()
+            begin, why = before.begin, before.why
+        self.holes.append(WalGap(begin, end, why))
+        self._tally = self._last = None
+
+    async def _scan_range(self, begin: Lsn, end: Lsn) -> None:
+        """Read a range whose files are there.  After a damaged record, go on a segment later."""
+        size = self.segment_bytes
+        while begin < end and (complaint := await self._run_waldump(begin, end)) is not None:
+            stop = self._last or begin
+            begin = Lsn(min(max(begin, stop) // size * size + size, end))
+            self._record_gap(stop, begin, complaint)
+
+    async def _run_waldump(self, begin: Lsn, end: Lsn) -> str | None:
+        """Return pg_waldump's complaint if it did not get to the end."""
+        tally = self._tally = self._tally or TransactionTally(self.catalogs, begin, self._read_record)
+        # Begin with the last record again, because the next one may cross the previous end.
+        repeats, rest = self._last is not None, b""
+
+        def take(output: bytes) -> None:
+            nonlocal repeats, rest
+            lines, newline, rest = (rest + output).rpartition(b"\n")
+            if repeats and newline:
+                repeats, lines = False, lines.partition(b"\n")[2]
+            self._last = last_lsn(lines) or self._last
+            for committed in tally.feed(lines):
+                self.take(committed, tally)
+
+        config = self.config
+        where = (f"--path={self.room}", f"--start={self._last or begin}", f"--end={end}")
+        argv = (str(config.bin_dir / "pg_waldump"), *where, *(f"--rmgr={m}" for m in MANAGERS))
+        user = process.ProgramUser(config.uid, config.gid)
+        try:
+            ended = await process.stream_program(argv, _ENVIRONMENT, take, user=user)
+        except OSError as error:
+            raise PostgresCommandFailed(f"{argv[0]}: {error}") from None
+        return None if ended.status == 0 else ended.complaint.strip()
+
+    def _read_record(self, lsn: Lsn) -> WalRecord:
+        return read_wal_record(lsn, self._read_wal_bytes, self.segment_bytes)
+
+    def _read_wal_bytes(self, lsn: int, length: int) -> bytes:
+        number, offset = divmod(lsn, self.segment_bytes)
+        if self._segment[0] != number:
+            self._segment = (number, self._segment_path(number).read_bytes())
+        return self._segment[1][offset : offset + length]

@@ -1,0 +1,113 @@
+"""Issues the certificates of application machines, in the operator's directory.
+
+Any certificate from the cluster's CA can write to etcd, and so decide who leads.  So applications
+have their own CA, which the nodes' API trusts and etcd doesn't.  In an older cluster, they keep
+certificates from the cluster's CA until `reissue_without_etcd`.
+"""
+
+import datetime
+from dataclasses import replace
+from datetime import UTC
+from pathlib import Path
+from typing import Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+
+from flightmode.pki.authority import CA_DAYS, CertificateAuthority
+from flightmode.pki.certificate_checks import APPS, is_signed_by_cluster_ca, read_certificate
+from flightmode.pki.private_files import write_public
+
+_STEM: Final = "client"
+_RETIRED: Final = "retired.crl"
+
+
+def load_or_create_apps_ca(home: Path, before: bytes = b"") -> CertificateAuthority:
+    """Load the applications' CA, and create it if it is missing.
+
+    `home` is the operator's directory.
+
+    Raises FileMissing if the cluster's CA is not here.
+    """
+    cluster, mine = CertificateAuthority.load(home / "ca"), home / "ca" / "apps"
+    if not (mine / "ca.key").exists():
+        made = CertificateAuthority.create(f"{cluster.common_name} applications")
+        replace(made, before=before).save(mine)
+    return CertificateAuthority.load(mine)
+
+
+def read_apps_ca_certificates(home: Path) -> bytes | None:
+    """Return the applications' CA certificates for the nodes.
+
+    None if there are none and no key to create them.
+    """
+    if (home / "ca" / "ca.key").exists():
+        return load_or_create_apps_ca(home).trusted_ca_pem
+    known = home / "ca" / "apps" / "ca.crt"
+    return known.read_bytes() if known.exists() else None
+
+
+def renew_app_certificate(home: Path, name: str) -> None:
+    """Renew an application's certificate.
+
+    If the old one had access to etcd, the new one has too.
+    """
+    if has_etcd_access(home, name):
+        CertificateAuthority.load(home / "ca").issue_client(name).save(_app_tls_dir(home, name), _STEM)
+    else:
+        reissue_without_etcd(home, name)
+
+
+def reissue_without_etcd(home: Path, name: str) -> None:
+    """Issue a certificate without access to etcd, and revoke an old one that had it."""
+    apps = load_or_create_apps_ca(home)
+    if has_etcd_access(home, name):
+        revoke_certificate(home, read_certificate(_app_tls_dir(home, name) / f"{_STEM}.crt"))
+    issue_and_save_certificate(apps, CertificateAuthority.load(home / "ca"), name, _app_tls_dir(home, name))
+
+
+def issue_and_save_certificate(apps: CertificateAuthority, cluster: CertificateAuthority, name: str, tls: Path) -> None:
+    """Issue and save a client certificate from `apps`, with the cluster's CA to verify servers."""
+    replace(apps.issue_client(name), authority=cluster.trusted_ca_pem).save(tls, _STEM)
+    write_public(tls / APPS, apps.trusted_ca_pem)
+
+
+def has_etcd_access(home: Path, name: str) -> bool:
+    """Whether its certificate is one that etcd trusts."""
+    tls = _app_tls_dir(home, name)
+    if not (tls / f"{_STEM}.crt").exists():
+        return False
+    return is_signed_by_cluster_ca(tls, _STEM)
+
+
+def read_revocation_list(home: Path) -> bytes | None:
+    """Return etcd's certificate revocation list in DER.
+
+    Returns None if there is none, as in every cluster that began with two CAs.
+    """
+    path = home / "ca" / "apps" / _RETIRED
+    return path.read_bytes() if path.exists() else None
+
+
+def revoke_certificate(home: Path, certificate: x509.Certificate) -> None:
+    """Add a certificate to etcd's revocation list."""
+    cluster, before, now = (
+        CertificateAuthority.load(home / "ca"),
+        read_revocation_list(home),
+        datetime.datetime.now(UTC),
+    )
+    numbers = {certificate.serial_number}
+    if before is not None:
+        numbers |= {each.serial_number for each in x509.load_der_x509_crl(before)}
+    builder = x509.CertificateRevocationListBuilder(
+        cluster.certificate.subject, now, now + datetime.timedelta(days=CA_DAYS)
+    )
+    for number in sorted(numbers):
+        one = x509.RevokedCertificateBuilder(number, now).build()
+        builder = builder.add_revoked_certificate(one)
+    signed = builder.sign(cluster.key, hashes.SHA256())
+    write_public(home / "ca" / "apps" / _RETIRED, signed.public_bytes(serialization.Encoding.DER))
+
+
+def _app_tls_dir(home: Path, name: str) -> Path:
+    return home / "apps" / name / "tls"

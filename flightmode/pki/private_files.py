@@ -1,0 +1,87 @@
+"""Files that only their owner may read."""
+
+import os
+import stat
+import tempfile
+from pathlib import Path
+from typing import Final
+
+from flightmode.errors import FileMissing, FileUnsafe, shell_quote
+from flightmode.model.text_file import decode_text_file
+
+APPS: Final = "apps.crt"
+"""The file beside `ca.crt` with the applications' CA, which etcd doesn't trust."""
+
+CLIENTS: Final = "clients.crt"
+"""The file on database nodes with our CA and the CA of an adopted server's clients."""
+
+
+def write_private(path: Path, content: bytes | str) -> None:
+    """Write a file atomically with mode 0600, so that a reader never sees a part of it."""
+    _write_atomically(path, content, 0o600)
+
+
+def write_public(path: Path, content: bytes | str) -> None:
+    """Write a file atomically with mode 0644."""
+    _write_atomically(path, content, 0o644)
+
+
+def _write_atomically(path: Path, content: bytes | str, mode: int) -> None:
+    data = content.encode() if isinstance(content, str) else content
+    handle, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
+    try:
+        with os.fdopen(handle, "wb") as file:
+            os.fchmod(file.fileno(), mode)
+            file.write(data)
+            file.flush()
+            os.fsync(file.fileno())
+        os.replace(name, path)
+    except BaseException:
+        os.unlink(name)
+        raise
+
+
+def make_private_directory(path: Path) -> None:
+    """Create a directory for private files.  A new one gets mode 0700."""
+    path.mkdir(mode=0o700, parents=True, exist_ok=True)
+
+
+def read_private_text(path: Path) -> str:
+    """Read a private file, without surrounding whitespace.  Raises FileMissing, FileUnsafe."""
+    check_private(path)
+    try:
+        return decode_text_file(path.read_bytes()).strip()
+    except ValueError as wrong:
+        text = f"{path} can't be read: {wrong}"
+        raise FileMissing(text, hint=f"sensible-editor {shell_quote(path)}") from None
+
+
+def check_private(path: Path) -> None:
+    """Raise FileMissing or FileUnsafe unless only the owner can read the file,
+    and that is us or root.
+
+    Root also accepts other users' files, such as those of an agent.
+    """
+    status = _stat_readable_file(path)
+    if stat.S_IMODE(status.st_mode) & 0o077:
+        mode = f"{stat.S_IMODE(status.st_mode):04o}"
+        text = f"{path} can be read by others (mode {mode})"
+        raise FileUnsafe(text, hint=f"chmod 600 {shell_quote(path)}")
+    if os.geteuid() != 0 and status.st_uid not in (0, os.geteuid()):
+        text = f"{path} belongs to another user (user id {status.st_uid})"
+        raise FileUnsafe(text, hint=f"chown {os.geteuid()} {shell_quote(path)}")
+
+
+def check_readable(path: Path) -> None:
+    """Raise FileMissing unless it is a file that can be read."""
+    _stat_readable_file(path)
+
+
+def _stat_readable_file(path: Path) -> os.stat_result:
+    try:
+        with path.open("rb") as file:
+            return os.fstat(file.fileno())
+    except FileNotFoundError:
+        raise FileMissing(f"{path} does not exist") from None
+    except OSError as wrong:
+        raise FileMissing(f"{path} can't be read: {wrong.strerror}", hint=f"ls -l {shell_quote(path)}") from None

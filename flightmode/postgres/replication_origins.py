@@ -1,0 +1,192 @@
+"""Creates the proxies' replication origins on a primary, and lets every role use them."""
+
+import os
+from dataclasses import dataclass
+from typing import Final
+
+from flightmode.model.replication_origins import NAMES, TABLE_LOCKS, OriginCapacity, origin_limit_setting
+from flightmode.postgres.datadir.create import connect_to_peer
+from flightmode.postgres.limits.session import open_short_session, query_rows
+from flightmode.postgres.settings import MONITOR, PostgresConfig, member_slot_name
+from flightmode.postgres.sql.connection import Connection, fetch_rows, local_connection
+from flightmode.postgres.wal import retention, user_archive
+
+_ANSWER_S: Final = 10.0
+
+_ROOM: Final = """
+SELECT current_setting(%s)::int, current_setting('track_commit_timestamp')::bool,
+  (SELECT count(*) FROM pg_replication_origin WHERE roname <> ALL (%s::text[])),
+  ARRAY(SELECT 'the slot ' || slot_name FROM pg_replication_slots
+        WHERE slot_type = 'physical' AND slot_name::text <> ALL (%s::text[])
+    UNION SELECT 'the connection ' || quote_literal(application_name) FROM pg_stat_replication AS r
+        WHERE application_name <> ALL (%s::text[])
+          AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid = r.pid AND datid IS NOT NULL)
+    ORDER BY 1)
+"""
+"""Only a logical consumer's connection has a database.  It replays no WAL."""
+_STOCK: Final = """
+SELECT pg_is_in_recovery(), pg_postmaster_start_time()::text,
+  (SELECT count(*) FROM pg_replication_origin WHERE roname = ANY (%s::text[]))
+"""
+_DATABASES: Final = """
+SELECT oid, namesend(datname) FROM pg_database
+WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate ORDER BY oid
+"""
+"""A session in a template would be in the way of CREATE DATABASE."""
+CREATE: Final = """
+SELECT pg_replication_origin_create(name) FROM unnest(%s::text[]) AS name
+WHERE pg_replication_origin_oid(name) IS NULL
+"""
+_USABLE: Final = """
+SELECT oid, (SELECT count(*) = 5 FROM pg_proc WHERE pronamespace = 'pg_catalog'::regnamespace
+  AND proname IN ('flightmode_take_origin', 'flightmode_set_token', 'flightmode_leave_origin',
+    'flightmode_mark_table_lock', 'flightmode_find_table_lock')
+  AND proacl IS NULL AND prosecdef
+  AND (proname <> 'flightmode_take_origin' OR strpos(prosrc, 'wal_level') > 0))
+FROM pg_database WHERE datname = current_database()
+"""
+_AS_OWNER: Final = "LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp"
+_ONLY_OURS: Final = """
+  IF pg_replication_origin_session_progress(false) > '0/1' THEN
+    RAISE insufficient_privilege USING MESSAGE = 'this session has the origin of a subscriber';
+  ELSIF current_setting('session_replication_role') = 'replica' THEN
+    IF (SELECT backend_type FROM pg_stat_get_activity(pg_backend_pid())) <> 'client backend' THEN
+      RAISE insufficient_privilege USING MESSAGE = 'this session has the origin of a subscriber';
+    END IF;
+  END IF;"""
+"""A subscription runs its tables' triggers.  They must neither move its origin nor drop it.
+
+Our origins stay at 0/1.  A subscriber's has no position before its first commit.
+"""
+_MARK: Final = f"coalesce(pg_replication_origin_progress('{TABLE_LOCKS}', false) - '0/0', 0)"
+FUNCTIONS: Final = f"""
+CREATE OR REPLACE FUNCTION pg_catalog.flightmode_take_origin() RETURNS oid {_AS_OWNER} AS $$
+DECLARE one record;
+BEGIN
+  FOR one IN SELECT * FROM pg_replication_origin WHERE roname ~ '^flightmode_[0-9]+$'
+    AND roname <> '{TABLE_LOCKS}' AND current_setting('wal_level') <> 'logical'
+    ORDER BY random()
+  LOOP BEGIN
+    PERFORM pg_replication_origin_session_setup(one.roname);
+    PERFORM pg_replication_origin_xact_setup('0/1', now());
+    RETURN one.roident;
+  EXCEPTION WHEN object_in_use THEN NULL; WHEN OTHERS THEN RETURN NULL;
+  END; END LOOP;
+  RETURN NULL;
+END $$;
+CREATE OR REPLACE FUNCTION pg_catalog.flightmode_set_token(pg_lsn, timestamptz) RETURNS void
+STRICT {_AS_OWNER} AS $$
+BEGIN{_ONLY_OURS}
+  PERFORM pg_replication_origin_xact_setup('0/1', $2);
+END $$;
+CREATE OR REPLACE FUNCTION pg_catalog.flightmode_leave_origin() RETURNS void {_AS_OWNER} AS $$
+BEGIN{_ONLY_OURS}
+  PERFORM pg_replication_origin_session_reset();
+END $$;
+CREATE OR REPLACE FUNCTION pg_catalog.flightmode_find_table_lock() RETURNS numeric {_AS_OWNER} AS $$
+DECLARE mark numeric;
+BEGIN
+  LOCK pg_replication_origin IN SHARE UPDATE EXCLUSIVE MODE;
+  mark := {_MARK};
+  PERFORM pg_replication_origin_advance('{TABLE_LOCKS}', '0/0'::pg_lsn + mark);
+  RAISE 'A mark can be set.  This error frees the lock.';
+EXCEPTION WHEN raise_exception THEN RETURN mark;
+  WHEN object_in_use THEN RETURN 'Infinity';
+END $$;
+CREATE OR REPLACE FUNCTION pg_catalog.flightmode_mark_table_lock() RETURNS void {_AS_OWNER}
+SET lock_timeout = 0 AS $$
+DECLARE own numeric := CASE WHEN current_setting('wal_level') <> 'logical' THEN pg_current_xact_id()
+  ELSE greatest(pg_current_xact_id_if_assigned(), pg_snapshot_xmax(pg_current_snapshot()))
+END::text;
+BEGIN
+  LOCK pg_replication_origin IN SHARE UPDATE EXCLUSIVE MODE;
+  PERFORM pg_replication_origin_advance('{TABLE_LOCKS}', '0/0'::pg_lsn + greatest(own, {_MARK}));
+  RAISE 'The mark outlasts this error, and the lock does not.';
+EXCEPTION WHEN raise_exception OR undefined_object OR object_in_use THEN NULL;
+END $$;
+DO $$
+DECLARE one record;
+BEGIN
+  FOR one IN SELECT oid::regprocedure AS routine, grantee::regrole FROM pg_proc, aclexplode(proacl)
+    WHERE pronamespace = 'pg_catalog'::regnamespace AND starts_with(proname, 'flightmode_')
+    AND grantee NOT IN (0, proowner)
+  LOOP EXECUTE format('REVOKE ALL ON FUNCTION %s FROM %s CASCADE', one.routine, one.grantee);
+  END LOOP;
+  UPDATE pg_proc SET proacl = NULL WHERE pronamespace = 'pg_catalog'::regnamespace
+    AND starts_with(proname, 'flightmode_') AND proacl IS NOT NULL;
+END $$
+"""
+"""What rust/pooler/src/replay calls.
+
+PostgreSQL's own function would let a role take a subscription's origin, and make it skip rows.
+Ours gives none where logical slots are possible: a role could hide its writes from a consumer.
+No user can replace a function in pg_catalog, and pg_dump leaves it out.  The first time that
+`flightmode_take_origin` sets keeps a standby from recording commits without one.
+
+A transaction with an ID can't create a logical slot.  So the mark assigns none where slots can be.
+A session from before an upgrade may hold the mark's origin.  No mark can be set then, so
+`flightmode_find_table_lock` reports the highest one.
+
+But pg_dump writes the grants on these functions, and no other server could load them.  Default
+privileges make such grants.  So the last block removes each ACL: without one, every role may call a
+function.  Its REVOKE also removes the dependency that would keep the role from being dropped.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class OriginInventory:
+    """What a primary has."""
+
+    started: str
+    """When its postmaster started."""
+    has_origins: bool
+    databases: dict[int, str]
+    """The databases that clients use, by OID.  The names are kept like file names."""
+
+
+class ReplicationOrigins:
+    """The origins of the local server.  Every call can raise PostgresError."""
+
+    def __init__(self, config: PostgresConfig) -> None:
+        self._config = config
+        self.pg_major = config.pg_major
+        self.nodes = (config.name, *(peer.name for peer in config.peers))
+
+    async def read_inventory(self) -> OriginInventory | None:
+        """Return what the server has, or None if it is a standby."""
+        async with local_connection(self._config) as link:
+            ((recovers, started, count),) = await fetch_rows(link, _STOCK, (list(NAMES),), within_s=_ANSWER_S)
+            rows = await fetch_rows(link, _DATABASES, within_s=_ANSWER_S)
+        databases = {oid: os.fsdecode(name) for oid, name in rows}
+        return None if recovers else OriginInventory(started, count == len(NAMES), databases)
+
+    async def read_node_capacity(self, node: str) -> OriginCapacity:
+        """Ask the running server of one of `nodes`."""
+        if node == self._config.name:
+            async with local_connection(self._config) as link:
+                return await self._query_capacity(link)
+        async with connect_to_peer(self._config, node, MONITOR) as link:
+            return await self._query_capacity(link)
+
+    async def _query_capacity(self, link: Connection) -> OriginCapacity:
+        ours = [member_slot_name(node) for node in self.nodes]
+        slots = [*ours, retention.HOLD, user_archive.SLOT]
+        values = (origin_limit_setting(self.pg_major), list(NAMES), slots, ours)
+        ((places, tracks, others, strangers),) = await fetch_rows(link, _ROOM, values, within_s=_ANSWER_S)
+        return OriginCapacity(places, tracks, others, tuple(strangers))
+
+    async def create(self) -> None:
+        """Create the missing origins in one transaction.  Check `model.origins.obstacles` first."""
+        async with open_short_session(self._config) as link:
+            await fetch_rows(link, CREATE, (list(NAMES),), within_s=_ANSWER_S)
+
+    async def create_functions(self, database: str) -> int:
+        """Let every role of a database use our origins.  May be repeated.
+
+        Returns the OID of the database that has this name now.
+        """
+        async with open_short_session(self._config, database) as link:
+            ((oid, is_usable),) = await query_rows(link, _USABLE)
+            if not is_usable:
+                await query_rows(link, FUNCTIONS)
+        return int(oid)

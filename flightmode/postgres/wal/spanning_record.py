@@ -1,0 +1,66 @@
+"""Finds the record that begins in a WAL segment and ends in a later one (xlog_internal.h).
+
+A recovery that runs out of WAL rightly stops before that record.  If it stops anywhere else, it has
+met a damaged record.
+"""
+
+import struct
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from flightmode.model.lsn import Lsn
+
+_PAGE: Final = 8192
+_HEADER: Final = struct.Struct("=HHIQI")
+"""A page's magic number, flags, timeline, address, and the length left of a continued record."""
+_LENGTH: Final = struct.Struct("=I")
+_POINTER: Final = struct.Struct("=Q")
+_RECORD_BYTES: Final = 24
+"""The size of a record's header, which has its length and the LSN of the previous record."""
+_CONTINUES: Final = 1
+_LONG: Final = 2
+_SHORT_BYTES: Final = 24
+_LONG_BYTES: Final = 40
+
+
+@dataclass(frozen=True, slots=True)
+class WalTail:
+    """The last page of the WAL that is more than the middle of one record."""
+
+    address: Lsn
+    page: bytes
+    end: Lsn
+    """The end of the last segment."""
+
+    def is_next_record_cut_off(self, position: Lsn) -> bool:
+        """Whether the next record after `position` is cut off by the end of the WAL."""
+        offset = position - self.address
+        if not 0 <= offset < _PAGE:
+            return False
+        offset = max(offset, _page_header_bytes(self.page))
+        (length,) = _LENGTH.unpack_from(self.page, offset)
+        # A damaged length can look the same.  But then the next record points back to this one.
+        is_last = _POINTER.pack(self.address + offset) not in self.page[offset + _RECORD_BYTES :]
+        return bool(offset + length > _PAGE) and is_last
+
+
+def find_wal_tail(segment: Path, before: WalTail | None) -> WalTail | None:
+    """Return the tail of the WAL, given one more segment and the tail of the earlier ones."""
+    size = segment.stat().st_size
+    with segment.open("rb") as file:
+        begin = _HEADER.unpack(file.read(_HEADER.size))[3]
+        end = Lsn(begin + size)
+        if before is not None and end <= before.end:
+            return before
+        for offset in range(size - _PAGE, -1, -_PAGE):
+            file.seek(offset)
+            page = file.read(_PAGE)
+            _, flags, _, _, left = _HEADER.unpack_from(page)
+            if not (flags & _CONTINUES and left > _PAGE - _page_header_bytes(page)):
+                return WalTail(Lsn(begin + offset), page, end)
+    return None if before is None else WalTail(before.address, before.page, end)
+
+
+def _page_header_bytes(page: bytes) -> int:
+    return _LONG_BYTES if _HEADER.unpack_from(page)[1] & _LONG else _SHORT_BYTES

@@ -1,0 +1,484 @@
+"""The desired state of a host.  Pure: texts in, texts out."""
+
+import os.path
+import shlex
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+
+from flightmode.config import Config, locations_of
+from flightmode.config.app import app_machines
+from flightmode.config.databases import OWNER_SECRET
+from flightmode.config.derived_values import api_url, bootstrap_node_name
+from flightmode.config.entry_site import entry_machines, site_of
+from flightmode.config.proxy_shared_user import list_nodes_with_proxy, shares_postgres_user
+from flightmode.model import entry_settings
+from flightmode.model.app_paths import STAGING as STAGING_SITE
+from flightmode.model.configured_file import NamedFile
+from flightmode.model.entry import EntrySite
+from flightmode.model.floating_address import OWN_HOOK, SECRET
+from flightmode.model.member import NodeKind
+from flightmode.model.node_users import PROXY_USER
+from flightmode.model.signing_keys import ORDER_KEY
+from flightmode.model.staging_site import StagingSite
+from flightmode.parts.entry.provision import units as entry_units
+from flightmode.parts.entry.provision import validation
+from flightmode.parts.entry.provision.floating_address import hook_packages
+from flightmode.parts.entry.provision.units import CONTROLLER, HAPROXY
+from flightmode.parts.staging.provision.units import (
+    RULES,
+    STAGING,
+    STAGING_SOCKET,
+    render_staging_firewall,
+    render_staging_socket,
+    render_staging_unit,
+)
+from flightmode.pki.password_changes import CHANGES
+from flightmode.pki.passwords import API_TOKEN, BOTH
+from flightmode.pki.private_files import APPS, CLIENTS
+from flightmode.postgres.system.password_files import OWN
+from flightmode.provision.logrotate import render_logrotate_config
+from flightmode.provision.nftables import render_node_firewall
+from flightmode.provision.node_secrets import OF_THE_ENTRY, list_withheld_secrets
+from flightmode.provision.systemd_units import (
+    RETIRED,
+    agent_unit,
+    etcd_unit,
+    fence_unit,
+    firewall_unit,
+    node_proxy_unit,
+    proxy_socket_unit,
+    proxy_unit,
+    render_etcd_peers_drop_in,
+    render_pooler_unit,
+    stand_in_unit,
+    steward_unit,
+)
+from flightmode.repository.settings import PASSPHRASE, PROGRAM, RENEWALS
+from flightmode.store import codec
+
+OWN_USER = "flightmode"
+"""Runs etcd, the witness' agent and the proxy: a system user that owns nothing else."""
+ETCD = "flightmode-etcd.service"
+"""A unit of type `notify`: a blocking restart returns when etcd answers again."""
+FENCE = "flightmode-fence.service"
+AGENT = "flightmode-agent.service"
+STEWARD = "flightmode-steward.service"
+STAND_IN = "flightmode-agent-stand-in.service"
+"""Runs only while the agent restarts."""
+FIREWALL = "flightmode-firewall.service"
+PROXY = "flightmode-proxy.service"
+PROXY_SOCKET = "flightmode-proxy.socket"
+ETC = "/etc/flightmode"
+TOML = f"{ETC}/flightmode.toml"
+AUTHORITY = f"{ETC}/tls/ca.crt"
+STATE = "/var/lib/flightmode"
+AGENT_S = f"{STATE}/agent.lock"
+"""Owned by the agent's user, and closed to all other users (`daemon/agent_lock.py`)."""
+UNITS = "/etc/systemd/system"
+KERNEL = "/etc/sysctl.d/60-flightmode.conf"
+CONGESTION = "net.ipv4.tcp_congestion_control"
+LOGROTATE = "/etc/logrotate.d/flightmode"
+LOGROTATE_TIMES = f"{UNITS}/logrotate.timer.d/flightmode.conf"
+ETCD_DROP_INS = f"{UNITS}/{ETCD}.d"
+
+
+_FITS = (
+    '$1 == "MemTotal:" { m = $2 } $1 == "SwapTotal:" { s = $2 } $1 == "Committed_AS:" '
+    '{ c = $2 } $1 == "Hugetlb:" { h = $2 } END { exit !(c < (m - h) * 0.9 + s) }'
+)
+_TOO_LITTLE = "it has too little memory for vm.overcommit_memory = 2: provision.tune_kernel = false"
+MEMORY_FITS = (
+    f"[ ! -w /proc/sys/vm/overcommit_memory ] || awk {shlex.quote(_FITS)} /proc/meminfo || "
+    f"{{ echo '{_TOO_LITTLE}' >&2; false; }}"
+)
+"""A shell command that fails if more memory is already committed than the new limit allows."""
+
+
+class HostRole(StrEnum):
+    DATABASE = "database"
+    WITNESS = "witness"
+    APP = "app"
+
+
+@dataclass(frozen=True, slots=True)
+class Ownership:
+    """The owner and mode of a file or directory."""
+
+    mode: int
+    owner: str
+    """`user:group`."""
+
+
+@dataclass(frozen=True, slots=True)
+class DesiredFile:
+    """The desired state of a file."""
+
+    path: str
+    content: bytes
+    owned: Ownership
+    restarts: tuple[str, ...] = ()
+    """The units that read it only when they start."""
+    judge: str = ""
+    """A shell command that reads the content from standard input, and fails if it is invalid."""
+    together: str = ""
+    """Files with the same group name only work together, so they are put in place at once."""
+
+
+@dataclass(frozen=True, slots=True)
+class DesiredHost:
+    """The desired state of one host."""
+
+    name: str
+    host: str
+    role: HostRole
+    packages: tuple[str, ...]
+    masked: tuple[str, ...]
+    """The packages' units that must never start, because our units run these programs (R44)."""
+    directories: Mapping[str, Ownership]
+    files: tuple[DesiredFile, ...]
+    units: tuple[str, ...]
+    """The units to enable and run, in start order. A socket unit may have to wait: it can't listen
+    while a proxy that predates it holds the port, and it listens once that proxy exits."""
+    ports: tuple[int, ...]
+    """The ports that our services will listen on. No other program may use them."""
+    kernel: Mapping[str, str] = field(default_factory=dict)
+    """Kernel settings, named as in sysctl(8)."""
+    data_dir: str = ""
+    """PostgreSQL's data directory; empty on a host without PostgreSQL."""
+    postgres_user: str = ""
+    socket_dir: str = ""
+    bootstraps: bool = False
+    """Whether this is the one host that creates a new cluster."""
+    unwanted: tuple[str, ...] = ()
+    """Files that must not exist.  Older releases put them there, and into the bundle."""
+    staging_user: str = ""
+    """The system user of a staging copy; empty on a host without PostgreSQL."""
+    entry_ports: Mapping[int, str] = field(default_factory=dict)
+    """The ports that an entry brings to this host, each with the only unit that may hold it."""
+    closed_port: int = 0
+    """The application's port, if the entry's rules close it to other machines."""
+    cache_ports: Mapping[int, str] = field(default_factory=dict)
+    """The cache's ports on this host, each with its unit.  Empty without any part of the cache."""
+    app_files: tuple[DesiredFile, ...] = ()
+    """The application's environment and units.  `app_plan.py` says when they may change."""
+    proxy_user: str = OWN_USER
+    proxy_writes: str = ""
+    """A directory that the proxy needs, and that its sandbox closes unless its unit opens it."""
+    named: tuple[NamedFile, ...] = ()
+    """The user's files that it reads.  `named_files_plan.py` adds them to `files`."""
+
+    @property
+    def has_entry(self) -> bool:
+        return HAPROXY in self.units
+
+    @property
+    def has_staging_site(self) -> bool:
+        return STAGING_SITE.directory in self.directories
+
+    @property
+    def has_proxy(self) -> bool:
+        return PROXY in self.units
+
+
+@dataclass(frozen=True, slots=True)
+class HostBundle:
+    """What `flightmode init` made for one host: paths below /etc/flightmode, and their content."""
+
+    files: Mapping[str, bytes]
+    let_into_etcd: frozenset[str] = frozenset()
+    """Application hosts whose proxies still ask etcd for the leader, instead of the nodes."""
+    retired: bytes | None = None
+    """Certificates that etcd refuses; None: there is no such list."""
+    entry: Mapping[str, bytes] = field(default_factory=dict)
+    """The files of its web entry, by their path in the entry's directory."""
+    cache: Mapping[str, bytes] = field(default_factory=dict)
+    """The cache's TLS files by path, and its passwords by account."""
+    environment: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """The application's variables.  Only its machines have them."""
+    named: tuple[NamedFile, ...] = ()
+    staging: StagingSite | None = None
+    """What its web entry must know of the staging site."""
+    parts: Mapping[str, bytes] = field(default_factory=dict, repr=False)
+    """The certificates of a database node's PostgreSQL and proxy (`pki/service_certificates.py`)."""
+
+
+def build_base_host(config: Config, name: str, bundle: HostBundle) -> DesiredHost:
+    """The desired state of this node or application host, before `parts.py` adds to it."""
+    host = (_build_app_host if name in config.provision.apps else _build_node_host)(config, name, bundle)
+    site = site_of(config)
+    if site is None or name not in entry_machines(config):
+        return host
+    return _add_web_entry(config, site, host, bundle)
+
+
+def _kernel_settings(config: Config, *, database: bool) -> dict[str, str]:
+    """Kernel settings. A query that needs too much memory gets an error, instead of PostgreSQL
+    getting a kill -9. Dirty pages are written early, because every fsync waits for them, including
+    etcd's.
+
+    Source: PostgreSQL's manual, "Linux Memory Overcommit"; the kernel's "sysctl/vm".
+    """
+    if not config.provision.tune_kernel:
+        return {}
+    memory = {"vm.overcommit_memory": "2", "vm.overcommit_ratio": "95"} if database else {}
+    # A vanished client with unacknowledged data holds its locks for 50 s instead of 15 minutes.
+    # Commits wait behind each finished WAL segment, and CUBIC slows down with every lost packet.
+    tcp = {"net.ipv4.tcp_retries2": "7", CONGESTION: "bbr"} if database else {}
+    return {**memory, **tcp, "vm.dirty_background_bytes": str(64 << 20), "vm.dirty_bytes": str(256 << 20)}
+
+
+def _build_node_host(config: Config, name: str, bundle: HostBundle) -> DesiredHost:
+    me = config.nodes[name]
+    database = me.kind is NodeKind.DATABASE
+    user = config.postgres.user if database else OWN_USER
+    units = _node_units(config, name, user, bundle)
+    readers = tuple(each for each in (AGENT, STEWARD, PROXY) if each in units)
+    brought = _bundle_files(bundle, Ownership(0o600, f"{user}:{user}"), readers)
+    unwanted = tuple(f"{ETC}/secrets/{each}" for each in list_withheld_secrets(me.kind))
+    rules = render_node_firewall(config, name, bundle.let_into_etcd).encode()
+    files = [
+        *unit_files({**units, STAND_IN: stand_in_unit(config, name, user)}),
+        DesiredFile(f"{ETCD_DROP_INS}/neighbours.conf", render_etcd_peers_drop_in(config).encode(), PUBLIC),
+        DesiredFile(f"{ETC}/firewall.nft", rules, PUBLIC, (FIREWALL,), judge="nft -c -f -"),
+        *(file for file in brought if file.path not in unwanted),
+        *_copies_for_etcd(bundle),
+    ]
+    kernel = _kernel_settings(config, database=database)
+    if kernel:
+        lines = "".join(f"{key} = {value}\n" for key, value in kernel.items())
+        text = f"# Made by `flightmode provision`.\n{lines}".encode()
+        # The file applies at the next boot, so it is validated before it is written.
+        files.append(DesiredFile(KERNEL, text, PUBLIC, judge=MEMORY_FITS if database else ""))
+    ports = [me.etcd_client_port, me.etcd_peer_port, me.api_port, me.heartbeat_port]
+    packages = ["etcd-server", "nftables", "python3", "python3-venv"]
+    masked = ["etcd.service"]
+    directories = _node_directories(user)
+    if database:
+        files += _database_node_files(config, name)
+        directories[os.path.dirname(LOGROTATE_TIMES)] = Ownership(0o755, "root:root")
+        packages += [f"postgresql-{config.cluster.postgres_major}", "logrotate"]
+        packages += [] if config.backup.kind is None else [PROGRAM]
+        masked.append("postgresql.service")
+        ports.append(me.postgres_port)
+        # Manage only Debian's data location; a directory elsewhere is left to its owner.
+        above = locations_of(config, name).data_dir.parent
+        if above.is_relative_to("/var/lib/postgresql"):
+            directories[str(above)] = Ownership(0o755, f"{user}:{user}")
+    return DesiredHost(
+        name,
+        me.host,
+        HostRole.DATABASE if database else HostRole.WITNESS,
+        tuple(packages),
+        tuple(masked),
+        directories,
+        tuple(files),
+        tuple(units),
+        tuple(ports),
+        kernel,
+        str(locations_of(config, name).data_dir) if database else "",
+        user if database else "",
+        str(locations_of(config, name).socket_dir) if database else "",
+        bootstraps=name == bootstrap_node_name(config),
+        unwanted=unwanted,
+        proxy_user=PROXY_USER if _has_separate_proxy_user(config, name) else user,
+        staging_user=config.postgres.staging_user if database else "",
+    )
+
+
+def _database_node_files(config: Config, name: str) -> list[DesiredFile]:
+    """The files that only a database node has.  A staging copy restarts with the steward."""
+    rules = render_staging_firewall(config).encode()
+    return [
+        DesiredFile(f"{UNITS}/{STAGING}", render_staging_unit(config, name).encode(), PUBLIC, (STEWARD,)),
+        DesiredFile(RULES, rules, PUBLIC, (STAGING_SOCKET,), judge="nft -c -f -"),
+        DesiredFile(LOGROTATE, render_logrotate_config(config, name).encode(), PUBLIC),
+        DesiredFile(LOGROTATE_TIMES, _HOURLY.encode(), PUBLIC),
+    ]
+
+
+def _node_directories(user: str) -> dict[str, Ownership]:
+    return {
+        ETC: Ownership(0o755, "root:root"),
+        f"{ETC}/tls": Ownership(0o700, f"{user}:{user}"),
+        f"{ETC}/secrets": Ownership(0o700, f"{user}:{user}"),
+        f"{ETC}/etcd-tls": Ownership(0o700, f"{OWN_USER}:{OWN_USER}"),
+        STATE: Ownership(0o755, f"{user}:{user}"),
+        f"{STATE}-etcd": Ownership(0o700, f"{OWN_USER}:{OWN_USER}"),
+        ETCD_DROP_INS: Ownership(0o755, "root:root"),
+    }
+
+
+def _has_separate_proxy_user(config: Config, name: str) -> bool:
+    return name in list_nodes_with_proxy(config) and not shares_postgres_user(config, name)
+
+
+def _node_units(config: Config, name: str, user: str, bundle: HostBundle) -> dict[str, str]:
+    database = config.nodes[name].kind is NodeKind.DATABASE
+    fence = {FENCE: fence_unit(config, name)} if database else {}
+    staging = {STAGING_SOCKET: render_staging_socket(config)} if database else {}
+    has_application = name in (*entry_machines(config), *app_machines(config))
+    render = render_pooler_unit if _has_separate_proxy_user(config, name) else node_proxy_unit
+    return {
+        FIREWALL: firewall_unit(),
+        ETCD: etcd_unit(config, name, OWN_USER, retired=bundle.retired is not None),
+        **fence,
+        AGENT: agent_unit(config, name, user, fenced=database),
+        **staging,
+        STEWARD: steward_unit(config, name, user),
+        **(_proxy_units(config, render(config, name)) if has_application else {}),
+    }
+
+
+def _proxy_units(config: Config, service: str) -> dict[str, str]:
+    """The socket unit starts first: a proxy that is already running listens on the port itself."""
+    socket = proxy_socket_unit(config)
+    return {**({} if socket is None else {PROXY_SOCKET: socket}), PROXY: service}
+
+
+def _build_app_host(config: Config, name: str, bundle: HostBundle) -> DesiredHost:
+    own = Ownership(0o600, f"{OWN_USER}:{OWN_USER}")
+    units = _proxy_units(config, proxy_unit(config, OWN_USER))
+    files = [*unit_files(units), *_bundle_files(bundle, own, (PROXY,))]
+    directories = {
+        ETC: Ownership(0o755, "root:root"),
+        f"{ETC}/tls": Ownership(0o700, f"{OWN_USER}:{OWN_USER}"),
+        f"{ETC}/secrets": Ownership(0o700, f"{OWN_USER}:{OWN_USER}"),
+    }
+    return DesiredHost(
+        name,
+        config.provision.apps[name].host,
+        HostRole.APP,
+        ("python3", "python3-venv"),
+        (),
+        directories,
+        tuple(files),
+        tuple(units),
+        (config.proxy.port,),
+    )
+
+
+def _add_web_entry(config: Config, site: EntrySite, host: DesiredHost, bundle: HostBundle) -> DesiredHost:
+    """Add the web entry.  Its files restart only the controller, which then reloads HAProxy."""
+    user, home = entry_settings.USER, entry_settings.DIRECTORY
+    nodes = tuple(api_url(config, each) for each in config.nodes)
+    witnesses = (name for name, each in config.nodes.items() if each.kind is NodeKind.WITNESS)
+    plain = entry_settings.EntrySettings(host.name, site, nodes, staging=bundle.staging)
+    settings = codec.dump(replace(plain, witnesses=tuple(api_url(config, x) for x in witnesses)))
+    path = f"{home}/{entry_settings.SETTINGS}"
+    units = {
+        HAPROXY: entry_units.render_haproxy_unit(site.floating),
+        CONTROLLER: entry_units.render_controller_unit(site.floating),
+    }
+    rules, own = (entry_units.render_firewall_rules(config, site).encode(), Ownership(0o600, f"{user}:{user}"))
+    files = [
+        *unit_files(units),
+        DesiredFile(entry_units.RULES, rules, PUBLIC, (CONTROLLER,), judge="nft -c -f -"),
+        DesiredFile(path, settings, own, (CONTROLLER,), validation.build_validation_command(path), together="entry"),
+        *(
+            DesiredFile(f"{home}/{name}", content, _entry_file_ownership(name, own), (CONTROLLER,), together="entry")
+            for name, content in bundle.entry.items()
+        ),
+    ]
+    # Root writes into these directories, so the entry's user must not be able to change them.
+    closed = Ownership(0o750, f"root:{user}")
+    for_hook = hook_packages(site.floating)
+    ports = dict.fromkeys((site.http_port, site.https_port, site.peer_port), HAPROXY)
+    return replace(
+        host,
+        packages=tuple(dict.fromkeys((*host.packages, "haproxy", "nftables", *for_hook))),
+        directories={**host.directories, home: closed, f"{home}/tls": closed},
+        files=(*host.files, *files),
+        units=(*host.units, *units),
+        entry_ports=ports if host.role is HostRole.APP else {**ports, config.proxy.port: PROXY},
+        closed_port=site.port if config.app.command else 0,
+    )
+
+
+def _entry_file_ownership(path: str, own: Ownership) -> Ownership:
+    """The hook is a program, which its user may run and not change."""
+    return Ownership(0o750, f"root:{own.owner.partition(':')[2]}") if path == OWN_HOOK else own
+
+
+def list_unwanted_files(host: DesiredHost) -> tuple[str, ...]:
+    """The optional files that this host must not have."""
+    optional = (entry_settings.PAGE, entry_settings.CERTIFICATE, OWN_HOOK, SECRET)
+    paths = [f"{entry_settings.DIRECTORY}/{name}" for name in optional if host.has_entry]
+    paths += [f"{ETC}/secrets/{name}" for name in (*OF_THE_ENTRY, API_TOKEN)]
+    paths.append(f"{ETC}/{OWN_HOOK}")
+    kept = {file.path for file in host.files}
+    return tuple(path for path in paths if path not in kept)
+
+
+PUBLIC = Ownership(0o644, "root:root")
+_HOURLY = """# Made by `flightmode provision`: in a day Postgres' log may fill the disk.
+[Timer]
+OnCalendar=hourly
+AccuracySec=1min
+"""
+
+
+def unit_files(units: Mapping[str, str]) -> list[DesiredFile]:
+    """A changed unit file restarts its unit, with these exceptions.
+
+    Restarting the fence would stop PostgreSQL. The firewall gains nothing from a restart. A socket
+    with a new address comes with new proxy settings, and those restart the proxy. Restarting
+    HAProxy would refuse customers.
+    """
+    never = (FENCE, FIREWALL, PROXY_SOCKET, STAND_IN, HAPROXY)
+    return [
+        DesiredFile(f"{UNITS}/{name}", text.encode(), PUBLIC, () if name in never else (name,))
+        for name, text in units.items()
+    ]
+
+
+_READ_ANEW = frozenset((OWN_HOOK, *(f"secrets/{name}" for name in (*OWN.values(), SECRET, CHANGES, ORDER_KEY))))
+"""Changes to these files take effect without a restart."""
+
+
+def _bundle_files(bundle: HostBundle, own: Ownership, restarts: tuple[str, ...]) -> list[DesiredFile]:
+    """The bundle's files. TLS files change together: a key without its certificate makes the host
+    unreachable.
+
+    flightmode.toml names programs that root runs, so the user who reads it MUST NOT write it.
+    """
+    read = Ownership(0o640, f"root:{own.owner.partition(':')[2]}")
+    return [
+        DesiredFile(
+            f"{ETC}/{path}",
+            content,
+            read if f"{ETC}/{path}" == TOML else _entry_file_ownership(path, own),
+            _units_to_restart_for(path, restarts),
+            together="tls" if _is_tls_path(path) else "",
+        )
+        for path, content in bundle.files.items()
+    ]
+
+
+def _units_to_restart_for(path: str, units: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the units that must restart for this file of a bundle."""
+    if path.startswith(f"secrets/{OWNER_SECRET}") or path.endswith(BOTH):
+        return tuple(each for each in units if each == PROXY)
+    if path in (f"secrets/{PASSPHRASE}", f"secrets/{RENEWALS}"):
+        return tuple(each for each in units if each != PROXY)
+    return () if path in _READ_ANEW else units
+
+
+def _copies_for_etcd(bundle: HostBundle) -> list[DesiredFile]:
+    """etcd gets its own copies: it runs as its own user, and only a key's owner can read the key.
+
+    etcd MUST NOT trust the applications' CA: any client that can write to etcd decides who leads.
+    """
+    own = Ownership(0o600, f"{OWN_USER}:{OWN_USER}")
+    copies = [
+        DesiredFile(f"{ETC}/etcd-{path}", content, own, (ETCD,), together="etcd-tls")
+        for path, content in bundle.files.items()
+        if _is_tls_path(path) and path not in (f"tls/{APPS}", f"tls/{CLIENTS}")
+    ]
+    # etcd rereads this file at each handshake, so it needs no restart.
+    retired = [] if bundle.retired is None else [DesiredFile(str(RETIRED), bundle.retired, own)]
+    return [*copies, *retired]
+
+
+def _is_tls_path(path: str) -> bool:
+    return path.startswith("tls/")

@@ -1,0 +1,238 @@
+"""Reads a host's files from the directory of `flightmode init`, and creates missing ones."""
+
+from collections.abc import Iterable
+from dataclasses import replace
+from ipaddress import ip_address
+from pathlib import Path
+
+from flightmode.config import Config
+from flightmode.config.app import app_machines
+from flightmode.config.entry_site import CERTIFICATE_SECRET, entry_machines
+from flightmode.errors import BundleMissing, CertificateInvalid, shell_quote
+from flightmode.model import status_page
+from flightmode.model.member import NodeKind
+from flightmode.model.plural import format_count
+from flightmode.model.signing_keys import ORDER_KEY
+from flightmode.model.text_file import decode_text_file
+from flightmode.notify.build_channels import HEARTBEAT_SECRET, addresses_secret_name
+from flightmode.parts.app.provision.environment import build_app_environment
+from flightmode.parts.cache.provision.credentials import (
+    cache_machines,
+    cache_secrets,
+    cache_tls_dir,
+    read_cache_credentials,
+)
+from flightmode.parts.entry.provision.operator_files import collect_entry_files, collect_node_secrets, entry_tls_dir
+from flightmode.parts.staging.provision.site_password import describe_staging_site
+from flightmode.pki import (
+    SECRETS,
+    CertificateValidity,
+    app_certificates,
+    check_certificate,
+    create_missing_secrets,
+    read_private_text,
+)
+from flightmode.pki.deputy_admissions import ADMISSIONS, read_admissions
+from flightmode.pki.passwords import API_TOKEN, read_secret
+from flightmode.pki.private_files import APPS, CLIENTS
+from flightmode.pki.renewal_hint import add_renewal_hint
+from flightmode.pki.service_certificates import read_service_certificates
+from flightmode.pki.signing_keys import read_or_create_order_keys
+from flightmode.provision.app_logins import login_password_files
+from flightmode.provision.desired_state import HostBundle
+from flightmode.provision.node_secrets import OF_THE_ENTRY
+from flightmode.provision.referenced_files import read_named_files
+from flightmode.repository.settings import PASSPHRASE, RENEWALS, all_secret_names
+from flightmode.repository.status_page_bucket import read_access_key
+
+APP_SECRET = "app"
+
+
+def load_host_bundle(config: Config, toml: Path, name: str) -> HostBundle:
+    """The files of one host, below /etc/flightmode.
+
+    An application's host gets a certificate of its own the first time it is asked for.
+    Raises BundleMissing, FileUnsafe, EntryFileWrong, AppSecretsWrong.
+    """
+    home = toml.parent
+    own = (
+        _load_app_bundle(config, toml, name) if name in config.provision.apps else _load_node_bundle(config, toml, name)
+    )
+    if name in app_machines(config):
+        own = replace(own, environment=build_app_environment(config, home))
+    if name in config.nodes and config.nodes[name].kind is NodeKind.DATABASE:
+        own = replace(own, parts=read_service_certificates(home, name))
+    own = replace(own, cache=read_cache_credentials(config, home, name))
+    own = replace(own, named=read_named_files(config, toml, name))
+    if name in entry_machines(config):
+        own = replace(own, staging=describe_staging_site(config, home))
+    return replace(own, entry=collect_entry_files(config, home, name))
+
+
+def _load_node_bundle(config: Config, toml: Path, name: str) -> HostBundle:
+    home = toml.parent
+    mine = home / "nodes" / name
+    files = {f"tls/{path.name}": path.read_bytes() for path in sorted((mine / "tls").glob("*"))}
+    if not {"tls/ca.crt", "tls/node.crt", "tls/node.key"} <= files.keys():
+        text = f"{mine}/tls must contain ca.crt, node.crt and node.key"
+        raise BundleMissing(text, hint=f"flightmode init {shell_quote(home)} --renew")
+    apps = app_certificates.read_apps_ca_certificates(home)
+    if apps is not None:
+        files[f"tls/{APPS}"] = apps
+    files |= {
+        f"secrets/{path.name}": path.read_bytes()
+        for path in sorted((mine / "secrets").glob("*"))
+        # The operator edits these in secrets/, so a node's copy may be outdated.
+        if path.name not in (*OF_THE_ENTRY, CERTIFICATE_SECRET, API_TOKEN, ORDER_KEY)
+    }
+    if config.nodes[name].kind is NodeKind.DATABASE:
+        # `init` gave this node no passwords if flightmode.toml named it as the witness then.
+        shared = (home / "secrets" / each for each in SECRETS if f"secrets/{each}" not in files)
+        files |= {f"secrets/{path.name}": path.read_bytes() for path in shared if path.exists()}
+        files |= _read_backup_secrets(config, home / "secrets") | _add_client_cas(home, files["tls/ca.crt"])
+        files |= login_password_files(config, home) | _read_api_token(config, home / "secrets")
+        files[f"secrets/{ORDER_KEY}"] = read_or_create_order_keys(home).render_file().encode()
+    files |= _read_alert_addresses(config, home / "secrets")
+    files |= collect_node_secrets(config, home, config.nodes[name].kind)
+    files |= cache_secrets(config, home, config.nodes[name].kind)
+    files |= _read_status_page_key(config, home / "secrets")
+    return HostBundle(
+        {"flightmode.toml": decode_text_file(toml.read_bytes()).encode(), **files},
+        frozenset(app for app in config.provision.apps if app_certificates.has_etcd_access(home, app)),
+        app_certificates.read_revocation_list(home),
+    )
+
+
+def _read_api_token(config: Config, secrets: Path) -> dict[str, bytes]:
+    """Return the API's token, if the cluster has one.  It is only created on request."""
+    if config.api.asks_for_token:
+        create_missing_secrets(secrets, (API_TOKEN,))
+    if not (config.api.token and (secrets / API_TOKEN).exists()):
+        return {}
+    return {f"secrets/{API_TOKEN}": (secrets / API_TOKEN).read_bytes()}
+
+
+def _add_client_cas(home: Path, ours: bytes) -> dict[str, bytes]:
+    """Add the adopted server's client CAs.
+
+    PostgreSQL rejects an unknown certificate, whatever the password.
+    """
+    theirs = home / CLIENTS
+    return {f"tls/{CLIENTS}": ours + theirs.read_bytes()} if theirs.exists() else {}
+
+
+def _read_backup_secrets(config: Config, secrets: Path) -> dict[str, bytes]:
+    """Return the storage keys, which the operator provides, and the passphrase, which is generated.
+
+    Raises BundleMissing, FileUnsafe.
+    """
+    if config.backup.kind is None:
+        return {}
+    create_missing_secrets(secrets, (PASSPHRASE,))
+    found = {}
+    renewals = (RENEWALS,) if (secrets / RENEWALS).exists() else ()
+    for name in (*renewals, *all_secret_names(config.backup.kind)):
+        if not (secrets / name).exists():
+            text = f"{secrets / name} is missing: the key for the backup storage"
+            raise BundleMissing(text, hint=f"sensible-editor {secrets / name}")
+        found[f"secrets/{name}"] = f"{read_private_text(secrets / name)}\n".encode()
+    return found
+
+
+def _read_status_page_key(config: Config, secrets: Path) -> dict[str, bytes]:
+    """Return the key of the page's bucket, which every node gets.  Raises as `read_access_key` does."""
+    if not config.status_page.bucket:
+        return {}
+    names = (status_page.KEY_ID, status_page.KEY)
+    pairs = zip(names, read_access_key(secrets, read_secret), strict=True)
+    return {f"secrets/{name}": f"{value}\n".encode() for name, value in pairs}
+
+
+def _read_alert_addresses(config: Config, secrets: Path) -> dict[str, bytes]:
+    """Return people's addresses.  Every node gets them, since any may be the last that can call.
+
+    Raises BundleMissing, FileUnsafe.
+    """
+    found = {}
+    for person in config.people:
+        path = secrets / addresses_secret_name(person)
+        if not path.exists():
+            text = f"{path} is missing: it holds the alert addresses of {person}"
+            raise BundleMissing(text, hint=f"flightmode people add {person} --help")
+        found[f"secrets/{path.name}"] = f"{read_private_text(path)}\n".encode()
+    # A node that gets a damaged list would admit no deputy.
+    read_admissions(secrets)
+    for path in (secrets / HEARTBEAT_SECRET, secrets / ADMISSIONS):
+        if path.exists():
+            found[f"secrets/{path.name}"] = f"{read_private_text(path)}\n".encode()
+    return found
+
+
+def new_passphrase_warning(config: Config, toml: Path) -> str | None:
+    """Return a warning about the passphrase that `load_host_bundle` is about to create,
+    or None if it exists.
+
+    Call it before `load_host_bundle`.
+    """
+    path = toml.parent / "secrets" / PASSPHRASE
+    if config.backup.kind is None or path.exists():
+        return None
+    return (
+        f"all backups are encrypted with {path}, which is being created now. Keep a copy somewhere "
+        "other than your machines: without it, nobody can read the backups"
+    )
+
+
+def list_expiry_warnings(config: Config, toml: Path, names: Iterable[str]) -> list[str]:
+    """Return a warning for each certificate that expires soon.  Call it after `load_host_bundle`.
+
+    Raises CertificateInvalid or FileUnsafe if one is expired, invalid, or for another address than
+    the node's, so that no host gets it.
+    """
+    told = []
+    for name in names:
+        kind, stem = ("apps", "client") if name in config.provision.apps else ("nodes", "node")
+        with add_renewal_hint(toml):
+            standing = check_certificate(toml.parent / kind / name / "tls", stem)
+        if name in config.nodes:
+            _check_cert_covers_host(standing, config.nodes[name].host, toml, name)
+        if standing.expires_soon:
+            days = format_count(standing.days_left, "day")
+            told.append(f"the certificate of {name} expires in {days}")
+        parts = {"entry": entry_tls_dir(toml.parent, name)} if name in entry_machines(config) else {}
+        parts |= {"cache": cache_tls_dir(toml.parent, name)} if name in cache_machines(config) else {}
+        for part, tls in parts.items():
+            with add_renewal_hint(toml):
+                standing = check_certificate(tls, "client")
+            if standing.expires_soon:
+                days = format_count(standing.days_left, "day")
+                told.append(f"the certificate of the {part} on {name} expires in {days}")
+    return told
+
+
+def _check_cert_covers_host(standing: CertificateValidity, host: str, toml: Path, name: str) -> None:
+    """Raise CertificateInvalid unless the certificate covers the host.
+
+    Every peer would refuse it.
+    """
+    if str(ip_address(host)) not in standing.hosts:
+        text = f"nodes/{name}/tls is not valid for {host}, the address of {name} in flightmode.toml"
+        hint = f"flightmode init {shell_quote(toml.parent)} --renew"
+        raise CertificateInvalid(text, hint=hint)
+
+
+def _load_app_bundle(config: Config, toml: Path, name: str) -> HostBundle:
+    home = toml.parent
+    tls = home / "apps" / name / "tls"
+    if not (tls / "client.crt").exists():
+        if not (home / "ca" / "ca.key").exists():
+            text = f"{name} has no certificate in {tls}, and issuing one needs {home}/ca"
+            raise BundleMissing(text)
+        app_certificates.renew_app_certificate(home, name)
+    files = {f"tls/{path.name}": path.read_bytes() for path in sorted(tls.glob("*"))}
+    secret = home / "secrets" / APP_SECRET
+    if not secret.exists():
+        raise BundleMissing(f"{secret} is missing")
+    files[f"secrets/{APP_SECRET}"] = secret.read_bytes()
+    files |= login_password_files(config, home)
+    return HostBundle({"flightmode.toml": decode_text_file(toml.read_bytes()).encode(), **files})

@@ -1,0 +1,83 @@
+"""Reads lock.toml: the version and the hashes of each Python package that hosts get."""
+
+import tomllib
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cache
+from importlib.resources import files
+from typing import Final
+
+from packaging.markers import Marker
+
+from flightmode.provision.release.binaries import HostPlatform
+
+LOCK: Final = "provision/release/lock.toml"
+"""Its path in the package.  `./dev lock` writes it."""
+
+
+@dataclass(frozen=True, slots=True)
+class LockedPackage:
+    """One version of a package, and its wheels for all supported hosts."""
+
+    name: str
+    version: str
+    wheels: Mapping[str, str]
+    """The SHA-256 of each, by file name."""
+    marker: str = ""
+    """The hosts that need it, as an environment marker of PEP 508.  Empty means all."""
+
+    def is_needed_on(self, kind: HostPlatform) -> bool:
+        """Whether such a host needs it.  pip would evaluate the marker for this machine."""
+        return not self.marker or Marker(self.marker).evaluate(marker_environment(kind))
+
+    def render_requirement(self, *, has_marker: bool = False) -> str:
+        """Return a line of a requirements file, with which pip accepts only these wheels."""
+        marker = f" ; {self.marker}" if has_marker and self.marker else ""
+        hashes = (f"--hash=sha256:{each}" for each in self.wheels.values())
+        return " ".join((f"{self.name}=={self.version}{marker}", *hashes))
+
+
+@dataclass(frozen=True, slots=True)
+class PackageLock:
+    """The content of lock.toml."""
+
+    dependencies: tuple[LockedPackage, ...]
+    """What Flightmode itself needs."""
+    tools: tuple[LockedPackage, ...]
+    """What `deploy` needs."""
+    installers: Mapping[str, tuple[LockedPackage, ...]]
+    """Poetry, PDM, Pipenv and setuptools, each with all that it needs."""
+
+
+def parse_lock(text: str) -> PackageLock:
+    """Parse the text of a lock."""
+    tables = tomllib.loads(text)
+    dependencies, tools = (
+        tuple(LockedPackage(**each) for each in tables.get(key, ())) for key in ("dependencies", "tools")
+    )
+    installers = {
+        name: tuple(LockedPackage(**each) for each in packages)
+        for name, packages in tables.get("installers", {}).items()
+    }
+    return PackageLock(dependencies, tools, installers)
+
+
+@cache
+def read_own_lock() -> PackageLock:
+    """Return the lock of the Flightmode that runs here."""
+    return parse_lock(files("flightmode").joinpath(LOCK).read_text(encoding="utf-8"))
+
+
+def marker_environment(kind: HostPlatform) -> dict[str, str]:
+    """Return the host's values for environment markers."""
+    return {
+        "implementation_name": "cpython",
+        "implementation_version": f"{kind.python}.0",
+        "os_name": "posix",
+        "platform_machine": kind.machine,
+        "platform_python_implementation": "CPython",
+        "platform_system": "Linux",
+        "python_full_version": f"{kind.python}.0",
+        "python_version": kind.python,
+        "sys_platform": "linux",
+    }

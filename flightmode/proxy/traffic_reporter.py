@@ -1,0 +1,149 @@
+"""Tells every node what this proxy's clients got, each `EVERY_S`.
+
+The nodes take silence for a dead proxy.  So an error here is logged, and never ends the loop.
+"""
+
+import asyncio
+import json
+import os
+import secrets
+import ssl
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Final
+
+import aiohttp
+import structlog
+
+from flightmode.errors import FlightmodeError
+from flightmode.health.traffic_window import TrafficWindow, add_sample, build_traffic_report
+from flightmode.model import planned_stop
+from flightmode.model.app_report import AppReport
+from flightmode.model.proxy_traffic import EVERY_S, PATH, IdleProbeResult, PoolQueue, ProxySample, ProxyTraffic
+from flightmode.model.traffic_totals import TrafficTotals
+from flightmode.pki.tls_contexts import ReloadingClientTls
+from flightmode.proxy.cumulative_stats import TotalsAccumulator
+from flightmode.proxy.traffic_report import encode_report, sample_from_stats
+
+_log = structlog.get_logger("proxy.reporter")
+
+_WITHIN_S: Final = 4.0
+"""Less than `EVERY_S`, so that a dead node does not delay the next report."""
+_LAST_WITHIN_S: Final = 1.0
+"""Clients may be waiting for the next process, so the last report gets less time."""
+_CONFIRMS_WITHIN_S: Final = 1.0
+"""Half of the time that the leader waits, so that a second attempt can still count."""
+
+
+class NodeReportClient:
+    """Posts to all nodes at once, over connections that stay open."""
+
+    def __init__(self, urls: Callable[[], Sequence[str]], tls_dir: Path, tls_stem: str) -> None:
+        self._urls, self._tls = urls, ReloadingClientTls(tls_dir, tls_stem)
+        self._session: aiohttp.ClientSession | None = None
+        self._is_heard = True
+
+    async def post_to_all(self, body: bytes, within_s: float) -> bool:
+        """Return whether any node took the report.  Logs only when that changes."""
+        try:
+            tls = self._tls.current_context()
+        except (FlightmodeError, OSError) as wrong:
+            whys: list[str | None] = [str(wrong)]
+        else:
+            posts = (self._post_to_node(url + PATH, tls, body, within_s) for url in self._urls())
+            whys = await asyncio.gather(*posts)
+        was_heard, self._is_heard = self._is_heard, None in whys
+        if was_heard and not self._is_heard:
+            _log.warning("no node takes this proxy's reports", why=whys)
+        elif self._is_heard and not was_heard:
+            _log.info("a node takes this proxy's reports again")
+        return self._is_heard
+
+    async def confirm_planned_stop(self, url: str, said: planned_stop.StopConfirmation) -> None:
+        """Confirm a planned stop to one node.  A failure is only logged."""
+        body = json.dumps(asdict(said)).encode()
+        try:
+            tls = self._tls.current_context()
+        except (FlightmodeError, OSError) as wrong:
+            why: str | None = str(wrong)
+        else:
+            why = await self._post_to_node(url + planned_stop.PATH, tls, body, _CONFIRMS_WITHIN_S)
+        if why is not None:
+            _log.info("the leader did not take the confirmation of its stop", why=why)
+
+    async def close(self) -> None:
+        """Close the connections.  May be repeated."""
+        if self._session is not None:
+            await self._session.close()
+            self._session = None
+
+    async def _post_to_node(self, url: str, tls: ssl.SSLContext, body: bytes, within_s: float) -> str | None:
+        """Return why the node did not take the report, or None if it did."""
+        if self._session is None:
+            self._session = aiohttp.ClientSession(headers={"Content-Type": "application/json"})
+        try:
+            async with asyncio.timeout(within_s), self._session.post(url, data=body, ssl=tls) as reply:
+                await reply.read()
+        except (aiohttp.ClientError, OSError) as wrong:
+            return f"{url}: {str(wrong) or 'no answer in time'}"
+        return None if reply.status < 300 else f"{url}: HTTP {reply.status}"
+
+
+class TrafficReporter:
+    """Samples the data path, and reports.
+
+    `stats` returns the data path's statistics, which must cover `shards` threads.  `probed` gets
+    each sample, and returns the result of the proxy's own probes.  `get_app` returns the state of
+    the machine's application.
+    """
+
+    def __init__(
+        self,
+        stats: Callable[[], str],
+        shards: int,
+        nodes: NodeReportClient,
+        probed: Callable[[ProxySample], IdleProbeResult],
+        now_s: Callable[[], float],
+        get_app: Callable[[], AppReport | None] = lambda: None,
+    ) -> None:
+        self._stats, self._shards, self._nodes = stats, shards, nodes
+        self._probed, self._now_s, self._get_app = probed, now_s, get_app
+        self.process = f"{os.getpid()}-{secrets.token_hex(3)}"
+        """The name of this process in its reports."""
+        self._window, self._tally = TrafficWindow(), TotalsAccumulator(self.process)
+        self._totals: TrafficTotals | None = None
+
+    async def run(self) -> None:
+        """Report until cancelled."""
+        while True:
+            began_s = self._now_s()
+            try:
+                await self.send_report()
+            except Exception:
+                _log.exception("internal error while reporting to the nodes")
+            await asyncio.sleep(max(began_s + EVERY_S - self._now_s(), 0.0))
+
+    async def send_report(self) -> None:
+        """Take one sample, and send the report."""
+        stats = json.loads(await asyncio.to_thread(self._stats))
+        if stats["shards"] < self._shards:
+            # The sums would fall, and then jump.  If a thread stays stuck, silence is the alarm.
+            _log.warning("a thread of the proxy does not answer")
+            return
+        sample = sample_from_stats(stats, self._now_s())
+        self._window = add_sample(self._window, sample)
+        self._totals = self._tally.add_stats(stats)
+        traffic = replace(self._build_report(), probed=self._probed(sample))
+        await self._nodes.post_to_all(encode_report(traffic), _WITHIN_S)
+
+    async def send_final_report(self) -> None:
+        """Send the last report.  It has no queues, because the nodes believe it for some time."""
+        traffic = self._build_report()
+        pools = tuple(replace(each, queue=PoolQueue()) for each in traffic.pools)
+        last = replace(traffic, pools=pools, leaving=True)
+        await self._nodes.post_to_all(encode_report(last), _LAST_WITHIN_S)
+
+    def _build_report(self) -> ProxyTraffic:
+        traffic = replace(build_traffic_report(self._window), app=self._get_app())
+        return replace(traffic, process=self.process, confirms_stops=True, totals=self._totals)

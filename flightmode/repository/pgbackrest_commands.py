@@ -1,0 +1,141 @@
+"""Builds the argument lists of pgBackRest's commands.  Pure.  No list contains a secret."""
+
+from pathlib import Path
+
+from flightmode.model.backup_archive import BackupKind
+from flightmode.repository.settings import PROGRAM, ArchiveConfig
+
+_LOWEST = ("nice", "-n", "19", "ionice", "-c", "3")
+"""The lowest CPU and I/O priority: clients come first, and a backup may take any time."""
+_QUERY_S = 1800
+"""What pgBackRest gives each query by default (`db-timeout`)."""
+
+
+def _build_argv(config: ArchiveConfig, *words: str) -> tuple[str, ...]:
+    return (PROGRAM, "--no-config", f"--stanza={config.stanza}", *words)
+
+
+def _data_dir_option(config: ArchiveConfig) -> str:
+    return f"--pg1-path={config.data_dir}"
+
+
+def _server_options(config: ArchiveConfig) -> tuple[str, ...]:
+    where = (f"--pg1-socket-path={config.socket_dir}", f"--pg1-port={config.port}")
+    return (_data_dir_option(config), *where, "--pg1-user=postgres")
+
+
+def stanza_create_argv(config: ArchiveConfig) -> tuple[str, ...]:
+    return _build_argv(config, *_server_options(config), "stanza-create")
+
+
+def list_stanzas_argv(config: ArchiveConfig) -> tuple[str, ...]:
+    """List the stanzas of all clusters in the storage."""
+    return _build_argv(config, "repo-ls", "--output=json", "backup")
+
+
+def info_argv(config: ArchiveConfig) -> tuple[str, ...]:
+    return _build_argv(config, "info", "--output=json")
+
+
+def backup_info_argv(config: ArchiveConfig, label: str) -> tuple[str, ...]:
+    """Describe one backup, with the files that have damaged pages."""
+    return (*info_argv(config), f"--set={label}")
+
+
+def list_wal_argv(config: ArchiveConfig, folder: str) -> tuple[str, ...]:
+    """List the files in `folder` of the stored WAL."""
+    path = f"archive/{config.stanza}/{folder}".rstrip("/")
+    return _build_argv(config, "repo-ls", "--output=json", path)
+
+
+def list_backup_files_argv(config: ArchiveConfig) -> tuple[str, ...]:
+    """Every file of this cluster's backups, with its size."""
+    return _build_argv(config, "repo-ls", "--output=json", "--recurse", f"backup/{config.stanza}")
+
+
+def read_file_argv(config: ArchiveConfig, path: str) -> tuple[str, ...]:
+    """Print a stored file, decrypted."""
+    return _build_argv(config, "repo-get", f"archive/{config.stanza}/{path}")
+
+
+def check_file_argv(config: ArchiveConfig, verb: str, name: str) -> tuple[str, ...]:
+    """Write (`put`), read (`get`) or delete (`rm`) a test file.
+
+    `--raw` skips encryption, because the repository has no key for it before the first backup.
+    """
+    words = () if verb == "rm" else ("--raw",)
+    return _build_argv(config, f"repo-{verb}", *words, name)
+
+
+def archive_push_argv(config: ArchiveConfig, path: Path) -> tuple[str, ...]:
+    return _build_argv(config, _data_dir_option(config), "archive-push", str(path))
+
+
+def push_old_wal_argv(config: ArchiveConfig, path: Path) -> tuple[str, ...]:
+    """Store WAL whose data directory is gone.  pgBackRest still checks the segment's header."""
+    return _build_argv(config, "--reset-pg1-path", "archive-push", str(path))
+
+
+def start_or_stop_argv(config: ArchiveConfig, *, allowed: bool) -> tuple[str, ...]:
+    """Allow or forbid this node's work on a stanza.  Only a forbidden one can be deleted."""
+    return _build_argv(config, "start" if allowed else "stop")
+
+
+def delete_stanza_argvs(config: ArchiveConfig) -> tuple[tuple[str, ...], ...]:
+    """Delete a whole stanza.  Without `--force`, the new version's server would prevent that."""
+    return (
+        _build_argv(config, _data_dir_option(config), "--force", "stanza-delete"),
+        _build_argv(config, "repo-rm", "--recurse", f"lineage/{config.stanza}"),
+    )
+
+
+def archive_get_argv(config: ArchiveConfig, name: str, into: Path) -> tuple[str, ...]:
+    return _build_argv(config, _data_dir_option(config), "archive-get", name, str(into))
+
+
+def backup_argv(config: ArchiveConfig, kind: BackupKind, spread_s: float | None) -> tuple[str, ...]:
+    """Take a backup.  pgBackRest's archive check is off, because the steward stores the WAL."""
+    words = [f"--type={kind}", "--no-expire-auto", "--no-archive-check"]
+    if spread_s is not None:
+        # One query waits for the checkpoint, and the protocol timeout must exceed the query's.
+        query_s = int(spread_s) + _QUERY_S
+        words += ["--no-start-fast", f"--db-timeout={query_s}", f"--protocol-timeout={query_s + 30}"]
+    return (*_LOWEST, *_build_argv(config, *_server_options(config), *words, "backup"))
+
+
+def list_lineages_argv(config: ArchiveConfig) -> tuple[str, ...]:
+    """List the records of the lineage."""
+    return _build_argv(config, "repo-ls", "--output=json", f"lineage/{config.stanza}")
+
+
+def lineage_file_argv(config: ArchiveConfig, verb: str, name: str) -> tuple[str, ...]:
+    """Write (`put`) or read (`get`) a record of the lineage, or the ancestry.
+
+    It is not encrypted, because pgBackRest only decrypts its own files.  It holds times and WAL
+    positions, which the names of the stored files show too.
+    """
+    return _build_argv(config, f"repo-{verb}", "--raw", f"lineage/{config.stanza}/{name}")
+
+
+def expire_backup_argv(config: ArchiveConfig, label: str) -> tuple[str, ...]:
+    """Remove one backup, and those that depend on it."""
+    return _build_argv(config, f"--set={label}", "expire")
+
+
+def expire_wal_argv(config: ArchiveConfig, fulls: int) -> tuple[str, ...]:
+    """Remove the WAL that is older than the newest `fulls` full backups."""
+    keep = ("--repo1-retention-archive-type=full", f"--repo1-retention-archive={fulls}")
+    return _build_argv(config, *keep, "expire")
+
+
+def restore_argv(config: ArchiveConfig, into: Path, backup: str, *, over: bool = False) -> tuple[str, ...]:
+    """Restore a backup's files.  `postgres/restore/recovery_target.py` replaces the recovery settings."""
+    words = [f"--pg1-path={into}", f"--set={backup}", "--target-timeline=current"]
+    # Otherwise the tablespaces would be restored into those of the running server.
+    words.append(f"--tablespace-map-all={into}.spaces")
+    # From 2.56 on, a restore locks its stanza.  A rehearsal must not lock out a person's restore.
+    words.append(f"--lock-path={config.home / 'lock' / into.relative_to(into.anchor)}")
+    if over:
+        # With `--force` it compares sizes and times, as the incremental backup has done.
+        words += ["--delta", "--force"]
+    return _build_argv(config, *words, "--archive-mode=off", "restore")

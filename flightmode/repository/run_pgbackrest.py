@@ -1,0 +1,181 @@
+"""Runs pgBackRest, and classifies its errors."""
+
+import os
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from flightmode import process
+from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.errors import (
+    ArchiveError,
+    ArchiveRefused,
+    ArchiveTaken,
+    ArchiveUnreachable,
+    BackupCutShort,
+    ProgramMissing,
+    StoredFileDiffers,
+)
+from flightmode.process.node_group import find_node_group
+from flightmode.repository.pgbackrest_versions import check_version
+from flightmode.repository.settings import PROGRAM, SSH_KEY, ArchiveConfig, build_environment
+
+_SHOWN: Final = 1000
+_ENVIRONMENT: Final = {"LC_ALL": "C.UTF-8", "PATH": os.environ.get("PATH", "/usr/bin:/bin")}
+_OPTIONS: Final = "-c statement_timeout=0 -c idle_session_timeout=0"
+"""Overrides a user's global timeouts: a backup's session waits for a checkpoint, and then is idle
+while the files are copied."""
+_SINCE_17: Final = "-c transaction_timeout=0"
+_DESPITE_BAD_PAGES: Final = {"PGBACKREST_CHECKSUM_PAGE_ERROR": "n"}
+"""Since 2.60, one damaged page in a backup stops `restore` and `expire`.  Older versions print a
+warning about this variable, so commands whose output counts must not get it."""
+
+_KINDS: Final[tuple[tuple[str, type[ArchiveError]], ...]] = (
+    (r"\[045\]|ArchiveDuplicateError", StoredFileDiffers),
+    (r"ArchiveMismatchError|do not match (the database|(repo\d+ )?stanza)", ArchiveTaken),
+    # PostgreSQL can't be reached, or ended a connection.
+    (r"\[(056|057|058|106)\]|NULL result required", BackupCutShort),
+    (r"HTTP request failed with 40[134]|[Pp]ermission denied|certificate", ArchiveRefused),
+    (r"public key authentication failed", ArchiveRefused),
+    (r"libssh2 handshake failed", ArchiveUnreachable),
+    (r"HostConnectError|unable to connect|unable to get address|failed with 5", ArchiveUnreachable),
+    # 408 and 429 mean "try again later".  A quoted header may have `timeout=5`.
+    (r"timeout [a-z]|timed out|HTTP request failed with 4(08|29)", ArchiveUnreachable),
+)
+"""Maps pgBackRest's messages to error classes.  The first match wins."""
+_UNDECRYPTED: Final = re.compile(r"key/value found outside of section|(CryptoError\]?|\[095\]):? unable to flush")
+"""pgBackRest's messages for a file with the wrong passphrase.  Some damage has the same ones.
+`CryptoError` alone says nothing: every failure of OpenSSL has that name."""
+_NO_CIPHER: Final = re.compile("cipher header (missing|invalid)")
+_INDEX: Final = "unable to load info file"
+_NO_CA: Final = "unable to set user-defined CA certificate location"
+_OF_WAL: Final = re.compile(r"unable to get ([0-9A-F]{24})")
+_UNTRUSTED: Final = re.compile(r"unable to verify certificate presented by '([^']*)': (.*)")
+_OTHER_NAME: Final = re.compile(r"unable to find hostname '([^']*)' in certificate")
+_OTHER_KEY: Final = re.compile(r"host \[(\w+)\] and configured fingerprint")
+_UNKNOWN_SERVER: Final = "unexpected control version"
+"""pgBackRest's message for a PostgreSQL that is newer than itself."""
+_EDIT: Final = "sensible-editor /etc/flightmode/flightmode.toml"
+_TOO_OLD: Final = "'sftp' is not allowed for"
+"""pgBackRest's message if it was built without SFTP, or is older than 2.46."""
+_OF_S3: Final = re.compile("<Code>(.*?)</Code>.*?<Message>(.*?)</Message>", re.DOTALL)
+
+
+async def run_pgbackrest(
+    config: ArchiveConfig, argv: Sequence[str], *, within_s: float | None, given: bytes | None = None
+) -> str:
+    """Run pgBackRest as PostgreSQL's user, with `given` as its input, and return its output.
+
+    A timeout or a cancellation kills it and its children.  Raises ProgramMissing, or ArchiveError
+    or one of its subclasses.
+    """
+    _check_ca_file(config)
+    user = _choose_user(config)
+    if within_s is not None:
+        # pgBackRest retries any failure until this timeout.  It must give up before we do, or its
+        # reason is lost.
+        argv = (argv[0], f"--io-timeout={min(max(within_s / 3, 5), 60):.0f}", *argv[1:])
+    options = _OPTIONS if config.pg_major < 17 else f"{_OPTIONS} {_SINCE_17}"
+    environment = {**_ENVIRONMENT, **build_environment(config), "PGOPTIONS": options}
+    if argv[-1] in ("restore", "expire"):
+        environment |= _DESPITE_BAD_PAGES
+    try:
+        ended = await process.run_program(argv, environment, user=user, within_s=within_s, given=given)
+    except FileNotFoundError:
+        text = f"{PROGRAM} is not installed"
+        raise ProgramMissing(text, hint=f"apt-get install {PROGRAM}") from None
+    except TimeoutError:
+        verb = next((word for word in argv[1:] if not word.startswith("-")), "")
+        text = f"the backup storage did not answer within {within_s:g} s ({verb})"
+        raise ArchiveUnreachable(text) from None
+    if ended.status == 0:
+        return ended.output
+    if _UNKNOWN_SERVER in ended.complaint:
+        # A damaged pg_control has the same message.
+        check_version(await installed_version(), config.pg_major)
+    raise classify_error(ended.complaint)
+
+
+def _choose_user(config: ArchiveConfig) -> process.ProgramUser:
+    """Root gives pgBackRest the node's group, so that PostgreSQL can't read its environment.
+
+    It keeps PostgreSQL's group too, which opens the directory of `backup.ca_file`.
+    """
+    files = (config.secrets_dir / SSH_KEY, config.place.ca_file)
+    gid = find_node_group() or config.gid
+    return process.ProgramUser(config.uid, gid, tuple(filter(None, files)), (config.gid,))
+
+
+def _check_ca_file(config: ArchiveConfig) -> None:
+    """Name a missing file.  pgBackRest's message has neither the path nor the reason."""
+    path = config.place.ca_file
+    if config.place.kind is not BackupStorageKind.S3 or path is None:
+        return
+    try:
+        os.stat(path)
+    except OSError as failure:
+        text = f"{path}, the `ca_file` of [backup], can't be read here: {failure.strerror}"
+        raise ArchiveRefused(text, hint="flightmode provision") from None
+
+
+async def installed_version() -> str:
+    """Return the version of pgBackRest on this machine, like "2.45".  Raises OSError."""
+    return (await process.run_program((PROGRAM, "version"), _ENVIRONMENT)).output.split()[-1]
+
+
+def classify_error(told: str, by: str = "pgBackRest") -> ArchiveError:
+    """Build the error that matches pgBackRest's message."""
+    if _TOO_OLD in told:
+        text = (
+            "pgBackRest on this machine does not support SFTP: upgrade the database nodes to "
+            "Debian 13, or choose another `kind` in [backup] of flightmode.toml"
+        )
+        return ArchiveError(text, hint=_EDIT)
+    if (untrusted := _UNTRUSTED.search(told)) is not None:
+        text = (
+            f"the certificate of the backup storage at {untrusted[1]} is not trusted "
+            f"({untrusted[2].strip()}): if it has a private CA, set `ca_file` in [backup]"
+        )
+        return ArchiveRefused(text, hint=_EDIT)
+    if _NO_CA in told:
+        text = (
+            "pgBackRest can't load the `ca_file` of [backup]: it must have certificates in the PEM "
+            "format, and PostgreSQL's system user must be able to read it"
+        )
+        return ArchiveRefused(text, hint=_EDIT)
+    if (other := _OTHER_NAME.search(told)) is not None:
+        text = (
+            f"the certificate of the backup storage does not name {other[1]}: set `endpoint` in "
+            "[backup] to a host name that the certificate has. An IP address does not work"
+        )
+        return ArchiveRefused(text, hint=_EDIT)
+    if (key := _OTHER_KEY.search(told)) is not None:
+        text = (
+            f"the key of the SFTP server has the fingerprint {key[1]}, which is not "
+            "`host_fingerprint` in [backup]: change that only if your provider confirms this key"
+        )
+        return ArchiveRefused(text, hint=_EDIT)
+    if (undecrypted := _build_decryption_error(told)) is not None:
+        return undecrypted
+    kind = next((kind for words, kind in _KINDS if re.search(words, told)), ArchiveError)
+    answer = _OF_S3.search(told)
+    if answer is not None:
+        return kind(f"the backup storage says {answer[1]}: {answer[2]}")
+    # Cut off the dumped requests, and the hints for people who run pgBackRest by hand.
+    said = re.split(r"HINT:|\*\*\*", told[max(told.find("ERROR:"), 0) :])[0]
+    return kind(f"{by} says: {' '.join(said.split())[:_SHOWN]}")
+
+
+def _build_decryption_error(told: str) -> ArchiveError | None:
+    """Build the error for a stored file that can't be decrypted.  None for any other failure."""
+    is_garbled, is_plain = _UNDECRYPTED.search(told), _NO_CIPHER.search(told)
+    if not (is_garbled or is_plain):
+        return None
+    if _INDEX not in told:
+        # pgBackRest has decrypted its index before any other file, so the passphrase is right.
+        segment = _OF_WAL.search(told)
+        text = "" if segment is None else f"the stored file of the segment {segment[1]} is damaged"
+        return ArchiveError(text) if text else None
+    if not is_garbled:
+        return ArchiveRefused("the index of the backups is not encrypted, or it is damaged")
+    return ArchiveRefused("the index of the backups can't be decrypted: it has a different passphrase, or is damaged")

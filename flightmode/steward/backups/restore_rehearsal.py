@@ -1,0 +1,176 @@
+"""A standby's duty `rehearsal`: regularly restores the backups and reads all the data.
+
+Only a restore proves that a backup works.  The restored copy has its own server, which archives
+nothing and follows no other server.  It is deleted at the end.  Earlier moments need the other
+backups, so each rehearsal also reads some of those back.
+"""
+
+import time
+from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import replace
+from typing import Any, Final, Protocol, TypeVar
+
+import structlog
+
+from flightmode.backup.read_back import (
+    choose_chains_to_verify,
+    describe_unreadable,
+    list_backup_chains,
+    record_chain_result,
+)
+from flightmode.backup.restorable_periods import last_rehearsal
+from flightmode.backup.restore_plan import plan_restore
+from flightmode.backup.wal_gaps import describe_wal_damage, gap_cause_by_segment
+from flightmode.errors import ArchiveError, PostgresError, ProgramMissing
+from flightmode.model.backup_archive import (
+    ARCHIVE_DUTY,
+    BACKUP_DUTY,
+    REHEARSAL_DUTY,
+    BackupCatalog,
+    BackupReport,
+    RehearsalReport,
+    RehearsalRequest,
+    WalReport,
+)
+from flightmode.repository.catalog import read_catalog
+from flightmode.repository.port import BackupArchive
+from flightmode.steward.backups.recover import Recoverer, RestoreSandbox
+from flightmode.steward.backups.verify_backup_chain import find_unreadable_backup
+from flightmode.steward.backups.verify_stored_wal import list_needed_segments
+from flightmode.steward.duty import DutyContext
+
+_log = structlog.get_logger("steward.rehearsing")
+
+T = TypeVar("T")
+
+_FAILURES: Final = (ArchiveError, PostgresError, ProgramMissing, OSError)
+_AGAIN_S: Final = 6 * 3600.0
+"""The delay after a failed rehearsal."""
+_SETTLED_S: Final = 3600.0
+"""The age of the first backup at the first rehearsal.  A new cluster has more urgent work."""
+
+
+class RehearsalSandbox(RestoreSandbox, Protocol):
+    """A directory for restored data, and its temporary server."""
+
+    async def run_with_disk_guard(self, work: Coroutine[Any, Any, T]) -> T: ...
+
+    async def verify_all_data(self) -> None: ...
+
+    async def remove(self) -> None: ...
+
+
+class RehearsalDuty:
+    """Restores the latest state, as the operator would after a loss."""
+
+    def __init__(
+        self,
+        archive: BackupArchive,
+        scratch: RehearsalSandbox,
+        every_s: float,
+        old_versions: Callable[[], Sequence[BackupArchive]] = tuple,
+    ) -> None:
+        """`old_versions` returns the backups from before major upgrades."""
+        self._archive, self._old_versions = archive, old_versions
+        self._scratch = scratch
+        self._every_s = every_s
+
+    async def work(self, context: DutyContext) -> None:
+        stored = await context.reports.read_report(WalReport, ARCHIVE_DUTY)
+        kept = await context.reports.read_report(BackupReport, BACKUP_DUTY)
+        before = await context.reports.read_report(RehearsalReport, REHEARSAL_DUTY)
+        if stored is None or stored.newest_wall_s is None or kept is None or not kept.backups:
+            return
+        carried_out = None if before is None else before.wish
+        wish = await context.reports.read_request(RehearsalRequest, REHEARSAL_DUTY)
+        wanted = wish is not None and wish.id != carried_out
+        if not (wanted or self._is_due(context.wall_s, kept, last_rehearsal(before, kept))):
+            return
+        size = kept.backups[-1].database_bytes
+        done = RehearsalReport(context.me, context.wall_s, stored.newest_wall_s, size)
+        done = replace(done, wish=carried_out if wish is None else wish.id)
+        if before is not None:
+            done = replace(done, passed=before.passed, read=before.read)
+        _log.info("a rehearsal begins", moment_wall_s=stored.newest_wall_s)
+        try:
+            done = await self._restore_and_verify(done, stored, asked=wanted)
+        finally:
+            await self._scratch.remove()
+        if done.problem is None:
+            _log.info("the backups were restored and are intact")
+        else:
+            _log.error("the backups could not be restored", why=done.problem)
+        await context.reports.publish(done)
+
+    async def _restore_and_verify(self, done: RehearsalReport, stored: WalReport, *, asked: bool) -> RehearsalReport:
+        """Restore the newest moment, and then read backups back.  The first problem is kept."""
+        began_s, catalog = time.monotonic(), None
+        try:
+            catalog = await read_catalog(self._archive, known=(stored.lineage,))
+            passed = await self._scratch.run_with_disk_guard(self._test_restore_latest(catalog))
+            done = replace(done, passed=passed, took_s=time.monotonic() - began_s)
+        except _FAILURES as failure:
+            done = replace(done, problem=str(failure))
+        if catalog is None:
+            return done
+        done, unknown = await self._verify_backup_chains(done, catalog, asked=asked)
+        found = _find_lost_wal(catalog, done.wall_s) or describe_unreadable(done, done.wall_s)
+        if done.problem is None and (found := found or unknown) is not None:
+            problem = ArchiveError(f"the newest moment can be restored, but {found}")
+            return replace(done, problem=str(problem))
+        return done
+
+    async def _verify_backup_chains(
+        self, done: RehearsalReport, catalog: BackupCatalog, *, asked: bool
+    ) -> tuple[RehearsalReport, str | None]:
+        """Read the chains whose turn it is.  Also return why that could not be finished."""
+        try:
+            listed = [(each, await each.read_contents()) for each in self._old_versions()]
+            places = {
+                chain: archive
+                for archive, contents in (*listed, (self._archive, catalog.contents))
+                for chain in list_backup_chains(contents)
+            }
+            chains, kept = list(places), {chain[0].full_backup_label for chain in places}
+            done = replace(done, read=tuple(each for each in done.read if each.full in kept))
+            if not asked:
+                since_s, doubts = done.wall_s - self._every_s / 2, done.problem is not None
+                chains = choose_chains_to_verify(chains, done.read, since_s, doubts_newest=doubts)
+            for chain in chains:
+                reading = find_unreadable_backup(places[chain], self._scratch, chain)
+                label = await self._scratch.run_with_disk_guard(reading)
+                read = record_chain_result(done.read, chain[0].full_backup_label, label, done.wall_s)
+                done = replace(done, read=read)
+        except _FAILURES as failure:
+            return done, f"the older backups could not be checked: {failure}"
+        return done, None
+
+    def _is_due(self, wall_s: float, kept: BackupReport, before: RehearsalReport | None) -> bool:
+        if not self._every_s:
+            return False
+        if before is None:
+            return wall_s - kept.backups[0].ended_wall_s >= min(_SETTLED_S, self._every_s)
+        every_s = self._every_s if before.problem is None else min(_AGAIN_S, self._every_s)
+        return wall_s - before.wall_s >= every_s
+
+    async def _test_restore_latest(self, catalog: BackupCatalog) -> str:
+        """Restore the newest moment, verify the data, and return the label of the full backup.
+
+        Unlike a real restore, it does not fall back to an older backup: that would hide a fault.
+        """
+        recovery = plan_restore(catalog, None)
+        recoverer = Recoverer(self._archive, self._scratch, _log.info)
+        restored = await recoverer.recover(replace(recovery, backups=recovery.backups[:1]))
+        await self._scratch.verify_all_data()
+        return restored.backup.full_backup_label
+
+
+def _find_lost_wal(catalog: BackupCatalog, wall_s: float) -> str | None:
+    """Say which WAL is gone that only a restore to an earlier moment needs (B6)."""
+    size, found = catalog.contents.segment_bytes, describe_wal_damage(catalog.lineage, wall_s)
+    for branch in catalog.lineage.branches:
+        known = gap_cause_by_segment(branch.gaps, size)
+        for each in list_needed_segments(branch, catalog, size):
+            if each.number not in known and each.file_name(size) not in catalog.files:
+                found = f"the segment {each.file_name(size)} has disappeared from the backup storage"
+    return found

@@ -1,0 +1,99 @@
+"""The lines of `preflight` about the web entry."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from flightmode.health.preflight import DAY_S, FlightCheck
+from flightmode.model.entry import (
+    DnsProviderTrial,
+    EntryRequests,
+    FailoverTrial,
+    MachineDrain,
+    MaintenanceMode,
+    SiteCertificate,
+)
+from flightmode.model.floating_address import FloatingRecord, FloatingSettings
+from flightmode.parts.entry.rules.preflight import EntryPreflightFacts, run_entry_checks
+from tests.unit.parts.entry.rules.overviews import NODES, ONE, SITE, TWO, WELL, heard, ledger, report
+
+TRIALS = tuple(DnsProviderTrial(node, "new", servers=(("ns1", 0.2), ("ns2", 31.0)), ttl_s=60) for node in NODES)
+LANDING_S = WELL.wall_s + DAY_S
+
+
+def lines(**change: Any) -> list[FlightCheck]:
+    seen = replace(replace(WELL, trials=TRIALS), **change)
+    return run_entry_checks(EntryPreflightFacts(seen, trial_ids={"new"}), NODES, LANDING_S)
+
+
+def on_wit(**change: Any) -> dict[str, Any]:
+    return {"trials": (*TRIALS[:2], replace(TRIALS[2], **change))}
+
+
+def tried(id: str = "new", **result: Any) -> dict[str, Any]:
+    ledger = replace(WELL.dns, trials=(FailoverTrial(id, "a.org", **result),))
+    return {**on_wit(has_tried_addresses=True, names=("a.org",)), "dns": ledger}
+
+
+def test_a_failover_that_has_worked_gets_a_line() -> None:
+    found = lines(**tried(address=ONE, was_removed=True, has_passed=True))
+    assert all(each.go for each in found)
+    assert found[-2].evidence == f"{ONE} was removed from a.org, and added again"
+
+
+def on_web2(**change: Any) -> dict[str, Any]:
+    return {"entries": heard(report("web1"), report("web2", **change))}
+
+
+def test_a_healthy_site_is_go_and_shows_the_time_of_each_server() -> None:
+    found = lines(site=replace(SITE, ttl_s=300))
+    assert [each.name for each in found if each.go] == ["entry", *["dns"] * 4, "https"]
+    assert found[2].evidence == "the test record of ams reached ns1 after 0.2 s, ns2 after 31 s"
+
+
+@pytest.mark.parametrize(
+    ("change", "evidence"),
+    [
+        ({"site": replace(SITE, machines=SITE.machines[:1])}, "only web1 has an entry"),
+        ({"site": replace(SITE, ttl_s=301)}, "entry.dns.ttl_s is 301 s"),
+        ({"dns": ledger(ONE, TWO, ttl_s=3600)}, "serves a TTL of 3600 s"),
+        (on_wit(ttl_s=3600), "serves a TTL of 3600 s"),
+        (on_wit(problem="HTTP 403"), "of wit failed: HTTP 403"),
+        (on_wit(servers=(("ns1", 0.0), ("ns2", None))), "ns2 never"),
+        (on_wit(servers=()), "no name server"),
+        (tried("old", address=ONE, has_passed=True), "at a.org was not tried"),
+        (tried(problem="it needs two"), "not tried: it needs two"),
+        (tried(address=ONE, problem="ignored"), f"{ONE} was not removed from a.org: ignored"),
+        (tried(address=ONE, was_removed=True), "not added again to a.org"),
+        (on_wit(id="old"), "wit has not answered"),
+        ({"dns": replace(WELL.dns, problem="HTTP 401")}, "provider fails: HTTP 401"),
+        ({"site": replace(SITE, ttl_s=None)}, "does not manage your DNS"),
+        ({"wishes": EntryRequests((MachineDrain("web1"),))}, "flightmode undrain web1"),
+        ({"wishes": EntryRequests(maintenance=MaintenanceMode())}, "flightmode maintenance off"),
+        ({"entries": heard(report("web1"))}, "web2 does not report"),
+        (on_web2(ends_wall_s=LANDING_S), "expires in 24 h"),
+        (on_web2(fingerprint=""), "web2 has no valid certificate"),
+        (on_web2(peer_ends_wall_s=LANDING_S), "flightmode certs renew"),
+        ({"certificate": SiteCertificate(problem="rate limit")}, "not renewed: rate limit"),
+        ({"records_ago_s": None}, "can't be checked"),
+    ],
+)
+def test_each_fault_is_one_no_go(change: dict[str, Any], evidence: str) -> None:
+    (found,) = (each for each in lines(**change) if not each.go)
+    assert evidence in f"{found.evidence} {found.remedy}"
+    assert found.remedy
+
+
+def test_a_floating_address_needs_no_dns_provider_but_a_holder() -> None:
+    site = replace(SITE, ttl_s=None, floating=FloatingSettings("203.0.113.9", "hetzner"))
+    held = FloatingRecord("203.0.113.9", holder="web1")
+    assert all(each.go for each in lines(site=site, floating=held))
+    for wrong in (FloatingRecord(), replace(held, problem="HTTP 401")):
+        assert len([each for each in lines(site=site, floating=wrong) if not each.go]) == 1
+
+
+def test_a_test_record_only_counts_as_missing_if_it_was_wanted() -> None:
+    assert all(each.go for each in run_entry_checks(EntryPreflightFacts(WELL), NODES, LANDING_S))
+    refused = run_entry_checks(EntryPreflightFacts(WELL, "no etcd", trial_ids=()), NODES, LANDING_S)
+    assert [e.evidence for e in refused if not e.go] == ["no test record was written: no etcd"]

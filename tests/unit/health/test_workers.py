@@ -1,0 +1,107 @@
+"""The way from a proxy's report on the workers to findings, alerts, NO-GO and the status."""
+
+from dataclasses import replace
+
+import pytest
+
+from flightmode.alert.signal import AlertLevel
+from flightmode.alert.status_signals import signals_from_status
+from flightmode.api.routes.status import ClusterStatus, build_cluster_status, redact_status
+from flightmode.api.routes.traffic_reports import TrafficBody
+from flightmode.cli.output import render_status
+from flightmode.cli.terminal import out
+from flightmode.config import parse_config
+from flightmode.daemon.api import expected_reporters
+from flightmode.health.customer_evidence import CustomerEvidence, Heard
+from flightmode.model.app_report import AppReport, LocalFiles, WorkerReport
+from flightmode.model.proxy_traffic import ProxyTraffic
+from flightmode.model.status import Status, StatusFinding
+from flightmode.parts.dashboard.api.render import render_template
+from flightmode.proxy.traffic_report import encode_report
+from tests.unit.config.test_parsing import GOOD
+from tests.unit.views import WALL_S, view
+
+APP = '\n[app]\ncommand = "web"\nrun_once = ["beat"]\nworkers = { mail = "m", beat = "b" }\n'
+EXPECTED = replace(expected_reporters(parse_config(GOOD + APP), WALL_S - 9999), apps=(), sites=())
+
+
+def make_report(mail: str = "running", beat: str = "waiting", why: str = "") -> AppReport:
+    workers = (WorkerReport("mail", mail, why=why), WorkerReport("beat", beat, runs_once=True))
+    return AppReport("abc-1234", workers, LocalFiles())
+
+
+HOLDER = make_report(beat="running")
+WITHOUT_LEASE = replace(HOLDER, workers=(HOLDER.workers[0], WorkerReport("beat", "running")))
+
+
+def build_status(
+    ams: AppReport | None, fra: AppReport | None, ago_s: float = 0, *, is_upgrade: bool = False
+) -> ClusterStatus:
+    """`ago_s` is the age of the report from fra."""
+    bodies = (TrafficBody.model_validate_json(encode_report(ProxyTraffic(app=each))) for each in (ams, fra))
+    heard = tuple(map(Heard, ("ams", "fra"), (0, ago_s), (each.traffic for each in bodies)))
+    expected = replace(EXPECTED, provisioned_wall_s=WALL_S - 60) if is_upgrade else EXPECTED
+    about = view("wit")
+    return build_cluster_status(about, None, about.now_s, CustomerEvidence(expected, 99, heard))
+
+
+def list_codes(status: ClusterStatus) -> list[str]:
+    ours = (each for each in status.findings if "FM846" <= each.code <= "FM852")
+    return [f"{each.level} {each.code} {each.node}" for each in ours]
+
+
+@pytest.mark.parametrize(
+    ("ams", "fra", "expected"),
+    [
+        (HOLDER, make_report(), []),
+        (make_report(beat="starting"), make_report("starting"), []),
+        (AppReport(), replace(make_report("stopped", "stopped"), release=""), []),
+        (HOLDER, make_report("crashing"), ["alarm FM846 fra"]),
+        (make_report(beat="crashing"), make_report(), ["alarm FM846 ams"]),
+        (HOLDER, make_report("stopped"), ["alarm FM847 fra"]),
+        (make_report(), make_report(), ["alarm FM848 None"]),
+        (make_report(), make_report(beat="stopped"), ["alarm FM847 fra", "alarm FM848 None"]),
+        (HOLDER, HOLDER, ["warning FM852 None"]),
+        (HOLDER, WITHOUT_LEASE, ["warning FM852 None"]),
+        (make_report(), WITHOUT_LEASE, []),
+        (HOLDER, None, ["warning FM849 fra"]),
+        (HOLDER, AppReport(), ["warning FM849 fra"]),
+        (HOLDER, AppReport("abc-1234"), ["warning FM849 fra"]),
+        (HOLDER, AppReport(problem="no /proc"), ["warning FM849 fra"]),
+        (HOLDER, make_report("dreaming"), ["warning FM849 fra"]),
+        (HOLDER, make_report(why="was killed"), ["warning FM850 fra"]),
+        (HOLDER, replace(make_report(), files=LocalFiles(3, 9, "/m")), ["warning FM851 fra"]),
+    ],
+)
+def test_status_names_each_trouble(ams: AppReport, fra: AppReport | None, expected: list[str]) -> None:
+    assert list_codes(build_status(ams, fra)) == expected
+
+
+def test_a_silent_machine_is_unknown_and_its_last_report_does_not_count() -> None:
+    status = build_status(make_report(), HOLDER, ago_s=21, is_upgrade=True)
+    assert list_codes(status) == ["alarm FM848 None", "warning FM849 fra"]
+
+
+def test_an_older_flightmode_is_unknown_but_no_finding_during_an_upgrade() -> None:
+    status = build_status(HOLDER, None, is_upgrade=True)
+    assert list_codes(status) == []
+    assert status.app is not None
+    assert {each.state for each in status.app[1].workers} == {"unknown"}
+
+
+def test_work_that_stops_is_an_alarm_but_a_move_is_over_before_it_rings() -> None:
+    findings = tuple(StatusFinding(f"FM{number}") for number in range(846, 852))
+    signals = signals_from_status(Status(findings=findings))
+    assert [each.level for each in signals] == [AlertLevel.ALARM] * 3 + [AlertLevel.WARNING] * 3
+    assert signals[2].after_s / 2 > 130
+
+
+def test_the_terminal_and_the_dashboard_show_each_machine_but_not_to_strangers() -> None:
+    status = build_status(replace(HOLDER, release="<b>\x1b"), make_report("crashing"))
+    with out.capture() as captured:
+        out.print(render_status(status.model_dump(mode="json")))
+    assert "fra: release abc-1234; mail crashing; beat waiting (runs once)" in captured.get()
+    page = render_template("application", status=status)
+    assert "mail: crashing" in page
+    assert "<b>" not in page
+    assert redact_status(status).app is None
