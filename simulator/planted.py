@@ -246,8 +246,8 @@ MUTANTS = (
         (
             (
                 "decide/leader.py",
-                '    if is_solo_confirmed(view):\n        return make_decision(view, "decide_as_leader: admit"',
-                '    if view.now_s > 0:\n        return make_decision(view, "decide_as_leader: admit"',
+                '    if is_solo_confirmed(view):\n        return make_decision(view, "leading: admit"',
+                '    if view.now_s > 0:\n        return make_decision(view, "leading: admit"',
             ),
         ),
     ),
@@ -421,7 +421,8 @@ MUTANTS = (
             (
                 "decide/sync_set.py",
                 "return _maintain_sync_standby(view)\n",
-                "return _maintain_sync_standby(view) or (None if _choose_sync_candidate(view) else clear_sync_standby_names(view))\n",
+                "return _maintain_sync_standby(view) or "
+                "(None if _choose_sync_candidate(view) else clear_sync_standby_names(view))\n",
             ),
             (
                 "decide/sync_set.py",

@@ -104,7 +104,7 @@ def _confirm_downtime(give_up_after_s: float | None, found: DowntimeForecast, *,
         err.print(line)
     if found.needs_consent and not yes:
         asks = sys.stdin.isatty() and not json
-        if not (asks and typer.confirm_planned_stop("Upgrade anyway?", err=True)):
+        if not (asks and typer.confirm("Upgrade anyway?", err=True)):
             text = (
                 f"a pause of about {found.pause_s} s needs your consent, because the proxies hold "
                 f"clients for only {found.hold_s:g} s. The cluster runs as before"

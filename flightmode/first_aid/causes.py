@@ -73,7 +73,8 @@ def _lock_causes(queues: LockQueues) -> Iterator[HarmCause]:
             what = f"{_format_waiter_count(len(behind))} for a lock of {_describe_blocker(queues, root)}"
         else:
             what = (
-                f"{_format_waiter_count(len(queues.sessions_blocked_by(head)))} behind {_quote_masked_statement(queues.sessions[head])}, which "
+                f"{_format_waiter_count(len(queues.sessions_blocked_by(head)))} behind "
+                f"{_quote_masked_statement(queues.sessions[head])}, which "
                 f"waits for {_describe_blocker(queues, root)}"
             )
         yield HarmCause(what, COMMAND if cured & {root, *behind} else _EXPLAIN)

@@ -94,7 +94,7 @@ MUTANTS: Final = (
     _bug(
         "B7: a backup that can't be read back still counts",
         "backup/read_back.py",
-        "unreadable=each.full in broken",
+        "unreadable=each.full_backup_label in broken",
         "unreadable=False",
     ),
     _bug(

@@ -24,7 +24,7 @@ from flightmode.demo.cluster.host_names import DEPUTY, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.errors import FlightmodeError
 from flightmode.health.machine_load import HOUR_S, HourlyPeak, MachineReadings
-from flightmode.operations.backups.parse_time import parse_future_time
+from flightmode.operations.backups.parse_time import parse_deadline
 from flightmode.operations.flight import run_preflight_checks
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import client_context
@@ -98,7 +98,7 @@ class Bed:
 
     async def no_goes(self) -> list[dict[str, Any]]:
         """The checks that `flightmode preflight` would fail, asked from this process."""
-        found = await run_preflight_checks(load_cluster_dir(self.live.toml), parse_future_time("1 day"))
+        found = await run_preflight_checks(load_cluster_dir(self.live.toml), parse_deadline("1 day"))
         return [asdict(each) for each in found if not each.go]
 
     async def goes(self, within_s: float = 180.0) -> None:

@@ -79,7 +79,7 @@ def first_aid(
 
 def _ask_confirmation() -> bool:
     try:
-        return typer.confirm_planned_stop("Do this now?", err=True)
+        return typer.confirm("Do this now?", err=True)
     except typer.Abort:
         return False
 

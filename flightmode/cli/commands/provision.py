@@ -131,7 +131,7 @@ def _warn_about_project(here: ClusterDir, report: Report) -> None:
 
 def _confirm_os_updates(pending: str) -> bool:
     err.print(f"{pending}. Flightmode does not run there yet, so now is the easiest time.")
-    return typer.confirm_planned_stop("Install all updates, and reboot if needed?", default=True, err=True)
+    return typer.confirm("Install all updates, and reboot if needed?", default=True, err=True)
 
 
 def _refuse_backup_options(given: dict[str, object]) -> None:

@@ -58,7 +58,7 @@ def reinit(
     """
     here = load_cluster_dir(config)
     name = here.require_node(node)
-    if not yes and not typer.confirm_planned_stop(f"Copy all data to {name} again?", err=True):
+    if not yes and not typer.confirm(f"Copy all data to {name} again?", err=True):
         raise NotConfirmed("nothing was done")
     _request_for_each_node(here, tls, "/reinit", (name,), wait, json=json)
 

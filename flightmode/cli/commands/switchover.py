@@ -59,5 +59,5 @@ def _confirm_side_effects(costs: Sequence[str], *, yes: bool) -> None:
     for cost in costs:
         err.print(cost)
     asks = costs and not yes and sys.stdin.isatty()
-    if asks and not typer.confirm_planned_stop("Switch over anyway?", err=True):
+    if asks and not typer.confirm("Switch over anyway?", err=True):
         raise NotConfirmed("nothing was done", hint="flightmode switchover --help")

@@ -140,10 +140,7 @@ def _library_exists(library: str, place: LibraryPath) -> bool:
     name = library
     if place.searches_for_all:
         name = library.removeprefix("$libdir/")
-    if "/" in name:
-        found = [expanded(name)]
-    else:
-        found = [expanded(each) / name for each in place.path.split(":") if each]
+    found = [expanded(name)] if "/" in name else [expanded(each) / name for each in place.path.split(":") if each]
     return any(each.exists() or each.with_name(f"{each.name}.so").exists() for each in found)
 
 

@@ -16,7 +16,7 @@ from flightmode.operations.alert_recipients import (
     add_person,
     addresses_of,
     find_broken_bot_buttons,
-    issue_deputy_certificate,
+    hand_over_to_deputy,
     remove_person,
 )
 from flightmode.operations.local.cluster_dir import load_cluster_dir
@@ -93,7 +93,7 @@ def test_who_is_removed_is_forgotten(toml: Path) -> None:
 def test_a_deputy_s_certificate_opens_nothing_in_etcd(toml: Path) -> None:
     """It is signed by the authority that only the nodes' API trusts."""
     CertificateAuthority.create("shop").save(toml.parent / "ca")
-    path, password = issue_deputy_certificate(load_cluster_dir(toml), "anna")
+    path, password = hand_over_to_deputy(load_cluster_dir(toml), "anna")
     assert path.stat().st_mode & 0o777 == 0o600
     key, certificate, known = load_key_and_certificates(path.read_bytes(), password.encode())
     assert key is not None
@@ -147,7 +147,7 @@ class Owner:
     def adds_anna(self) -> str:
         """Return the fingerprint of the certificate in her file."""
         add_person(load_cluster_dir(self.toml), "anna", Person(name="Anna", deputy=True), ["ntfy://word"])
-        path, password = issue_deputy_certificate(load_cluster_dir(self.toml), "anna")
+        path, password = hand_over_to_deputy(load_cluster_dir(self.toml), "anna")
         _, certificate, _ = load_key_and_certificates(path.read_bytes(), password.encode())
         assert certificate is not None
         return certificate.fingerprint(SHA256()).hex()

@@ -78,7 +78,7 @@ def _check_redundancy(look: DrillSnapshot, state: ClusterState) -> Iterator[Dril
         yield DrillRefusal("failovers are paused", "flightmode resume")
     for entry in look.entries:
         if entry.state != "serving" or entry.in_dns is False:
-            yield DrillRefusal(f"the web entry on {entry.name} does not serve", "flightmode entry status")
+            yield DrillRefusal(f"the web entry on {entry.name} does not serve", "flightmode entry")
 
 
 def _check_successors(kind: DrillKind, look: DrillSnapshot, state: ClusterState) -> Iterator[DrillRefusal]:

@@ -106,7 +106,8 @@ def _plan_dead_removals(
     after_s = now.site.after_s
     for each in published:
         if each.is_down(after_s) and any(_is_spare_healthier(now, spare, each) for spare in spares):
-            why = f"{_join_names(each.nodes_seeing_failure(after_s))} saw it fail for {after_s:g} s: {each.failure_description}"
+            nodes = _join_names(each.nodes_seeing_failure(after_s))
+            why = f"{nodes} saw it fail for {after_s:g} s: {each.failure_description}"
             yield DnsStep(each.address, False, why, ejects=True)
 
 

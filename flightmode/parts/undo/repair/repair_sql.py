@@ -386,7 +386,8 @@ def check_foreign_key(key: ForeignKey, parts: Sequence[UndoTablePart], *, is_new
         yield _abort_if_any_row(
             f"a later row of {key.child.label} refers to a row of {key.parent.label} that the undo "
             f"would remove. Change that row first. The foreign key {key.name} fails for {where}",
-            f"SELECT {shown} FROM {parent.temp_table_name('removed')} p JOIN {key.child.from_clause_name} c ON {refers} "
+            f"SELECT {shown} FROM {parent.temp_table_name('removed')} p "
+            f"JOIN {key.child.from_clause_name} c ON {refers} "
             f"WHERE {_table_rows_condition('p', key.parent)} AND {is_illegal} "
             f"AND NOT EXISTS (SELECT FROM {key.parent.from_clause_name} q WHERE {stays})",
         )

@@ -12,7 +12,7 @@ def visit(client, number):
         cursor.execute("SELECT set_config('app.client', %s, false)", [str(number)])
         cursor.execute("SELECT %s::mood, %s + 1", ["happy", number])
         assert cursor.fetchone() == ("happy", number + 1)
-        cursor.copy_from_file(io.StringIO(f"psycopg2\t{number}\n"), "seen")
+        cursor.copy_from(io.StringIO(f"psycopg2\t{number}\n"), "seen")
     client.commit()
     with client.cursor("some", withhold=True) as cursor:
         cursor.itersize = 10
