@@ -21,7 +21,6 @@ _USAGE: Final = 2
 app = typer.Typer(
     name="flightmode",
     cls=LazyVerbGroup,
-    help="PostgreSQL with automatic failover that loses no acknowledged commit.",
     epilog="Every error has a code and a hint: what to type next. `flightmode explain` has more.",
     no_args_is_help=True,
     pretty_exceptions_enable=False,
@@ -41,7 +40,7 @@ def flightmode(
         bool, typer.Option("--version", callback=_print_version_and_exit, is_eager=True, help="Show the version.")
     ] = False,
 ) -> None:
-    """PostgreSQL with automatic failover that loses no acknowledged commit."""
+    """Keep a Python application and its PostgreSQL running on a few cheap servers, by themselves."""
 
 
 def run(argv: Sequence[str] | None = None) -> None:

@@ -21,6 +21,8 @@ from flightmode.daemon.skip_rich_import import hide_rich_module
 from flightmode.operations.local.config_file import DEFAULT_CONFIG
 
 _STARTED: Final = "Started by systemd"
+_HIDDEN: Final = "Older names"
+"""These verbs still work, but the help does not list them."""
 HOLD_DRILLS: Final = (
     *("provision", "upgrade", "config", "certs", "passwords", "node", "move", "destroy"),
     *("deploy", "rollback", "restore", "undo", "import", "export", "secrets"),
@@ -32,6 +34,7 @@ HOLD_DRILLS: Final = (
 class Verb:
     """Where a verb is defined: a function, or a Typer with verbs of its own."""
 
+    name: str
     module: str
     attribute: str
     panel: str
@@ -44,13 +47,11 @@ class Verb:
         if isinstance(found, typer.Typer):
             holder.add_typer(found, rich_help_panel=self.panel)
         else:
-            # A function can't be named like a keyword, so it is `import_`.
-            name = self.attribute[:-1] if self.attribute.endswith("_") else None
-            holder.command(name, cls=_Command, rich_help_panel=self.panel)(found)
+            holder.command(self.name, cls=_Command, rich_help_panel=self.panel, hidden=self.panel == _HIDDEN)(found)
         # A callback makes typer build a group even for a single command.
         holder.callback()(_noop_callback)
         (command,) = typer.main.get_group(holder).commands.values()
-        _reflow_help(command)
+        _tidy_help(command)
         if command.name in HOLD_DRILLS:
             _block_drills_while_running(command, command.name)
         return command
@@ -77,11 +78,20 @@ def _block_drills_while_running(command: Any, words: str) -> None:
     command.invoke = invoke_holding
 
 
-def _reflow_help(command: Any) -> None:
-    """Join the lines of each paragraph of the help.  Typer would keep the docstring's breaks."""
+def _tidy_help(command: Any) -> None:
+    """Join the lines of each paragraph of the help, and give flags no type.  Typer would do neither."""
     command.help = command.help and re.sub(r"(?<=\S)\n(?!Exit status)(?=\S)", " ", command.help)
+    get_params = command.get_params
+    command.get_params = lambda context: _hide_flag_types(get_params(context))
     for each in getattr(command, "commands", {}).values():
-        _reflow_help(each)
+        _tidy_help(each)
+
+
+def _hide_flag_types(options: list[Any]) -> list[Any]:
+    for option in options:
+        if getattr(option, "is_flag", False):
+            option.metavar = ""
+    return options
 
 
 def _skip_slow_conversion(options: list[Any]) -> list[Any]:
@@ -113,74 +123,32 @@ def _noop_callback() -> None:
     """The group around one verb does nothing itself."""
 
 
-_PLACES: Final = (
-    ("Look", "status", "status:status"),
-    ("Look", "dashboard", "dashboard:dashboard"),
-    ("Look", "preflight", "flight:preflight"),
-    ("Look", "alerts", "alerts:alerts"),
-    ("Look", "entry", "entry:entry"),
-    ("Look", "jobs", "jobs:jobs"),
-    ("Look", "incident", "incident:incident"),
-    ("Look", "uptime", "incident:uptime"),
-    ("Look", "why", "why:why"),
-    ("Look", "explain", "explain:explain"),
-    ("Look", "logs", "logs:logs"),
-    ("Look", "changes", "changes:changes"),
-    ("Look", "replay", "why:replay"),
-    ("Look", "url", "url_and_psql:url"),
-    ("Act", "psql", "url_and_psql:psql"),
-    ("Act", "ack", "alerts:ack"),
-    ("Act", "first-aid", "first_aid:first_aid"),
-    ("Act", "fly", "flight:fly"),
-    ("Act", "land", "flight:land"),
-    ("Act", "drill", "drill:drill"),
-    ("Act", "switchover", "switchover:switchover"),
-    ("Act", "failover", "failover:failover"),
-    ("Act", "backup", "backup:backup"),
-    ("Act", "restore", "restore:restore"),
-    ("Act", "undo", "undo:undo"),
-    ("Act", "staging", "staging:staging"),
-    ("Act", "pause", "pause:pause"),
-    ("Act", "resume", "pause:resume"),
-    ("Act", "deploy", "deploy:deploy"),
-    ("Act", "rollback", "deploy:rollback"),
-    ("Act", "run", "run:run"),
-    ("Act", "drain", "entry:drain"),
-    ("Act", "undrain", "entry:undrain"),
-    ("Act", "maintenance", "entry:maintenance"),
-    ("Act", "restart", "restart:restart"),
-    ("Act", "reload", "restart:reload"),
-    ("Act", "reinit", "restart:reinit"),
-    ("Build", "demo", "demo:demo"),
-    ("Build", "init", "init:init"),
-    ("Build", "regain", "regain:regain"),
-    ("Build", "adoptable", "adoptable:adoptable"),
-    ("Build", "import", "import_export:import_"),
-    ("Build", "export", "import_export:export"),
-    ("Build", "check", "check:check"),
-    ("Build", "provision", "provision:provision"),
-    ("Build", "upgrade", "upgrade:upgrade"),
-    ("Build", "destroy", "node:destroy"),
-    (_STARTED, "agent", "daemons:agent"),
-    (_STARTED, "fence", "daemons:fence"),
-    (_STARTED, "steward", "daemons:steward"),
-    ("Build", "config", "config_certs_passwords:config"),
-    ("Build", "certs", "config_certs_passwords:certs"),
-    ("Build", "passwords", "config_certs_passwords:passwords"),
-    ("Build", "secrets", "secrets:secrets"),
-    ("Build", "node", "node:node"),
-    ("Build", "move", "move:move"),
-    ("Build", "status-page", "status_page:status_page"),
-    ("Build", "monitoring", "monitoring:monitoring"),
-    ("Build", "people", "people:people"),
-    (_STARTED, "proxy", "proxy:app"),
-)
+_PANELS: Final = {
+    "Start here": "init provision deploy status logs flight:preflight restore upgrade",
+    "Find out what happened": "explain why dashboard incident incident:uptime why:check-journal",
+    "Alerts and flights": "people alerts alerts:ack flight:fly flight:land drill status-page monitoring",
+    "Your data": "url_and_psql:psql url_and_psql:url backup changes undo first-aid staging "
+    "import_export:import import_export:export",
+    "Your application and its web traffic": "deploy:rollback run jobs entry entry:drain entry:undrain "
+    "entry:maintenance",
+    "Failover": "switchover failover pause pause:resume restart restart:reload restart:reinit",
+    "Settings and secrets": "check config_certs_passwords:config config_certs_passwords:certs "
+    "config_certs_passwords:passwords secrets regain",
+    "Machines": "demo adoptable node move node:destroy",
+    _STARTED: "proxy daemons:agent daemons:fence daemons:steward",
+    _HIDDEN: "why:replay",
+}
+"""The verbs by subject, each as `module:verb`.  A verb alone is in the module of its name."""
+_ATTRIBUTES: Final = {"import": "import_", "proxy": "app", "replay": "check_journal"}
+"""The verbs whose function has another name."""
 
 
 def _list_verbs() -> Iterator[tuple[str, Verb]]:
-    for panel, name, place in _PLACES:
-        module, _, attribute = place.partition(":")
-        yield name, Verb(f"flightmode.cli.commands.{module}", attribute, panel)
+    for panel, places in _PANELS.items():
+        for place in places.split():
+            module, name = place.partition(":")[0].replace("-", "_"), place.rpartition(":")[2]
+            attribute = _ATTRIBUTES.get(name, name.replace("-", "_"))
+            yield name, Verb(name, f"flightmode.cli.commands.{module}", attribute, panel)
 
 
 VERBS: Final[Mapping[str, Verb]] = dict(_list_verbs())
@@ -209,7 +177,7 @@ class LazyVerbGroup(TyperGroup):
 
     def get_params(self, ctx: Any) -> list[Any]:
         """Return the options that come before the verb, such as `--version`."""
-        return _skip_slow_conversion(super().get_params(ctx))
+        return _hide_flag_types(_skip_slow_conversion(super().get_params(ctx)))
 
     def list_commands(self, ctx: Any) -> list[str]:
         """Return the names of the verbs without importing them."""

@@ -2,7 +2,7 @@
 
 This package reads no clock, socket, file, environment or global. The time is a field of the view.
 The node's memory is a value that comes in with the view and goes out with the decision. The same
-code runs in production, in the simulator and in `flightmode replay`. A decision depends on the
+code runs in production, in the simulator and in `flightmode check-journal`. A decision depends on the
 current state, not on past events, so any action may be lost or repeated.
 
 docs/development/invariants.md defines the numbered rules (S1-S12, I1-I10).

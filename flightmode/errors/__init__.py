@@ -13,6 +13,8 @@
     ├── ProvisionError        FM8xx  setting up the hosts in flightmode.toml
     └── ArchiveError          FM9xx  backups
 
+A code never changes, so a full range has spilled into others: the number does not tell the subject.
+
 Each class answers three questions: whose fault (its branch), may I try again
 (`retry`), and what now (`hint`, a command to type).  `code` is stable: scripts
 may match on it.  `exit_status` follows sysexits.h where it has a word for it.

@@ -146,7 +146,7 @@ class ReplayDiffers(InterfaceError):
 
     code = "FM527"
     exit_status = 1
-    hint = "flightmode replay --help"
+    hint = "flightmode check-journal --help"
 
 
 class UnexpectedError(InterfaceError):

@@ -136,7 +136,7 @@ def test_a_command_that_needs_rust_says_what_to_type(me: Operator, verb: str) ->
 @pytest.mark.slow
 def test_a_command_that_needs_linux_says_so_on_a_mac(me: Operator, verb: str) -> None:
     # Libraries choose their code for this system when they are imported, so they come first.
-    load = f"from flightmode.cli.verbs import VERBS; VERBS[{verb!r}].load()"
+    load = f"from flightmode.cli.verbs import VERBS; VERBS[{verb!r}].load_command()"
     done = me.is_unit_active(f"{load}; sys.platform = 'darwin'; {MAIN}", verb)
     assert done.returncode == 69, done.stderr
     assert f"`flightmode {verb}` runs only on Linux" in done.stderr

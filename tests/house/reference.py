@@ -77,7 +77,7 @@ def errors() -> str:
             _MADE,
             "",
             "Every error has a code that does not change. "
-            "The first digit tells where to look: 1 etcd, 2 PostgreSQL, "
+            "The first digit only hints at the subject: 1 etcd, 2 PostgreSQL, "
             "3 the fence, 4 flightmode.toml and its files, 5 the command line and the API, "
             "6 a node's decisions, 7 the proxy, 8 other machines over ssh, 9 backups. "
             "Nodes show the codes from FM601 to FM699 in `flightmode status` when a person is "
@@ -160,7 +160,7 @@ def commands() -> str:
         "Exit status: [exit-codes.md](exit-codes.md).",
     ]
     for name, command in group.commands.items():
-        parts += _command(name, command)
+        parts += () if command.hidden else _command(name, command)
     return "\n\n".join(parts) + "\n"
 
 

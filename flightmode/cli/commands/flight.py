@@ -60,8 +60,9 @@ def fly(
     """Declare that you are out of reach from now on: alarms go to your deputy first.
 
     Until `flightmode land`, these risky commands are refused without --during-flight: `upgrade`,
-    `config apply`, `move`, `drain`, `undrain`, `maintenance`, `node` with `add`, `remove` or
-    `replace`, and a `provision` that would change something.
+    `config apply`, `deploy`, `rollback`, `move`, `drain`, `undrain`, `maintenance`, `secrets renew`,
+    `passwords` with `change` or `finish`, `node` with `add`, `remove` or `replace`, and a `provision` that
+    would change something.
     """
     here, until_s = load_cluster_dir(config), parse_deadline(until)
     found = asyncio.run(flight.run_preflight_checks(here, until_s, make_progress_printer(json=json, words=err)))

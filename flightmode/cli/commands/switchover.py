@@ -28,7 +28,7 @@ def switchover(
     wait: Wait = USUAL_S,
     json: AsJson = False,
 ) -> None:
-    """Make the standby the primary. No commit is lost; writes pause for less than a second.
+    """Make the standby the primary. No commit is lost; writes pause briefly.
 
     Use it before you work on the primary's machine. Then wait until `flightmode status` says that
     the next failure costs nothing: for a few seconds, new commits are on one disk only.

@@ -75,8 +75,8 @@ def upgrade(
     """Upgrade all machines to the version of Flightmode that you are running, one at a time.
 
     The order is: the witness, the standby, a switchover, the old primary, and finally the proxies,
-    whose clients move to the new process. No client is disconnected; writes pause for less than a
-    second during the switchover. The command is refused while the cluster is not healthy. If it is
+    whose clients move to the new process. No client is disconnected; writes pause briefly
+    during the switchover. The command is refused while the cluster is not healthy. If it is
     interrupted, run it again: it skips the finished steps. In the end it verifies the release of
     every process.
     --system drains a machine with a web entry first, and continues when it serves customers again.

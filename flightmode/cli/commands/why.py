@@ -1,4 +1,4 @@
-"""`flightmode why` and `replay`: show past decisions, and compare them with today's rules."""
+"""`flightmode why` and `check-journal`: show past decisions, and compare them with today's rules."""
 
 import asyncio
 from pathlib import Path
@@ -46,10 +46,10 @@ def why(
         out.print("nothing has been decided yet")
 
 
-def replay(
+def check_journal(
     journal: Annotated[Path, typer.Argument(help="A journal.jsonl.", metavar="JOURNAL")], json: AsJson = False
 ) -> None:
-    """Replay a journal with this version's rules, and show the decisions that differ.
+    """Apply this version's rules to an agent's journal, and show the decisions that differ.
 
     Exit status: 0 no difference; 1 at least one decision differs.
     """

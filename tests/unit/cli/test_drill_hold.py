@@ -21,7 +21,9 @@ from tests.unit.drill_values import NOW, running
 SEEN_BY_THE_GUARD = {"switchover", "failover", "restart", "reload", "reinit", "pause", "resume"}
 SEEN_BY_THE_GUARD |= {"drain", "undrain", "maintenance", "backup", "first-aid", "fly", "land"}
 LEAVE_THE_CLUSTER_ALONE = {"ack", "drill", "demo", "init", "regain", "adoptable", "check", "people"}
-LEAVE_THE_CLUSTER_ALONE |= {"status-page", "monitoring", "staging", "run", "psql"}
+LEAVE_THE_CLUSTER_ALONE |= {"status-page", "monitoring", "staging", "run", "psql", "agent", "fence", "steward", "proxy"}
+LEAVE_THE_CLUSTER_ALONE |= {"status", "dashboard", "preflight", "alerts", "entry", "jobs", "incident", "uptime", "why"}
+LEAVE_THE_CLUSTER_ALONE |= {"explain", "logs", "changes", "check-journal", "replay", "url"}
 
 
 @dataclass
@@ -52,8 +54,7 @@ def nodes(toml: Path, monkeypatch: pytest.MonkeyPatch) -> Nodes:
 
 
 def test_each_verb_that_acts_holds_drills_or_has_no_need_to() -> None:
-    acting = {name for name, verb in VERBS.items() if verb.panel in ("Act", "Build")}
-    assert acting - SEEN_BY_THE_GUARD - LEAVE_THE_CLUSTER_ALONE == set(HOLD_DRILLS)
+    assert set(VERBS) - SEEN_BY_THE_GUARD - LEAVE_THE_CLUSTER_ALONE == set(HOLD_DRILLS)
 
 
 def test_a_command_holds_while_it_works_and_ends_its_hold_after_a_failure(

@@ -45,7 +45,7 @@ def journal(made: Path) -> Path:
 
 
 def test_a_journal_that_today_decides_the_same_replays(journal: Path, capsys: Capsys) -> None:
-    ran = flightmode(capsys, "replay", journal, "--json")
+    ran = flightmode(capsys, "check-journal", journal, "--json")
     assert (ran.status, ran.json) == (0, {"records": 2, "different": []})
 
 
@@ -53,7 +53,7 @@ def test_what_a_power_loss_has_torn_is_left_out_of_a_journal(journal: Path, caps
     first, second, _ = journal.read_bytes().split(b"\n")
     holes = (first[:2000] + first[300:], b"\0" * 4096, first[:500])
     journal.write_bytes(b"\n".join((first, *holes, second)) + b"\n")
-    ran = flightmode(capsys, "replay", journal, "--json")
+    ran = flightmode(capsys, "check-journal", journal, "--json")
     assert (ran.status, ran.json) == (0, {"records": 2, "different": []})
 
 
@@ -62,7 +62,7 @@ def test_a_replay_shows_what_would_be_different(journal: Path, capsys: Capsys) -
     then = replace(decide(seen), rule="leading: other", actions=(Admit(4),))
     with journal.open("wb") as file:
         file.write(codec.dump(JournalRecord(seen, then, ())) + b"\n")
-    ran = flightmode(capsys, "replay", journal)
+    ran = flightmode(capsys, "check-journal", journal)
     assert ran.status == 1
     assert f"line 1: leading: other -> {decide(seen).rule}" in ran.out
     assert "then: accept clients" in ran.out
@@ -110,8 +110,8 @@ def test_a_server_that_is_being_stopped_is_not_replayed_as_one_that_starts() -> 
 
 
 def test_a_journal_that_is_none_is_refused(made: Path, capsys: Capsys) -> None:
-    assert flightmode(capsys, "replay", made).status == 66
-    ran = flightmode(capsys, "replay", made / "flightmode.toml", "--json")
+    assert flightmode(capsys, "check-journal", made).status == 66
+    ran = flightmode(capsys, "check-journal", made / "flightmode.toml", "--json")
     assert (ran.status, ran.error["code"]) == (65, "FM110")
 
 

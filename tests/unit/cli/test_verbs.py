@@ -1,5 +1,6 @@
 """Each command is imported only when it is needed, and all of them can be loaded."""
 
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -39,7 +40,7 @@ def test_a_verb_is_called_by_the_name_that_it_is_found_by(name: str) -> None:
 )
 def test_a_verb_imports_only_what_it_needs(verb: str, not_needed: tuple[str, ...]) -> None:
     asked = (
-        f"import sys; from flightmode.cli.verbs import VERBS; VERBS[{verb!r}].load();"
+        f"import sys; from flightmode.cli.verbs import VERBS; VERBS[{verb!r}].load_command();"
         f"print(*(name for name in {not_needed!r} if name in sys.modules))"
     )
     loaded = subprocess.run([sys.executable, "-c", asked], capture_output=True, text=True)
@@ -84,3 +85,16 @@ def test_every_verb_that_answers_answers_programs_too() -> None:
     # These print in the format of another program.
     foreign = {"psql", "run", "monitoring grafana", "monitoring rules", "monitoring scrape"}
     assert without - LONG_LIVED == foreign
+
+
+def test_the_help_begins_with_eight_verbs_and_hides_older_names(capsys: pytest.CaptureFixture[str]) -> None:
+    panels = flightmode(capsys, "--help").out.split("╭─ ")
+    verbs = [re.findall(r"^│ (\w[\w-]*) ", panel, re.MULTILINE) for panel in panels[2:]]
+    assert verbs[0] == ["init", "provision", "deploy", "status", "logs", "preflight", "restore", "upgrade"]
+    assert set(VERBS) - {verb for panel in verbs for verb in panel} == {"replay"}
+
+
+@pytest.mark.parametrize("words", [(), ("switchover",), ("node",), ("node", "replace")])
+def test_a_flag_shows_no_type(capsys: pytest.CaptureFixture[str], words: tuple[str, ...]) -> None:
+    shown = flightmode(capsys, *words, "--help").out
+    assert ("--help" in shown, "bool" in shown.lower()) == (True, False)
