@@ -1,13 +1,10 @@
 """[api] of flightmode.toml: what the nodes' API offers to callers without a certificate."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from pydantic import Field
 
 from flightmode.config.section import Section
-
-if TYPE_CHECKING:
-    from flightmode.config.schema import Config
 
 OF_NEW_CLUSTERS: Final = {"token": False, "public_status": False}
 """What `init` writes.  The defaults are the opposite, so that an older file keeps its meaning."""
@@ -33,10 +30,3 @@ class ApiSettings(Section):
     def asks_for_token(self) -> bool:
         """Whether the file itself says `token = true`."""
         return self.token and "token" in self.model_fields_set
-
-
-def list_access_settings(config: "Config") -> list[str]:
-    """Return the settings of this file that a release without [api] refuses."""
-    found = ["[api]"] if "api" in config.model_fields_set else []
-    has_cap = "connections_per_client" in config.entry.model_fields_set
-    return [*found, "entry.connections_per_client"] if has_cap else found

@@ -1,17 +1,13 @@
 """[app] of flightmode.toml: the application that Flightmode runs and deploys."""
 
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 from pydantic import Field
 
-from flightmode.config.entry_site import candidate_app_machines
 from flightmode.config.patterns import LINE, URL, URL_PATH, Line
 from flightmode.config.section import Location, Section, seconds_field
 from flightmode.config.staging_site import StagingTable
 from flightmode.model.app_paths import PRODUCTION, AppInstance
-
-if TYPE_CHECKING:
-    from flightmode.config.schema import Config
 
 
 class Frontend(Section):
@@ -116,8 +112,3 @@ class Application(Section):
     start_s: float = seconds_field(60.0, 1, 3600, "How long a release may take to become healthy.")
     stop_s: float = seconds_field(30.0, 1, 3600, "How long a process may take to stop after SIGTERM.")
     staging: StagingTable = Field(default_factory=StagingTable, description="A site for `flightmode deploy --staging`.")
-
-
-def app_machines(config: "Config") -> tuple[str, ...]:
-    """Return the machines on which Flightmode runs the application."""
-    return candidate_app_machines(config) if config.app.command else ()

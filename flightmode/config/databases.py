@@ -1,20 +1,12 @@
-"""[databases] of flightmode.toml: the databases that `provision` creates."""
+"""The owners of [databases] in flightmode.toml, and the rules for their names."""
 
 import re
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from pydantic import Field
-
-from flightmode.config.patterns import LINE, Line
 from flightmode.config.problem import ConfigProblem
-from flightmode.config.section import Section
+from flightmode.config.schema import APP, Config, Database
 
-if TYPE_CHECKING:
-    from flightmode.config.schema import Config
-
-APP: Final = "app"
-"""The role that every cluster has."""
 OWNER_SECRET: Final = "owner-"
 _LONGEST_BYTES: Final = 63
 """PostgreSQL silently cuts longer names."""
@@ -31,26 +23,12 @@ _NO_DATABASE: Final = {
 }
 
 
-class Database(Section):
-    """One database. Nothing is ever dropped, and an existing database keeps its owner."""
-
-    owner: str = Field(
-        default=APP, pattern=LINE, description="The role that owns the database. A new role gets a generated password."
-    )
-    extensions: tuple[Line, ...] = Field(default=(), description='The extensions to create in it, like ["pg_trgm"].')
-    createdb: bool | None = Field(
-        default=None,
-        description="Whether the owner may create more databases, as `manage.py test` does. "
-        "Default: the role stays as it is, and a new role may not.",
-    )
-
-
-def database_owner(config: "Config", database: str) -> str:
+def database_owner(config: Config, database: str) -> str:
     """Return the role that logs in to a database.  It is `app` if the database is not declared."""
     return config.databases.get(database, Database()).owner
 
 
-def app_login_roles(config: "Config") -> tuple[str, ...]:
+def app_login_roles(config: Config) -> tuple[str, ...]:
     """Return the roles whose passwords Flightmode keeps for applications, `app` first."""
     return tuple(dict.fromkeys((APP, *(each.owner for each in config.databases.values()))))
 
@@ -74,7 +52,7 @@ def database_name_problem(name: str) -> str | None:
     return None
 
 
-def check_database_settings(config: "Config") -> Iterator[ConfigProblem]:
+def check_database_settings(config: Config) -> Iterator[ConfigProblem]:
     """Check the names in [databases], and that two tables don't disagree about one owner."""
     may_create: dict[str, tuple[str, bool]] = {}
     for name, each in config.databases.items():

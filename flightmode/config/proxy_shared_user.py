@@ -4,9 +4,9 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config, locations_of
-from flightmode.config.app import app_machines
 from flightmode.config.derived_values import list_database_nodes
 from flightmode.config.entry_site import entry_machines
+from flightmode.config.machines import app_machines
 from flightmode.config.proxy import SOCKET_DIR
 
 _OPEN: Final = frozenset(map(Path, ("/tmp", "/run/postgresql", "/var/run/postgresql")))

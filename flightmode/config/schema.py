@@ -5,7 +5,7 @@ these classes; a setting is described here, or in the file of its table, and now
 """
 
 from pathlib import Path
-from typing import Literal
+from typing import Final, Literal
 
 from pydantic import Field
 
@@ -13,11 +13,10 @@ from flightmode.config.api import ApiSettings
 from flightmode.config.app import Application
 from flightmode.config.backup import Backup
 from flightmode.config.cache import CacheTable
-from flightmode.config.databases import Database
 from flightmode.config.drills import DrillSettings
 from flightmode.config.entry import Entry
 from flightmode.config.jobs import JobSettings
-from flightmode.config.patterns import ADDRESS, HBA_FROM, HBA_NAMES, NAME, SYSTEM_USER, Line
+from flightmode.config.patterns import ADDRESS, HBA_FROM, HBA_NAMES, LINE, NAME, SYSTEM_USER, Line
 from flightmode.config.people import Alerts, Dependency, Person, Website
 from flightmode.config.provision import Provision
 from flightmode.config.proxy import Proxy
@@ -33,6 +32,9 @@ _POLICY = Policy(nodes=(), bootstrap="", pg_major=15)
 """The source of the defaults of [timing] and [guards]."""
 
 Parameter = str | bool | int | float
+
+APP: Final = "app"
+"""The role that every cluster has."""
 
 
 class Cluster(Section):
@@ -318,6 +320,20 @@ class Fence(Section):
     )
     watchdog: Location | None = Field(
         default=None, description="Also reset the machine through this device, like /dev/watchdog."
+    )
+
+
+class Database(Section):
+    """One database. Nothing is ever dropped, and an existing database keeps its owner."""
+
+    owner: str = Field(
+        default=APP, pattern=LINE, description="The role that owns the database. A new role gets a generated password."
+    )
+    extensions: tuple[Line, ...] = Field(default=(), description='The extensions to create in it, like ["pg_trgm"].')
+    createdb: bool | None = Field(
+        default=None,
+        description="Whether the owner may create more databases, as `manage.py test` does. "
+        "Default: the role stays as it is, and a new role may not.",
     )
 
 

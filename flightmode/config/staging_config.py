@@ -5,8 +5,9 @@ from typing import ClassVar
 
 from flightmode.config.app import Application
 from flightmode.config.entry_site import normalize_domain
+from flightmode.config.machines import find_staging_machine
 from flightmode.config.schema import Config
-from flightmode.config.staging_site import StagingTable, find_staging_machine
+from flightmode.config.staging_site import StagingTable
 from flightmode.model.app_paths import STAGING, AppInstance
 
 

@@ -1,15 +1,9 @@
 """[app.staging] of flightmode.toml: a site that runs a commit against the staging copy."""
 
-from typing import TYPE_CHECKING
-
 from pydantic import Field
 
-from flightmode.config.entry_site import candidate_app_machines
 from flightmode.config.patterns import LINE, MACHINE, Line
 from flightmode.config.section import Location, Section
-
-if TYPE_CHECKING:
-    from flightmode.config.schema import Config
 
 
 class StagingTable(Section):
@@ -40,12 +34,3 @@ class StagingTable(Section):
         le=65535,
         description="With [cache]: the port of the site's own small cache, on 127.0.0.1.",
     )
-
-
-def find_staging_machine(config: "Config") -> str | None:
-    """Return the machine of the staging site, if there is one.
-
-    The first machine usually has the primary.  The last one changes when a machine is added.
-    """
-    table = config.app.staging
-    return (table.machine or candidate_app_machines(config)[:2][-1]) if table.domain else None

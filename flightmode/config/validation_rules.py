@@ -9,19 +9,18 @@ from ipaddress import ip_network
 from typing import Final
 from urllib.parse import urlsplit
 
-from flightmode.config.backup import find_backup_mistakes
-from flightmode.config.cache import check_cache_settings
+from flightmode.config.backup import Backup, find_backup_mistakes
+from flightmode.config.backup_storage import BackupStorageKind
+from flightmode.config.cache_rules import check_cache_settings
 from flightmode.config.databases import check_database_settings
-from flightmode.config.drills import drill_problems
 from flightmode.config.extensions import check_extension_names
 from flightmode.config.floating_rules import check_floating_settings
-from flightmode.config.jobs import job_problems
 from flightmode.config.patterns import NAME
 from flightmode.config.problem import ConfigProblem
 from flightmode.config.proxy import SOCKET_DIR
 from flightmode.config.reserved_parameters import RESERVED_PARAMETERS
+from flightmode.config.schedule_rules import drill_problems, job_problems
 from flightmode.config.schema import Config
-from flightmode.config.status_page import status_page_problems
 from flightmode.model.deputy_certificate import person_from_common_name
 from flightmode.model.member import OPERATOR, NodeKind
 from flightmode.model.node_contact import canonical_host
@@ -416,6 +415,21 @@ def check_client_networks(config: Config) -> Iterator[ConfigProblem]:
             except ValueError as wrong:
                 said = f"found {text!r}, must be a network like 10.0.0.0/8, or an address: {wrong}"
                 yield ConfigProblem(f"provision.{key}.{index}", said)
+
+
+def status_page_problems(config: Config) -> Iterator[ConfigProblem]:
+    """Check that the bucket is complete, and is not that of the backups."""
+    page = config.status_page
+    if not page.bucket and not page.endpoint:
+        return
+    place = page.model_dump(include={"bucket", "endpoint", "region", "path"})
+    for key, text in find_backup_mistakes(Backup.model_construct(kind=BackupStorageKind.S3, **place)):
+        yield ConfigProblem(f"status_page.{key}", text.replace('kind = "s3"', "the page"))
+    if page.path.endswith("/"):
+        yield ConfigProblem("status_page.path", f'found "{page.path}", must name a file')
+    if page.bucket and page.bucket == config.backup.bucket:
+        text = "is the bucket of the backups, which must never be public: create another one"
+        yield ConfigProblem("status_page.bucket", text)
 
 
 def check_backup_settings(config: Config) -> Iterator[ConfigProblem]:

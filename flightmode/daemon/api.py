@@ -30,9 +30,9 @@ from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.api.state.service_proofs import poll_service_proofs
 from flightmode.api.state.steward_files import StewardFiles
 from flightmode.config import Config, locations_of
-from flightmode.config.app import app_machines
 from flightmode.config.derived_values import api_url, list_database_nodes
 from flightmode.config.entry_site import entry_machines, normalize_domain, site_of
+from flightmode.config.machines import app_machines
 from flightmode.config.replay_origins import needs_replication_origins
 from flightmode.daemon.api_supervisor import ApiSetup
 from flightmode.daemon.dashboard_sources import NodeOutside

@@ -5,9 +5,9 @@ import importlib
 from collections.abc import Callable
 
 from flightmode.config import Config
-from flightmode.config.databases import APP
 from flightmode.config.entry_site import site_of
 from flightmode.config.proxy import Proxy
+from flightmode.config.schema import APP
 from flightmode.errors import ProxySettingsWrong
 from flightmode.model.drill_rows import DATABASE
 from flightmode.parts.drills.proxy.site_visitor import SiteVisitor

@@ -4,8 +4,8 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
 from flightmode.config import Config
-from flightmode.config.app import app_machines
 from flightmode.config.entry_site import entry_machines
+from flightmode.config.machines import app_machines
 from flightmode.errors import NodeUnreachable, RequestWrong, shell_quote
 from flightmode.operations.checks.health import fetch_status
 from flightmode.operations.clients.psql import open_psql_shell

@@ -4,7 +4,8 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.databases import APP, app_login_roles, database_owner, password_file_name
+from flightmode.config.databases import app_login_roles, database_owner, password_file_name
+from flightmode.config.schema import APP
 from flightmode.model.database_url import database_url
 from flightmode.pki import create_missing_secrets, read_secret
 from flightmode.pki.password_changes import CHANGES, read_password_changes, record_password_change

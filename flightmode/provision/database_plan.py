@@ -5,7 +5,8 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from flightmode.config import Config
-from flightmode.config.databases import APP, password_file_name
+from flightmode.config.databases import password_file_name
+from flightmode.config.schema import APP
 from flightmode.model.extensions import KNOWN, OWN_PACKAGE, look_up_extension
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.sql.connection import HOME

@@ -7,10 +7,10 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from flightmode.config import Config, locations_of
-from flightmode.config.app import app_machines
 from flightmode.config.databases import OWNER_SECRET
 from flightmode.config.derived_values import api_url, bootstrap_node_name
 from flightmode.config.entry_site import entry_machines, site_of
+from flightmode.config.machines import app_machines
 from flightmode.config.proxy_shared_user import list_nodes_with_proxy, shares_postgres_user
 from flightmode.model import entry_settings
 from flightmode.model.app_paths import STAGING as STAGING_SITE

@@ -6,8 +6,8 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.app import app_machines
 from flightmode.config.entry_site import CERTIFICATE_SECRET, entry_machines
+from flightmode.config.machines import app_machines
 from flightmode.errors import BundleMissing, CertificateInvalid, shell_quote
 from flightmode.model import status_page
 from flightmode.model.member import NodeKind

@@ -9,8 +9,9 @@ from enum import StrEnum
 from fnmatch import fnmatchcase
 from typing import Final
 
-from flightmode.config.databases import APP, OWNER_SECRET
+from flightmode.config.databases import OWNER_SECRET
 from flightmode.config.entry_site import CA_SECRET, CERTIFICATE_SECRET, DNS_SECRET
+from flightmode.config.schema import APP
 from flightmode.model import cache, floating_address, staging_site, status_page
 from flightmode.model.signing_keys import ORDER_KEY
 from flightmode.notify.build_channels import HEARTBEAT_SECRET, addresses_secret_name

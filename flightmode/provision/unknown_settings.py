@@ -1,7 +1,7 @@
 """Finds the settings of flightmode.toml that a host's older release refuses.  Pure."""
 
 from flightmode.config import Config
-from flightmode.config.api import list_access_settings
+from flightmode.config.derived_values import list_access_settings
 from flightmode.parts.app.provision.plan import list_newer_settings
 from flightmode.provision.host_facts import HostFacts
 

@@ -16,7 +16,8 @@ from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.signals import run_cancellable
 from flightmode.config import Config
-from flightmode.config.databases import Database, database_name_problem
+from flightmode.config.databases import database_name_problem
+from flightmode.config.schema import Database
 from flightmode.errors import RequestWrong
 from flightmode.operations.database_access import default_database
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir

@@ -16,7 +16,8 @@ from functools import partial
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.databases import APP, app_login_roles, password_file_name
+from flightmode.config.databases import app_login_roles, password_file_name
+from flightmode.config.schema import APP
 from flightmode.errors import PasswordNotChanged, RequestWrong, shell_quote
 from flightmode.model.member import NodeKind
 from flightmode.operations.checks.health import list_health_problems

@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.app import app_machines
-from flightmode.config.cache import cache_client_machines
-from flightmode.config.databases import APP, app_login_roles, database_owner, password_file_name
+from flightmode.config.databases import app_login_roles, database_owner, password_file_name
+from flightmode.config.machines import app_machines, cache_client_machines
+from flightmode.config.schema import APP
 from flightmode.errors import FlightmodeError, OldSecretWorks, PasswordChangeOpen, RequestWrong, shell_quote
 from flightmode.model import cache, staging_site
 from flightmode.operations.checks.health import list_health_problems

@@ -7,9 +7,8 @@ from shlex import join
 from typing import Final
 
 from flightmode.config import Config, locations_of
-from flightmode.config.app import app_machines
-from flightmode.config.cache import cache_client_machines
 from flightmode.config.entry_site import entry_machines
+from flightmode.config.machines import app_machines, cache_client_machines
 from flightmode.errors import NoEntry, RequestWrong
 from flightmode.model import cache, nginx
 from flightmode.model.app_paths import STAGING

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.app import app_machines
+from flightmode.config.machines import app_machines
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import ConfigInvalid
 from flightmode.model.member import NodeKind

@@ -6,7 +6,8 @@ from typing import Any, cast
 import pytest
 
 from flightmode.config import Config
-from flightmode.config.drills import DrillSettings, drill_problems
+from flightmode.config.drills import DrillSettings
+from flightmode.config.schedule_rules import drill_problems
 from flightmode.daemon.drill_schedule import read_drill_schedule
 from flightmode.model.drill import DrillKind
 from flightmode.parts.drills.rules.schedule import DrillSchedule

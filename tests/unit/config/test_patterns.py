@@ -26,7 +26,7 @@ BY_A_RULE = {
     "websites": "names_of_people_and_dependencies",
     "dependencies": "names_of_people_and_dependencies",
     "jobs": "job_problems",
-    "drills.schedule": "timetable_problems",
+    "drills.schedule": "_check_schedule",
     "postgres.also_at": "values_are_one_line",
     "postgres.parameters": "parameters_are_free, values_are_one_line; and PostgreSQL judges them",
 }

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.databases import APP
+from flightmode.config.schema import APP
 from flightmode.daemon import alert_duties, drill_duty, drill_writer
 from flightmode.model.drill import DRILL_DUTY, DrillKind, DrillsRecord
 from flightmode.parts.drills.steward.local_copy import DrillCopy

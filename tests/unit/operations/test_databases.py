@@ -13,7 +13,7 @@ import pytest
 from psycopg.conninfo import conninfo_to_dict
 
 from flightmode.cli.main import run
-from flightmode.config.databases import Database
+from flightmode.config.schema import Database
 from flightmode.daemon.proxy import _render_user_list
 from flightmode.errors import DatabaseNotMade, ExtensionMissing, PasswordNotChanged, RequestWrong
 from flightmode.model.database_url import database_url

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 
-from flightmode.config.app import app_machines
+from flightmode.config.machines import app_machines
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
 from flightmode.parts.app.operations.deploy_rules import DeployInputs, DeployProgress

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from typing import Final
 
-from flightmode.config.app import app_machines
+from flightmode.config.machines import app_machines
 from flightmode.errors import (
     CommandCutOff,
     CommandNotStarted,

@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from os.path import basename
 
-from flightmode.config.app import app_machines
+from flightmode.config.machines import app_machines
 from flightmode.errors import (
     AppChangeFailed,
     DeployUnfinished,

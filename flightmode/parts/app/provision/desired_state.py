@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from flightmode.config import Config
-from flightmode.config.app import app_machines
+from flightmode.config.machines import app_machines
 from flightmode.model import app_paths
 from flightmode.parts.app.provision.environment import render_environment_file
 from flightmode.parts.app.provision.units import RUN_SCRIPT, SLICE, render_app_units, render_slice_unit

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.staging_site import find_staging_machine
+from flightmode.config.machines import find_staging_machine
 from flightmode.model.app_paths import STAGING
 from flightmode.parts.app.provision import staging_site_units
 from flightmode.provision.desired_state import (

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.app import app_machines
+from flightmode.config.machines import app_machines
 from flightmode.machine import home_scan
 from flightmode.model import app_paths, app_report
 from flightmode.parts.app.provision.units import STOP_LINE, render_sandbox

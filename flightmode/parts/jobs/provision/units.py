@@ -4,8 +4,8 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.app import app_machines
 from flightmode.config.derived_values import jobs_of
+from flightmode.config.machines import app_machines
 from flightmode.model import app_paths
 from flightmode.model.jobs import GRACE_S, JobRunnerSettings
 from flightmode.model.processes import CURRENT

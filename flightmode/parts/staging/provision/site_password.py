@@ -4,7 +4,7 @@ from pathlib import Path
 
 from flightmode.config import Config
 from flightmode.config.entry_site import normalize_domain
-from flightmode.config.staging_site import find_staging_machine
+from flightmode.config.machines import find_staging_machine
 from flightmode.model.staging_site import SECRET, StagingSite, digest_password
 from flightmode.pki import create_missing_secrets, read_secret
 
