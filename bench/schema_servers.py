@@ -118,7 +118,7 @@ class Servers:
 async def start_servers(major: int) -> AsyncIterator[Servers]:
     async with Machine(str(major)) as machine:
         trusted = ("host all all 127.0.0.0/8 trust",)
-        node = machine.resolve_node("ams", parameters=_OF_NODE, hba=trusted, tls_dir=None)
+        node = machine.node("ams", parameters=_OF_NODE, hba=trusted, tls_dir=None)
         await machine.unpack(node.config.data_dir)
         await node.start(PostgresRole.PRIMARY)
         await node.server.prepare_primary(())

@@ -87,7 +87,7 @@ class Storage:
                 raise RehearsalFailed(f"the storage does not serve within {_SERVES_S:.0f} s")
             await asyncio.sleep(_POLL_S)
 
-    async def kill_postgres(self) -> None:
+    async def kill(self) -> None:
         """From now on its host refuses connections."""
         if not self.ended:
             send_signal(self.pid, signal.SIGKILL)

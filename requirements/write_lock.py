@@ -18,8 +18,8 @@ from urllib.parse import unquote
 from packaging.tags import Tag, compatible_tags, cpython_tags
 from packaging.utils import parse_wheel_filename
 
-from flightmode.provision.release.binaries import KINDS, Kind
-from flightmode.provision.release.dependencies import list_platforms
+from flightmode.provision.release.binaries import KINDS, HostPlatform
+from flightmode.provision.release.dependencies import list_platform_tags
 from flightmode.provision.release.package_lock import LOCK, LockedPackage
 
 ROOT = Path(__file__).parents[1]
@@ -44,19 +44,19 @@ def list_requirements() -> list[str]:
 
 
 @cache
-def list_tags(kind: Kind) -> frozenset[Tag]:
+def list_tags(kind: HostPlatform) -> frozenset[Tag]:
     """Return the tags of the wheels that such a host can use."""
-    version, platforms = tuple(map(int, kind.python.split("."))), list_platforms(kind)
+    version, platforms = tuple(map(int, kind.python.split("."))), list_platform_tags(kind)
     own = f"cp{kind.python.replace('.', '')}"
     return frozenset((*cpython_tags(version, [own], platforms), *compatible_tags(version, own, platforms)))
 
 
-def can_use(kind: Kind, wheel: str) -> bool:
+def can_use(kind: HostPlatform, wheel: str) -> bool:
     """Whether such a host can use the wheel of this file name."""
     return not list_tags(kind).isdisjoint(parse_wheel_filename(wheel)[3])
 
 
-def list_kinds(pythons: Sequence[str]) -> set[Kind]:
+def list_kinds(pythons: Sequence[str]) -> set[HostPlatform]:
     """Return each supported host with each of these Pythons."""
     return {replace(kind, python=python) for kind in KINDS for python in pythons}
 

@@ -10,7 +10,7 @@ from flightmode.demo.lab.kill_processes import send_signal
 
 async def _refuse(scene: Scene) -> str:
     assert scene.storage is not None
-    await scene.storage.kill_postgres()
+    await scene.storage.kill()
     return ""
 
 

@@ -47,7 +47,7 @@ echo "installed $(readlink {CURRENT})"
 for unit in {units}; do
     pids_of "$unit" || {{ echo "unknown $unit"; continue; }}
     for pid in $pids; do
-        # `parse_process_probe` starts no program, and PostgreSQL may have hundreds of processes.
+        # `read` starts no program, and PostgreSQL may have hundreds of processes.
         words=
         {{ read -r words < "/proc/$pid/cmdline"; }} 2>/dev/null
         case $words in {RELEASES}/*)

@@ -43,7 +43,7 @@ class Operator:
         pip = ("-m", "pip", "install", "--no-index", "--no-deps", "--no-build-isolation")
         return self.python(*pip, "--no-compile", "--target", site, source, **more)
 
-    def is_unit_active(self, code: str, *words: str) -> Done:
+    def runs(self, code: str, *words: str) -> Done:
         return self.python("-c", f"{ISOLATED}\n{code}", *words, PYTHONPATH=f"{self.home}/site")
 
 
@@ -96,15 +96,15 @@ def test_a_cargo_that_fails_fails_the_install_and_the_way_out_works(me: Operator
 
 @pytest.mark.slow
 def test_the_imitation_of_a_mac_stops_code_that_needs_linux(me: Operator) -> None:
-    clock = me.is_unit_active("from flightmode.agent.clock import SystemClock; SystemClock().now_s()")
+    clock = me.runs("from flightmode.agent.clock import SystemClock; SystemClock().now_s()")
     assert "no attribute 'CLOCK_BOOTTIME'" in clock.stderr
-    cgroups = me.is_unit_active("from flightmode.daemon.fence_launcher import cgroup_root; cgroup_root()")
+    cgroups = me.runs("from flightmode.daemon.fence_launcher import cgroup_root; cgroup_root()")
     assert "not on a Mac: open /proc/self/cgroup" in cgroups.stderr
 
 
 @pytest.mark.slow
 def test_the_operator_s_commands_need_neither_rust_nor_linux(me: Operator) -> None:
-    assert me.is_unit_active(MAIN, "--version").stdout == f"flightmode {me.version}\n"
+    assert me.runs(MAIN, "--version").stdout == f"flightmode {me.version}\n"
     nodes = "--database ams=127.9.0.1 --database fra=127.9.0.2 --witness wit=127.9.0.3"
     toml = "--config cluster/flightmode.toml"
     # The help imports every verb.  No node runs, so the last commands end with 69.
@@ -116,16 +116,16 @@ def test_the_operator_s_commands_need_neither_rust_nor_linux(me: Operator) -> No
         (f"status {toml}", 69),
         (f"upgrade --plan {toml}", 69),
     ):
-        done = me.is_unit_active(MAIN, *line.split())
+        done = me.runs(MAIN, *line.split())
         assert done.returncode == status, f"{line}: {done.stderr}"
-    done = me.is_unit_active("from flightmode.provision.release.wheels import build; print(build().name)")
+    done = me.runs("from flightmode.provision.release.wheels import build_release; print(build_release().name)")
     assert done.stdout.startswith(f"{me.version}-"), done.stderr
 
 
 @pytest.mark.parametrize("verb", ["demo", "fence", "proxy", "proxy check"])
 @pytest.mark.slow
 def test_a_command_that_needs_rust_says_what_to_type(me: Operator, verb: str) -> None:
-    done = me.is_unit_active(MAIN, *verb.split())
+    done = me.runs(MAIN, *verb.split())
     said = " ".join(done.stderr.split())
     assert done.returncode == 69, said
     assert f"FM525: `flightmode {verb}` needs the compiled proxy and fence" in said
@@ -137,7 +137,7 @@ def test_a_command_that_needs_rust_says_what_to_type(me: Operator, verb: str) ->
 def test_a_command_that_needs_linux_says_so_on_a_mac(me: Operator, verb: str) -> None:
     # Libraries choose their code for this system when they are imported, so they come first.
     load = f"from flightmode.cli.verbs import VERBS; VERBS[{verb!r}].load_command()"
-    done = me.is_unit_active(f"{load}; sys.platform = 'darwin'; {MAIN}", verb)
+    done = me.runs(f"{load}; sys.platform = 'darwin'; {MAIN}", verb)
     assert done.returncode == 69, done.stderr
     assert f"`flightmode {verb}` runs only on Linux" in done.stderr
 

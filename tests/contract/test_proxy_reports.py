@@ -43,9 +43,9 @@ def script(wire: Wire, _: Sham) -> None:
     while (message := wire.next())[0] == "Q" and not message[1].startswith(b"UPDATE"):
         if message[1].startswith(b"SELECT broken"):
             error = b"SERROR\0VERROR\0CXX001\0Minvalid page\0Da customer's row\0\0"
-            wire.send_write(frame(b"E", error), READY_IDLE)
+            wire.send(frame(b"E", error), READY_IDLE)
         elif not message[1].startswith(b"SELECT hangs"):
-            wire.send_write(frame(b"C", b"SELECT 0\0"), READY_IDLE)
+            wire.send(frame(b"C", b"SELECT 0\0"), READY_IDLE)
 
 
 @pytest.fixture
@@ -57,10 +57,10 @@ def here() -> Iterator[InProcess]:
 def test_the_errors_of_the_server_and_of_the_proxy_are_counted(here: InProcess) -> None:
     with client(here.port) as app:
         for sql in ("SELECT 1", "SELECT broken", "UPDATE t SET a = 1", "SELECT 1"):
-            app.read(query(sql))
+            app.ask(query(sql))
         here.elect(None)
         here.reload(times={"hold_for_s": 0.01})
-        app.read(query("SELECT 1"))
+        app.ask(query("SELECT 1"))
     assert (here.pool().succeeded, here.errors()) == (2, {"XX001": 1, "08007": 1, "57P03": 1})
     assert "customer" not in here.proxy.stats()
 
@@ -68,9 +68,9 @@ def test_the_errors_of_the_server_and_of_the_proxy_are_counted(here: InProcess) 
 def test_statements_and_waits_have_an_age(here: InProcess) -> None:
     here.reload(databases={"*": {"pool_size": 1}}, times=PATIENT_LOGINS)
     with client(here.port) as first, client(here.port) as second:
-        first.send_write(query("SELECT hangs"))
+        first.send(query("SELECT hangs"))
         until_blocking(lambda: here.pool().queue.oldest_statement_s, "the statement has an age")
-        second.send_write(query("SELECT 1"))
+        second.send(query("SELECT 1"))
         until_blocking(lambda: here.pool().queue.oldest_wait_s, "the wait has an age")
         assert (here.pool().queue.waiting, here.pool().queue.stalled) == (1, 0)
     until_blocking(lambda: '"clients":0' in here.proxy.stats(), "both have left")
@@ -105,8 +105,8 @@ async def test_a_running_proxy_reports_past_a_hung_node_and_says_when_it_leaves(
     monkeypatch.setattr("flightmode.proxy.traffic_reporter._WITHIN_S", 600.0)
     monkeypatch.setattr("flightmode.proxy.traffic_reporter._LAST_WITHIN_S", 600.0)
     with client(here.port) as app:
-        app.read(query("SELECT 1"))
-        app.read(query("SELECT broken"))
+        app.ask(query("SELECT 1"))
+        app.ask(query("SELECT broken"))
     with socket.create_server((HOST, 0)) as hung:
         ports = {"fra": hung.getsockname()[1], "ams": url.rpartition(":")[2], "wit": free_port()}
         config = parse_config(toml(here.port, ports))

@@ -54,7 +54,7 @@ class Scene:
 
     async def other(self) -> BackupArchive:
         """Return the same repository, as another cluster with the same name would use it."""
-        node = self.machine.resolve_node("lhr")
+        node = self.machine.node("lhr")
         await node.server.initdb()
         await node.start(PostgresRole.PRIMARY)
         if self.memory is not None:

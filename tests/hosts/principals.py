@@ -132,8 +132,8 @@ def check_sandboxes(me: Founder) -> None:
     child = (
         "import asyncio, os; from flightmode import process; "
         "path = '/etc/flightmode/tls/node.key'; "
-        "user = process.User(os.getuid(), os.getgid()); open(path); "
-        "print(asyncio.run(process.run(('/bin/cat', path), {}, user=user)).complaint)"
+        "user = process.ProgramUser(os.getuid(), os.getgid()); open(path); "
+        "print(asyncio.run(process.run_program(('/bin/cat', path), {}, user=user)).complaint)"
     )
     said = me.hosts.ssh(node, render_as_agent(load_cluster_dir(me.toml).config, (PYTHON, "-c", child)))
     assert "Permission denied" in said

@@ -54,12 +54,12 @@ import asyncio, sys
 from pathlib import Path
 from flightmode.daemon.factories import archive_config
 from flightmode.errors import ArchiveError, ArchiveUnreachable
-from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import with_passphrase
-config = archive_config(place(Path("/etc/flightmode/flightmode.toml")).config, sys.argv[1])
+config = archive_config(load_cluster_dir(Path("/etc/flightmode/flightmode.toml")).config, sys.argv[1])
 try:
-    print(len(asyncio.run(PgBackRest(with_passphrase(config, sys.argv[2])).contents()).complete))
+    print(len(asyncio.run(PgBackRest(with_passphrase(config, sys.argv[2])).read_contents()).complete))
 except ArchiveUnreachable:
     raise
 except ArchiveError:

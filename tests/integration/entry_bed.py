@@ -150,14 +150,14 @@ class Bed:
     def url(self, machine: str, path: str) -> str:
         return f"https://{self.entries[machine].address}:{self.entries.site.https_port}{path}"
 
-    async def request_json(self, machine: str, path: str = "/", method: str = "GET", **more: Any) -> Answer:
+    async def ask(self, machine: str, path: str = "/", method: str = "GET", **more: Any) -> Answer:
         """Send a request to that machine's entry, on a connection that stays open."""
         more["headers"] = {"Host": DOMAIN, **more.get("headers", {})}
         more |= {"ssl": self.trust, "server_hostname": DOMAIN}
         async with self.session.request(method, self.url(machine, path), **more) as reply:
             return Answer(reply.status, reply.headers, await reply.read())
 
-    async def order_machines(self, machine: str, wishes: EntryRequests, **more: Any) -> EntryReport:
+    async def order(self, machine: str, wishes: EntryRequests, **more: Any) -> EntryReport:
         """Give one controller new orders, and return its next report."""
         self._revision += 1
         self.controllers[machine].accept_orders(EntryOrders(self._revision, self._revision, wishes, **more))

@@ -51,7 +51,7 @@ async def release(primary: Node, standby: Node, major: int) -> None:
     await use(standby, major)
     await standby.start(PostgresRole.STANDBY, primary)
     name = standby.config.name
-    await primary.until("it streams", lambda seen: (row := seen.replica(name)) and row.streaming)
+    await primary.until("it streams", lambda seen: (row := seen.find_replica(name)) and row.streaming)
     await primary.server.set_sync_names((name,))
     await primary.server.admit_clients()
 

@@ -121,7 +121,7 @@ class RealPair:
 
     def _node(self, name: str) -> Node:
         if name not in self._nodes:
-            self._nodes[name] = self._machine.resolve_node(name)
+            self._nodes[name] = self._machine.node(name)
         return self._nodes[name]
 
     def hand(self, name: str) -> Postgres:

@@ -188,7 +188,7 @@ class Machine:
             pg_major=self.flavour.major,
         )
 
-    def resolve_node(self, name: str, **changed: Any) -> "Node":
+    def node(self, name: str, **changed: Any) -> "Node":
         """Add a node without starting it. `changed` overrides fields of its configuration."""
         config = replace(self.config(name), **changed)
         home = config.data_dir.parent
@@ -199,7 +199,7 @@ class Machine:
 
     async def primary(self, name: str = "ams", **changed: Any) -> "Node":
         """Start and prepare a new primary, with a slot for each peer."""
-        node = self.resolve_node(name, **changed)
+        node = self.node(name, **changed)
         await self.unpack(node.config.data_dir)
         await node.start(PostgresRole.PRIMARY)
         await node.server.prepare_primary(tuple(peer.name for peer in node.config.peers))
@@ -207,12 +207,12 @@ class Machine:
 
     async def standby(self, name: str, of: "Node", **changed: Any) -> "Node":
         """Clone a server, start the clone, and wait until both report that it streams."""
-        node = self.resolve_node(name, **changed)
+        node = self.node(name, **changed)
         await node.server.clone(of.config.name)
         await node.start(PostgresRole.STANDBY, of)
         await node.until("it streams", lambda seen: bool(seen.receiver and seen.receiver.streaming))
         # A receiver reports `streaming` once it is connected, before it has asked for any WAL.
-        await of.until(f"{name} streams", lambda seen: (row := seen.replica(name)) and row.streaming)
+        await of.until(f"{name} streams", lambda seen: (row := seen.find_replica(name)) and row.streaming)
         return node
 
     async def unpack(self, into: Path) -> None:

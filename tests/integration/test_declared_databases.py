@@ -162,10 +162,10 @@ async def test_the_owner_s_code_and_settings_do_not_reach_the_superuser(bed: Bed
 
 _OPERATOR = """
 import asyncio, pathlib, sys
-from flightmode.operations.clients.psql import open_shell
-from flightmode.operations.local.cluster_dir import place
-here = place(pathlib.Path(sys.argv[1]))
-sys.exit(asyncio.run(open_shell(here, "ams", "postgres", "app", sys.argv[2:])))
+from flightmode.operations.clients.psql import open_psql_shell
+from flightmode.operations.local.cluster_dir import load_cluster_dir
+here = load_cluster_dir(pathlib.Path(sys.argv[1]))
+sys.exit(asyncio.run(open_psql_shell(here, "ams", "postgres", "app", sys.argv[2:])))
 """
 
 

@@ -106,14 +106,14 @@ async def test_the_runbook_brings_back_what_a_node_s_key_has_destroyed(tmp_path:
             await until(lambda: time.time() > moment_s + 1)
             await destroy_backups(production.config)
             with pytest.raises(FlightmodeError):
-                await Site(machine, machine.resolve_node("fra"), storage.section()).fill()
+                await Site(machine, machine.node("fra"), storage.section()).fill()
 
             storage.create_bucket(NEW_BUCKET)
             printed = await asyncio.to_thread(follow_page, storage, moment_s, tmp_path)
             assert f"main/{backup.label}/backup.manifest" in printed
             assert " 0 differences found" in printed
             place = storage.section().model_copy(update={"bucket": NEW_BUCKET})
-            new = Site(machine, machine.resolve_node("lhr"), place)
+            new = Site(machine, machine.node("lhr"), place)
             await new.fill()
             await new.node.start(PostgresRole.PRIMARY)
             assert await new.notes() == ["in the backup", "after the backup"]

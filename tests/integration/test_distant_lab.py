@@ -17,9 +17,9 @@ with socket.create_server((sys.argv[1], 8009)):
 """
 MEASURE = """
 import asyncio, sys
-from flightmode.heartbeat.tcp_connection import Speaking
+from flightmode.heartbeat.tcp_connection import HeartbeatConnection
 async def main():
-    _, link = await asyncio.get_running_loop().create_connection(Speaking, sys.argv[1], 8009)
+    _, link = await asyncio.get_running_loop().create_connection(HeartbeatConnection, sys.argv[1], 8009)
     print(link.round_trip_ms())
 asyncio.run(main())
 """

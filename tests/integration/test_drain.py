@@ -59,14 +59,14 @@ async def test_a_drain_is_not_quiet_while_a_websocket_is_open(tmp_path: Path) ->
         async with bed.session.ws_connect(url, headers=headers, ssl=bed.trust, server_hostname=DOMAIN) as socket:
             with pytest.raises(EntryUnfinished, match="1 request or WebSocket from web1"):
                 await drain_machine(node, "web1", within_s=2)
-            assert (await bed.request_json("web1")).app == "web2"
+            assert (await bed.ask("web1")).app == "web2"
             await socket.send_str("still there")
             assert await socket.receive_str() == "web1: still there"
         assert "does not manage your DNS" in (await drain_machine(node, "web1")).notes[0]
         with pytest.raises(DrainRefused):
             await drain_machine(node, "web2")
         await undrain_machine(node, "web1")
-        assert (await bed.request_json("web1")).app == "web1"
+        assert (await bed.ask("web1")).app == "web1"
         for on, status in ((True, 503), (False, 200)):
             await set_maintenance(node, on=on)
-            assert [(await bed.request_json(each)).status for each in ("web1", "web2")] == [status] * 2
+            assert [(await bed.ask(each)).status for each in ("web1", "web2")] == [status] * 2

@@ -44,7 +44,7 @@ WEB1_DRAINED = EntryRequests((MachineDrain("web1", app_only=True),))
 
 
 async def headers_hold(bed: Bed, app: str, client: str = "127.0.0.1") -> None:
-    answer = await bed.request_json("web1", headers=FORGED)
+    answer = await bed.ask("web1", headers=FORGED)
     assert answer.app == app
     assert [each for each in answer.sent if each[0] not in USUAL] == [
         *([] if client == "127.0.0.1" else [("cf-connecting-ip", client)]),
@@ -59,7 +59,7 @@ async def headers_hold(bed: Bed, app: str, client: str = "127.0.0.1") -> None:
 async def only_safe_requests_repeat(bed: Bed, app: str) -> None:
     """The connection has been used before, so HAProxy by itself would close it silently."""
     bed.apps[app].seen.clear()
-    answer = await bed.request_json("web1", "/crash", "POST", data=b"order")
+    answer = await bed.ask("web1", "/crash", "POST", data=b"order")
     assert (answer.status, "Retry-After" in answer.headers) == (502, False)
     assert [each.seen for each in bed.apps.values() if each.seen] == [[("POST", "/crash")]]
 
@@ -100,12 +100,12 @@ async def test_requests_reach_the_own_application_or_else_the_other(tmp_path: Pa
         assert await plain(bed, "/a?b=c") == (301, f"https://{DOMAIN}:18443/a?b=c")
         assert (await plain(bed, "/", "POST"))[0] == 308
 
-        report = await bed.order_machines("web1", WEB1_DRAINED)
+        report = await bed.order("web1", WEB1_DRAINED)
         assert report.obeys == 1
         assert [(e.is_up, e.is_drained) for e in report.apps] == [(True, True), (True, False)]
         await headers_hold(bed, "web2")
         await only_safe_requests_repeat(bed, "web2")
-        assert (await bed.request_json("web1", headers={"User-Agent": "Flightmode-probe"})).app == "web2"
+        assert (await bed.ask("web1", headers={"User-Agent": "Flightmode-probe"})).app == "web2"
 
         apps, stranger = bed.entries.apps, CertificateAuthority.create("stranger")
         visitors = [each.issue_client("entry.web1") for each in (apps, stranger)]
@@ -113,16 +113,16 @@ async def test_requests_reach_the_own_application_or_else_the_other(tmp_path: Pa
         statuses = [await status_at_peer_port(bed, each, tmp_path) for each in (*visitors, None)]
         assert statuses == [200, None, 403, 403, None]
 
-        assert (await bed.order_machines("web1", EntryRequests(maintenance=MaintenanceMode()))).in_maintenance
-        answer = await bed.request_json("web1")
+        assert (await bed.order("web1", EntryRequests(maintenance=MaintenanceMode()))).in_maintenance
+        answer = await bed.ask("web1")
         assert (answer.status, answer.body) == (503, PAGE)
         assert (answer.headers["Retry-After"], answer.headers["Cache-Control"]) == (
             "30",
             "no-store",
         )
 
-        await bed.order_machines("web1", EntryRequests((MachineDrain("web1", app_only=True), MachineDrain("web2"))))
-        answer = await bed.request_json("web1")
+        await bed.order("web1", EntryRequests((MachineDrain("web1", app_only=True), MachineDrain("web2"))))
+        answer = await bed.ask("web1")
         assert (answer.status, answer.body) == (503, PAGE)
         report = await until(bed.controllers["web1"].reconcile_once, holds=lambda each: each.requests >= 6)
         assert (report.requests, report.failed, report.problem) == (6, 3, "")
@@ -131,19 +131,19 @@ async def test_requests_reach_the_own_application_or_else_the_other(tmp_path: Pa
 async def test_a_new_certificate_loses_no_request_and_all_survives_a_reboot(tmp_path: Path) -> None:
     async with bed_of(tmp_path, 1, has_own_certificate=False) as bed:
         entry, bed.trust = bed.entries["web1"], False
-        waiting = asyncio.create_task(bed.request_json("web1", "/wait", "POST"))
+        waiting = asyncio.create_task(bed.ask("web1", "/wait", "POST"))
         await until(lambda: bed.apps["web1"].seen)
         assert (await bed.controllers["web1"].reconcile_once()).fingerprint == ""
 
         wishes = EntryRequests(WEB1_DRAINED.drains, MaintenanceMode())
         pem = bed.entries.certificate().decode()
-        report = await bed.order_machines("web1", wishes, pem=pem, thumbprint="thumb-print")
+        report = await bed.order("web1", wishes, pem=pem, thumbprint="thumb-print")
         assert (report.fingerprint, report.problem) == (served(bed), "")
         assert (report.under_way, report.apps[0].under_way) == (1, 1)
         bed.apps["web1"].release.set()
         assert (await waiting).app == "web1"
 
-        cut = await bed.order_machines("web1", wishes, pem=pem[:-40])
+        cut = await bed.order("web1", wishes, pem=pem[:-40])
         assert (cut.fingerprint, cut.obeys) == (report.fingerprint, 2)
         assert cut.problem.startswith("the new certificate can't be used")
 
@@ -155,7 +155,7 @@ async def test_a_new_certificate_loses_no_request_and_all_survives_a_reboot(tmp_
         assert problem.startswith("the new settings can't be used: HAProxy refuses it")
         await asyncio.to_thread(entry.start_haproxy)
         assert served(bed) == report.fingerprint
-        assert [(await bed.request_json("web1", each)).status for each in ("/", "/health")] == [
+        assert [(await bed.ask("web1", each)).status for each in ("/", "/health")] == [
             503,
             503,
         ]
@@ -166,8 +166,8 @@ async def test_a_new_certificate_loses_no_request_and_all_survives_a_reboot(tmp_
         with pytest.raises(HaproxyRefuses, match="HAProxy refuses it"):
             await wait_for_haproxy_config(entry.directory, within_s=0)
 
-        await bed.order_machines("web1", EntryRequests(maintenance=MaintenanceMode()))
-        assert [(await bed.request_json("web1", each)).status for each in ("/", "/health")] == [
+        await bed.order("web1", EntryRequests(maintenance=MaintenanceMode()))
+        assert [(await bed.ask("web1", each)).status for each in ("/", "/health")] == [
             503,
             200,
         ]
@@ -177,23 +177,23 @@ async def test_a_new_certificate_loses_no_request_and_all_survives_a_reboot(tmp_
 async def test_a_dead_application_costs_no_request(tmp_path: Path) -> None:
     async with bed_of(tmp_path, 2) as bed:
         await bed.until_up("web1", "web1", "web2")
-        assert (await bed.request_json("web1", "/crash")).app == "web1"
+        assert (await bed.ask("web1", "/crash")).app == "web1"
         assert bed.apps["web1"].seen == [("GET", "/crash")] * 2
         await bed.apps["web1"].stop()
-        assert (await bed.request_json("web1", "/order", "POST", data=b"1")).app == "web2"
+        assert (await bed.ask("web1", "/order", "POST", data=b"1")).app == "web2"
         assert bed.apps["web2"].seen == [("POST", "/order")]
 
         options = {"ssl": bed.trust, "server_hostname": DOMAIN, "headers": {"Host": DOMAIN}}
         async with bed.session.ws_connect(bed.url("web1", "/socket"), **options) as tunnel:  # type: ignore[call-overload]
-            report = await bed.order_machines("web1", EntryRequests((MachineDrain("web1"),)))
+            report = await bed.order("web1", EntryRequests((MachineDrain("web1"),)))
             await tunnel.send_str("after a reload")
             assert await tunnel.receive_str() == "web2: after a reload"
             assert [each.under_way for each in report.apps] == [0, 1]
-        assert (await bed.request_json("web1")).headers["Connection"] == "close"
+        assert (await bed.ask("web1")).headers["Connection"] == "close"
 
         bed.apps["web2"].is_healthy = False
         await bed.until_up("web1")
-        answer = await bed.request_json("web1")
+        answer = await bed.ask("web1")
         assert (answer.status, answer.headers["Retry-After"]) == (503, "30")
         assert b"Back soon" in answer.body
 
@@ -202,13 +202,13 @@ async def test_a_dead_application_costs_no_request(tmp_path: Path) -> None:
 async def test_a_post_passes_over_a_machine_that_has_gone_silent(tmp_path: Path) -> None:
     async with bed_of(tmp_path, 3) as bed:
         await bed.until_up("web1", "web1", "web2", "web3")
-        await bed.order_machines("web1", WEB1_DRAINED)
-        assert (await bed.request_json("web1")).app == "web2"
+        await bed.order("web1", WEB1_DRAINED)
+        assert (await bed.ask("web1")).app == "web2"
         bed.entries["web2"].stop()
         place = bed.entries["web2"].address, bed.entries.site.peer_port
         # The kernel drops connection requests to a listener whose queue is full.
         with socket.create_server(place, backlog=0), socket.create_connection(place):
-            assert (await bed.request_json("web1", "/order", "POST", data=b"1")).app == "web3"
+            assert (await bed.ask("web1", "/order", "POST", data=b"1")).app == "web3"
         assert bed.apps["web3"].seen == [("POST", "/order")]
 
 
@@ -218,7 +218,7 @@ async def test_customers_wait_with_an_application_whose_workers_all_wait(tmp_pat
         await bed.until_up("web1", "web1")
         bed.apps["web1"].is_busy = True
         await bed.until_up("web1")
-        assert (await bed.request_json("web1")).app == "web1"
+        assert (await bed.ask("web1")).app == "web1"
 
 
 @pytest.mark.slow
@@ -231,7 +231,7 @@ async def test_shipped_files_are_loaded_or_refused_with_a_reason(tmp_path: Path)
             await wait_for_haproxy_config(entry.directory, within_s=0)
         before = (await step()).fingerprint
         await wait_for_haproxy_config(entry.directory)
-        await bed.request_json("web1")
+        await bed.ask("web1")
         await headers_hold(bed, "web1", "192.0.2.2")
 
         windows = b"\xef\xbb\xbf" + bed.entries.certificate().replace(b"\n", b"\r\n")
@@ -242,7 +242,7 @@ async def test_shipped_files_are_loaded_or_refused_with_a_reason(tmp_path: Path)
         bed.ship("web1", peer_port=entry.settings.site.port)
         assert "another program listens on port 18000" in (await step()).problem
         (entry.directory / SETTINGS).write_text("{")
-        report = await bed.order_machines("web1", WEB1_DRAINED)
+        report = await bed.order("web1", WEB1_DRAINED)
         assert report.apps[0].is_drained
         assert "settings.json can't be read" in report.problem
         ended = await process.run_program(entry.command("--check"), os.environ)

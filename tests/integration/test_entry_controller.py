@@ -78,4 +78,4 @@ async def test_the_daemon_reports_to_every_node_and_announces_its_route(tmp_path
                 return [(each.obeys, each.announces) for each in reports]
 
             await until(heard, equals=[(revision, True)] * 2)
-            assert (await bed.request_json("web1")).status == 503
+            assert (await bed.ask("web1")).status == 503

@@ -65,18 +65,18 @@ def take_requests(bed: Bed) -> list[tuple[str, str]]:
 
 
 async def check_files(bed: Bed, machine: str) -> None:
-    answer = await bed.request_json("web1", "/static/a.mjs")
+    answer = await bed.ask("web1", "/static/a.mjs")
     assert (answer.body.decode(), answer.headers["Cache-Control"]) == (machine, "no-cache")
     assert answer.headers["Content-Type"] == "text/javascript; charset=utf-8"
     assert answer.headers["Access-Control-Allow-Origin"] == "*"
-    again = await bed.request_json("web1", "/static/a.mjs", headers={"If-None-Match": answer.headers["ETag"]})
+    again = await bed.ask("web1", "/static/a.mjs", headers={"If-None-Match": answer.headers["ETag"]})
     assert again.status == 304
-    part = await bed.request_json("web1", HASHED, headers={"Range": "bytes=1-2"})
+    part = await bed.ask("web1", HASHED, headers={"Range": "bytes=1-2"})
     assert (part.status, part.body) == (206, b"eb")
     assert "immutable" in part.headers["Cache-Control"]
     assert take_requests(bed) == []
 
-    usual = await bed.request_json("web1", "/other")
+    usual = await bed.ask("web1", "/other")
     assert usual.app == machine
     for path in ("/static/", "/static/no//such%2Ffile?a=%20"):
         url = URL(bed.url("web1", path), encoded=True)
@@ -85,14 +85,14 @@ async def check_files(bed: Bed, machine: str) -> None:
         assert (said["app"], said["path"]) == (machine, path)
         assert sorted(map(tuple, said["headers"])) == usual.sent
     # A file must not answer a health check in the application's place.
-    assert (await bed.request_json("web1", "/static/health")).body == b""
-    assert (await bed.request_json("web1", "/static/a.mjs", "POST")).app == machine
+    assert (await bed.ask("web1", "/static/health")).body == b""
+    assert (await bed.ask("web1", "/static/a.mjs", "POST")).app == machine
     take_requests(bed)
 
 
 async def check_bodies(bed: Bed, machine: str) -> None:
     for method in ("POST", "PUT"):
-        answer = await bed.request_json("web1", "/upload", method, data=split_body())
+        answer = await bed.ask("web1", "/upload", method, data=split_body())
         assert json.loads(answer.body)["body"] == hashlib.sha256(BODY).hexdigest()
         assert ("x-forwarded-for", "127.0.0.1") in answer.sent
     assert take_requests(bed) == [(machine, "POST"), (machine, "PUT")]
@@ -103,14 +103,14 @@ async def check_bodies(bed: Bed, machine: str) -> None:
 
 async def check_repeats(bed: Bed, machine: str) -> None:
     for path in ("/fatal", "/static/fatal"):
-        answer = await bed.request_json("web1", path)
+        answer = await bed.ask("web1", path)
         assert (answer.status, take_requests(bed)) == (502, [(machine, "GET")] * 2)
         assert not [name for name in answer.headers if "flightmode" in name.lower()]
-    answer = await bed.request_json("web1", "/fatal", "POST", data=split_body())
+    answer = await bed.ask("web1", "/fatal", "POST", data=split_body())
     assert (answer.status, take_requests(bed)) == (502, [(machine, "POST")])
-    assert (await bed.request_json("web1", "/gateway", "POST", data=split_body())).status == 502
+    assert (await bed.ask("web1", "/gateway", "POST", data=split_body())).status == 502
     take_requests(bed)
-    answer = await bed.request_json("web1", "/gateway")
+    answer = await bed.ask("web1", "/gateway")
     assert (answer.status, take_requests(bed)) == (502, [(machine, "GET")])
 
 
@@ -123,12 +123,12 @@ async def test_files_bodies_and_repeats_follow_the_chosen_application(tmp_path: 
                 path.write_text(entry.name)
         await bed.until_up("web1", "web1", "web2")
         # A request from another entry must stay on web2, wherever web2 sends its own customers.
-        await bed.order_machines("web2", EntryRequests((MachineDrain("web2", app_only=True),)))
+        await bed.order("web2", EntryRequests((MachineDrain("web2", app_only=True),)))
         for machine in ("web1", "web2"):
             await check_files(bed, machine)
             await check_bodies(bed, machine)
             await check_repeats(bed, machine)
-            await bed.order_machines("web1", EntryRequests((MachineDrain("web1", app_only=True),)))
+            await bed.order("web1", EntryRequests((MachineDrain("web1", app_only=True),)))
         step = bed.controllers["web1"].reconcile_once
         await until(step, "each 502 is counted once", holds=lambda report: report.failed == 10)
 
@@ -140,7 +140,7 @@ async def test_uploads_end_before_they_fill_the_disk(tmp_path: Path, monkeypatch
 
     monkeypatch.setattr(haproxy_state, "SPARE_BYTES", 1)
     async with bed_of(tmp_path, 1) as bed:
-        upload = asyncio.create_task(bed.request_json("web1", "/upload", "POST", data=never_end()))
+        upload = asyncio.create_task(bed.ask("web1", "/upload", "POST", data=never_end()))
         step = bed.controllers["web1"].reconcile_once
         await until(step, "the upload is under way", holds=lambda each: each.under_way == 1)
         assert (await step()).under_way == 1

@@ -49,12 +49,12 @@ async def ship_site(bed: Bed, machine: str) -> None:
 
 
 async def ask_staging(bed: Bed, machine: str, path: str = "/", **headers: str) -> Answer:
-    return await bed.request_json(machine, path, headers={"Host": NAME, "Connection": "close", **headers})
+    return await bed.ask(machine, path, headers={"Host": NAME, "Connection": "close", **headers})
 
 
 async def post_chunks(bed: Bed, machine: str) -> Answer:
     headers = {"Host": NAME, "Connection": "close", **LOGIN}
-    return await bed.request_json(machine, "/", "POST", headers=headers, data=b"order", chunked=True)
+    return await bed.ask(machine, "/", "POST", headers=headers, data=b"order", chunked=True)
 
 
 async def ask_raw(bed: Bed, machine: str, request: str) -> int:
@@ -102,7 +102,7 @@ async def check_open(bed: Bed, machine: str) -> None:
 
 async def check_files_and_bodies(bed: Bed, machine: str) -> None:
     assert (await ask_staging(bed, machine, "/static/app.css", **LOGIN)).body == b"staging"
-    assert (await bed.request_json(machine, "/static/app.css")).body == b"app"
+    assert (await bed.ask(machine, "/static/app.css")).body == b"app"
     missed = await ask_staging(bed, machine, "/static/other.css", **LOGIN)
     posted = await post_chunks(bed, machine)
     assert (missed.app, posted.app) == ("staging", "staging")
@@ -124,7 +124,7 @@ async def check_full_disk(bed: Bed, machine: str) -> None:
         return upload.done()
 
     headers = {"Host": NAME, **LOGIN}
-    upload = asyncio.create_task(bed.request_json(machine, "/", "POST", headers=headers, data=never_end()))
+    upload = asyncio.create_task(bed.ask(machine, "/", "POST", headers=headers, data=never_end()))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(haproxy_state, "SPARE_BYTES", 2**62)
         await until(look, "the upload has ended")
@@ -159,9 +159,9 @@ async def test_only_the_password_opens_the_site_and_production_never_answers(
                 await check_closed(bed, machine)
                 await check_open(bed, machine)
                 marked = {**LOGIN, "X-Forwarded-Check": "staging"}
-                assert (await bed.request_json(machine, "/shop", headers=marked)).app == machine
+                assert (await bed.ask(machine, "/shop", headers=marked)).app == machine
                 wishes = EntryRequests(drains=(MachineDrain("web2"),), maintenance=MaintenanceMode())
-                await bed.order_machines(machine, wishes)
+                await bed.order(machine, wishes)
                 assert (await ask_staging(bed, machine, **LOGIN)).app == "staging"
         for machine in MACHINES:
             down = await ask_staging(bed, machine, **LOGIN)
@@ -179,7 +179,7 @@ async def test_the_name_of_a_removed_site_never_leads_to_production(tmp_path: Pa
             site = replace(entry.settings.site, domains=domains)
             entry.ship(replace(entry.settings, site=site, staging=staging))
             assert (await bed.controllers["web1"].reconcile_once()).problem == ""
-            assert (await bed.request_json("web1", "/shop", headers={"Connection": "close"})).app == "web1"
+            assert (await bed.ask("web1", "/shop", headers={"Connection": "close"})).app == "web1"
             return (await ask_staging(bed, "web1", "/pay")).status
 
         assert await ship(replace(SITE, machine="web1"), DOMAIN, NAME) == 401

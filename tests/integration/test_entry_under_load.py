@@ -45,7 +45,7 @@ class Load:
         while not ended.is_set():
             path, body = f"/order/{next(self._numbers)}", b"1" if method == "POST" else None
             try:
-                status = (await self._bed.request_json(machine, path, method, data=body)).status
+                status = (await self._bed.ask(machine, path, method, data=body)).status
             except aiohttp.ClientError as wrong:
                 self.failures.append(f"{method} at {machine}: {wrong!r}")
                 continue
@@ -117,7 +117,7 @@ async def test_a_post_over_http_2_is_not_repeated_and_a_withdrawn_entry_drops_ht
         site = f"https://{DOMAIN}:{bed.entries.site.https_port}"
         assert await curl(bed, "--data", "1", f"{site}/", f"{site}/crash") == ["2 200", "2 502"]
         assert bed.apps["web1"].seen == [("POST", "/"), ("POST", "/crash")]
-        await bed.order_machines("web1", EntryRequests((MachineDrain("web1"),)))
+        await bed.order("web1", EntryRequests((MachineDrain("web1"),)))
         assert await curl(bed, f"{site}/") == ["1.1 200"]
 
 
@@ -125,15 +125,15 @@ async def test_a_stopping_entry_finishes_requests_and_turns_no_client_away_with_
     tmp_path: Path,
 ) -> None:
     async with bed_of(tmp_path, 1) as bed:
-        waiting = asyncio.create_task(bed.request_json("web1", "/wait"))
+        waiting = asyncio.create_task(bed.ask("web1", "/wait"))
         await until(lambda: bed.apps["web1"].seen)
-        assert (await bed.request_json("web1")).app == "web1"
+        assert (await bed.ask("web1")).app == "web1"
         entry = bed.entries["web1"]
         assert entry.haproxy is not None
         entry.haproxy.send_signal(signal.SIGUSR1)
         await until(entry.listens, equals=False)
         with pytest.raises(aiohttp.ClientConnectionError):
-            await bed.request_json("web1", "/late", "POST")
+            await bed.ask("web1", "/late", "POST")
         bed.apps["web1"].release.set()
         assert (await waiting).app == "web1"
         assert ("POST", "/late") not in bed.apps["web1"].seen

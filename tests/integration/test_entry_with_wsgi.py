@@ -94,7 +94,7 @@ async def start_site(room: Path, server: str) -> AsyncIterator[Bed]:
             await until(lambda: all(is_listening(each, 18000) for each in bed.entries))
             for entry in bed.entries:
                 await until(
-                    lambda name=entry.name: bed.request_json(name, "/health"),
+                    lambda name=entry.name: bed.ask(name, "/health"),
                     holds=lambda answer: answer.status == 200,
                 )
             await bed.until_up("web1", "web1", "web2")
@@ -117,7 +117,7 @@ async def test_a_body_without_a_length_arrives_as_behind_nginx(tmp_path: Path, s
         with run_server([PROGRAM, "-c", str(room / "conf")], room):
             await until(lambda: is_listening(entry, 18001))
             for wishes in (EntryRequests(), DRAINED):
-                await bed.order_machines("web1", wishes)
+                await bed.order("web1", wishes)
                 for method, size in (("POST", 0), ("POST", 9), ("PATCH", 70_000), ("PUT", 2**25)):
                     body.write_bytes(content := os.urandom(size))
                     judged = await upload(f"{entry.address}:18001/a", method, body, "--http1.1")
@@ -160,10 +160,10 @@ async def test_a_cut_body_reaches_no_application_and_a_response_streams(tmp_path
 async def test_a_request_that_kills_its_worker_kills_two_at_most(tmp_path: Path) -> None:
     async with start_site(tmp_path, "gunicorn") as bed:
         for wishes in (EntryRequests(), DRAINED):
-            await bed.order_machines("web1", wishes)
+            await bed.order("web1", wishes)
             for method, dead in (("GET", 2), ("POST", 1)):
                 (tmp_path / "log").write_text("")
-                orders = (bed.request_json("web1", "/order", "POST", data=b"1") for _ in range(8))
-                fatal, *others = await asyncio.gather(bed.request_json("web1", "/fatal", method), *orders)
+                orders = (bed.ask("web1", "/order", "POST", data=b"1") for _ in range(8))
+                fatal, *others = await asyncio.gather(bed.ask("web1", "/fatal", method), *orders)
                 assert (fatal.status, {each.status for each in others}) == (502, {200})
                 assert (tmp_path / "log").read_text().split() == ["dead"] * dead

@@ -71,7 +71,7 @@ class Node:
         options = [f"--{name}={value}" for name, value in settings.items()]
         return self.fence.program(str(BIN / "postgres"), "-D", str(self.data), *options)
 
-    async def start_command(
+    async def start(
         self,
         role: PostgresRole = PostgresRole.PRIMARY,
         term: int = 1,
@@ -191,7 +191,7 @@ class Listener:
 
 
 async def test_postgres_starts_as_its_own_user_and_stops_fast(node: Node) -> None:
-    postmaster = await node.start_command()
+    postmaster = await node.start()
     assert postmaster.uids().real == postgres_user().pw_uid
     assert postmaster.ppid() == node.fence.pid
     assert os.getsid(postmaster.pid) == postmaster.pid
@@ -211,14 +211,14 @@ async def test_postgres_starts_as_its_own_user_and_stops_fast(node: Node) -> Non
 
 async def test_postgres_starts_again_after_a_stop(node: Node) -> None:
     for term in (1, 2):
-        await node.start_command(term=term)
+        await node.start(term=term)
         await node.client.stop_postgres("immediate")
         await until(node.empty, "nothing is left")
 
 
 async def test_a_log_that_is_cut_under_postgres_goes_on_at_its_beginning(node: Node) -> None:
     """So logrotate can copy and truncate the log without signalling any process."""
-    await node.start_command()
+    await node.start()
     log = node.fence.work / "postgres.log"
     assert log.stat().st_size > 0
     os.truncate(log, 0)
@@ -231,7 +231,7 @@ async def test_a_log_that_is_cut_under_postgres_goes_on_at_its_beginning(node: N
 
 
 async def test_what_protects_the_fence_is_not_given_to_postgres(node: Node) -> None:
-    postmaster = await node.start_command()
+    postmaster = await node.start()
     assert proc(postmaster.pid, "oom_score_adj").strip() == "0"
     assert os.sched_getscheduler(postmaster.pid) == os.SCHED_OTHER
     status = proc(postmaster.pid, "status")
@@ -249,7 +249,7 @@ async def test_what_cannot_be_executed_is_told(node: Node) -> None:
     with pytest.raises(FenceRefused, match="could not execute the program: No such file"):
         await node.client.start_postgres(FenceStartRequest(program, PostgresRole.PRIMARY, 1, None))
     await until(node.empty, "nothing is left")
-    await node.start_command()
+    await node.start()
 
 
 async def test_a_fence_whose_parent_ignores_sigchld_learns_how_its_child_ended() -> None:
@@ -261,7 +261,7 @@ async def test_a_fence_whose_parent_ignores_sigchld_learns_how_its_child_ended()
 
 
 async def test_a_second_start_is_refused(node: Node) -> None:
-    await node.start_command()
+    await node.start()
     with pytest.raises(FenceRefused) as refused:
         await node.client.start_postgres(FenceStartRequest(node.postgres(), PostgresRole.PRIMARY, 1, None))
     assert refused.value.reason == "already_running"
@@ -286,7 +286,7 @@ async def test_the_death_of_a_client_disturbs_nobody_and_another_adopts(node: No
         "from flightmode.fence.client import FenceClient;"
         "asyncio.run(anext(aiter(FenceClient(Path(sys.argv[1])).events())))"
     )
-    postmaster = await node.start_command()
+    postmaster = await node.start()
     agent = await asyncio.create_subprocess_exec(sys.executable, "-c", script, str(node.fence.socket), cwd=ROOT)
 
     async def subscribed() -> bool:
@@ -315,7 +315,7 @@ async def test_the_death_of_a_client_disturbs_nobody_and_another_adopts(node: No
 
 @also_timed(0.3)
 async def test_at_the_deadline_and_not_before_postgres_is_gone(node: Node, limit_s: float) -> None:
-    postmaster = await node.start_command(deadline_s=boottime_s() + NEVER_S)
+    postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
     async with Listener(node.client) as listener:
         deadline_s = await node.ends_in(0.5)
         fenced_s = await listener.until(PrimaryFenced)
@@ -329,7 +329,7 @@ async def test_at_the_deadline_and_not_before_postgres_is_gone(node: Node, limit
 
 @pytest.mark.timing
 async def test_an_extension_moves_the_deadline(node: Node) -> None:
-    await node.start_command(deadline_s=boottime_s() + NEVER_S)
+    await node.start(deadline_s=boottime_s() + NEVER_S)
     first_s = await node.ends_in(1.0)
     await node.client.extend_deadline(1, first_s + 0.5)
     gone_s = await exited_s(node)
@@ -338,7 +338,7 @@ async def test_an_extension_moves_the_deadline(node: Node) -> None:
 
 @pytest.mark.timing
 async def test_a_lifted_permission_outlives_its_old_deadline(node: Node) -> None:
-    postmaster = await node.start_command(deadline_s=boottime_s() + NEVER_S)
+    postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
     deadline_s = await node.ends_in(1.0)
     await node.client.lift_deadline(1)
     async with await node.connect() as connection:
@@ -354,7 +354,7 @@ async def test_a_lifted_permission_outlives_its_old_deadline(node: Node) -> None
 
 async def test_a_standby_is_not_stopped_at_a_deadline(node: Node) -> None:
     as_postgres("touch", str(node.data / "standby.signal"))
-    standby = await node.start_command(PostgresRole.STANDBY)
+    standby = await node.start(PostgresRole.STANDBY)
     async with Listener(node.client) as listener:
         await node.ends_in(NEVER_S)
         await node.ends_in(0.2)
@@ -367,7 +367,7 @@ async def test_a_standby_is_not_stopped_at_a_deadline(node: Node) -> None:
 @also_timed(0.3)
 async def test_a_promoted_standby_is_stopped_at_its_deadline(node: Node, limit_s: float) -> None:
     as_postgres("touch", str(node.data / "standby.signal"))
-    await node.start_command(PostgresRole.STANDBY)
+    await node.start(PostgresRole.STANDBY)
     with pytest.raises(FenceRefused) as refused:
         await node.client.set_role(PostgresRole.PRIMARY, 2)
     assert refused.value.reason == "no_permission"
@@ -379,18 +379,18 @@ async def test_a_promoted_standby_is_stopped_at_its_deadline(node: Node, limit_s
 
 
 async def test_a_fenced_primary_comes_back_only_by_a_new_permission(node: Node) -> None:
-    await node.start_command(deadline_s=boottime_s() + NEVER_S)
+    await node.start(deadline_s=boottime_s() + NEVER_S)
     await node.ends_in(0.1)
     await until(node.empty, "fenced")
     with pytest.raises(FenceRefused) as refused:
         await node.client.start_postgres(FenceStartRequest(node.postgres(), PostgresRole.PRIMARY, 1, None))
     assert refused.value.reason == "no_permission"
-    await node.start_command(deadline_s=boottime_s() + NEVER_S)
+    await node.start(deadline_s=boottime_s() + NEVER_S)
 
 
 @pytest.mark.timing
 async def test_a_hung_postmaster_is_killed_two_seconds_after_the_deadline(node: Node) -> None:
-    postmaster = await node.start_command(deadline_s=boottime_s() + NEVER_S)
+    postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
     async with await node.connect():
         children = postmaster.children(recursive=True)
         assert children
@@ -412,7 +412,7 @@ async def test_a_hung_postmaster_is_killed_two_seconds_after_the_deadline(node: 
 
 @also_timed(0.5)
 async def test_void_stops_postgres_at_once_and_asking_again_gives_no_more_time(node: Node, limit_s: float) -> None:
-    postmaster = await node.start_command()
+    postmaster = await node.start()
     postmaster.suspend()
     began_s = boottime_s()
 
@@ -454,7 +454,7 @@ async def test_a_primary_does_not_start_without_permission(node: Node) -> None:
 
 @also_timed(1.0)
 async def test_when_the_fence_is_killed_postgres_ends_with_it(node: Node, limit_s: float) -> None:
-    postmaster = await node.start_command()
+    postmaster = await node.start()
     async with await node.connect():
         everything = [postmaster, *postmaster.children(recursive=True)]
         node.fence.signal(signal.SIGKILL)
@@ -464,11 +464,11 @@ async def test_when_the_fence_is_killed_postgres_ends_with_it(node: Node, limit_
     with pytest.raises(FenceUnreachable):
         await node.client.status()
     await node.fence.start()
-    await node.start_command()
+    await node.start()
 
 
 async def test_asked_to_end_the_fence_stops_postgres_first(node: Node) -> None:
-    postmaster = await node.start_command()
+    postmaster = await node.start()
     node.fence.signal(signal.SIGTERM)
     assert await asyncio.to_thread(node.fence.wait) == 0
     assert gone(postmaster)
@@ -480,7 +480,7 @@ async def test_asked_to_end_the_fence_stops_postgres_first(node: Node) -> None:
 async def test_the_death_of_the_postmaster_is_told_at_once_and_its_orphans_block_a_start(
     node: Node, limit_s: float
 ) -> None:
-    postmaster = await node.start_command()
+    postmaster = await node.start()
     async with Listener(node.client) as listener, await node.connect() as connection:
         backend = psutil.Process(connection.info.backend_pid)
         backend.suspend()
@@ -503,12 +503,12 @@ async def test_the_death_of_the_postmaster_is_told_at_once_and_its_orphans_block
         assert gone(backend)
     exited = [event for _, event in listener.heard if isinstance(event, PostmasterExited)]
     assert [(event.pid, event.signal) for event in exited] == [(postmaster.pid, signal.SIGKILL)]
-    await node.start_command()
+    await node.start()
 
 
 @pytest.mark.timing
 async def test_at_the_deadline_orphans_of_a_dead_postmaster_are_killed_too(node: Node) -> None:
-    postmaster = await node.start_command(deadline_s=boottime_s() + NEVER_S)
+    postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
     async with await node.connect() as connection:
         backend = psutil.Process(connection.info.backend_pid)
         backend.suspend()
@@ -542,7 +542,7 @@ async def test_a_postgres_of_nobody_in_the_same_directory_blocks_a_start(node: N
             stranger.kill()
             await stranger.wait()
     await until(node.empty, "nothing is left")
-    await node.start_command()
+    await node.start()
 
 
 # ---------------------------------------------------------------- peers

@@ -108,7 +108,7 @@ class Bed:
     node: Node
     told: list[News] = field(default_factory=list)
 
-    async def poll_peers(self, action: Any, **more: Any) -> dict[str, Any]:
+    async def ask(self, action: Any, **more: Any) -> dict[str, Any]:
         request = ImportRequest(action, "shop", "app", self.source.url_with_password)
         return await perform_request(self.node.config, replace(request, **more), self.told.append)
 
@@ -120,11 +120,11 @@ class Bed:
 
     async def follow(self) -> str:
         """Begin to follow, and return the name of the copy."""
-        assert (await self.poll_peers("import", follow=True))["state"] == "following"
-        return str((await self.poll_peers("status"))["imports"][0]["copy"])
+        assert (await self.ask("import", follow=True))["state"] == "following"
+        return str((await self.ask("status"))["imports"][0]["copy"])
 
     async def problems(self) -> str:
-        return " ".join((await self.poll_peers("status"))["imports"][0]["problems"])
+        return " ".join((await self.ask("status"))["imports"][0]["problems"])
 
     async def is_clean(self) -> bool:
         dump = self.node.config.data_dir.with_name("data.import")
@@ -150,9 +150,9 @@ async def bed(machine: Machine, source: Managed) -> AsyncIterator[Bed]:
 
 
 async def test_an_import_brings_everything_and_never_overwrites_a_database(bed: Bed) -> None:
-    assert (await bed.poll_peers("plan"))["obstacles"] == []
+    assert (await bed.ask("plan"))["obstacles"] == []
     with psycopg.connect(bed.node.client(), dbname="shop", autocommit=True):
-        done = await bed.poll_peers("import")
+        done = await bed.ask("import")
     assert (done["state"], done["rows"], done["large_objects"]) == ("imported", 205, 2)
     assert bed.sql(ALL) == bed.source.sql(ALL)
     owners = "SELECT DISTINCT tableowner FROM pg_tables WHERE schemaname = 'public'"
@@ -160,7 +160,7 @@ async def test_an_import_brings_everything_and_never_overwrites_a_database(bed: 
     assert bed.sql("SELECT count(*) > 0 FROM pg_stats WHERE tablename = 'orders'") == [(True,)]
     assert await bed.is_clean()
     with pytest.raises(ImportRefused, match="shop is not empty"):
-        await bed.poll_peers("import")
+        await bed.ask("import")
 
 
 async def test_the_marker_of_these_tests_fails_for_a_superusers_login_or_rights(
@@ -184,7 +184,7 @@ async def test_the_marker_of_these_tests_fails_for_a_superusers_login_or_rights(
 async def test_following_leaves_the_source_writable_and_finishes_equal(bed: Bed) -> None:
     copy = await bed.follow()
     with pytest.raises(ImportOpen):
-        await bed.poll_peers("import")
+        await bed.ask("import")
     bed.source.sql(CHANGES)
     await until(lambda: bed.sql("SELECT count(*) FROM orders", copy), "a row", equals=[(101,)])
     assert await bed.problems() == ""
@@ -192,8 +192,8 @@ async def test_following_leaves_the_source_writable_and_finishes_equal(bed: Bed)
     with psycopg.connect(bed.source.url_with_password) as late:
         late.execute("UPDATE low SET n = 3")
         with pytest.raises(CopyDiffers, match="still writes"):
-            await bed.poll_peers("finish")
-    assert (await bed.poll_peers("finish"))["state"] == "finished"
+            await bed.ask("finish")
+    assert (await bed.ask("finish"))["state"] == "finished"
     assert bed.sql(ALL) == bed.source.sql(ALL)
     assert bed.sql("TABLE total") == [(101,)]
     assert bed.sql("INSERT INTO orders DEFAULT VALUES RETURNING id") == [(102,)]
@@ -204,7 +204,7 @@ async def test_finish_notices_a_changed_value_and_a_write_during_the_comparison(
     copy = await bed.follow()
     bed.sql("UPDATE low SET n = 9", copy)
     with pytest.raises(CopyDiffers, match=r"differs from the source in public\.low\."):
-        await bed.poll_peers("finish")
+        await bed.ask("finish")
     bed.sql("UPDATE low SET n = 1", copy)
 
     def write_late(news: News) -> None:
@@ -215,9 +215,9 @@ async def test_finish_notices_a_changed_value_and_a_write_during_the_comparison(
         await perform_request(bed.node.config, ImportRequest("finish"), write_late)
     bed.sql("CREATE TABLE migrated ()")
     with pytest.raises(ImportRefused, match="migrated"):
-        await bed.poll_peers("finish")
+        await bed.ask("finish")
     bed.sql("DROP TABLE migrated")
-    await bed.poll_peers("finish")
+    await bed.ask("finish")
     assert bed.sql(ALL) == bed.source.sql(ALL)
 
 
@@ -227,15 +227,15 @@ async def test_a_migration_on_the_source_is_named_and_abort_cleans_both_sides(be
     bed.source.sql("INSERT INTO later VALUES (1); UPDATE later SET n = 2")
     assert "table public.later, table public.low" in await bed.problems()
     with pytest.raises(NotFollowing, match="schema has changed"):
-        await bed.poll_peers("finish")
+        await bed.ask("finish")
     bed.source.server.stop()
     assert "can't connect" in await bed.problems()
     with pytest.raises(SourceNotCleaned):
-        await bed.poll_peers("abort")
+        await bed.ask("abort")
     bed.source.server.start()
-    assert (await bed.poll_peers("abort"))["state"] == "aborted"
+    assert (await bed.ask("abort"))["state"] == "aborted"
     assert await bed.is_clean()
-    assert (await bed.poll_peers("abort"))["state"] == "none"
+    assert (await bed.ask("abort"))["state"] == "none"
 
 
 async def test_a_lost_slot_is_named_and_a_dead_source_can_be_given_up(bed: Bed) -> None:
@@ -247,7 +247,7 @@ async def test_a_lost_slot_is_named_and_a_dead_source_can_be_given_up(bed: Bed) 
     bed.source.sql(f"SELECT pg_drop_replication_slot('{copy}')", superuser=True)
     assert "dropped the slot" in await bed.problems()
     bed.source.server.stop()
-    await bed.poll_peers("abort", without_source=True)
+    await bed.ask("abort", without_source=True)
     assert f"DROP PUBLICATION {copy}" in str(bed.told[-1])
     assert await bed.node.sql(OURS) == []
 
@@ -255,20 +255,20 @@ async def test_a_lost_slot_is_named_and_a_dead_source_can_be_given_up(bed: Bed) 
 async def test_a_failed_or_cancelled_import_leaves_nothing(bed: Bed) -> None:
     with psycopg.connect(bed.source.url_with_password) as blocker:
         blocker.execute("UPDATE low SET n = 3")
-        running = asyncio.create_task(bed.poll_peers("import", follow=True))
+        running = asyncio.create_task(bed.ask("import", follow=True))
         await until(lambda: len(bed.source.leftovers()) == 2, "the slot to wait")
-        assert (await bed.poll_peers("status"))["imports"][0]["state"] == "copying"
+        assert (await bed.ask("status"))["imports"][0]["state"] == "copying"
         with pytest.raises(ImportOpen):
-            await bed.poll_peers("import")
+            await bed.ask("import")
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
     assert await bed.is_clean()
     bed.source.sql("CREATE TABLE picky (n int CHECK (1 / strpos(current_database(), 'ega') < 2))")
     bed.source.sql("INSERT INTO picky VALUES (1)")
     with pytest.raises(ImportFailed, match="division by zero"):
-        await bed.poll_peers("import", follow=True)
+        await bed.ask("import", follow=True)
     assert await bed.is_clean()
-    assert "division by zero" in (await bed.poll_peers("status"))["last"]["outcome"]
+    assert "division by zero" in (await bed.ask("status"))["last"]["outcome"]
     assert bed.sql("SELECT to_regclass('orders')") == [(None,)]
 
 
@@ -283,10 +283,10 @@ async def test_a_failed_or_cancelled_import_leaves_nothing(bed: Bed) -> None:
 )
 async def test_the_encoding_and_the_sort_order_stay(bed: Bed) -> None:
     """A server that was built without ICU, like conda-forge's 16, says that it sorts otherwise."""
-    warns = "ORDER BY can differ" in " ".join((await bed.poll_peers("plan"))["obstacles"])
-    await bed.poll_peers("import", follow=True, accept=["locale"] if warns else [])
+    warns = "ORDER BY can differ" in " ".join((await bed.ask("plan"))["obstacles"])
+    await bed.ask("import", follow=True, accept=["locale"] if warns else [])
     bed.source.sql(CHANGES + """UPDATE keyless SET what = '"ß"'""")
-    await bed.poll_peers("finish")
+    await bed.ask("finish")
     asked = "SELECT current_setting('server_encoding'), what::text FROM keyless LIMIT 1"
     assert bed.sql(asked) == bed.source.sql(asked)
     assert (bed.sql("SELECT 'a' < 'B'") != bed.source.sql("SELECT 'a' < 'B'")) == warns
@@ -311,7 +311,7 @@ async def test_each_obstacle_is_named_and_its_remedy_works(bed: Bed) -> None:
         ALTER TABLE orders ENABLE ALWAYS TRIGGER note""",
         superuser=True,
     )
-    found = " ".join((await bed.poll_peers("plan", follow=True))["obstacles"])
+    found = " ".join((await bed.ask("plan", follow=True))["obstacles"])
     for each in (
         "pg_buffercache",
         "public.low",
@@ -327,9 +327,9 @@ async def test_each_obstacle_is_named_and_its_remedy_works(bed: Bed) -> None:
     await bed.node.sql("CREATE ROLE reader; ALTER ROLE app BYPASSRLS")
     without = {"exclude_schemas": ["admin"], "exclude_extensions": ["postgres_fdw"]}
     without["accept"] = ["omissions"]
-    await bed.poll_peers("import", follow=True, extensions=["pg_buffercache", "earthdistance"], **without)
+    await bed.ask("import", follow=True, extensions=["pg_buffercache", "earthdistance"], **without)
     bed.source.sql(CHANGES)
-    await bed.poll_peers("finish")
+    await bed.ask("finish")
     assert bed.sql("SELECT count(*), (SELECT count(*) FROM low) FROM keyless") == [(101, 1)]
     assert bed.sql("SELECT tgenabled FROM pg_trigger WHERE tgname = 'note'") == [("A",)]
     assert "log_min_duration_statement was not copied" in str(bed.told)
@@ -349,7 +349,7 @@ async def test_a_promoted_standby_gets_what_only_the_old_primary_had(bed: Bed, m
     await standby.start(PostgresRole.STANDBY, bed.node)
     await standby.sql("SELECT pg_promote()")
     promoted = Bed(bed.source, standby)
-    await promoted.poll_peers("finish")
+    await promoted.ask("finish")
     assert promoted.sql(ALL) == bed.source.sql(ALL)
 
 
@@ -391,7 +391,7 @@ async def test_the_worker_imports_over_ssh_and_a_stock_server_loads_the_export(
 
 async def test_a_wrong_password_and_a_pooler_are_refused(bed: Bed) -> None:
     with pytest.raises(SourceUnreachable, match="password authentication failed"):
-        await bed.poll_peers("plan", source=bed.source.url.replace("@", ":wrong@"))
+        await bed.ask("plan", source=bed.source.url.replace("@", ":wrong@"))
     home, port = bed.source.server.data.parent, free_port()
     server = f"host=127.0.0.1 port={bed.source.server.port} user=postgres"
     (home / "pooler.ini").write_text(
@@ -404,9 +404,9 @@ async def test_a_wrong_password_and_a_pooler_are_refused(bed: Bed) -> None:
     try:
         await until(lambda: psycopg.connect(url).close() or 1, "PgBouncer", not_yet=psycopg.Error)
         with pytest.raises(SourceUnreachable, match="sslmode=disable"):
-            await bed.poll_peers("plan", source=url)
+            await bed.ask("plan", source=url)
         with pytest.raises(ImportRefused, match="pooler"):
-            await bed.poll_peers("plan", source=f"{url}?sslmode=disable")
+            await bed.ask("plan", source=f"{url}?sslmode=disable")
         with psycopg.connect(url) as application:
             assert application.execute("SHOW transaction_read_only").fetchall() == [("off",)]
     finally:

@@ -95,7 +95,7 @@ async def fill(source: Managed) -> None:
 
 
 async def list_obstacles(bed: Bed, owner: str = "app", **more: str) -> str:
-    return " ".join((await bed.poll_peers("plan", owner=owner, **more))["obstacles"])
+    return " ".join((await bed.ask("plan", owner=owner, **more))["obstacles"])
 
 
 @pytest.mark.parametrize("follows", [False, True])
@@ -104,14 +104,14 @@ async def test_users_expressions_run_under_the_settings_of_the_source(bed: Bed, 
     await bed.node.sql("ALTER ROLE app SET timezone = 'America/Lima'")
     bed.source.sql("ALTER DATABASE legacy SET shop.currency = 'EUR'", superuser=True)
     bed.source.sql("ALTER DATABASE legacy SET auto_explain.log_analyze = on", superuser=True)
-    await bed.poll_peers("import", follow=follows)
+    await bed.ask("import", follow=follows)
     if follows:
         bed.source.sql(SALE.format(2))
-        await bed.poll_peers("finish")
+        await bed.ask("finish")
     assert bed.sql(ANSWERS) == bed.source.sql(ANSWERS)
     assert bed.sql("SHOW shop.currency") == [("EUR",)]
     assert "auto_explain.log_analyze was not copied" in str(bed.told)
-    assert (await bed.poll_peers("status"))["last"]["differing_views"] == []
+    assert (await bed.ask("status"))["last"]["differing_views"] == []
     assert bed.sql(PATHS) == ([("said",), ("sold",)] if bed.node.config.pg_major >= 17 else [])
     bed.sql(MAINTAIN)
     assert bed.sql(ANSWERS) == bed.source.sql(ANSWERS)
@@ -130,11 +130,11 @@ async def test_rows_arrive_that_a_valid_check_would_refuse_now(bed: Bed) -> None
     )
     bed.source.sql("CREATE EXTENSION earthdistance CASCADE", superuser=True)
     bed.source.sql("CREATE INDEX ON a USING gist (ll_to_earth(id, id))")
-    done = await bed.poll_peers("import", jobs=1, extensions=["earthdistance"])
+    done = await bed.ask("import", jobs=1, extensions=["earthdistance"])
     unproven = "SELECT conname FROM pg_constraint WHERE NOT convalidated"
     assert bed.sql(unproven) == [("offers_ends_check",)]
     assert "offers_ends_check, so it is now NOT VALID" in str(bed.told)
-    last = (await bed.poll_peers("status"))["last"]
+    last = (await bed.ask("status"))["last"]
     assert done["differing_views"] == last["differing_views"] == ["public.stale"]
 
 
@@ -145,9 +145,9 @@ async def test_a_generated_column_that_gets_another_value_stops_the_import(bed: 
         "INSERT INTO t DEFAULT VALUES;" + function.format(2)
     )
     with pytest.raises(CopyDiffers, match=r"generated columns of public\.t "):
-        await bed.poll_peers("import")
+        await bed.ask("import")
     bed.source.sql("UPDATE t SET x = x")
-    await bed.poll_peers("import")
+    await bed.ask("import")
 
 
 async def test_what_depends_on_the_roles_name_is_refused_until_the_owner_has_it(bed: Bed) -> None:
@@ -171,10 +171,10 @@ async def test_what_depends_on_the_roles_name_is_refused_until_the_owner_has_it(
         assert each in found
     assert 'databases.shop.owner = "customer"' in found
     with pytest.raises(ImportRefused):
-        await bed.poll_peers("import", source=admin)
-    await bed.poll_peers("import", source=admin, owner="customer", follow=True)
+        await bed.ask("import", source=admin)
+    await bed.ask("import", source=admin, owner="customer", follow=True)
     bed.source.sql("INSERT INTO notes VALUES (2); REFRESH MATERIALIZED VIEW total")
-    await bed.poll_peers("finish")
+    await bed.ask("finish")
     await bed.node.sql("GRANT customer TO app; ALTER ROLE app SET role = customer")
     asked = "SELECT count(*), f(), (TABLE total), current_setting('timezone') FROM notes"
     assert bed.sql(asked) == bed.source.sql(asked) == [(2, 7, 2, "Asia/Tokyo")]
@@ -192,7 +192,7 @@ async def test_any_change_of_the_schema_or_an_older_release_stops_the_finish(bed
     for change, back in changes.items():
         bed.source.sql(change)
         with pytest.raises(NotFollowing, match="schema has changed"):
-            await bed.poll_peers("finish")
+            await bed.ask("finish")
         bed.source.sql(back)
     assert await bed.problems() == ""
     target = ImportTarget(bed.node.config)
@@ -200,8 +200,8 @@ async def test_any_change_of_the_schema_or_an_older_release_stops_the_finish(bed
     await target.save_record(replace(record, definitions={"public.t": "0123456789ab"}))
     assert "an older release" in await bed.problems()
     with pytest.raises(NotFollowing, match="an older release"):
-        await bed.poll_peers("finish")
-    await bed.poll_peers("abort")
+        await bed.ask("finish")
+    await bed.ask("abort")
     assert await bed.is_clean()
 
 
@@ -226,7 +226,7 @@ async def test_an_export_gives_the_same_answers_where_a_provider_owns_the_extens
     monkeypatch.setattr(database_access, "fetch_status", status_of)
     await fill(bed.source)
     bed.source.sql("ALTER DATABASE legacy SET shop.currency = 'EUR'", superuser=True)
-    await bed.poll_peers("import")
+    await bed.ask("import")
     bed.sql(FORCED)
     node, path, dump = bed.node.config, machine.base / "flightmode.toml", machine.base / "shop.sql"
     path.write_text(_TOML.format(node=node, tls=str(node.tls_dir is not None).lower()))

@@ -81,7 +81,7 @@ async def test_one_command_gives_running_nodes_the_sources_locale(
         source.sql(f"{WORDS}; ALTER DATABASE legacy SET lc_monetary = '{name}'")
         bed = Bed(source, node)
         with pytest.raises(ImportRefused, match="was not generated"):
-            await bed.poll_peers("import")
+            await bed.ask("import")
         assert not list(ours.iterdir())
         async with operate(bed, machine) as here:
             request = ImportRequest("import", "shop", "app", source.url_with_password)
@@ -100,10 +100,10 @@ async def test_a_locale_with_our_name_and_other_rules_must_be_accepted(
     monkeypatch.setenv("LOCPATH", str(theirs))
     with managed("ENCODING UTF8 LOCALE 'en_US.UTF-8'") as source:
         bed = Bed(source, node)
-        (obstacle,) = (await bed.poll_peers("plan"))["obstacles"]
+        (obstacle,) = (await bed.ask("plan"))["obstacles"]
         assert "ORDER BY can differ" in obstacle
         assert "add --accept locale" in obstacle
-        assert (await bed.poll_peers("import", accept=["locale"]))["state"] == "imported"
+        assert (await bed.ask("import", accept=["locale"]))["state"] == "imported"
 
 
 async def test_the_empty_copy_must_treat_letters_as_the_source_does(bed: Bed) -> None:
@@ -112,7 +112,7 @@ async def test_the_empty_copy_must_treat_letters_as_the_source_does(bed: Bed) ->
 
     refusal = pytest.raises(ImportRefused, match=r"text search would give other answers")
     with patch.object(source_inspection, "sample_locale_behavior", sample_text), refusal:
-        await bed.poll_peers("import")
+        await bed.ask("import")
     assert await bed.is_clean()
 
 
@@ -141,7 +141,7 @@ async def test_the_plan_names_what_refers_to_a_schema_that_is_left_out(bed: Bed)
     bed.source.sql("ALTER TABLE auth.users OWNER TO customer", superuser=True)
     bed.source.sql(PROFILES)
     with patch("flightmode.parts.imports.postgres.facts._SHOWN", 20):
-        needs, names = (await bed.poll_peers("plan"))["obstacles"]
+        needs, names = (await bed.ask("plan"))["obstacles"]
     for each in (
         *("t_id_fkey on table bound.t needs auth.users", "view bound.v needs auth.users"),
         *("column by of table bound.t needs auth.uid", "mine on table bound.t needs auth.uid"),
@@ -151,8 +151,8 @@ async def test_the_plan_names_what_refers_to_a_schema_that_is_left_out(bed: Bed)
         assert each in needs
     assert "profiles" not in needs
     assert "function public.me() needs auth.uid" in names
-    assert (await bed.poll_peers("plan", accept=["omissions"]))["obstacles"] == [needs]
-    await bed.poll_peers("import", exclude_schemas=["bound"], accept=["omissions"])
+    assert (await bed.ask("plan", accept=["omissions"]))["obstacles"] == [needs]
+    await bed.ask("import", exclude_schemas=["bound"], accept=["omissions"])
     assert bed.sql("INSERT INTO profiles DEFAULT VALUES RETURNING id IS NULL") == [(False,)]
 
 
@@ -169,9 +169,9 @@ ALTER DATABASE legacy SET enable_seqscan = off
 
 async def test_the_helper_of_a_security_definer_function_keeps_its_callers_path(bed: Bed) -> None:
     bed.source.sql(HELPER + "; CREATE INDEX direct ON bills ((n + helper()))")
-    assert "public.helper()" in (await bed.poll_peers("plan"))["obstacles"][0]
+    assert "public.helper()" in (await bed.ask("plan"))["obstacles"][0]
     bed.source.sql("DROP INDEX direct")
-    await bed.poll_peers("import")
+    await bed.ask("import")
     asked = """SELECT (SELECT count(*) FROM bills WHERE pinned(n) = 14), pinned(1), proconfig
     FROM pg_proc WHERE proname = 'helper'"""
     assert bed.sql(asked) == bed.source.sql(asked) == [(1, 7, None)]
@@ -194,12 +194,12 @@ async def test_other_search_words_or_rows_of_an_extension_are_status_3(bed: Bed)
     bed.source.sql(f"{marked}; INSERT INTO jobs VALUES (1)", superuser=True)
     async with ImportTarget(bed.node.config).connect_as_superuser(copy) as link:
         await link.execute(marked.encode())
-    done = await bed.poll_peers("finish")
+    done = await bed.ask("finish")
     assert done["differing_others"] == [
         "the extension's table public.jobs",
         "the generated tsvector of public.docs",
     ]
-    assert choose_exit_status(done) == choose_exit_status(await bed.poll_peers("status")) == 3
+    assert choose_exit_status(done) == choose_exit_status(await bed.ask("status")) == 3
 
 
 async def load_export(bed: Bed, here: ClusterDir) -> str:
@@ -240,7 +240,7 @@ async def test_a_stored_client_encoding_changes_no_dump(bed: Bed, machine: Machi
         superuser=True,
     )
     bed.source.sql("ALTER TABLE t OWNER TO customer", superuser=True)
-    await bed.poll_peers("import")
+    await bed.ask("import")
     async with operate(bed, machine) as here:
         assert await load_export(bed, here) == ""
     asked = "SELECT s, current_setting('shop.town') FROM t"

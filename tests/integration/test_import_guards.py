@@ -71,12 +71,12 @@ async def bed(machine: Machine, source: Managed, monkeypatch: pytest.MonkeyPatch
 
 async def test_an_import_ends_only_with_a_copy_that_equals_its_quiet_source(bed: Bed) -> None:
     await _a_plain_import_refuses_a_table_that_its_snapshot_sees_empty(bed)
-    await bed.poll_peers("import", follow=True)
+    await bed.ask("import", follow=True)
     assert ("orders",) in bed.source.sql("SELECT tablename FROM pg_publication_tables")
     # A commit that only our primary has must not let the source forget it.
     assert await bed.node.sql(APPLIES) == [("on", False)]
     with pytest.raises(ImportOpen):
-        await bed.poll_peers("import")
+        await bed.ask("import")
     async with open_source_session(ImportSource.parse(bed.source.url_with_password)) as link:
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
             await link.execute("DELETE FROM public.orders")
@@ -88,7 +88,7 @@ async def test_an_import_ends_only_with_a_copy_that_equals_its_quiet_source(bed:
     await _finish_refuses_a_write_during_the_comparison(bed)
     await _finish_refuses_a_copy_with_another_value(bed)
 
-    done = await bed.poll_peers("finish")
+    done = await bed.ask("finish")
     assert (done["state"], done["differing_views"]) == ("finished", ["public.total"])
     assert bed.sql(ALL) == bed.source.sql(ALL)
     assert bed.sql("TABLE total") == [(2,)]
@@ -106,7 +106,7 @@ async def test_a_restore_that_changes_a_row_leaves_nothing(bed: Bed, monkeypatch
 
     monkeypatch.setattr(ImportDumpArchive, "restore", faulty)
     with pytest.raises(CopyDiffers, match=r"restored rows differ .* public\.orders$"):
-        await bed.poll_peers("import", follow=True)
+        await bed.ask("import", follow=True)
     assert await bed.is_clean()
 
 
@@ -137,15 +137,15 @@ async def _status_names_each_problem(bed: Bed) -> None:
 
 async def _finish_refuses_before_it_compares(bed: Bed) -> None:
     with pytest.raises(ImportRefused, match=r"not empty: it has public\.mine"):
-        await bed.poll_peers("finish")
+        await bed.ask("finish")
     bed.sql("DROP TABLE mine")
     with pytest.raises(NotFollowing, match=r"schema has changed in index public\.later"):
-        await bed.poll_peers("finish")
+        await bed.ask("finish")
     bed.source.sql("DROP INDEX later")
     with psycopg.connect(bed.source.url_with_password) as late:
         late.execute("UPDATE orders SET n = 3")
         with pytest.raises(CopyDiffers, match="a transaction is open"):
-            await bed.poll_peers("finish")
+            await bed.ask("finish")
 
 
 async def _finish_refuses_a_write_during_the_comparison(bed: Bed) -> None:
@@ -164,7 +164,7 @@ async def _finish_refuses_a_copy_with_another_value(bed: Bed) -> None:
     copy = (await bed.node.sql(OURS))[0][0]
     bed.sql("UPDATE orders SET n = -n", copy)
     with pytest.raises(CopyDiffers, match=r"differs from the source in public\.orders\."):
-        await bed.poll_peers("finish")
+        await bed.ask("finish")
     bed.sql("UPDATE orders SET n = -n", copy)
 
 

@@ -47,7 +47,7 @@ async def test_the_copy_gives_the_answers_of_the_source(bed: Bed) -> None:
         "INSERT INTO visits VALUES ('2020-02-01 23:30Z'); "
         "REFRESH MATERIALIZED VIEW days; REFRESH MATERIALIZED VIEW counted"
     )
-    await bed.poll_peers("finish")
+    await bed.ask("finish")
     assert bed.sql(ANSWERS) == bed.source.sql(ANSWERS)
     assert bed.sql("TABLE counted") == [(2,)]
 
@@ -63,7 +63,7 @@ async def test_a_table_that_is_refilled_as_the_dump_begins_does_not_arrive_empty
 
     monkeypatch.setattr(ImportDumpArchive, "dump", late)
     with pytest.raises(ImportFailed, match=r"public\.deferred"):
-        await bed.poll_peers("import")
+        await bed.ask("import")
     assert await bed.is_clean()
 
 
@@ -102,7 +102,7 @@ async def test_the_steward_sees_an_import_that_waits_or_fails_but_not_an_idle_on
 
 
 async def test_the_plan_counts_all_data_and_names_what_the_empty_database_loses(bed: Bed) -> None:
-    before = await bed.poll_peers("plan")
+    before = await bed.ask("plan")
     assert "settings or grants" not in str(before["notes"])
     bed.source.sql(
         "CREATE MATERIALIZED VIEW big AS SELECT generate_series(1, 30000); "
@@ -110,7 +110,7 @@ async def test_the_plan_counts_all_data_and_names_what_the_empty_database_loses(
         "FROM generate_series(1, 40000) AS n"
     )
     bed.sql("REVOKE CONNECT ON DATABASE shop FROM PUBLIC")
-    after = await bed.poll_peers("plan")
+    after = await bed.ask("plan")
     assert after["size_bytes"] - before["size_bytes"] > 2_300_000
     assert "settings or grants" in str(after["notes"])
 
@@ -128,9 +128,9 @@ async def test_forced_row_security_arrives_with_its_rows_and_foreign_keys(bed: B
     reader = "CREATE ROLE reader LOGIN REPLICATION BYPASSRLS PASSWORD 'x' IN ROLE customer"
     bed.source.sql(reader, superuser=True)
     bed.source.sql(FORCED)
-    await bed.poll_peers("import", follow=True, source=bed.source.url.replace("customer@", "reader:x@"))
+    await bed.ask("import", follow=True, source=bed.source.url.replace("customer@", "reader:x@"))
     bed.source.sql("INSERT INTO docs (words) VALUES ('b'); INSERT INTO secrets VALUES (2)", superuser=True)
-    assert (await bed.poll_peers("finish"))["rows"] == 4
+    assert (await bed.ask("finish"))["rows"] == 4
     assert bed.sql("SELECT count(*), nextval('docs_id_seq') FROM secrets") == [(0, 3)]
 
 
@@ -141,5 +141,5 @@ async def test_a_view_may_rely_on_the_search_path(bed: Bed) -> None:
         "CREATE TABLE docs AS SELECT 'a'::tsvector AS words; "
         "CREATE MATERIALIZED VIEW words AS SELECT word FROM ts_stat('TABLE docs')"
     )
-    await bed.poll_peers("import")
+    await bed.ask("import")
     assert bed.sql("TABLE words") == [("a",)]

@@ -180,7 +180,7 @@ async def _read_with_the_owners_rights(node: Node, link: Link) -> None:
 
     read = database._read_sequence_values
     with (
-        patch.object(database, "_values", swap_and_read),
+        patch.object(database, "_read_sequence_values", swap_and_read),
         pytest.raises(ServerRefusedConnection, match=r"it ran with \{app\}"),
     ):
         await database.measure()

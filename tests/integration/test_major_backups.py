@@ -217,7 +217,7 @@ async def check_refusals(site: Site, last_s: float, early: TransactionId) -> Non
 
 
 async def check_way_back(machine: Machine, last_s: float, old: list[str]) -> None:
-    bare = Site(machine, machine.resolve_node("lhr"))
+    bare = Site(machine, machine.node("lhr"))
     with pytest.raises(BeforeUpgrade, match="set postgres_major = 18"):
         await restore_into_empty_node(bare.restoring(), bare.choosing(), None, None)
     made = await restore_into_empty_node(bare.restoring(), bare.choosing(), last_s, None)

@@ -158,9 +158,9 @@ async def test_until_the_swap_the_standby_can_go_back_with_every_commit() -> Non
 
 KILLED = """
 import asyncio, pickle, sys
-from flightmode.postgres.major_upgrade.upgrade_steps import Directories
+from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
 config, programs = pickle.loads(bytes.fromhex(sys.argv[1]))
-asyncio.run(Directories(config, programs.get).upgrade())
+asyncio.run(LocalMajorUpgrade(config, programs.get).upgrade())
 """
 
 
@@ -217,7 +217,7 @@ async def test_a_standby_that_missed_the_last_changes_is_not_built() -> None:
 async def test_an_adopted_cluster_keeps_its_locale_its_segment_size_and_its_files() -> None:
     need("18")
     async with Machine("15") as machine:
-        ams = machine.resolve_node("ams")
+        ams = machine.node("ams")
         config = ams.config
         how = ("--username=postgres", "--locale=C", "--encoding=LATIN1", "--wal-segsize=32")
         await run_as_postgres(config, (str(config.bin_dir / "initdb"), "-N", *how, str(config.data_dir)))

@@ -61,7 +61,7 @@ async def test_a_segment_with_a_change_is_padded_and_the_next_one_rests(flavour:
         assert await padded(ams, soon, size) > size - 65536, "commits wait for no standby"
 
         await ams.server.set_sync_names(("fra",))
-        await ams.until("fra counts", lambda seen: seen.replica("fra").sync_state == "quorum")
+        await ams.until("fra counts", lambda seen: seen.find_replica("fra").sync_state == "quorum")
         await ams.sql("SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")
         assert await padded(ams, soon, size) > size - 65536, "a consumer would get it"
         await ams.sql("SELECT pg_drop_replication_slot('cdc')")
@@ -93,7 +93,7 @@ async def test_nothing_is_padded_while_the_database_postgres_takes_no_logins() -
         ams = await machine.primary()
         await machine.standby("fra", ams)
         await ams.server.set_sync_names(("fra",))
-        await ams.until("fra counts", lambda seen: seen.replica("fra").sync_state == "quorum")
+        await ams.until("fra counts", lambda seen: seen.find_replica("fra").sync_state == "quorum")
         written = await IdleAwarePrimary(ams.config).read_wal_position()
         assert written is not None
 

@@ -63,7 +63,7 @@ def made_by_others(node: Node, *options: str, also: Sequence[bytes] = ()) -> Non
 
 
 async def test_an_adopted_server_runs_and_can_be_copied(machine: Machine) -> None:
-    ams = machine.resolve_node("ams", parameters=())
+    ams = machine.node("ams", parameters=())
     made_by_others(ams)
     found = inspect_for_adoption(ams.config.data_dir, bin_dir=ams.config.bin_dir)
     assert any("no data checksums" in note for note in found.notes)
@@ -91,7 +91,7 @@ async def test_an_adopted_server_runs_and_can_be_copied(machine: Machine) -> Non
 
 async def test_a_server_without_an_encoding_is_adopted_with_its_odd_names(machine: Machine) -> None:
     """On a machine without a locale, Debian chooses SQL_ASCII, which accepts any bytes."""
-    ams = machine.resolve_node("ams", parameters=())
+    ams = machine.node("ams", parameters=())
     odd = (b'CREATE DATABASE "caf\xe9"', b'CREATE ROLE "andr\xe9" LOGIN')
     made_by_others(ams, "--encoding=SQL_ASCII", "--locale=C", also=odd)
     await ams.start(PostgresRole.PRIMARY)
@@ -107,7 +107,7 @@ async def test_a_server_without_an_encoding_is_adopted_with_its_odd_names(machin
 
 
 async def test_old_clients_enter_an_adopted_server_as_before(machine: Machine) -> None:
-    ams = machine.resolve_node("ams")
+    ams = machine.node("ams")
     made_by_others(ams)
     await ams.start(PostgresRole.PRIMARY)
     await ams.server.prepare_primary(())
@@ -124,7 +124,7 @@ async def test_old_clients_enter_an_adopted_server_as_before(machine: Machine) -
 
 
 async def test_who_was_trusted_locally_is_not_any_more(machine: Machine) -> None:
-    ams = machine.resolve_node("ams")
+    ams = machine.node("ams")
     made_by_others(ams)
     await ams.start(PostgresRole.PRIMARY)
     with pytest.raises(psycopg.OperationalError, match=r"pg_hba\.conf"):
@@ -132,7 +132,7 @@ async def test_who_was_trusted_locally_is_not_any_more(machine: Machine) -> None
 
 
 async def test_a_killed_adopted_primary_can_be_rewound_without_checksums(machine: Machine) -> None:
-    ams = machine.resolve_node("ams")
+    ams = machine.node("ams")
     made_by_others(ams)
     await ams.start(PostgresRole.PRIMARY)
     await ams.server.prepare_primary(("fra",))

@@ -98,7 +98,7 @@ async def test_connections_between_the_nodes_are_encrypted(machine: Machine) -> 
 async def test_a_cut_off_copy_can_be_begun_again(machine: Machine) -> None:
     ams = await machine.primary()
     # At this rate the copy takes over twenty seconds, so it can't finish before it is cancelled.
-    fra = machine.resolve_node("fra", copy_mb_per_s=1)
+    fra = machine.node("fra", copy_mb_per_s=1)
     copying = asyncio.create_task(fra.server.clone("ams"))
     first_file = fra.config.data_dir.with_name("data.clone") / "backup_label"
     await until(lambda: first_file.exists() or copying.done(), "the copy has begun")
@@ -109,7 +109,7 @@ async def test_a_cut_off_copy_can_be_begun_again(machine: Machine) -> None:
     await ams.no_walsenders()
     last_file = first_file.with_name("global") / "pg_control"
     assert not last_file.exists(), "pg_basebackup went on to its end"
-    fra = machine.resolve_node("fra")
+    fra = machine.node("fra")
     await fra.server.clone("ams")
     await follows_again(fra, ams)
 
@@ -152,7 +152,7 @@ async def test_a_lost_slot_is_told_and_a_new_copy_gets_a_new_one(machine: Machin
         await add(ams, number)
         await ams.sql("SELECT pg_switch_wal()")
     await ams.sql("CHECKPOINT")
-    lost = await ams.until("the slot is lost", lambda seen: seen.slot("fra").wal_status == "lost")
+    lost = await ams.until("the slot is lost", lambda seen: seen.find_slot("fra").wal_status == "lost")
     assert not lost.find_slot("fra").active  # type: ignore[union-attr]
     await fra.server.clone("ams")
     await follows_again(fra, ams)
@@ -167,7 +167,7 @@ async def test_the_proof_of_waiting_is_told_and_void_after_a_restart(machine: Ma
     ams = await machine.primary()
     await machine.standby("fra", ams)
     since = await ams.server.set_sync_names(("fra",))
-    seen = await ams.until("fra is of the quorum", lambda seen: seen.replica("fra").sync_state == "quorum")
+    seen = await ams.until("fra is of the quorum", lambda seen: seen.find_replica("fra").sync_state == "quorum")
     assert (seen.sync_names, seen.sync_since) == (("fra",), since)
     assert since > NOWHERE
     await ams.stop()
@@ -256,7 +256,7 @@ async def test_detach_leaves_no_receiver(machine: Machine) -> None:
     await until(lambda: fra.backend("walreceiver") is None, "its process has ended")
     await add(ams, 1)
     assert (await ams.observe()).position > position
-    await ams.until("it is gone there too", lambda seen: seen.replica("fra") is None)
+    await ams.until("it is gone there too", lambda seen: seen.find_replica("fra") is None)
     assert (await fra.observe()).position == position
     await fra.server.follow("ams")
     await caught_up(fra, ams)
@@ -536,7 +536,7 @@ async def test_a_full_disk_of_a_standby_does_not_stop_the_primary(machine: Machi
             await caught_up(fra, ams)
             (disk / "ballast").write_bytes(b"\0" * (os.statvfs(disk).f_bavail * 4096 - (1 << 20)))
             await ams.sql("CREATE TABLE big AS SELECT repeat('x', 500) FROM generate_series(1, 60000)")
-            await ams.until("fra is gone", lambda seen: not getattr(seen.replica("fra"), "streaming", False))
+            await ams.until("fra is gone", lambda seen: not getattr(seen.find_replica("fra"), "streaming", False))
             await add(ams, 2)
             again = PostgresServer(fra.config)
             assert (await fra.observe(again)).disk_free < 0.05

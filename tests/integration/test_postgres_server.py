@@ -27,7 +27,7 @@ pytestmark = pytest.mark.integration
 
 
 async def test_a_new_server_is_made_started_and_prepared(machine: Machine) -> None:
-    ams = machine.resolve_node("ams")
+    ams = machine.node("ams")
     assert (await ams.observe()).run is PostgresRunState.ABSENT
     await ams.server.initdb()
     stopped = await ams.observe()
@@ -233,7 +233,7 @@ async def test_the_role_of_the_rewind_reads_files_and_writes_nothing(machine: Ma
 
 
 async def test_no_password_stands_in_the_log_or_the_arguments(machine: Machine) -> None:
-    ams = machine.resolve_node("ams")
+    ams = machine.node("ams")
     await machine.unpack(ams.config.data_dir)
     with (ams.config.data_dir / "postgresql.conf").open("a") as conf:
         conf.write("log_statement = 'all'\nlog_min_duration_statement = 0\n")
@@ -250,7 +250,7 @@ async def test_no_password_stands_in_the_log_or_the_arguments(machine: Machine) 
 
 
 async def test_a_role_app_that_was_there_keeps_its_password(machine: Machine) -> None:
-    ams = machine.resolve_node("ams")
+    ams = machine.node("ams")
     await machine.unpack(ams.config.data_dir)
     await ams.start(PostgresRole.PRIMARY)
     await ams.sql("CREATE ROLE app LOGIN PASSWORD 'of its clients'")
@@ -448,7 +448,7 @@ async def test_a_directory_that_others_can_enter_is_not_started(machine: Machine
 
 
 async def test_a_directory_that_is_none_is_told_as_stopped_without_data(machine: Machine) -> None:
-    ams = machine.resolve_node("ams")
+    ams = machine.node("ams")
     ams.config.data_dir.mkdir(mode=0o700)
     (ams.config.data_dir / "something").write_text("else")
     seen = await ams.observe()
@@ -554,7 +554,7 @@ async def test_a_server_starts_with_the_settings_of_before_rather_than_not_at_al
 
 
 async def test_a_first_start_says_which_setting_is_wrong(machine: Machine) -> None:
-    ams = machine.resolve_node("ams", parameters=UNREADABLE)
+    ams = machine.node("ams", parameters=UNREADABLE)
     await machine.unpack(ams.config.data_dir)
     with pytest.raises(SettingsRefused, match="9XB"):
         await ams.server.write_start_config(PostgresRole.PRIMARY, following=None, admit=True)

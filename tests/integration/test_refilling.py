@@ -72,7 +72,7 @@ async def left_behind(machine: Machine) -> tuple[Node, Node]:
     await ams.sql("ALTER SYSTEM SET max_slot_wal_keep_size = '1MB'")
     await ams.sql("SELECT pg_reload_conf()")
     await ams.sql("CHECKPOINT")
-    await ams.until("the slot is lost", lambda seen: seen.slot("fra").wal_status == "lost")
+    await ams.until("the slot is lost", lambda seen: seen.find_slot("fra").wal_status == "lost")
     return ams, fra
 
 
@@ -116,7 +116,7 @@ async def test_the_leader_may_make_the_slot_in_the_same_moment(fifteen: Machine)
     ams = await fifteen.primary()
     fra = await fifteen.standby("fra", ams)
     await fra.stop()
-    await ams.until("the slot is free", lambda seen: not seen.slot("fra").active)
+    await ams.until("the slot is free", lambda seen: not seen.find_slot("fra").active)
     source = LeaderQueries(fra.config, "ams")
     # An earlier try was cut off after it had dropped the slot.
     await ams.sql("SELECT pg_drop_replication_slot(%s)", member_slot_name("fra"))

@@ -23,10 +23,10 @@ async def hangs(*_):
     waiting.touch()
     await asyncio.Event().wait()
 
-restoring.archive.fetch = hangs
-command.place = command.check_configured = command.this_machine = lambda *_: None
-command.restoring_on = lambda *_: restoring
-command.choosing_on = lambda *_: types.SimpleNamespace(elsewhere=None)
+restoring.archive.fetch_segment = hangs
+command.load_cluster_dir = command.require_backups_configured = command.local_node_name = lambda *_: None
+command.build_locked_restore = lambda *_: restoring
+command.build_backup_chooser = lambda *_: types.SimpleNamespace(find_other_archive=None)
 command.restore()
 """
 """The verb without a flightmode.toml.  Its storage hangs when the server asks for WAL."""

@@ -33,7 +33,7 @@ async def released(bench: Bench, *words: str) -> None:
 
 async def old_restore(bench: Bench, name: str, wall_s: float | None) -> Node:
     """Restore into a new node, and start it as a primary."""
-    node = bench.machine.resolve_node(name)
+    node = bench.machine.node(name)
     scratch = ScratchServer(node.config, node.config.data_dir.with_name("restored"))
     words = [f"--pg1-path={scratch.data_dir}", "--archive-mode=off", "--target-timeline=latest"]
     if wall_s is not None:

@@ -118,7 +118,7 @@ async def test_an_unreadable_segment_fails_a_restore_and_the_named_moment_works(
     wall_s = parse_past_time(at, time.time(), UTC)
     assert await bench.batches(wall_s) == [1, 2][:intact]
 
-    fra = bench.machine.resolve_node("fra")
+    fra = bench.machine.node("fra")
     scratch = ScratchServer(fra.config, fra.config.data_dir.with_name("restored"))
     stanzas = StanzaFinder(replace(bench.config, data_dir=fra.config.data_dir), scratch.data_dir)
     fill = partial(
@@ -257,7 +257,7 @@ async def test_a_restore_around_a_failover_keeps_to_its_history(bench: Bench) ->
         await bench.batches()
     bench.stored(first).chmod(0o640)
 
-    fra = bench.machine.resolve_node("fra")
+    fra = bench.machine.node("fra")
     scratch = ScratchServer(fra.config, fra.config.data_dir.with_name("restored"))
     try:
         await replace(bench.restoring, scratch=scratch).start_scratch_server(early_s)

@@ -100,8 +100,8 @@ async def scene() -> AsyncIterator[Scene]:
     async with Machine("15") as machine:
         nodes = (
             await machine.primary("ams"),
-            machine.resolve_node("fra"),
-            machine.resolve_node("lhr"),
+            machine.node("fra"),
+            machine.node("lhr"),
         )
         sites = [Site(machine, each) for each in nodes]
         await sites[0].back_up()

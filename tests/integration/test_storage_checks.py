@@ -67,7 +67,7 @@ def config_of(node: Node, place: Backup | None = None) -> ArchiveConfig:
 
 
 async def test_a_certificate_that_does_not_fit_is_named_as_the_cause(machine: Machine, storage: ObjectStorage) -> None:
-    config = config_of(machine.resolve_node("ams"), storage.section())
+    config = config_of(machine.node("ams"), storage.section())
     for change, why in (
         ({"ca_file": None}, "is not trusted.*set `ca_file`"),
         ({"endpoint": f"127.0.0.1:{storage.port}"}, "does not name 127.0.0.1.*IP address"),
@@ -80,7 +80,7 @@ async def test_a_certificate_that_does_not_fit_is_named_as_the_cause(machine: Ma
 async def test_a_key_that_deletes_versions_is_found_and_so_is_object_lock(
     machine: Machine, storage: ObjectStorage
 ) -> None:
-    config = config_of(machine.resolve_node("ams"), storage.section())
+    config = config_of(machine.node("ams"), storage.section())
     archive = PgBackRest(config)
     storage.keep_versions(True)
     deleting = StorageProtection(keeps_versions=True, deletes_new_versions=True)
@@ -104,7 +104,7 @@ async def test_a_key_without_rights_to_versions_and_settings_can_t_destroy(
     settings = ["s3:PutBucketVersioning", "s3:PutLifecycleConfiguration"]
     with ObjectStorage() as storage:
         storage.keep_versions(True)
-        config = config_of(machine.resolve_node("ams"), storage.section())
+        config = config_of(machine.node("ams"), storage.section())
         key, answers = s3_client.backup_bucket(config), []
         for more in ([], settings, [*settings, "s3:PutBucketPolicy"]):
             rule = {
@@ -129,7 +129,7 @@ async def test_a_key_without_rights_to_versions_and_settings_can_t_destroy(
 
 
 async def test_a_directory_does_not_protect_its_files_from_a_node(machine: Machine) -> None:
-    config = config_of(machine.resolve_node("ams"))
+    config = config_of(machine.node("ams"))
     assert await PgBackRest(config).check_delete_protection(None) == StorageProtection(deletes_files=True)
     assert os.listdir(config.place.path) == []
 

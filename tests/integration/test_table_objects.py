@@ -68,7 +68,7 @@ async def pair(request: pytest.FixtureRequest) -> AsyncIterator[Pair]:
     need(request.param)
     async with Machine(request.param) as machine:
         logical = (*SMALL, ("wal_level", "logical"))
-        nodes = [machine.resolve_node(name, parameters=logical) for name in ("ams", "fra")]
+        nodes = [machine.node(name, parameters=logical) for name in ("ams", "fra")]
         for node in nodes:
             await machine.unpack(node.config.data_dir)
             await node.start(PostgresRole.PRIMARY)

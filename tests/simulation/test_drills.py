@@ -36,10 +36,10 @@ def test_no_mishap_breaks_a_rule(seeds: int) -> None:
 @pytest.mark.parametrize(
     ("home", "name", "bug", "rule"),
     [
-        (plan, "refusals", lambda *_: (), "D2"),
+        (plan, "list_refusals", lambda *_: (), "D2"),
         (duty, "FRESH_S", 1e9, "D2"),
         (state_machine, "LATE_S", 1e9, "D3"),
-        (verdict, "_unproven", lambda *_: "", "D4"),
+        (verdict, "_describe_missing_proof", lambda *_: "", "D4"),
         (preconditions, "explain_holds", lambda *_: (), "D6"),
         (RunningDrill, "failover_term", None, "D7"),
     ],

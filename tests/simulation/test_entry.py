@@ -122,7 +122,7 @@ def test_seeds(seed: int) -> None:
         (writer, "DOUBT_S", 0.0, LATE_REMOVAL, "E1"),
         (writer, "_LASTS_S", 30.0, (DEAD,), "E2"),
         (address_health, "VOTES", 1, ONE_BAD_ROUTE, "E3"),
-        (dns_steps, "_is_better", lambda *_: True, APPLICATION_DOWN, "E3"),
+        (dns_steps, "_is_spare_healthier", lambda *_: True, APPLICATION_DOWN, "E3"),
         (dns_changes, "CALM_S", 10.0, (DEAD,), "E4"),
         (dns_changes, "CALM_S", 600.0, (DEAD,), "E5"),
     ],

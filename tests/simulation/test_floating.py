@@ -83,7 +83,7 @@ def test_seeds(seed: int) -> None:
         (address_health, "VOTES", 1, BAD_ROUTE, "F3"),
         (
             floating_address,
-            "pause_s",
+            "hook_interval_s",
             lambda r, *_, **__: 2.0 if r.problem else 9e9,
             LATE_CALL,
             "F5",

@@ -37,9 +37,9 @@ def trust_the_claim(memory: LeaseMemory, token: str, sent_s: float) -> LeaseMemo
     ("name", "bug", "story", "said"),
     [
         ("TAKE_OVER_S", LEASE_S + 10, restore_old_row, "at once"),
-        ("note_row", ignore_the_server, restore_old_row, "at once"),
-        ("note_row", keep_the_token, restore_old_row, "at once"),
-        ("note_claim", trust_the_claim, inject_faults, "at once"),
+        ("record_lease_row", ignore_the_server, restore_old_row, "at once"),
+        ("record_lease_row", keep_the_token, restore_old_row, "at once"),
+        ("record_claim", trust_the_claim, inject_faults, "at once"),
         ("LEASE_S", 12.0, fail_over_and_move, "has restarted"),
         ("may_claim", lambda memory, _: not memory.row.token, fail_over_and_move, "not moved"),
     ],

@@ -68,7 +68,7 @@ class Wire:
         self.socket.settimeout(WAIT_S)
         self.unread = b""
 
-    def send_write(self, *messages: bytes) -> None:
+    def send(self, *messages: bytes) -> None:
         self.socket.sendall(b"".join(messages))
 
     def _exactly(self, count: int) -> bytes:
@@ -96,9 +96,9 @@ class Wire:
             told.append(self.next())
         return told
 
-    def read(self, *messages: bytes) -> list[str]:
+    def ask(self, *messages: bytes) -> list[str]:
         """Send the messages, and return the answer as `words` summarizes it."""
-        self.send_write(*messages)
+        self.send(*messages)
         return words(self.until_ready())
 
     def is_closed(self) -> bool:
@@ -143,7 +143,7 @@ def client(port: int, **parameters: str) -> Iterator[Wire]:
     """Connect, and log in without a password."""
     with socket.create_connection((HOST, port), timeout=WAIT_S) as connection:
         wire = Wire(connection)
-        wire.send_write(startup(**parameters))
+        wire.send(startup(**parameters))
         wire.until_ready()
         yield wire
 
@@ -189,7 +189,7 @@ class Sham:
                 return
             self.sessions += 1
             time.sleep(self.hesitates_s)
-            wire.send_write(
+            wire.send(
                 frame(b"R", bytes(4)),
                 *(frame(b"S", b"%s\0%s\0" % pair) for pair in self.reported.items()),
                 frame(b"K", struct.pack("!II", 1, 2)),
@@ -218,7 +218,7 @@ def after_catalog(script: Script) -> Script:
         asked = b"pg_proc" if server.sessions > 1 else b""
         while b"pg_proc" not in asked:
             _, asked = wire.next()
-            wire.send_write(frame(b"C", b"SELECT 0\0"), READY_IDLE)
+            wire.send(frame(b"C", b"SELECT 0\0"), READY_IDLE)
         script(wire, server)
 
     return longer
@@ -226,7 +226,7 @@ def after_catalog(script: Script) -> Script:
 
 def read_catalog(client: Wire) -> None:
     """Make a pool read the catalog, which it does for its first commit without a token."""
-    assert client.read(query("INSERT INTO t DEFAULT VALUES")) == ["SELECT 0", "I"]
+    assert client.ask(query("INSERT INTO t DEFAULT VALUES")) == ["SELECT 0", "I"]
 
 
 @contextmanager

@@ -332,7 +332,7 @@ def test_what_a_client_runs_that_is_sent_away_has_no_time_to_end():
         direct.execute("CREATE TABLE written (n int)")
         with client(stage.proxy.port, application_name="sent") as wire:
             words = "SELECT pg_sleep(0.9); INSERT INTO written VALUES (1)"
-            wire.send_write(query(words))
+            wire.send(query(words))
             active = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query = %s"
 
             def running() -> bool:

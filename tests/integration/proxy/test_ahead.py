@@ -45,7 +45,7 @@ def test_what_comes_behind_a_reset_has_what_the_client_came_with(stage: Stage, r
     before = stage.sql("SELECT count(*) FROM ten.orders")
     for port in (stage.server.port, stage.proxy.port):
         with client(port, search_path="ten") as wire:
-            wire.send_write(query(reset), query("INSERT INTO orders VALUES (1)"))
+            wire.send(query(reset), query("INSERT INTO orders VALUES (1)"))
             assert words(wire.until_ready())[-1] == "I"
             assert words(wire.until_ready()) == ["INSERT 0 1", "I"]
     assert stage.sql("SELECT count(*) FROM ten.orders") == int(str(before)) + 2
@@ -64,8 +64,8 @@ def test_what_comes_behind_a_reset_has_what_the_client_came_with(stage: Stage, r
 )
 def test_a_name_leads_where_the_answers_before_it_leave_it(stage: Stage, ahead: tuple[bytes, ...]):
     def play(wire: Wire) -> list[list[str]]:
-        assert wire.read(parse("SELECT 1", "s"), SYNC) == ["1", "I"]
-        wire.send_write(*ahead)
+        assert wire.ask(parse("SELECT 1", "s"), SYNC) == ["1", "I"]
+        wire.send(*ahead)
         return [words(wire.until_ready()) for _ in range(2)]
 
     with client(stage.server.port) as direct, client(stage.proxy.port) as wire:
@@ -76,9 +76,9 @@ def test_the_statement_without_a_name_is_closed_also_where_there_is_no_server(st
     """Postgrex closes it between two transactions."""
     for port in (stage.server.port, stage.proxy.port):
         with client(port) as wire:
-            assert wire.read(parse("SELECT 1"), *asked(""))[-1] == "I"
-            assert wire.read(CLOSE, SYNC) == ["3", "I"]
-            assert wire.read(*asked("")) == ["26000", "I"]
-            wire.send_write(CLOSE, parse("SELECT 2"), describe(), FLUSH)
+            assert wire.ask(parse("SELECT 1"), *asked(""))[-1] == "I"
+            assert wire.ask(CLOSE, SYNC) == ["3", "I"]
+            assert wire.ask(*asked("")) == ["26000", "I"]
+            wire.send(CLOSE, parse("SELECT 2"), describe(), FLUSH)
             assert [wire.next()[0] for _ in range(4)] == ["3", "1", "t", "T"]
-            assert wire.read(*asked("")) == ["2", "2", "SELECT 1", "I"]
+            assert wire.ask(*asked("")) == ["2", "2", "SELECT 1", "I"]

@@ -463,12 +463,12 @@ def test_what_was_sent_behind_a_begin_that_nobody_took_is_not_carried_out_alone(
     with stage(hold_for_s=1) as made, frames.client(made.proxy.port) as wire:
         made.kill()
         values = [f"INSERT INTO told VALUES ('{each}')" for each in ("first", "second")]
-        wire.send_write(*map(query, ("BEGIN", *values, "COMMIT")))
+        wire.send(*map(query, ("BEGIN", *values, "COMMIT")))
         assert words(wire.until_ready()) == ["57P03", "E"]
         made.promote_whole()
         answers = [words(wire.until_ready()) for _ in range(3)]
         assert answers == [["25P02", "E"], ["25P02", "E"], ["ROLLBACK", "I"]]
-        assert wire.read(query("SELECT count(*) FROM told"))[1] == "0"
+        assert wire.ask(query("SELECT count(*) FROM told"))[1] == "0"
 
 
 async def test_a_statement_that_is_held_can_be_cancelled():

@@ -84,12 +84,12 @@ def real() -> Iterator[Flightmode]:
 
 def is_well(made: Flightmode) -> bool:
     with client(made.port) as wire:
-        return wire.read(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
+        return wire.ask(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
 
 
 def raw(made: Flightmode, sent: bytes) -> Wire:
     wire = Wire(socket.create_connection((HOST, made.port), timeout=WAIT_S))
-    wire.send_write(sent)
+    wire.send(sent)
     return wire
 
 
@@ -154,7 +154,7 @@ SESSIONS = {
 @pytest.mark.parametrize("message", SESSIONS)
 def test_pitfall_47_a_message_that_cannot_be_ends_its_client_and_nobody_else(message: str, real: Flightmode):
     with client(real.port) as wire:
-        wire.send_write(SESSIONS[message])
+        wire.send(SESSIONS[message])
         if message != "a huge query":
             tag, body = wire.next()
             assert tag == "E"
@@ -168,7 +168,7 @@ def test_pitfall_47_a_message_that_cannot_be_ends_its_client_and_nobody_else(mes
 def test_pitfall_39_a_client_that_does_not_read_costs_no_memory(real: Flightmode):
     before_kb = resident_kb(real)
     with client(real.port) as wire:
-        wire.send_write(query("SELECT repeat('x', 1000) FROM generate_series(1, 300000)"))
+        wire.send(query("SELECT repeat('x', 1000) FROM generate_series(1, 300000)"))
         most_kb = 0
         until_s = time.monotonic() + 1.0
         while time.monotonic() < until_s:
@@ -204,7 +204,7 @@ def test_pitfall_40_both_sides_full_is_no_deadlock(real: Flightmode):
     with client(real.port) as wire:
         wire.socket.settimeout(WAIT_S)
         asked = extended(f"SELECT repeat('y', 5000), '{'z' * 3000}'") * count
-        sending = threading.Thread(target=wire.send_write, args=(asked,))
+        sending = threading.Thread(target=wire.send, args=(asked,))
         sending.start()
 
         def is_full() -> bool:
@@ -261,10 +261,10 @@ def test_a_crowd_that_never_logs_in_leaves_descriptors_for_servers_and_room_for_
                 one.sendall(startup()[:9])
         server.kill()
         server.start()
-        assert wire.read(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
+        assert wire.ask(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
         elsewhere = socket.create_connection((HOST, made.port), WAIT_S, ("127.0.0.2", 0))
         other = Wire(stack.enter_context(elsewhere))
-        other.send_write(startup())
+        other.send(startup())
         assert other.until_ready()[-1] == ("Z", b"I")
 
 
@@ -301,7 +301,7 @@ def test_garbage_in_place_of_a_handshake_is_closed_in_time():
                 with wire.socket, suppress(ConnectionError):
                     # If this process stalls, the deadline passes before the request is sent.
                     assert wire.socket.recv(1) in (b"S", b"")
-                    wire.send_write(garbage)
+                    wire.send(garbage)
                     assert wire.is_closed()
         wire = raw(made, SSL_REQUEST)
         assert wire.socket.recv(1) == b"S"
@@ -309,9 +309,9 @@ def test_garbage_in_place_of_a_handshake_is_closed_in_time():
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         with context.wrap_socket(wire.socket) as secured:
             inside = Wire(secured)
-            inside.send_write(startup())
+            inside.send(startup())
             assert inside.until_ready()[-1][0] == "Z"
-            inside.send_write(b"\0" * 50)
+            inside.send(b"\0" * 50)
             assert inside.next()[0] == "E"
             assert inside.is_closed()
 
@@ -326,7 +326,7 @@ def _after_a_query(answer: bytes, *, then_close: bool = False) -> Script:
         while True:
             tag, _body = wire.next()
             if tag in "QS":
-                wire.send_write(answer)
+                wire.send(answer)
                 if then_close:
                     return
 
@@ -351,7 +351,7 @@ def test_pitfall_38_nonsense_of_a_server_is_its_loss_and_told_as_that(answer: st
         before(_after_a_query(NONSENSE[answer], then_close=True)) as (made, _),
         client(made.port) as wire,
     ):
-        wire.send_write(query("INSERT INTO t VALUES (1)"))
+        wire.send(query("INSERT INTO t VALUES (1)"))
         try:
             told = wire.until_ready()
         except ConnectionResetError:
@@ -366,13 +366,13 @@ def test_pitfall_47_a_server_whose_message_has_no_end_is_given_up(tag: str):
     def endless(wire: Wire, _: Sham) -> None:
         while wire.next()[0] != "Q":
             """Skip everything before the first query."""
-        wire.send_write(tag.encode() + struct.pack("!I", 0x3FFFFF00))
+        wire.send(tag.encode() + struct.pack("!I", 0x3FFFFF00))
         while True:
-            wire.send_write(bytes(65536))
+            wire.send(bytes(65536))
 
     with before(endless) as (made, _), client(made.port) as wire:
         before_kb = resident_kb(made)
-        assert wire.read(query("INSERT INTO t VALUES (1)")) == ["08007", "I"]
+        assert wire.ask(query("INSERT INTO t VALUES (1)")) == ["08007", "I"]
         assert resident_kb(made) - before_kb < 5000
 
 
@@ -382,7 +382,7 @@ def test_pitfall_47_a_long_notice_goes_on_in_parts():
     with before(after_catalog(_after_a_query(answer))) as (made, _), client(made.port) as wire:
         read_catalog(wire)
         before_kb = most_resident_kb(made)
-        assert wire.read(query("DO 'loud'")) == ["DO", "I"]
+        assert wire.ask(query("DO 'loud'")) == ["DO", "I"]
         assert most_resident_kb(made) - before_kb < 3000
 
 
@@ -392,7 +392,7 @@ def test_pitfall_54_a_server_that_stops_inside_a_row_never_makes_an_error_a_part
         before(_after_a_query(frame(b"T", bytes(2)) + half, then_close=True)) as (made, _),
         client(made.port) as wire,
     ):
-        wire.send_write(query("SELECT long"))
+        wire.send(query("SELECT long"))
         got = b""
         while more := wire.socket.recv(65536):
             got += more
@@ -417,7 +417,7 @@ def test_a_server_that_accepts_and_says_nothing_costs_a_deadline_and_no_more(lim
 def test_pitfall_38_a_server_that_sends_for_ever_without_being_asked_is_left():
     def talkative(wire: Wire, _: Sham) -> None:
         while True:
-            wire.send_write(frame(b"1") * 100)
+            wire.send(frame(b"1") * 100)
 
     with before(talkative, times=HASTY) as (made, _):
         before_kb = resident_kb(made)
@@ -427,7 +427,7 @@ def test_pitfall_38_a_server_that_sends_for_ever_without_being_asked_is_left():
             # On a busy machine, the login itself may get no server in time.
             if told == ["R"]:
                 wire.until_ready()
-                told = wire.read(query("SELECT 1"))
+                told = wire.ask(query("SELECT 1"))
             assert {"57P03", "08006", "40001"} & set(told), told
         assert resident_kb(made) - before_kb < 10_000
 
@@ -439,13 +439,13 @@ def test_a_read_that_kills_every_server_is_not_run_for_ever():
         said = wire.next()
         while said[0] != "Q" or b"set_config" in said[1]:
             if said[0] == "Q":
-                wire.send_write(frame(b"C", b"SELECT 1\0"), READY_IDLE)
+                wire.send(frame(b"C", b"SELECT 1\0"), READY_IDLE)
             said = wire.next()
         runs.append(said)  # The client's query ends the session.
 
     with before(fragile) as (made, _), client(made.port) as wire:
         for _each in range(2):
-            wire.send_write(query("SELECT * FROM a_view"))
+            wire.send(query("SELECT * FROM a_view"))
             error, ready = wire.until_ready()
             assert words([error, ready]) == ["08006", "I"]
             assert "first check whether the change was applied" in fields(error[1])["H"]
@@ -461,7 +461,7 @@ def test_a_server_that_dies_of_its_clients_settings_is_not_asked_without_end():
     with before(fragile) as (made, server), client(made.port, application_name="a") as wire:
         sessions = server.sessions
         with reloaded(made, times=HASTY):
-            assert wire.read(query("SELECT 1")) == ["57P03", "I"]
+            assert wire.ask(query("SELECT 1")) == ["57P03", "I"]
         assert server.sessions - sessions < 40
 
 
@@ -470,17 +470,17 @@ def test_who_kills_its_servers_is_given_up_in_time_also_while_they_serve_others(
     def fragile(wire: Wire, _: Sham) -> None:
         while b"'bad'" not in (said := wire.next())[1]:
             status = b"T" if b"BEGIN" in said[1] else b"I"
-            wire.send_write(frame(b"C", b"DONE\0"), frame(b"Z", status))
+            wire.send(frame(b"C", b"DONE\0"), frame(b"Z", status))
 
     with before(fragile) as (made, _), ExitStack() as stack:
         good = stack.enter_context(client(made.port))
         bad = stack.enter_context(client(made.port, application_name="bad"))
-        assert good.read(query("BEGIN")) == ["DONE", "T"]
+        assert good.ask(query("BEGIN")) == ["DONE", "T"]
         with reloaded(made, times=HASTY):
             began_s = time.monotonic()
-            assert bad.read(query("SELECT 1")) == ["57P03", "I"]
+            assert bad.ask(query("SELECT 1")) == ["57P03", "I"]
             assert time.monotonic() - began_s < limit_s
-        assert good.read(query("COMMIT")) == ["DONE", "I"]
+        assert good.ask(query("COMMIT")) == ["DONE", "I"]
 
 
 def test_pitfall_42_a_server_that_says_goodbye_while_idle_is_not_handed_out():
@@ -490,16 +490,16 @@ def test_pitfall_42_a_server_that_says_goodbye_while_idle_is_not_handed_out():
         while True:
             tag, _body = wire.next()
             if tag == "Q":
-                wire.send_write(frame(b"C", b"INSERT 0 1\0"), READY_IDLE)
+                wire.send(frame(b"C", b"INSERT 0 1\0"), READY_IDLE)
                 if server.sessions == 1:
-                    wire.send_write(farewell)
+                    wire.send(farewell)
                     return
 
     with before(after_catalog(brief)) as (made, server), client(made.port) as wire:
         read_catalog(wire)
-        assert wire.read(query("INSERT INTO t VALUES (1)")) == ["INSERT 0 1", "I"]
+        assert wire.ask(query("INSERT INTO t VALUES (1)")) == ["INSERT 0 1", "I"]
         until_blocking(lambda: server.sessions > 1, "another session is made")
-        assert wire.read(query("INSERT INTO t VALUES (1)")) == ["INSERT 0 1", "I"]
+        assert wire.ask(query("INSERT INTO t VALUES (1)")) == ["INSERT 0 1", "I"]
 
 
 def refusing(wire: Wire, server: Sham) -> None:
@@ -517,14 +517,14 @@ def refusing(wire: Wire, server: Sham) -> None:
             state, answer = (b"E" if state == b"T" else b"I"), refusal
         else:
             answer = frame(b"C", b"INSERT 0 1\0")
-        wire.send_write(answer, frame(b"Z", state))
+        wire.send(answer, frame(b"Z", state))
 
 
 def test_pitfall_52_a_write_refused_by_a_standby_is_held_and_runs_again():
     with before(refusing) as (made, server):
         server.reported.pop(b"in_hot_standby")
         with client(made.port) as wire:
-            wire.send_write(query("INSERT INTO t VALUES (1)"))
+            wire.send(query("INSERT INTO t VALUES (1)"))
             until_blocking(lambda: "found_in_recovery" in made.log_tail(), "the store is asked")
             made.primary("ams")
             assert words(wire.until_ready()) == ["INSERT 0 1", "I"]
@@ -534,15 +534,15 @@ def test_pitfall_52_a_transaction_refused_by_a_standby_is_to_be_retried():
     with before(refusing) as (made, server):
         server.reported.pop(b"in_hot_standby")
         with client(made.port) as wire:
-            assert wire.read(query("BEGIN")) == ["BEGIN", "T"]
-            assert wire.read(query("INSERT INTO t VALUES (1)")) == ["40001", "E"]
-            assert wire.read(query("ROLLBACK")) == ["ROLLBACK", "I"]
+            assert wire.ask(query("BEGIN")) == ["BEGIN", "T"]
+            assert wire.ask(query("INSERT INTO t VALUES (1)")) == ["40001", "E"]
+            assert wire.ask(query("ROLLBACK")) == ["ROLLBACK", "I"]
         until_blocking(lambda: "found_in_recovery" in made.log_tail(), "the store is asked")
 
 
 def test_pitfall_52_a_primary_that_refuses_a_write_is_none_of_our_affair():
     with before(refusing) as (made, _), client(made.port) as wire:
-        assert wire.read(query("INSERT INTO t VALUES (1)")) == ["25006", "I"]
+        assert wire.ask(query("INSERT INTO t VALUES (1)")) == ["25006", "I"]
 
 
 def test_pitfall_23_a_server_is_not_reused_until_the_cancel_for_it_has_come_through():
@@ -555,7 +555,7 @@ def test_pitfall_23_a_server_is_not_reused_until_the_cancel_for_it_has_come_thro
             if tag == "Q":
                 asked.set()
                 until_blocking(lambda: server.cancels, "its cancel arrived", equals=1)
-                wire.send_write(frame(b"C", b"SELECT 0\0"), READY_IDLE)
+                wire.send(frame(b"C", b"SELECT 0\0"), READY_IDLE)
 
     one = {"*": {"pool_mode": "transaction", "pool_size": 1}}
     with before(slow, databases=one) as (made, server), ExitStack() as stack:
@@ -563,13 +563,13 @@ def test_pitfall_23_a_server_is_not_reused_until_the_cancel_for_it_has_come_thro
         wire = raw(made, startup())
         stack.callback(wire.socket.close)
         key = next(body for tag, body in wire.until_ready() if tag == "K")
-        wire.send_write(query("SELECT 1"))
+        wire.send(query("SELECT 1"))
         assert asked.wait(WAIT_S)
         cancel = raw(made, struct.pack("!II", 8 + len(key), 80877102) + key)
         stack.callback(cancel.socket.close)
         assert words(wire.until_ready()) == ["SELECT 0", "I"]
         other = stack.enter_context(client(made.port))
-        other.send_write(query("SELECT 2"))
+        other.send(query("SELECT 2"))
         other.socket.settimeout(0.5)
         with pytest.raises(TimeoutError):
             other.next()
@@ -582,6 +582,6 @@ def test_pitfall_23_a_server_is_not_reused_until_the_cancel_for_it_has_come_thro
 
 def test_pitfall_13_an_error_at_a_parse_is_the_clients_and_leaves_the_name_free(real: Flightmode):
     with client(real.port) as wire:
-        assert wire.read(parse("SELEC 1", "s"), SYNC) == ["42601", "I"]
+        assert wire.ask(parse("SELEC 1", "s"), SYNC) == ["42601", "I"]
         good = parse("SELECT 1", "s") + bind("s") + execute() + SYNC
-        assert wire.read(good) == ["1", "2", "1", "SELECT 1", "I"]
+        assert wire.ask(good) == ["1", "2", "1", "SELECT 1", "I"]

@@ -37,42 +37,42 @@ def test_nobody_is_told_the_settings_of_the_client_before(stage: Stage):
         client(stage.proxy.port, client_encoding="UTF8", DateStyle="ISO") as second,
         client(stage.proxy.port) as first,
     ):
-        second.read(query("SELECT 1"))
-        first.read(query("SET client_encoding = 'LATIN1'"))
-        first.read(query("SET DateStyle = 'SQL'"))
-        second.send_write(query("SELECT 2"))
+        second.ask(query("SELECT 1"))
+        first.ask(query("SET client_encoding = 'LATIN1'"))
+        first.ask(query("SET DateStyle = 'SQL'"))
+        second.send(query("SELECT 2"))
         assert [body for tag, body in second.until_ready() if tag == "S"] == []
         # The client is still told about its own changes.
-        second.send_write(query("SET DateStyle = 'German'"))
+        second.send(query("SET DateStyle = 'German'"))
         assert [tag for tag, _ in second.until_ready()].count("S") == 1
 
 
 def test_what_comes_behind_another_way_to_read_strings_shares_no_server(stage: Stage):
     with client(stage.proxy.port) as first, client(stage.proxy.port) as second:
-        first.send_write(
+        first.send(
             query("SET standard_conforming_strings = off"),
             query(r"SELECT '\', '; SET ROLE limited; --'"),
         )
         first.until_ready()
         first.until_ready()
-        first.send_write(frame(b"X"))
-        assert second.read(WHO) == ["T", "postgres", "SELECT 1", "I"]
+        first.send(frame(b"X"))
+        assert second.ask(WHO) == ["T", "postgres", "SELECT 1", "I"]
 
 
 def test_a_function_that_is_called_by_its_number_shares_no_server(stage: Stage):
     with client(stage.proxy.port) as first, client(stage.proxy.port) as second:
-        first.read(query("SELECT 1"))
-        assert first.read(call(2078, "role", "limited", "f"))[-1] == "I"
-        first.send_write(frame(b"X"))
-        assert second.read(WHO) == ["T", "postgres", "SELECT 1", "I"]
+        first.ask(query("SELECT 1"))
+        assert first.ask(call(2078, "role", "limited", "f"))[-1] == "I"
+        first.send(frame(b"X"))
+        assert second.ask(WHO) == ["T", "postgres", "SELECT 1", "I"]
 
 
 def test_who_creates_in_the_temporary_schema_keeps_its_server(stage: Stage):
     with client(stage.proxy.port) as first, client(stage.proxy.port) as second:
-        first.read(query("SET search_path = pg_temp"))
-        first.read(query("CREATE TABLE users (n int)"))
-        first.send_write(frame(b"X"))
-        assert second.read(query("INSERT INTO users VALUES (42)")) == ["INSERT 0 1", "I"]
+        first.ask(query("SET search_path = pg_temp"))
+        first.ask(query("CREATE TABLE users (n int)"))
+        first.send(frame(b"X"))
+        assert second.ask(query("INSERT INTO users VALUES (42)")) == ["INSERT 0 1", "I"]
     assert stage.sql("SELECT count(*) FROM public.users") == 1
 
 
@@ -80,14 +80,14 @@ def test_a_statement_without_a_name_is_what_it_was_when_the_next_was_lost(stage:
     """Otherwise the proxy and the client would disagree about the unnamed statement's SQL."""
     lasts = parse("DO 'BEGIN PERFORM pg_sleep(60); END'", "k") + bind("k", "x")
     with client(stage.proxy.port) as first, client(stage.proxy.port) as second:
-        first.read(parse("SELECT 1"), bind(), execute(), SYNC)
-        first.send_write(lasts, execute(portal="x"), parse("SET ROLE limited"), SYNC)
+        first.ask(parse("SELECT 1"), bind(), execute(), SYNC)
+        first.send(lasts, execute(portal="x"), parse("SET ROLE limited"), SYNC)
         sleeps = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'DO%' AND state = 'active'"
         until_blocking(lambda: stage.sql(sleeps), "it runs", equals=1)
         stage.proxy.primary("ams")
         assert words(first.until_ready())[-2:] == ["08007", "I"]
-        assert first.read(bind(), execute(), SYNC) == ["2", "1", "SELECT 1", "I"]
-        assert second.read(WHO) == ["T", "postgres", "SELECT 1", "I"]
+        assert first.ask(bind(), execute(), SYNC) == ["2", "1", "SELECT 1", "I"]
+        assert second.ask(WHO) == ["T", "postgres", "SELECT 1", "I"]
 
 
 def test_a_server_keeps_no_more_statements_than_it_may_also_after_errors() -> None:
@@ -97,13 +97,13 @@ def test_a_server_keeps_no_more_statements_than_it_may_also_after_errors() -> No
         client(stage.proxy.port) as wire,
     ):
         for number in range(12):
-            wire.read(parse(f"SELECT {number}", f"s{number}"), SYNC)
+            wire.ask(parse(f"SELECT {number}", f"s{number}"), SYNC)
         most = 0
         for turn in range(60):
             fails = parse("SELECT 1/0") + bind() + execute()
-            wire.read(fails, bind(f"s{turn % 12}"), execute(), SYNC)
-            wire.read(bind(f"s{(turn + 5) % 12}"), execute(), SYNC)
-            counted = wire.read(query("SELECT count(*) FROM pg_prepared_statements"))[1]
+            wire.ask(fails, bind(f"s{turn % 12}"), execute(), SYNC)
+            wire.ask(bind(f"s{(turn + 5) % 12}"), execute(), SYNC)
+            counted = wire.ask(query("SELECT count(*) FROM pg_prepared_statements"))[1]
             most = max(most, int(counted))
         assert 4 <= most <= 9
 
@@ -125,10 +125,10 @@ def _takes_more_and_more(wire: Wire, kind: str) -> None:
     for turn in range(20):
         if kind == "names":
             many = (parse("SELECT 1", f"{turn}_{n}_{'n' * 100_000}") for n in range(50))
-            wire.send_write(*many, SYNC)
+            wire.send(*many, SYNC)
         else:
             many = (f"SET app.x{turn}_{n} = '{'v' * 60_000}'".encode() for n in range(50))
-            wire.send_write(frame(b"Q", b";".join(many) + b"\0"))
+            wire.send(frame(b"Q", b";".join(many) + b"\0"))
         wire.until_ready()
 
 
@@ -160,7 +160,7 @@ def test_a_read_that_has_written_by_a_view_is_not_called_rolled_back() -> None:
             striking = threading.Thread(target=strikes)
             striking.start()
             try:
-                told = wire.read(query("SELECT * FROM next_job"))
+                told = wire.ask(query("SELECT * FROM next_job"))
             finally:
                 ended.set()
                 striking.join()
@@ -172,16 +172,16 @@ def test_a_pool_of_a_driver_leaves_what_a_failover_has_ended(stage: Stage):
     """asyncpg sends its whole reset as one query."""
     reset = "ROLLBACK;\nSELECT pg_advisory_unlock_all();\nCLOSE ALL;\nUNLISTEN *;\nRESET ALL;"
     with client(stage.proxy.port) as wire:
-        wire.read(query("BEGIN"))
-        wire.read(query("INSERT INTO users VALUES (7)"))
+        wire.ask(query("BEGIN"))
+        wire.ask(query("INSERT INTO users VALUES (7)"))
         stage.server.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state = 'idle in transaction'")
         idle = "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction'"
         until_blocking(lambda: stage.sql(idle), "it is gone", equals=0)
-        assert wire.read(query("SELECT 1")) == ["40001", "E"]
-        told = wire.read(query(reset))
+        assert wire.ask(query("SELECT 1")) == ["40001", "E"]
+        told = wire.ask(query(reset))
         assert told[0] == "ROLLBACK"
         assert told[-2:] == ["RESET", "I"]
-        assert wire.read(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
+        assert wire.ask(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
 
 
 def test_a_statement_without_a_name_outlives_what_is_put_back_for_its_client() -> None:
@@ -190,17 +190,17 @@ def test_a_statement_without_a_name_outlives_what_is_put_back_for_its_client() -
         staged(databases={"*": pool}) as stage,
         client(stage.proxy.port, work_mem="5MB") as wire,
     ):
-        wire.read(parse("RESET work_mem", "r"), SYNC)
-        wire.read(parse("SELECT 8"), SYNC)
-        assert wire.read(bind("r"), execute(), SYNC) == ["2", "RESET", "I"]
-        assert wire.read(bind(), execute(), SYNC) == ["2", "8", "SELECT 1", "I"]
-        assert wire.read(query("SHOW work_mem"))[1] == "5MB"
+        wire.ask(parse("RESET work_mem", "r"), SYNC)
+        wire.ask(parse("SELECT 8"), SYNC)
+        assert wire.ask(bind("r"), execute(), SYNC) == ["2", "RESET", "I"]
+        assert wire.ask(bind(), execute(), SYNC) == ["2", "8", "SELECT 1", "I"]
+        assert wire.ask(query("SHOW work_mem"))[1] == "5MB"
 
 
 def test_who_is_sent_away_in_the_middle_of_a_row_gets_no_error_as_a_part_of_it(stage: Stage):
     rows = "COPY (SELECT repeat('x', 2000000) FROM generate_series(1, 20)) TO STDOUT"
     with client(stage.proxy.port) as wire:
-        wire.send_write(query(rows))
+        wire.send(query(rows))
         wire.next()
         with stage.console(user="ops") as console:
             console("KILL postgres")

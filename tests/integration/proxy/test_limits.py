@@ -42,14 +42,14 @@ def test_what_follows_a_begin_that_was_refused_at_once_is_not_carried_out(mode: 
             direct.execute("CREATE TABLE t (a int)")
         one, other = (stack.enter_context(client(stage.proxy.port)) for _ in range(2))
         if mode == "transaction":
-            other.read(query("BEGIN"))
+            other.ask(query("BEGIN"))
         with reloaded(stage.proxy, times={"query_wait_s": 0.1}):
             until_blocking(lambda: begin_is_fatal(one), "a BEGIN is refused at once")
         if mode == "transaction":
-            other.read(query("ROLLBACK"))
+            other.ask(query("ROLLBACK"))
         with suppress(OSError):
-            one.send_write(query("INSERT INTO t VALUES (1)"))
-            one.send_write(query("COMMIT"))
+            one.send(query("INSERT INTO t VALUES (1)"))
+            one.send(query("COMMIT"))
         assert one.is_closed()
         assert stage.sql("SELECT count(*) FROM t") == 0
 
@@ -60,7 +60,7 @@ def begin_is_fatal(wire: Wire) -> bool:
     A stalled proxy refuses it late. After half a second, the client counts as waiting, and stays.
     """
     began_s = time.monotonic()
-    wire.send_write(query("BEGIN"))
+    wire.send(query("BEGIN"))
     tag, body = wire.next()
     assert tag == "E"
     if fields(body)["S"] == "FATAL":
@@ -74,10 +74,10 @@ def test_who_has_waited_for_the_answer_to_its_begin_stays():
     pool = {"pool_size": 1}
     with staged(databases={"*": pool}) as stage, ExitStack() as stack:
         one, other = (stack.enter_context(client(stage.proxy.port)) for _ in range(2))
-        other.read(query("BEGIN"))
+        other.ask(query("BEGIN"))
         with reloaded(stage.proxy, times={"query_wait_s": 0.8}):
             for begin in (query("BEGIN"), extended("BEGIN")):
-                assert one.read(begin) == ["57P03", "I"]
+                assert one.ask(begin) == ["57P03", "I"]
 
 
 def test_a_refused_block_leaves_a_server_with_state_to_its_client():
@@ -85,10 +85,10 @@ def test_a_refused_block_leaves_a_server_with_state_to_its_client():
     seen = "SELECT coalesce(current_setting('app.tenant', true), 'of nobody')"
     with staged(databases={"*": {"pool_mode": "statement"}}) as stage, ExitStack() as stack:
         one, other = (stack.enter_context(client(stage.proxy.port)) for _ in range(2))
-        assert one.read(query(own))[-1] == "I"
-        one.send_write(query("BEGIN"), query("SELECT 1"))
+        assert one.ask(query(own))[-1] == "I"
+        one.send(query("BEGIN"), query("SELECT 1"))
         assert one.next()[0] == "E"
-        assert other.read(query(seen))[1] == "of nobody"
+        assert other.ask(query(seen))[1] == "of nobody"
 
 
 @pytest.mark.timing

@@ -61,7 +61,7 @@ def listening(stage: Stage | Failover, *channels: str, **options: str) -> Iterat
 
 def says(wire: Wire, sql: str) -> list[str]:
     """Run a query. Return the words of its answer, and then an `A` for each notification."""
-    wire.send_write(query(sql))
+    wire.send(query(sql))
     told = wire.until_ready()
     return words(told) + [tag for tag, _ in told if tag == "A"]
 
@@ -135,7 +135,7 @@ def test_a_client_hears_its_own_channels_and_no_others(stage: Stage):
         with client(stage.proxy.port) as deaf:
             notify(stage, "one", "c")
             assert heard(one) == ("one", "c")
-            deaf.send_write(query("SELECT 1"))
+            deaf.send(query("SELECT 1"))
             assert "A" not in [tag for tag, _ in deaf.until_ready()]
         assert hears_nothing(stage, two)
 
@@ -176,7 +176,7 @@ def test_what_is_sent_behind_a_listen_sees_nothing_that_was_notified_of_before_i
         until_blocking(lambda: last[0] > 3, "it writes")
         for _ in range(50):
             with client(stage.proxy.port) as wire:
-                wire.send_write(extended("LISTEN written"), extended("SELECT 'n' || max(n) FROM seen"))
+                wire.send(extended("LISTEN written"), extended("SELECT 'n' || max(n) FROM seen"))
                 told = wire.until_ready() + wire.until_ready()
                 (row,) = [int(word[1:]) for word in words(told) if word.startswith("n")]
                 numbers = [number_of(body) for tag, body in told if tag == "A"]
@@ -241,13 +241,13 @@ def test_a_rollback_brings_an_unlisten_back(stage: Stage):
 
 def test_who_is_in_a_transaction_hears_at_its_end_and_before_it_is_ready(stage: Stage):
     with listening(stage, "news") as wire, listening(stage, "news") as other:
-        assert wire.read(query("BEGIN"), query("SELECT 1"))[:2] == ["BEGIN", "T"]
+        assert wire.ask(query("BEGIN"), query("SELECT 1"))[:2] == ["BEGIN", "T"]
         assert wire.until_ready()[-1] == ("Z", b"T")
         notify(stage, "news", "a", "b")
         assert [heard(other)[1], heard(other)[1]] == ["a", "b"]
-        wire.send_write(query("SELECT 2"))
+        wire.send(query("SELECT 2"))
         assert "A" not in [tag for tag, _ in wire.until_ready()]
-        wire.send_write(query("COMMIT"))
+        wire.send(query("COMMIT"))
         told = wire.until_ready()
         assert [tag for tag, _ in told] == ["C", "A", "A", "Z"]
         assert [body[4:] for tag, body in told if tag == "A"] == [b"news\0a\0", b"news\0b\0"]
@@ -258,11 +258,11 @@ def test_who_is_in_a_transaction_hears_at_its_end_and_before_it_is_ready(stage: 
 
 def test_a_listen_by_the_extended_protocol_prepared_and_in_a_pipeline(stage: Stage):
     with client(stage.proxy.port) as wire:
-        assert wire.read(extended("LISTEN by_parse")) == ["1", "2", "LISTEN", "I"]
-        assert wire.read(parse("LISTEN by_name", "l"), SYNC) == ["1", "I"]
+        assert wire.ask(extended("LISTEN by_parse")) == ["1", "2", "LISTEN", "I"]
+        assert wire.ask(parse("LISTEN by_name", "l"), SYNC) == ["1", "I"]
         notify(stage, "by_name", "early")
-        assert wire.read(bind("l"), execute(), SYNC) == ["2", "LISTEN", "I"]
-        wire.send_write(
+        assert wire.ask(bind("l"), execute(), SYNC) == ["2", "LISTEN", "I"]
+        wire.send(
             extended("SELECT 1/0"),
             extended("LISTEN piped"),
             parse("LISTEN dropped") + bind() + execute() + parse("SELECT 1/0"),
@@ -329,10 +329,10 @@ def test_what_a_client_notifies_itself_of_comes_before_its_commit_is_told(stage:
         ):
             for text in texts[:-1]:
                 assert "A" not in says(wire, text)
-            wire.send_write(query(texts[-1]))
+            wire.send(query(texts[-1]))
             tags = [tag for tag, _ in wire.until_ready()]
             assert tags[-2:] == ["A", "Z"], texts
-        wire.send_write(extended("NOTIFY mine, 'a'"), extended("NOTIFY mine, 'b'"), extended("SELECT 1"))
+        wire.send(extended("NOTIFY mine, 'a'"), extended("NOTIFY mine, 'b'"), extended("SELECT 1"))
         told = [message for _ in range(3) for message in wire.until_ready()]
         tags = [tag for tag, _ in told if tag not in "12DC"]
         # The second NOTIFY may have run before the first one is answered.
@@ -442,7 +442,7 @@ def test_who_is_in_a_transaction_for_long_has_as_much_kept_and_then_is_ended(sta
     with listening(stage, "flood") as wire, listening(stage, "behind") as other:
         assert says(wire, "BEGIN") == ["BEGIN", "T"]
         notify(stage, "flood", *("x" * 7000 for _ in range(100)))
-        wire.send_write(query("COMMIT"))
+        wire.send(query("COMMIT"))
         told = wire.until_ready()
         # Notifications that don't fit into the output buffer come after ReadyForQuery.
         told += [wire.next() for _ in range(102 - len(told))]
@@ -453,7 +453,7 @@ def test_who_is_in_a_transaction_for_long_has_as_much_kept_and_then_is_ended(sta
         notify(stage, "behind", "x")
         assert heard(other) == ("behind", "x")
         assert says(wire, "SELECT 1")[-1] == "T"
-        wire.send_write(query("COMMIT"))
+        wire.send(query("COMMIT"))
         assert wire.until_ready()[-1] == ("Z", b"I")
         assert fields(wire.next()[1])["C"] == "53200"
 
@@ -517,7 +517,7 @@ def test_a_change_of_the_primary_is_told_and_no_later_notification_is_lost(how: 
         assert ended.is_closed()
         with client(two.proxy.port) as again:
             # It is held, as every client is.
-            again.send_write(query("LISTEN news"))
+            again.send(query("LISTEN news"))
             two.promote()
             assert words(again.until_ready()) == ["LISTEN", "I"]
             notify(two, "news", "after", node="fra")
@@ -539,7 +539,7 @@ def test_a_transaction_that_a_failover_ends_hears_of_the_gap_behind_it():
 def test_who_waits_for_a_primary_goes_on_listening_when_there_is_one():
     with failover(**PATIENT_LOGINS) as two, listening(two, "news", **WARNS) as wire:
         two.kill()
-        wire.send_write(query("SELECT 1"))
+        wire.send(query("SELECT 1"))
         until_blocking(two.waiting, "it waits", equals=1)
         two.promote()
         told = wire.until_ready()

@@ -35,7 +35,7 @@ class Comer(Wire):
 
     def __init__(self, proxy: Flightmode, user: str) -> None:
         super().__init__(socket.create_connection((HOST, proxy.port), timeout=WAIT_S))
-        self.send_write(startup(user=user))
+        self.send(startup(user=user))
 
     def __enter__(self) -> "Comer":
         return self
@@ -54,7 +54,7 @@ class Comer(Wire):
         """Begin a SCRAM exchange, and return the salt and iteration count."""
         assert self.is_asked() == "SCRAM"
         first = b"n,,n=,r=abc"
-        self.send_write(frame(b"p", b"SCRAM-SHA-256\0" + struct.pack("!I", len(first)) + first))
+        self.send(frame(b"p", b"SCRAM-SHA-256\0" + struct.pack("!I", len(first)) + first))
         _, body = self.next()
         return body.partition(b",s=")[2].decode()
 
@@ -87,7 +87,7 @@ class Oracle:
                 return
             row = struct.pack("!HI", 1, len(LINE)) + LINE.encode()
             answer = (frame(b"1"), frame(b"2"), frame(b"D", row), frame(b"C", b"SELECT 1\0"))
-            wire.send_write(*answer, READY_IDLE)
+            wire.send(*answer, READY_IDLE)
 
 
 @dataclass
@@ -165,7 +165,7 @@ def test_names_that_nobody_has_keep_no_user_out_while_the_primary_hangs(limit_s:
         with here.comes("bob") as client:
             assert client.is_asked() == "SCRAM"
             # After a failed proof, the cached secret expires within a second.
-            client.send_write(frame(b"p", b"nonsense"))
+            client.send(frame(b"p", b"nonsense"))
             assert client.is_closed()
         doubted_s = time.monotonic()
         until_blocking(lambda: time.monotonic() > doubted_s + 1.1, "the answer is too old")

@@ -103,10 +103,10 @@ def test_an_answer_that_is_read_late_is_read_whole(both: tuple[Flightmode, Road]
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         with context.wrap_socket(raw) as secured:
             wire = Wire(secured)
-            wire.send_write(startup())
+            wire.send(startup())
             wire.until_ready()
-            wire.send_write(query(f"SELECT repeat('x', {length})"))
-            other.read(query("SELECT pg_sleep(0.2)"))
+            wire.send(query(f"SELECT repeat('x', {length})"))
+            other.ask(query("SELECT pg_sleep(0.2)"))
             _, (_, row), _, (last, _) = wire.until_ready()
             assert (len(row), last) == (length + 6, "Z")
 
@@ -115,10 +115,10 @@ def test_an_answer_that_is_read_late_is_read_whole(both: tuple[Flightmode, Road]
 def test_a_statement_that_arrives_late_arrives_whole(both: tuple[Flightmode, Road], length: int):
     proxy, road = both
     with client(proxy.port) as wire:
-        wire.read(query("SELECT 1"))
+        wire.ask(query("SELECT 1"))
         road.open.clear()
         try:
-            sent = threading.Thread(target=wire.send_write, args=(query(f"SELECT length('{'x' * length}')"),))
+            sent = threading.Thread(target=wire.send, args=(query(f"SELECT length('{'x' * length}')"),))
             sent.start()
             sent.join(0.5)
         finally:

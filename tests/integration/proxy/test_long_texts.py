@@ -27,24 +27,24 @@ def test_a_text_costs_little_more_than_itself(stage: Stage):
     with client(stage.proxy.port) as one, client(stage.proxy.port) as other:
         # The debug build parses this text slowly, above all on a busy machine.
         one.socket.settimeout(120)
-        one.read(query("CREATE TEMP TABLE t (a int, b text, c int, d jsonb)"))
-        assert one.read(query(f"INSERT INTO t VALUES {rows}")) == ["INSERT 0 300000", "I"]
-        assert other.read(query(";" * 20_000_000)) == ["I", "I"]
+        one.ask(query("CREATE TEMP TABLE t (a int, b text, c int, d jsonb)"))
+        assert one.ask(query(f"INSERT INTO t VALUES {rows}")) == ["INSERT 0 300000", "I"]
+        assert other.ask(query(";" * 20_000_000)) == ["I", "I"]
     assert most_resident_kb(stage.proxy) - before_kb < 150_000
 
 
 def test_an_unnamed_statement_that_is_long_is_forgotten_when_it_has_run(stage: Stage):
     long = f"SELECT length('{'x' * 100_000}')"
     with client(stage.proxy.port) as one:
-        assert one.read(parse(long) + SYNC) == ["1", "I"]
-        assert one.read(bind() + execute() + SYNC) == ["2", "100000", "SELECT 1", "I"]
-        assert one.read(extended(long))[-2:] == ["SELECT 1", "I"]
+        assert one.ask(parse(long) + SYNC) == ["1", "I"]
+        assert one.ask(bind() + execute() + SYNC) == ["2", "100000", "SELECT 1", "I"]
+        assert one.ask(extended(long))[-2:] == ["SELECT 1", "I"]
 
 
 def test_who_prepares_for_ever_and_closes_nothing_is_ended():
     with staged(limits={"memory_mb": 8}) as stage, client(stage.proxy.port) as one:
         for number in range(100):
-            one.send_write(parse(f"SELECT {number}, '{'x' * 200_000}'", f"s{number}"), SYNC)
+            one.send(parse(f"SELECT {number}, '{'x' * 200_000}'", f"s{number}"), SYNC)
             tag, body = one.next()
             if tag == "E":
                 break
@@ -75,15 +75,15 @@ def test_a_server_that_reads_nothing_for_seconds_is_not_lost(stage: Stage):
     With `TCP_USER_TIMEOUT`, the kernel would close that connection, and the client would get 08007.
     """
     with client(stage.proxy.port) as one, client(stage.proxy.port) as other:
-        one.read(query("CREATE TABLE held AS SELECT 1 AS id, '' AS body"))
-        one.read(query("BEGIN"))
-        one.read(query("SELECT FROM held FOR UPDATE"))
+        one.ask(query("CREATE TABLE held AS SELECT 1 AS id, '' AS body"))
+        one.ask(query("BEGIN"))
+        one.ask(query("SELECT FROM held FOR UPDATE"))
         statement = query(f"UPDATE held SET body = '{'x' * 900_000}'")
         sent, is_enough = [0], threading.Event()
 
         def send() -> None:
             while not is_enough.is_set():
-                other.send_write(statement)
+                other.send(statement)
                 sent[0] += 1
 
         sending = threading.Thread(target=send)
@@ -94,7 +94,7 @@ def test_a_server_that_reads_nothing_for_seconds_is_not_lost(stage: Stage):
             before = sent[0]
             time.sleep(5)
         is_enough.set()
-        one.read(query("COMMIT"))
+        one.ask(query("COMMIT"))
         sending.join()
         told = [words(other.until_ready()) for _ in range(sent[0])]
         assert told == [["UPDATE 1", "I"]] * sent[0]

@@ -116,11 +116,11 @@ def test_pitfall_04_a_statement_never_runs_without_the_role_that_its_client_has_
     """The role is dropped before the proxy sets it again. The next statement must not run."""
     stage.server.sql("CREATE ROLE passing", "GRANT ALL ON t TO passing")
     with client(stage.port) as wire, driver(stage) as other:
-        assert wire.read(query("SET ROLE passing")) == ["SET", "I"]
+        assert wire.ask(query("SET ROLE passing")) == ["SET", "I"]
         other.execute("SELECT 1")
         stage.server.sql("DROP OWNED BY passing", "DROP ROLE passing")
         for _ in range(2):
-            assert wire.read(query("INSERT INTO t VALUES (404)")) == ["22023", "I"]
+            assert wire.ask(query("INSERT INTO t VALUES (404)")) == ["22023", "I"]
     assert stage.value("SELECT count(*) FROM t WHERE n = 404") == 0
 
 
@@ -143,16 +143,16 @@ def test_pitfall_05_a_transaction_that_the_server_gave_up_leaves_the_connection(
 def test_pitfall_07_who_listens_hears_and_nobody_else_does(stage: Stage):
     """Both clients share one server, so LISTEN must not pin it."""
     with client(stage.port) as wire, client(stage.port) as other:
-        assert wire.read(query("LISTEN news")) == ["LISTEN", "I"]
-        assert other.read(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
+        assert wire.ask(query("LISTEN news")) == ["LISTEN", "I"]
+        assert other.ask(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
         stage.server.sql("NOTIFY news, 'told'")
         tag, body = wire.next()
         assert (tag, body[4:]) == ("A", b"news\0told\0")
-        other.send_write(query("SELECT 2"))
+        other.send(query("SELECT 2"))
         assert "A" not in [tag for tag, _ in other.until_ready()]
-        assert wire.read(query("UNLISTEN news")) == ["UNLISTEN", "I"]
+        assert wire.ask(query("UNLISTEN news")) == ["UNLISTEN", "I"]
         stage.server.sql("NOTIFY news, 'leaked'")
-        wire.send_write(query("SELECT 3"))
+        wire.send(query("SELECT 3"))
         assert "A" not in [tag for tag, _ in wire.until_ready()]
 
 
@@ -172,22 +172,22 @@ def test_pitfall_08_each_client_keeps_its_own_name(stage: Stage):
 def test_pitfall_09_nobody_binds_what_another_client_has_prepared(stage: Stage):
     with client(stage.port) as one, client(stage.port) as two:
         secret = parse("SELECT 'secret'", "mine") + bind("mine") + execute() + SYNC
-        assert "secret" in one.read(secret)
+        assert "secret" in one.ask(secret)
         for guess in (
             "mine",
             *(f"fm_{number:x}_{round:x}" for number in range(9) for round in range(4)),
         ):
-            assert two.read(bind(guess), execute(), SYNC) == ["26000", "I"], guess
+            assert two.ask(bind(guess), execute(), SYNC) == ["26000", "I"], guess
 
 
 def test_pitfall_10_a_statement_that_could_no_longer_be_parsed_can_be_deallocated(stage: Stage):
     stage.server.sql("CREATE TABLE brief (n int)")
     with client(stage.port) as one, client(stage.port) as two:
-        assert one.read(parse("SELECT n FROM brief", "s"), SYNC) == ["1", "I"]
-        assert two.read(query("DEALLOCATE ALL")) == ["DEALLOCATE ALL", "I"]
+        assert one.ask(parse("SELECT n FROM brief", "s"), SYNC) == ["1", "I"]
+        assert two.ask(query("DEALLOCATE ALL")) == ["DEALLOCATE ALL", "I"]
         stage.server.sql("DROP TABLE brief")
-        assert one.read(query("DEALLOCATE s")) == ["DEALLOCATE", "I"]
-        assert one.read(bind("s"), SYNC) == ["26000", "I"]
+        assert one.ask(query("DEALLOCATE s")) == ["DEALLOCATE", "I"]
+        assert one.ask(bind("s"), SYNC) == ["26000", "I"]
 
 
 def test_pitfall_12_a_plan_that_has_gone_stale_is_parsed_anew(stage: Stage):
@@ -195,58 +195,58 @@ def test_pitfall_12_a_plan_that_has_gone_stale_is_parsed_anew(stage: Stage):
         portal = frame(b"D", b"P\0")
         use = bind("s") + portal + execute() + SYNC
         stage.server.sql("INSERT INTO shape VALUES (1)")
-        assert wire.read(parse("SELECT * FROM shape", "s"), SYNC) == ["1", "I"]
-        assert wire.read(use) == ["2", "T", "1", "SELECT 1", "I"]
+        assert wire.ask(parse("SELECT * FROM shape", "s"), SYNC) == ["1", "I"]
+        assert wire.ask(use) == ["2", "T", "1", "SELECT 1", "I"]
         stage.server.sql("ALTER TABLE shape ADD COLUMN m int DEFAULT 2")
-        assert wire.read(use) == ["2", "T", "1,2", "SELECT 1", "I"]
-        assert wire.read(query("BEGIN")) == ["BEGIN", "T"]
-        assert wire.read(use) == ["2", "T", "1,2", "SELECT 1", "T"]
+        assert wire.ask(use) == ["2", "T", "1,2", "SELECT 1", "I"]
+        assert wire.ask(query("BEGIN")) == ["BEGIN", "T"]
+        assert wire.ask(use) == ["2", "T", "1,2", "SELECT 1", "T"]
         stage.server.sql("SET lock_timeout = '5s'")
-        assert wire.read(query("ALTER TABLE shape ADD COLUMN o int DEFAULT 3")) == [
+        assert wire.ask(query("ALTER TABLE shape ADD COLUMN o int DEFAULT 3")) == [
             "ALTER TABLE",
             "T",
         ]
-        assert wire.read(use) == ["0A000", "E"], "a transaction is never sent once more"
-        assert wire.read(query("ROLLBACK")) == ["ROLLBACK", "I"]
-        assert wire.read(use) == ["2", "T", "1,2", "SELECT 1", "I"]
+        assert wire.ask(use) == ["0A000", "E"], "a transaction is never sent once more"
+        assert wire.ask(query("ROLLBACK")) == ["ROLLBACK", "I"]
+        assert wire.ask(use) == ["2", "T", "1,2", "SELECT 1", "I"]
 
 
 def test_pitfall_12_who_goes_by_an_old_description_hears_that_it_is_old(stage: Stage):
     with client(stage.port) as wire:
         stage.server.sql("CREATE TABLE reshaped (n int)", "INSERT INTO reshaped VALUES (1)")
-        assert wire.read(parse("SELECT * FROM reshaped", "s"), SYNC) == ["1", "I"]
+        assert wire.ask(parse("SELECT * FROM reshaped", "s"), SYNC) == ["1", "I"]
         blind = bind("s") + execute() + SYNC
-        assert wire.read(blind) == ["2", "1", "SELECT 1", "I"]
+        assert wire.ask(blind) == ["2", "1", "SELECT 1", "I"]
         stage.server.sql("ALTER TABLE reshaped ALTER n TYPE text")
-        assert wire.read(blind) == ["0A000", "I"], "it would take a text for a number"
+        assert wire.ask(blind) == ["0A000", "I"], "it would take a text for a number"
         again = parse("SELECT * FROM reshaped", "t") + bind("t") + execute() + SYNC
-        assert wire.read(again) == ["1", "2", "1", "SELECT 1", "I"]
+        assert wire.ask(again) == ["1", "2", "1", "SELECT 1", "I"]
 
 
 def test_pitfall_14_the_unnamed_statement_is_the_clients_own(stage: Stage):
     with client(stage.port) as one:
-        assert one.read(parse("SELECT 'one'"), SYNC) == ["1", "I"]
+        assert one.ask(parse("SELECT 'one'"), SYNC) == ["1", "I"]
         with client(stage.port) as two:
-            assert two.read(describe(), SYNC) == ["26000", "I"], "it has prepared nothing"
-            assert two.read(bind(), execute(), SYNC) == ["26000", "I"]
+            assert two.ask(describe(), SYNC) == ["26000", "I"], "it has prepared nothing"
+            assert two.ask(bind(), execute(), SYNC) == ["26000", "I"]
         with client(stage.port) as two:
-            assert two.read(extended("SELECT 'two'")) == ["1", "2", "two", "SELECT 1", "I"]
-        assert one.read(bind(), execute(), SYNC) == ["2", "one", "SELECT 1", "I"]
+            assert two.ask(extended("SELECT 'two'")) == ["1", "2", "two", "SELECT 1", "I"]
+        assert one.ask(bind(), execute(), SYNC) == ["2", "one", "SELECT 1", "I"]
 
 
 def test_pitfall_15_a_flush_is_answered_at_once_and_keeps_the_server(stage: Stage):
     with client(stage.port) as wire:
-        wire.send_write(parse("SELECT 1"), FLUSH)
+        wire.send(parse("SELECT 1"), FLUSH)
         assert wire.next() == ("1", b"")
-        wire.send_write(bind(), execute(), FLUSH)
+        wire.send(bind(), execute(), FLUSH)
         assert [wire.next()[0] for _ in range(3)] == ["2", "D", "C"]
-        assert wire.read(SYNC) == ["I"]
+        assert wire.ask(SYNC) == ["I"]
 
 
 def test_pitfall_16_a_pipeline_with_an_error_in_the_middle_comes_out_even(stage: Stage):
     with client(stage.port) as wire:
-        wire.send_write(extended("SELECT 1"), extended("SELECT 1/0"), extended("SELECT 3"))
-        rounds = [wire.read() for _ in range(3)]
+        wire.send(extended("SELECT 1"), extended("SELECT 1/0"), extended("SELECT 3"))
+        rounds = [wire.ask() for _ in range(3)]
         assert rounds[0] == ["1", "2", "1", "SELECT 1", "I"]
         assert rounds[1][-2:] == ["22012", "I"]
         assert rounds[2] == ["1", "2", "3", "SELECT 1", "I"]
@@ -255,16 +255,16 @@ def test_pitfall_16_a_pipeline_with_an_error_in_the_middle_comes_out_even(stage:
 def test_pitfall_17_a_close_that_an_error_has_dropped_leaves_its_name(stage: Stage):
     closes = frame(b"C", b"Ss\0")
     with client(stage.port) as wire:
-        assert wire.read(parse("SELECT 'kept'", "s"), SYNC) == ["1", "I"]
+        assert wire.ask(parse("SELECT 'kept'", "s"), SYNC) == ["1", "I"]
         use = bind("s") + execute() + SYNC
         for wrong in (parse("selct"), parse("SELECT 1/0") + bind() + execute()):
-            assert wire.read(wrong, closes, SYNC)[-1] == "I"
-            assert wire.read(use) == ["2", "kept", "SELECT 1", "I"]
-            assert wire.read(parse("SELECT 2", "s"), SYNC) == ["42P05", "I"], "it is taken"
+            assert wire.ask(wrong, closes, SYNC)[-1] == "I"
+            assert wire.ask(use) == ["2", "kept", "SELECT 1", "I"]
+            assert wire.ask(parse("SELECT 2", "s"), SYNC) == ["42P05", "I"], "it is taken"
         replaced = closes + parse("SELECT 'other'", "s")
-        assert wire.read(replaced, use) == ["3", "1", "2", "other", "SELECT 1", "I"]
-        assert wire.read(closes, bind("s"), SYNC) == ["3", "26000", "I"]
-        assert wire.read(use) == ["26000", "I"], "that Close came before the error"
+        assert wire.ask(replaced, use) == ["3", "1", "2", "other", "SELECT 1", "I"]
+        assert wire.ask(closes, bind("s"), SYNC) == ["3", "26000", "I"]
+        assert wire.ask(use) == ["26000", "I"], "that Close came before the error"
 
 
 def test_pitfall_17_every_close_has_its_turn(stage: Stage):
@@ -272,20 +272,20 @@ def test_pitfall_17_every_close_has_its_turn(stage: Stage):
     portal, unnamed, named = (frame(b"C", body) for body in (b"P\0", b"S\0", b"Ss\0"))
     with client(stage.port) as wire:
         group = parse("SELECT 'mine'", "s") + bind("s") + portal + unnamed
-        assert wire.read(group, named, SYNC) == ["1", "2", "3", "3", "3", "I"]
-        assert wire.read(bind("s"), SYNC) == ["26000", "I"]
-        assert wire.read(group, parse("selct"), named, SYNC) == ["1", "2", "3", "3", "42601", "I"]
-        assert wire.read(bind("s"), execute(), SYNC) == ["2", "mine", "SELECT 1", "I"]
+        assert wire.ask(group, named, SYNC) == ["1", "2", "3", "3", "3", "I"]
+        assert wire.ask(bind("s"), SYNC) == ["26000", "I"]
+        assert wire.ask(group, parse("selct"), named, SYNC) == ["1", "2", "3", "3", "42601", "I"]
+        assert wire.ask(bind("s"), execute(), SYNC) == ["2", "mine", "SELECT 1", "I"]
 
 
 def test_pitfall_18_a_portal_that_is_suspended_goes_on_at_its_server(stage: Stage):
     with client(stage.port) as wire:
-        wire.read(query("BEGIN"))
+        wire.ask(query("BEGIN"))
         first = parse("SELECT generate_series(1, 3)") + bind() + execute(2) + FLUSH
-        wire.send_write(first)
+        wire.send(first)
         assert [wire.next()[0] for _ in range(5)] == ["1", "2", "D", "D", "s"]
-        assert wire.read(execute(2), SYNC) == ["3", "SELECT 1", "T"]
-        wire.read(query("ROLLBACK"))
+        assert wire.ask(execute(2), SYNC) == ["3", "SELECT 1", "T"]
+        wire.ask(query("ROLLBACK"))
 
 
 def test_pitfall_21_a_begin_is_never_put_off(stage: Stage):
@@ -342,21 +342,21 @@ def _is_cancelled(connection: psycopg.Connection[tuple[object, ...]]) -> None:
 def test_pitfall_28_29_30_what_comes_before_the_login_is_answered_in_turn(stage: Stage):
     with socket.create_connection((HOST, stage.port), timeout=WAIT_S) as connection:
         wire = Wire(connection)
-        wire.send_write(struct.pack("!II", 8, 80877104))
+        wire.send(struct.pack("!II", 8, 80877104))
         assert connection.recv(1) == b"N"
-        wire.send_write(struct.pack("!II", 8, 80877103))
+        wire.send(struct.pack("!II", 8, 80877103))
         assert connection.recv(1) == b"N"
         grease = startup(**{"_pq_.test_protocol_negotiation": ""})
-        wire.send_write(grease[:4] + struct.pack("!I", 0x0003270F) + grease[8:])
+        wire.send(grease[:4] + struct.pack("!I", 0x0003270F) + grease[8:])
         told = wire.until_ready()
         assert [tag for tag, _ in told].count("v") == 1
-        assert wire.read(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
+        assert wire.ask(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
 
 
 def test_pitfall_35_start_up_options_are_settings(stage: Stage):
     with client(stage.port, options=r"-c search_path=a,b -c app.x=1+1\ 2") as wire:
-        assert wire.read(query("SHOW search_path"))[1] == "a,b"
-        assert wire.read(query("SHOW app.x"))[1] == "1+1 2"
+        assert wire.ask(query("SHOW search_path"))[1] == "a,b"
+        assert wire.ask(query("SHOW app.x"))[1] == "1+1 2"
 
 
 # ------------------------------------------------------------------ flow
@@ -365,7 +365,7 @@ def test_pitfall_35_start_up_options_are_settings(stage: Stage):
 def test_pitfall_41_what_a_lost_client_ran_is_stopped(stage: Stage):
     with client(stage.port) as wire:
         abandoned = "SELECT pg_sleep(600) AS abandoned"
-        wire.send_write(query(abandoned))
+        wire.send(query(abandoned))
         until_blocking(lambda: stage.running(abandoned), "it runs", equals=1)
     until_blocking(lambda: stage.running(abandoned), "it is stopped", equals=0)
     with driver(stage) as connection:
@@ -379,30 +379,30 @@ def test_pitfall_41_what_a_client_says_before_it_leaves_is_carried_out(stage: St
     for number in range(20):
         with client(stage.port) as wire:
             # Get a server first: a client that leaves while it waits for one has sent nothing.
-            assert wire.read(query("SELECT 1"))[1] == "1"
+            assert wire.ask(query("SELECT 1"))[1] == "1"
             said, sent_s = query(f"INSERT INTO last_words VALUES ({number})"), time.monotonic()
-            wire.send_write(said + goodbye if number % 2 else said)
+            wire.send(said + goodbye if number % 2 else said)
         # This client gets the pool's only server after the INSERT has ended.
         with client(stage.port) as wire:
-            found = wire.read(query(f"SELECT count(*) FROM last_words WHERE said = {number}"))[1]
+            found = wire.ask(query(f"SELECT count(*) FROM last_words WHERE said = {number}"))[1]
         assert found == "1" or time.monotonic() - sent_s >= 1, number
 
 
 @also_timed(6)
 def test_pitfall_04_a_server_that_never_takes_the_settings_holds_nobody_for_ever(stage: Stage, limit_s: float):
     with client(stage.port) as wire:
-        pid = int(wire.read(query("SELECT pg_backend_pid()"))[1])
+        pid = int(wire.ask(query("SELECT pg_backend_pid()"))[1])
     os.kill(pid, signal.SIGSTOP)
     try:
         with client(stage.port, timezone="Asia/Tokyo") as wire:
             with reloaded(stage.proxy, times={"hold_for_s": 1, "query_wait_s": 1}):
                 began_s = time.monotonic()
-                told = wire.read(query("SHOW timezone"))
+                told = wire.ask(query("SHOW timezone"))
             assert told[0][:2] in ("57", "08")
             assert told[1] == "I"
             assert time.monotonic() - began_s < limit_s
             os.kill(pid, signal.SIGCONT)
-            assert wire.read(query("SHOW timezone"))[1] == "Asia/Tokyo", "by another server"
+            assert wire.ask(query("SHOW timezone"))[1] == "Asia/Tokyo", "by another server"
     finally:
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGCONT)
@@ -414,7 +414,7 @@ def test_pitfall_11_a_statement_means_what_its_own_clients_settings_make_of_it(s
     zones = {"UTC": 1704067200, "Asia/Tokyo": 1704067200 - 9 * 3600}
 
     def run(wire: Wire, sql: str, name: str = "s") -> str:
-        return wire.read(parse(sql, name), bind(name), execute(), SYNC)[2]
+        return wire.ask(parse(sql, name), bind(name), execute(), SYNC)[2]
 
     for zone, expected in zones.items():
         with client(stage.port, timezone=zone) as wire:
@@ -423,21 +423,21 @@ def test_pitfall_11_a_statement_means_what_its_own_clients_settings_make_of_it(s
         with client(stage.port, datestyle=style) as wire:
             assert run(wire, day) == month, style
     with client(stage.port, timezone="UTC") as wire:
-        wire.read(query("BEGIN"))
-        wire.read(query("SET LOCAL timezone TO 'Asia/Tokyo'"))
+        wire.ask(query("BEGIN"))
+        wire.ask(query("SET LOCAL timezone TO 'Asia/Tokyo'"))
         assert run(wire, instant) == str(zones["Asia/Tokyo"])
-        wire.read(query("COMMIT"))
+        wire.ask(query("COMMIT"))
         assert run(wire, instant, "t") == str(zones["UTC"])
         # A prepared statement keeps the meaning that it had when parsed, as without a proxy.
-        wire.read(query("SET timezone TO 'Asia/Tokyo'"))
-        assert wire.read(bind("t"), execute(), SYNC)[1] == str(zones["UTC"])
+        wire.ask(query("SET timezone TO 'Asia/Tokyo'"))
+        assert wire.ask(bind("t"), execute(), SYNC)[1] == str(zones["UTC"])
         # Another server must parse it again, with the meaning that its client's settings give it.
-        pid = wire.read(query("SELECT pg_backend_pid()"))[1]
+        pid = wire.ask(query("SELECT pg_backend_pid()"))[1]
         stage.value("SELECT pg_terminate_backend(%s::int)", pid)
         # A statement that reaches a terminating backend would fail, as without a proxy.
         there = "SELECT count(*) FROM pg_stat_activity WHERE pid = %s::int"
         until_blocking(lambda: int(stage.value(there, pid)), "that server has ended", equals=0)
-        assert wire.read(bind("t"), execute(), SYNC)[1] == str(zones["Asia/Tokyo"])
+        assert wire.ask(bind("t"), execute(), SYNC)[1] == str(zones["Asia/Tokyo"])
     with client(stage.port, timezone="UTC") as wire:
         assert run(wire, instant) == str(zones["UTC"]), "and nobody else takes it for theirs"
     for encoding, length in {"LATIN1": "2", "UTF8": "1"}.items():
@@ -448,14 +448,14 @@ def test_pitfall_11_a_statement_means_what_its_own_clients_settings_make_of_it(s
 def test_pitfall_43_a_copy_that_fails_is_answered_as_by_postgres(stage: Stage):
     def told(port: int, table: str) -> list[list[str]]:
         with client(port) as wire:
-            wire.send_write(parse(f"COPY {table} FROM STDIN"), bind(), execute(), SYNC)
+            wire.send(parse(f"COPY {table} FROM STDIN"), bind(), execute(), SYNC)
             assert [wire.next()[0] for _ in range(3)] == ["1", "2", "G"]
-            wire.send_write(frame(b"d", b"bad\n"))
+            wire.send(frame(b"d", b"bad\n"))
             assert wire.next()[0] == "E"
             # A driver that has not read the error yet sends CopyDone and Sync.
-            wire.send_write(frame(b"c"), SYNC)
+            wire.send(frame(b"c"), SYNC)
             answered = words(wire.until_ready())
-            return [answered, wire.read(query("SELECT 42"))]
+            return [answered, wire.ask(query("SELECT 42"))]
 
     assert told(stage.port, "t") == told(stage.server.port, "t")
     assert told(stage.port, "t")[1][1] == "42"
@@ -464,11 +464,11 @@ def test_pitfall_43_a_copy_that_fails_is_answered_as_by_postgres(stage: Stage):
 def test_pitfall_43_a_sync_behind_a_simple_copy_shifts_no_answer(stage: Stage):
     def told(port: int) -> list[list[str]]:
         with client(port) as wire:
-            wire.send_write(query("COPY t FROM STDIN"), SYNC)
+            wire.send(query("COPY t FROM STDIN"), SYNC)
             assert wire.next()[0] == "G"
-            wire.send_write(frame(b"d", b"1072\n"), frame(b"c"))
+            wire.send(frame(b"d", b"1072\n"), frame(b"c"))
             copied = words(wire.until_ready())
-            return [copied, *(wire.read(query(f"SELECT {number}")) for number in (101, 102))]
+            return [copied, *(wire.ask(query(f"SELECT {number}")) for number in (101, 102))]
 
     assert told(stage.port) == told(stage.server.port)
     assert told(stage.port)[2][1] == "102"
@@ -476,18 +476,18 @@ def test_pitfall_43_a_sync_behind_a_simple_copy_shifts_no_answer(stage: Stage):
 
 def test_pitfall_43_a_copy_that_is_left_in_the_middle_leaves_nothing(stage: Stage):
     with client(stage.port) as wire:
-        wire.send_write(query("COPY t FROM STDIN"))
+        wire.send(query("COPY t FROM STDIN"))
         assert wire.next()[0] == "G"
-        wire.send_write(frame(b"d", b"77\n"), FLUSH, SYNC, frame(b"d", b"78\n")[:6])
+        wire.send(frame(b"d", b"77\n"), FLUSH, SYNC, frame(b"d", b"78\n")[:6])
     with client(stage.port) as wire:
-        assert wire.read(query("SELECT count(*) FROM t WHERE n > 70 AND n < 80"))[1] == "0"
-        wire.send_write(query("COPY t FROM STDIN"), frame(b"d", b"71\n"), SYNC, frame(b"c"))
+        assert wire.ask(query("SELECT count(*) FROM t WHERE n > 70 AND n < 80"))[1] == "0"
+        wire.send(query("COPY t FROM STDIN"), frame(b"d", b"71\n"), SYNC, frame(b"c"))
         assert [tag for tag, _ in wire.until_ready()] == ["G", "C", "Z"]
 
 
 def test_pitfall_44_who_replicates_has_a_server_of_its_own(stage: Stage):
     with client(stage.port, replication="database") as wire:
-        told = wire.read(query("IDENTIFY_SYSTEM"))
+        told = wire.ask(query("IDENTIFY_SYSTEM"))
         assert told[-2:] == ["IDENTIFY_SYSTEM", "I"]
         with driver(stage) as connection:
             assert connection.execute("SELECT 1").fetchone() == (1,), "it takes none of the pool"
@@ -495,7 +495,7 @@ def test_pitfall_44_who_replicates_has_a_server_of_its_own(stage: Stage):
 
 def test_pitfall_46_a_notice_comes_through_and_is_no_answer(stage: Stage):
     with client(stage.port) as wire:
-        wire.send_write(query("DO $$ BEGIN RAISE NOTICE 'hear'; END $$"))
+        wire.send(query("DO $$ BEGIN RAISE NOTICE 'hear'; END $$"))
         assert [tag for tag, _ in wire.until_ready()] == ["N", "C", "Z"]
 
 
@@ -504,9 +504,9 @@ def test_pitfall_46_who_wants_no_warnings_hears_none_and_is_told_of_an_unconfirm
 ):
     warns = "DO $$ BEGIN RAISE WARNING 'hear'; END $$"
     with client(stage.port) as wire:
-        wire.read(query("SET client_min_messages = error"))
-        wire.read(query("SET synchronous_commit = on"))
-        wire.send_write(query(warns))
+        wire.ask(query("SET client_min_messages = error"))
+        wire.ask(query("SET synchronous_commit = on"))
+        wire.send(query(warns))
         assert [tag for tag, _ in wire.until_ready()] == ["C", "Z"]
         stage.server.sql("ALTER SYSTEM SET synchronous_standby_names = 'nobody'")
         stage.server.sql("SELECT pg_reload_conf()")
@@ -517,15 +517,15 @@ def test_pitfall_46_who_wants_no_warnings_hears_none_and_is_told_of_an_unconfirm
             # Commits use the value that the checkpointer has read,
             # and it reloads before a checkpoint.
             stage.server.sql("CHECKPOINT")
-            wire.send_write(query("CREATE TABLE unconfirmed ()"))
+            wire.send(query("CREATE TABLE unconfirmed ()"))
             until_blocking(lambda: stage.value(waits), "the commit waits", equals=1)
             stage.value(waits.replace("count(*)", "pg_cancel_backend(pid)"))
             assert words(wire.until_ready()) == ["08007", "I"]
         finally:
             stage.server.sql("ALTER SYSTEM RESET synchronous_standby_names")
             stage.server.sql("SELECT pg_reload_conf()")
-        wire.read(query("SET client_min_messages = warning"))
-        wire.send_write(query(warns))
+        wire.ask(query("SET client_min_messages = warning"))
+        wire.send(query(warns))
         assert [tag for tag, _ in wire.until_ready()] == ["N", "C", "Z"]
 
 
@@ -559,11 +559,11 @@ def test_pitfall_56_who_waits_and_gets_nothing_hears_why_and_stays(stage: Stage)
     with driver(stage) as holder, client(stage.port) as wire:
         holder.execute("BEGIN")
         with reloaded(stage.proxy, times={"query_wait_s": 1}):
-            wire.send_write(query("SELECT 1"))
+            wire.send(query("SELECT 1"))
             told = wire.until_ready()
         assert [tag for tag, _ in told][-2:] == ["E", "Z"]
         holder.execute("ROLLBACK")
-        assert wire.read(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
+        assert wire.ask(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
 
 
 @pytest.mark.parametrize("name", ["", "s"], ids=["unnamed", "named"])
@@ -571,9 +571,9 @@ def test_a_statement_prepared_by_a_flush_is_run_by_another_server_when_its_own_d
     """asyncpg prepares each new statement this way. An unexpected error ends its connection."""
     ours = "query = 'SELECT 7 AS n'"
     with client(stage.port) as wire:
-        wire.send_write(parse("SELECT 7 AS n", name), describe(name), FLUSH)
+        wire.send(parse("SELECT 7 AS n", name), describe(name), FLUSH)
         assert [wire.next()[0] for _ in range(3)] == ["1", "t", "T"]
         killed = f"SELECT count(pg_terminate_backend(pid, 5000)) FROM pg_stat_activity WHERE {ours}"
         assert stage.value(killed) == 1
-        assert wire.read(bind(name), execute(), SYNC) == ["2", "7", "SELECT 1", "I"]
-        assert wire.read(query("SELECT 8")) == ["T", "8", "SELECT 1", "I"]
+        assert wire.ask(bind(name), execute(), SYNC) == ["2", "7", "SELECT 1", "I"]
+        assert wire.ask(query("SELECT 8")) == ["T", "8", "SELECT 1", "I"]

@@ -75,8 +75,8 @@ def test_pitfall_10_deallocate_works_in_the_extended_protocol(stage: Stage, requ
 
     def answers(port: int) -> list[list[str]]:
         with client(port) as wire, client(port) as sharer, client(port) as stranger:
-            told = [sharer.read(prepares), *map(wire.read, [prepares, *requests, uses])]
-            return [*told, sharer.read(uses), stranger.read(uses)]
+            told = [sharer.ask(prepares), *map(wire.ask, [prepares, *requests, uses])]
+            return [*told, sharer.ask(uses), stranger.ask(uses)]
 
     assert answers(stage.proxy.port) == answers(stage.server.port)
 

@@ -33,8 +33,8 @@ def orphan(stage: Stage) -> Iterator[Wire]:
     """A client whose role was dropped."""
     stage.server.sql("DROP ROLE IF EXISTS gone", "CREATE ROLE gone")
     with client(stage.proxy.port) as wire:
-        assert wire.read(parse(WHO, "who"), SYNC) == ["1", "I"]
-        wire.read(query("SET DateStyle = 'SQL'; SET client_encoding = 'LATIN1'; SET ROLE gone"))
+        assert wire.ask(parse(WHO, "who"), SYNC) == ["1", "I"]
+        wire.ask(query("SET DateStyle = 'SQL'; SET client_encoding = 'LATIN1'; SET ROLE gone"))
         use_the_server(stage, "SET ROLE other")
         stage.server.sql("DROP ROLE gone")
         yield wire
@@ -42,12 +42,12 @@ def orphan(stage: Stage) -> Iterator[Wire]:
 
 def test_pitfall_04_no_statement_runs_without_a_role_that_was_dropped(stage: Stage, orphan: Wire):
     for request in (query(WHO), extended(WHO), bind("who") + execute() + SYNC, query(WHO)):
-        assert orphan.read(request) == ["22023", "I"]
-    assert orphan.read(query("SET ROLE nobody")) == ["22023", "I"]
-    assert orphan.read(query(f"RESET ALL; {WHO}")) == ["22023", "I"]
+        assert orphan.ask(request) == ["22023", "I"]
+    assert orphan.ask(query("SET ROLE nobody")) == ["22023", "I"]
+    assert orphan.ask(query(f"RESET ALL; {WHO}")) == ["22023", "I"]
     use_the_server(stage)
     stage.server.sql("CREATE ROLE gone")
-    assert orphan.read(query(WHO)) == ["T", "gone", "SELECT 1", "I"]
+    assert orphan.ask(query(WHO)) == ["T", "gone", "SELECT 1", "I"]
 
 
 @pytest.mark.parametrize(
@@ -61,16 +61,16 @@ def test_pitfall_04_no_statement_runs_without_a_role_that_was_dropped(stage: Sta
     ids=["reset", "discard", "set", "set_config"],
 )
 def test_pitfall_04_a_refused_setting_can_be_replaced(orphan: Wire, replaces: bytes, user: str):
-    orphan.send_write(replaces, query(WHO))
-    assert "22023" not in orphan.read()
-    assert orphan.read() == ["T", user, "SELECT 1", "I"]
-    assert orphan.read(extended(WHO)) == ["1", "2", user, "SELECT 1", "I"]
+    orphan.send(replaces, query(WHO))
+    assert "22023" not in orphan.ask()
+    assert orphan.ask() == ["T", user, "SELECT 1", "I"]
+    assert orphan.ask(extended(WHO)) == ["1", "2", user, "SELECT 1", "I"]
 
 
 def test_pitfall_04_a_rollback_brings_the_refused_setting_back(orphan: Wire):
     texts = ("BEGIN", "SAVEPOINT s", "SET ROLE other", WHO, "ROLLBACK TO s", WHO, "COMMIT", WHO)
-    orphan.send_write(*map(extended, texts))
-    told = [orphan.read() for _ in texts]
+    orphan.send(*map(extended, texts))
+    told = [orphan.ask() for _ in texts]
     assert told[3] == ["1", "2", "other", "SELECT 1", "T"]
     assert told[5:] == [["22023", "E"], ["1", "2", "ROLLBACK", "I"], ["22023", "I"]]
 
@@ -110,6 +110,6 @@ def test_pitfall_04_what_only_a_used_server_refuses_is_set_at_another(stage: Sta
 
 def test_a_wrong_value_of_the_login_ends_the_connection(stage: Stage):
     with client(stage.proxy.port, work_mem="much") as wire:
-        wire.send_write(query(WHO))
+        wire.send(query(WHO))
         assert words([wire.next()]) == ["22023"]
         assert wire.is_closed()

@@ -81,9 +81,9 @@ def test_pitfall_02_a_reset_goes_back_to_what_the_client_came_with(server: Serve
             assert has(one) == ("7MB",), end
         # A ROLLBACK that is pipelined behind the reset must not lose the startup setting.
         with client(made.port, work_mem="7MB") as wire:
-            wire.send_write(query("RESET ALL"), query("BEGIN"), query("ROLLBACK"))
-            assert [wire.read()[-1] for _ in range(3)] == ["I", "T", "I"]
-            assert "7MB" in wire.read(query("SHOW work_mem"))
+            wire.send(query("RESET ALL"), query("BEGIN"), query("ROLLBACK"))
+            assert [wire.ask()[-1] for _ in range(3)] == ["I", "T", "I"]
+            assert "7MB" in wire.ask(query("SHOW work_mem"))
         two = stack.enter_context(psycopg.connect(**connect, autocommit=True))
         assert has(two) == ("4MB",)
 
@@ -109,16 +109,16 @@ def test_pitfall_06_what_a_sequence_gave_is_told_to_nobody_else(server: Server):
     with ExitStack() as stack:
         made = stack.enter_context(front_of(server, "transaction", 1))
         one, two = (stack.enter_context(client(made.port)) for _ in range(2))
-        one.read(give)
-        assert one.read(last)[1] == "1", "nobody else had that server"
-        assert two.read(last) == ["T", "55000", "I"]
-        assert two.read(parse("SELECT currval('given_id_seq')", "s"), SYNC) == ["1", "I"]
-        one.read(give)
-        assert two.read(prepared)[-2:] == ["55000", "I"]
-        one.read(give)
-        two.send_write(query("BEGIN"), give, last, query("COMMIT"))
-        assert [two.read()[-2] for _ in range(4)] == ["BEGIN", "INSERT 0 1", "SELECT 1", "COMMIT"]
-        assert one.read(last)[1] == "55000", "it was another's since"
+        one.ask(give)
+        assert one.ask(last)[1] == "1", "nobody else had that server"
+        assert two.ask(last) == ["T", "55000", "I"]
+        assert two.ask(parse("SELECT currval('given_id_seq')", "s"), SYNC) == ["1", "I"]
+        one.ask(give)
+        assert two.ask(prepared)[-2:] == ["55000", "I"]
+        one.ask(give)
+        two.send(query("BEGIN"), give, last, query("COMMIT"))
+        assert [two.ask()[-2] for _ in range(4)] == ["BEGIN", "INSERT 0 1", "SELECT 1", "COMMIT"]
+        assert one.ask(last)[1] == "55000", "it was another's since"
 
 
 def test_pitfall_12_a_text_that_is_parsed_again_has_a_new_plan_at_every_server(server: Server):
@@ -129,15 +129,15 @@ def test_pitfall_12_a_text_that_is_parsed_again_has_a_new_plan_at_every_server(s
         server.sql("CREATE TABLE recast (n int)", "INSERT INTO recast VALUES (1)")
         blind = bind("s") + execute() + SYNC
         for wire in (one, two):
-            assert wire.read(parse("SELECT * FROM recast", "s"), SYNC) == ["1", "I"]
-            assert wire.read(blind) == ["2", "1", "SELECT 1", "I"]
+            assert wire.ask(parse("SELECT * FROM recast", "s"), SYNC) == ["1", "I"]
+            assert wire.ask(blind) == ["2", "1", "SELECT 1", "I"]
         server.sql("ALTER TABLE recast ALTER n TYPE text")
         for wire in (one, two):
-            assert wire.read(query("BEGIN")) == ["BEGIN", "T"]
-        assert one.read(blind) == ["0A000", "E"]
+            assert wire.ask(query("BEGIN")) == ["BEGIN", "T"]
+        assert one.ask(blind) == ["0A000", "E"]
         again = parse("SELECT * FROM recast", "t") + bind("t") + execute() + SYNC
-        assert two.read(again) == ["1", "2", "1", "SELECT 1", "T"]
-        assert two.read(blind) == ["0A000", "E"], "it goes by its old description"
+        assert two.ask(again) == ["1", "2", "1", "SELECT 1", "T"]
+        assert two.ask(blind) == ["0A000", "E"], "it goes by its old description"
 
 
 @pytest.mark.parametrize("mode", ["transaction", "session"])
@@ -154,7 +154,7 @@ def test_pitfall_23_who_cancels_hears_of_its_end_when_the_server_has_struck(mode
             if tag == "Q":
                 asked.set()
                 until_blocking(lambda: server.cancels, "its cancel arrived", equals=1)
-                wire.send_write(frame(b"C", b"SELECT 0\0"), READY_IDLE)
+                wire.send(frame(b"C", b"SELECT 0\0"), READY_IDLE)
 
     databases = {"*": {"pool_mode": mode, "pool_size": 1}}
     with before(works, databases=databases) as (made, server), ExitStack() as stack:
@@ -162,7 +162,7 @@ def test_pitfall_23_who_cancels_hears_of_its_end_when_the_server_has_struck(mode
         wire = raw(made, startup())
         stack.callback(wire.socket.close)
         key = next(body for tag, body in wire.until_ready() if tag == "K")
-        wire.send_write(query("SELECT 1"))
+        wire.send(query("SELECT 1"))
         assert asked.wait(WAIT_S)
         cancel = raw(made, struct.pack("!II", 8 + len(key), 80877102) + key)
         stack.callback(cancel.socket.close)
@@ -184,10 +184,10 @@ def test_who_asks_by_a_flush_is_answered_by_the_server_after_the_one_that_was_lo
             if tag == "H" and server.sessions == 1:
                 return
             if tag == "H":
-                wire.send_write(frame(b"1"), frame(b"t", bytes(2)), frame(b"n"))
+                wire.send(frame(b"1"), frame(b"t", bytes(2)), frame(b"n"))
 
     with before(describes) as (made, _), client(made.port) as wire:
-        wire.send_write(parse("SELECT 1", "s"), frame(b"D", b"Ss\0"), frame(b"H"))
+        wire.send(parse("SELECT 1", "s"), frame(b"D", b"Ss\0"), frame(b"H"))
         assert [wire.next()[0] for _ in range(3)] == ["1", "t", "n"]
 
 
@@ -201,7 +201,7 @@ def test_answers_that_wait_for_their_turn_do_not_pile_up():
 
     closes = frame(b"C", b"S" + b"x" * 9000 + b"\0") * 12_000
     with before(busy) as (made, _), client(made.port) as wire:
-        wire.send_write(query("SELECT pg_sleep(1000)"))
+        wire.send(query("SELECT pg_sleep(1000)"))
         wire.socket.settimeout(2)
         try:
             with pytest.raises(TimeoutError):
@@ -214,7 +214,7 @@ def test_many_answers_that_wait_come_all_the_same(server: Server):
     """More replies than the proxy queues wait behind one that the server sends only on a Flush."""
     count = 10_000
     with front_of(server, "transaction", 1) as made, client(made.port) as wire:
-        wire.send_write(parse("SELECT 1", "s"))
+        wire.send(parse("SELECT 1", "s"))
         sending = threading.Thread(target=wire.socket.sendall, args=(frame(b"C", b"Sother\0") * count + SYNC,))
         sending.start()
         tags = [tag for tag, _ in wire.until_ready()]
@@ -231,7 +231,7 @@ def test_each_outage_is_waited_for_with_all_the_patience_there_is(server: Server
         for _ in range(3):
             made.no_primary()
             time.sleep(0.1)
-            wire.send_write(query("SELECT 1"))
+            wire.send(query("SELECT 1"))
             time.sleep(0.8)
             made.primary("ams")
             assert words(wire.until_ready()) == ["T", "1", "SELECT 1", "I"]
@@ -244,10 +244,10 @@ def test_the_queue_of_a_full_pool_takes_nothing_from_the_patience_with_an_outage
     with front_of(server, "transaction", 1, times=PATIENCE) as made, ExitStack() as stack:
         one, other = (stack.enter_context(client(made.port)) for _ in range(2))
         direct = stack.enter_context(server.connect())
-        other.read(query("BEGIN"))
-        one.send_write(query(read))
+        other.ask(query("BEGIN"))
+        one.send(query(read))
         time.sleep(2.5)
-        other.read(query("COMMIT"))
+        other.ask(query("COMMIT"))
         until_blocking(lambda: direct.execute(runs.encode()).fetchone() == (1,), "it runs")
         made.primary("ams")
         assert words(one.until_ready()) == ["T", "3000000", "SELECT 1", "I"]

@@ -87,7 +87,7 @@ def latin1(sql: str) -> bytes:
 
 def answer(wire: Wire, request: bytes) -> list[bytes | str]:
     """Send the request. Return its rows as bytes, and its error codes as text."""
-    wire.send_write(request)
+    wire.send(request)
     replies = wire.until_ready()
     return [body if tag == "D" else fields(body)["C"] for tag, body in replies if tag in "DE"]
 
@@ -104,7 +104,7 @@ class Shop:
     def interrupt(self) -> None:
         """Takes the only server. Fails if another client is pinned to it."""
         sets = query("SET app.tenant = 'neighbour'; SET work_mem = '9MB'")
-        assert self.neighbour.read(sets) == ["SET", "SET", "I"]
+        assert self.neighbour.ask(sets) == ["SET", "SET", "I"]
 
     def compare(self, *requests: bytes, pooled: bool, **startup: str) -> None:
         """Sends the requests directly and through the proxy, then compares what both see."""
@@ -140,7 +140,7 @@ def samples_of(direct: Wire, oid: int, form: int) -> Iterator[Value]:
 
 
 def every_type(direct: Wire, form: int) -> Iterator[tuple[str, Value]]:
-    rows = direct.read(query(TYPES))[1:-2]
+    rows = direct.ask(query(TYPES))[1:-2]
     assert len(rows) > 140
     for oid, name, has_binary in (row.split(",") for row in rows):
         if name.startswith(WITHOUT_INPUT) or (form == BINARY and has_binary == "f"):
@@ -250,10 +250,10 @@ def test_a_setting_is_exact_or_pins_its_client(shop: Shop, case: str) -> None:
 
 def test_null_restores_the_value_of_the_startup_packet(shop: Shop) -> None:
     with client(shop.stage.proxy.port, **LOGIN, options="-c app.tenant=7") as proxied:
-        proxied.read(tenant("$1", Value(b"12")))
-        proxied.read(tenant("$1", Value(None)))
+        proxied.ask(tenant("$1", Value(b"12")))
+        proxied.ask(tenant("$1", Value(None)))
         shop.interrupt()
-        assert proxied.read(query("SELECT tenant FROM orders")) == ["T", "7", "SELECT 1", "I"]
+        assert proxied.ask(query("SELECT tenant FROM orders")) == ["T", "7", "SELECT 1", "I"]
 
 
 def test_a_character_that_ends_in_a_backslash_is_kept(shop: Shop) -> None:
@@ -268,5 +268,5 @@ def test_the_same_bytes_in_two_encodings_are_two_tenants(shop: Shop) -> None:
     ):
         assert answer(french, sets) == answer(russian, sets)
         rows = query("SELECT ascii(tenant) FROM orders")
-        assert french.read(rows)[1] == str(ord("é"))
-        assert russian.read(rows)[1] == str(ord("й"))
+        assert french.ask(rows)[1] == str(ord("é"))
+        assert russian.ask(rows)[1] == str(ord("й"))

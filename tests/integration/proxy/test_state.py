@@ -241,8 +241,8 @@ def test_who_prepares_after_a_migration_has_a_plan_from_after_it(stage: Stage, i
         migration = stack.enter_context(stage.connect() if is_seen else stage.server.connect())
         migration.execute("DROP TABLE IF EXISTS moved")
         migration.execute("CREATE TABLE moved AS SELECT 1 AS n")
-        assert old.read(parse(text, "s"), SYNC) == ["1", "I"]
-        assert old.read(blind)[-1] == "I"
+        assert old.ask(parse(text, "s"), SYNC) == ["1", "I"]
+        assert old.ask(blind)[-1] == "I"
         migration.execute("ALTER TABLE moved ALTER n TYPE text")
         # The statistics show a session's changes to tables when it ends, or a second later.
         pid = migration.info.backend_pid
@@ -251,10 +251,10 @@ def test_who_prepares_after_a_migration_has_a_plan_from_after_it(stage: Stage, i
         until_blocking(lambda: stage.sql(there), "its session has ended", equals=0)
         # The new version of the application connects after the migration.
         new = stack.enter_context(client(stage.proxy.port))
-        assert new.read(query("BEGIN")) == ["BEGIN", "T"]
-        assert new.read(parse(text, "s") + describe("s") + SYNC)[-1] == "T"
-        assert new.read(blind) == ["2", "1", "SELECT 1", "T"]
-        assert new.read(query("COMMIT")) == ["COMMIT", "I"]
+        assert new.ask(query("BEGIN")) == ["BEGIN", "T"]
+        assert new.ask(parse(text, "s") + describe("s") + SYNC)[-1] == "T"
+        assert new.ask(blind) == ["2", "1", "SELECT 1", "T"]
+        assert new.ask(query("COMMIT")) == ["COMMIT", "I"]
 
 
 def test_a_function_that_keeps_something_keeps_its_server(stage: Stage):

@@ -26,7 +26,7 @@ def ended_with(stage: Stage, *statements: str) -> str:
     """Run the statements and stay idle. Return the code of the error that disconnects us."""
     with client(stage.proxy.port) as wire:
         for statement in statements:
-            wire.read(query(statement))
+            wire.ask(query(statement))
         with reloaded(stage.proxy, times=TIMES):
             tag, body = wire.next()
         assert tag == "E"
@@ -58,7 +58,7 @@ def test_a_statement_that_takes_too_long_is_cancelled_and_the_client_stays():
 def test_limits_of_time_come_with_a_reload(stage: Stage):
     asleep = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
     with client(stage.proxy.port) as wire, stage.console() as console:
-        wire.send_write(query("SELECT pg_sleep(600)"))
+        wire.send(query("SELECT pg_sleep(600)"))
         # PostgreSQL ignores a cancel request for a statement that it has not read yet.
         until_blocking(lambda: stage.sql(asleep), "it runs", equals=1)
         with reloaded(stage.proxy, times={"query_s": 0.2}):
@@ -73,18 +73,18 @@ def test_pitfall_05_an_expired_transaction_timeout_has_postgres_own_code(flavour
     with staged(bin_dir=FLAVOURS[flavour].bin_dir) as new, new.console() as console:
         begins = query("BEGIN; SET LOCAL transaction_timeout = '500ms'")
         with client(new.proxy.port) as idle:
-            idle.read(begins)
+            idle.ask(begins)
             until_blocking(
                 lambda: [row["state"] for row in console("SHOW SERVERS")],
                 "the proxy has lost that server",
                 holds=lambda states: "active" not in states,
             )
-            assert idle.read(query("SELECT 1")) == ["25P04", "E"]
-            assert idle.read(query("ROLLBACK")) == ["ROLLBACK", "I"]
-            assert idle.read(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
+            assert idle.ask(query("SELECT 1")) == ["25P04", "E"]
+            assert idle.ask(query("ROLLBACK")) == ["ROLLBACK", "I"]
+            assert idle.ask(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
         for sql in ("SELECT pg_sleep(600)", "CREATE TEMP TABLE pins ()"):
             with client(new.proxy.port) as wire:
-                wire.send_write(query(f"BEGIN; SET LOCAL transaction_timeout = '500ms'; {sql}"))
+                wire.send(query(f"BEGIN; SET LOCAL transaction_timeout = '500ms'; {sql}"))
                 while (told := wire.next())[0] != "E":
                     continue
                 assert fields(told[1])["C"] == "25P04"

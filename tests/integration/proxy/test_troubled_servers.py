@@ -36,18 +36,18 @@ def test_a_server_that_is_stopped_at_once_raises_no_doubt_about_a_commit(answere
         while True:
             tag, _body = wire.next()
             if tag == "Q" and server.sessions == 1:
-                wire.send_write(DONE if answered else b"", warning(b"quickdie"))
+                wire.send(DONE if answered else b"", warning(b"quickdie"))
                 # Stay open, so that the next COMMIT comes before the close, as on a busy machine.
                 if answered:
                     wire.is_closed()
                 return
             if tag == "Q":
-                wire.send_write(DONE)
+                wire.send(DONE)
 
     with before(after_catalog(brief)) as (made, _), client(made.port) as wire:
         read_catalog(wire)
         for tags in ("CZ" if answered else "EZ", "CZ"):
-            wire.send_write(query("COMMIT"))
+            wire.send(query("COMMIT"))
             assert "".join(tag for tag, _ in wire.until_ready()) == tags
 
 
@@ -55,10 +55,10 @@ def test_a_warning_that_somebody_raises_in_the_same_words_is_passed_on():
     def loud(wire: Wire, _: Sham) -> None:
         while True:
             if wire.next()[0] == "Q":
-                wire.send_write(warning(b"exec_stmt_raise"), DONE)
+                wire.send(warning(b"exec_stmt_raise"), DONE)
 
     with before(loud) as (made, _), client(made.port) as wire:
-        wire.send_write(query("COMMIT"))
+        wire.send(query("COMMIT"))
         assert "".join(tag for tag, _ in wire.until_ready()) == "NCZ"
 
 
@@ -68,7 +68,7 @@ def test_a_server_that_is_busy_gets_the_time_that_it_needs_for_a_login():
     def works(wire: Wire, _: Sham) -> None:
         while True:
             if wire.next()[0] == "Q":
-                wire.send_write(DONE)
+                wire.send(DONE)
 
     times = PATIENT | {"server_connect_s": 0.2}
     with before(works, times=times) as (made, server):
@@ -78,4 +78,4 @@ def test_a_server_that_is_busy_gets_the_time_that_it_needs_for_a_login():
             until_blocking(lambda: server.sessions > 1, "the proxy has given up its first login")
             server.hesitates_s = 1.0
             wire.until_ready()
-            assert wire.read(query("COMMIT")) == ["COMMIT", "I"]
+            assert wire.ask(query("COMMIT")) == ["COMMIT", "I"]

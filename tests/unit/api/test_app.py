@@ -63,10 +63,10 @@ class Api:
         self.store = MemoryStore(MemoryCluster())
         self.app: ASGIApp = make_app(self.face, self.store, "main", AccessControl(TOKEN, NAMES, apps=APPS))
 
-    async def forward_get(self, path: str, query: str = "") -> Reply:
+    async def get(self, path: str, query: str = "") -> Reply:
         return await call(self.app, "GET", path, query=query)
 
-    async def forward_post(self, path: str, body: object = None) -> Reply:
+    async def post(self, path: str, body: object = None) -> Reply:
         return await call(self.app, "POST", path, body, certificate="operator")
 
     async def requests(self) -> list[tuple[str, ClusterRequest]]:
@@ -92,48 +92,48 @@ class Api:
     ],
 )
 async def test_a_healthy_cluster_answers_load_balancers(me: str, path: str, status: int) -> None:
-    reply = await Api(Face(view(me))).forward_get(path)
+    reply = await Api(Face(view(me))).get(path)
     assert reply.status == status
     assert reply.json["ok"] is (status == 200)
     assert reply.json["node"] == me
 
 
 async def test_the_primary_says_its_term() -> None:
-    assert (await Api().forward_get("/primary")).json["term"] == 4
+    assert (await Api().get("/primary")).json["term"] == 4
 
 
 async def test_a_permission_that_has_ended_since_the_last_look_has_ended() -> None:
     short = view(fence=replace(view().fence, deadline_s=NOW_S + 0.1))
-    assert (await Api(Face(short)).forward_get("/primary")).status == 503
+    assert (await Api(Face(short)).get("/primary")).status == 503
 
 
 @pytest.mark.parametrize("path", ["/primary", "/replica", "/health"])
 async def test_an_agent_that_stands_still_is_not_believed(path: str) -> None:
-    reply = await Api(Face(now=NOW_S + 3.5)).forward_get(path)
+    reply = await Api(Face(now=NOW_S + 3.5)).get(path)
     assert reply.status == 503
     assert reply.json["error"]["code"] == "FM510"
 
 
 @pytest.mark.parametrize("path", ["/primary", "/replica", "/health", "/status"])
 async def test_an_agent_that_has_not_looked_yet_says_so(path: str) -> None:
-    reply = await Api(Face(view=None)).forward_get(path)
+    reply = await Api(Face(view=None)).get(path)
     assert (reply.status, reply.json["error"]["code"]) == (503, "FM510")
 
 
 @pytest.mark.parametrize(("limit", "status"), [("999", 503), ("1000", 200)])
 async def test_a_replica_is_only_near_enough_within_the_limit(limit: str, status: int) -> None:
-    reply = await Api(Face(view("fra"))).forward_get("/replica", f"lag={limit}")
+    reply = await Api(Face(view("fra"))).get("/replica", f"lag={limit}")
     assert (reply.status, reply.json["lag_bytes"]) == (status, 1000)
 
 
 @pytest.mark.parametrize("limit", ["x", "-1", "1.5", "", "9" * 30, "٣"])
 async def test_a_limit_that_is_no_number_is_refused(limit: str) -> None:
-    reply = await Api(Face(view("fra"))).forward_get("/replica", f"lag={quote(limit)}")
+    reply = await Api(Face(view("fra"))).get("/replica", f"lag={quote(limit)}")
     assert (reply.status, reply.json["error"]["code"]) == (400, "FM502")
 
 
 async def test_a_sick_node_says_why() -> None:
-    down = await Api(Face(view(server=PostgresView(PostgresRunState.STOPPED)))).forward_get("/health")
+    down = await Api(Face(view(server=PostgresView(PostgresRunState.STOPPED)))).get("/health")
     assert (down.status, down.json["reason"]) == (503, "ams leads, but its PostgreSQL is stopped")
 
 
@@ -145,7 +145,7 @@ async def test_a_load_balancer_may_ask_with_head() -> None:
 
 
 async def test_status_shows_the_whole_cluster() -> None:
-    status = (await Api(Face(view("wit"))).forward_get("/status")).json
+    status = (await Api(Face(view("wit"))).get("/status")).json
     assert status["node"] == "wit"
     assert status["state"]["leader"] == status["writes"] == "ams"
     assert status["reads"] == ["fra"]
@@ -157,37 +157,37 @@ async def test_status_shows_the_whole_cluster() -> None:
 
 
 async def test_status_knows_what_was_never_said() -> None:
-    status = (await Api(Face(view(store=store(seen(member("ams")))))).forward_get("/status")).json
+    status = (await Api(Face(view(store=store(seen(member("ams")))))).get("/status")).json
     fra = status["nodes"][1]
     assert (fra["role"], fra["run"], fra["heard"]) == ("unknown", None, False)
 
 
 async def test_status_counts_the_silence_of_a_node() -> None:
     quiet = store(seen(member("ams")), seen(member("fra"), 9.8))
-    fra = (await Api(Face(view(store=quiet))).forward_get("/status")).json["nodes"][1]
+    fra = (await Api(Face(view(store=quiet))).get("/status")).json["nodes"][1]
     assert (fra["silent_s"], fra["heard"]) == (10.0, False)
 
 
 async def test_status_does_not_invent_how_long_a_node_was_silent_before_it_looked() -> None:
     old = store(replace(seen(member("fra")), changed_s=-1e9))
-    fra = (await Api(Face(view(store=old))).forward_get("/status")).json["nodes"][1]
+    fra = (await Api(Face(view(store=old))).get("/status")).json["nodes"][1]
     assert (fra["silent_s"], fra["heard"]) == (None, False)
 
 
 async def test_status_shows_how_far_a_standby_is_behind() -> None:
     behind = member("fra", position=Lsn(int(member("ams").position) - 4096))
     about = store(seen(member("ams")), seen(behind))
-    nodes = (await Api(Face(view(store=about))).forward_get("/status")).json["nodes"]
+    nodes = (await Api(Face(view(store=about))).get("/status")).json["nodes"]
     assert [each["lag_bytes"] for each in nodes] == [None, 4096, None]
 
 
 async def test_status_shows_a_cluster_that_is_not_there_yet() -> None:
-    status = (await Api(Face(view(store=store(state=None)))).forward_get("/status")).json
+    status = (await Api(Face(view(store=store(state=None)))).get("/status")).json
     assert (status["state"], status["writes"]) == (None, None)
 
 
 async def test_status_is_answered_although_the_loop_stands_still() -> None:
-    assert (await Api(Face(now=NOW_S + 60)).forward_get("/status")).json["age_s"] == 60.0
+    assert (await Api(Face(now=NOW_S + 60)).get("/status")).json["age_s"] == 60.0
 
 
 # ------------------------------------------------------------------------- why and history
@@ -201,7 +201,7 @@ async def test_why_tells_the_last_decisions_in_words() -> None:
             summarize_decision(WALL_S, decision, ("FM200: no",)),
         )
     )
-    (last,) = (await Api(face).forward_get("/why", "count=1")).json
+    (last,) = (await Api(face).get("/why", "count=1")).json
     assert last["why"] == "because"
     assert last["did"] == [
         "promote PostgreSQL to the primary of term 5: FAILED: FM200: no",
@@ -215,7 +215,7 @@ async def test_history_is_in_the_order_of_terms() -> None:
         entry = LeaderChange(term, "ams", "fra", "a reason", WALL_S, Lsn(77))
         put = Put(keys.term_history("main", term), codec.dump(entry))
         await api.store.commit((), (put,))
-    reply = await api.forward_get("/history", "count=2")
+    reply = await api.get("/history", "count=2")
     assert [each["term"] for each in reply.json] == [10, 11]
 
 
@@ -223,7 +223,7 @@ async def test_history_is_in_the_order_of_terms() -> None:
 async def test_a_silent_store_is_an_error_that_may_pass(path: str) -> None:
     api = Api()
     await api.store.close()
-    reply = await api.forward_get(path)
+    reply = await api.get(path)
     assert (reply.status, reply.json["error"]["retry"]) == (503, True)
 
 
@@ -308,8 +308,8 @@ async def test_no_header_can_pretend_to_a_certificate() -> None:
 
 async def test_a_backup_is_asked_of_the_steward_which_has_not_answered_yet() -> None:
     api = Api()
-    assert (await api.forward_post("/backups", {"full": "yes"})).status == 400
-    reply = await api.forward_post("/backups", {"full": True})
+    assert (await api.post("/backups", {"full": "yes"})).status == 400
+    reply = await api.post("/backups", {"full": True})
     assert reply.status == 202
     (entry,) = (await api.store.read(keys.steward_prefix("main"))).entries.values()
     wish = codec.load(BackupRequest, entry.value)
@@ -321,7 +321,7 @@ async def test_a_backup_is_asked_of_the_steward_which_has_not_answered_yet() -> 
 @pytest.mark.parametrize("path", [each for each in POSTS if each not in OF_STEWARDS])
 async def test_a_verb_is_written_down_for_the_node_it_concerns(path: str) -> None:
     api = Api()
-    reply = await api.forward_post(path, BODIES.get(path))
+    reply = await api.post(path, BODIES.get(path))
     assert reply.status == 202
     ((key, request),) = await api.requests()
     assert request.kind == path[1:]
@@ -334,7 +334,7 @@ async def test_a_verb_is_written_down_for_the_node_it_concerns(path: str) -> Non
 
 async def test_a_pause_says_until_when() -> None:
     api = Api()
-    await api.forward_post("/pause", {"for_s": 600})
+    await api.post("/pause", {"for_s": 600})
     ((_, request),) = await api.requests()
     assert request.until_wall_s == WALL_S + 600
 
@@ -360,7 +360,7 @@ async def test_a_pause_says_until_when() -> None:
 )
 async def test_a_wrong_wish_is_refused_in_words(path: str, body: object, sentence: str) -> None:
     api = Api()
-    reply = await api.forward_post(path, body)
+    reply = await api.post(path, body)
     assert (reply.status, reply.json["error"]["code"]) == (400, "FM502")
     assert sentence in reply.json["error"]["message"]
     assert await api.requests() == []
@@ -368,8 +368,8 @@ async def test_a_wrong_wish_is_refused_in_words(path: str, body: object, sentenc
 
 async def test_one_wish_of_a_kind_is_open_at_a_time() -> None:
     api = Api()
-    await api.forward_post("/switchover", {"to": "fra"})
-    reply = await api.forward_post("/switchover", {"to": "ams"})
+    await api.post("/switchover", {"to": "fra"})
+    reply = await api.post("/switchover", {"to": "ams"})
     assert (reply.status, reply.json["error"]["code"]) == (409, "FM503")
     assert "a switchover of fra requested by operator" in reply.json["error"]["message"]
     assert len(await api.requests()) == 1
@@ -377,7 +377,7 @@ async def test_one_wish_of_a_kind_is_open_at_a_time() -> None:
 
 async def test_two_nodes_may_be_restarted_one_cannot_twice() -> None:
     api = Api()
-    statuses = [(await api.forward_post("/restart", {"node": n})).status for n in ("ams", "fra", "fra")]
+    statuses = [(await api.post("/restart", {"node": n})).status for n in ("ams", "fra", "fra")]
     assert statuses == [202, 202, 409]
 
 
@@ -385,24 +385,24 @@ async def test_an_expired_wish_makes_way() -> None:
     api = Api()
     old = ClusterRequest("old", RequestKind.RESUME, None, "somebody", WALL_S - 1)
     await api.store.commit((), (Put(keys.request("main", "resume"), codec.dump(old)),))
-    reply = await api.forward_post("/resume")
+    reply = await api.post("/resume")
     assert reply.status == 202
     assert [request.id for _, request in await api.requests()] == [reply.json["id"]]
 
 
 async def test_how_a_wish_stands_can_be_asked() -> None:
     api = Api()
-    wish = (await api.forward_post("/restart", {"node": "fra"})).json["id"]
-    assert (await api.forward_get(f"/requests/{wish}")).json["open"] is True
+    wish = (await api.post("/restart", {"node": "fra"})).json["id"]
+    assert (await api.get(f"/requests/{wish}")).json["open"] is True
     outcome = RequestOutcome(wish, RequestKind.RESTART, "fra", True, "restarted", WALL_S + 2)
     put = Put(keys.request_outcome("main", "restart", "fra"), codec.dump(outcome))
     await api.store.commit((), (put,))
-    ended = (await api.forward_get(f"/requests/{wish}")).json
+    ended = (await api.get(f"/requests/{wish}")).json
     assert (ended["open"], ended["ok"], ended["why"]) == (False, True, "restarted")
 
 
 async def test_a_wish_that_nobody_knows_is_not_found() -> None:
-    reply = await Api().forward_get("/requests/nothing")
+    reply = await Api().get("/requests/nothing")
     assert (reply.status, reply.json["error"]["code"]) == (404, "FM504")
 
 
@@ -410,17 +410,17 @@ async def test_a_wish_that_nobody_knows_is_not_found() -> None:
 
 
 async def test_an_unknown_path_is_an_error_like_the_others() -> None:
-    reply = await Api().forward_get("/nothing")
+    reply = await Api().get("/nothing")
     assert (reply.status, reply.json["error"]["code"]) == (404, "FM502")
 
 
 async def test_a_wrong_method_names_the_right_ones() -> None:
-    reply = await Api().forward_get("/switchover")
+    reply = await Api().get("/switchover")
     assert (reply.status, reply.headers["allow"]) == (405, "POST")
 
 
 async def test_the_description_names_every_endpoint_and_every_model_it_uses() -> None:
-    document = (await Api().forward_get("/openapi.json")).json
+    document = (await Api().get("/openapi.json")).json
     described = {(m.upper(), path) for path, ms in document["paths"].items() for m in ms}
     assert described == {(each.method, each.path) for each in ENDPOINTS}
     schemas = document["components"]["schemas"]
@@ -431,13 +431,13 @@ async def test_the_description_names_every_endpoint_and_every_model_it_uses() ->
 
 
 async def test_the_page_lists_every_endpoint() -> None:
-    page = (await Api().forward_get("/")).body.decode()
+    page = (await Api().get("/")).body.decode()
     assert all(each.path in page for each in ENDPOINTS)
 
 
 async def test_the_state_of_a_paused_cluster_is_plain_in_status() -> None:
     paused = store(state=replace(STATE, pause=ClusterPause(WALL_S + 60, "operator")))
-    state = (await Api(Face(view(store=paused))).forward_get("/status")).json["state"]
+    state = (await Api(Face(view(store=paused))).get("/status")).json["state"]
     assert (state["paused_by"], state["paused_until_wall_s"]) == ("operator", WALL_S + 60)
 
 
@@ -494,7 +494,7 @@ async def test_with_the_token_any_content_type_will_do_for_no_browser_sends_one(
 
 async def test_a_stranger_reads_neither_people_nor_missing_updates() -> None:
     api = Api()
-    assert [(await api.forward_get(each)).status for each in ("/alerts", "/readings")] == [403, 403]
+    assert [(await api.get(each)).status for each in ("/alerts", "/readings")] == [403, 403]
     assert (await call(api.app, "GET", "/alerts", certificate="web")).status == 200
 
 
@@ -507,11 +507,11 @@ async def test_the_limits_say_how_long_the_api_has_been_running() -> None:
 
 async def test_only_an_alert_that_exists_can_be_acknowledged() -> None:
     api = Api()
-    assert (await api.forward_post("/alerts/acknowledge", {"alert": "A1"})).status == 404
+    assert (await api.post("/alerts/acknowledge", {"alert": "A1"})).status == 404
     signal = AlertSignal("FM652", "", AlertLevel.ALARM, "Nothing can be saved.", "why", "flightmode why")
     book = apply_signals(AlertBook(), (signal,), WALL_S)
     await api.store.commit((), (Put(keys.duty_report("main", "alerts"), codec.dump(book)),))
-    assert (await api.forward_post("/alerts/acknowledge", {"alert": "fm652"})).json == {"id": "A1"}
+    assert (await api.post("/alerts/acknowledge", {"alert": "fm652"})).json == {"id": "A1"}
     entry = (await api.store.read(keys.duty_request("main", "alerts"))).entries
     (wish,) = (codec.load(Acknowledgement, each.value) for each in entry.values())
     assert (wish.alert, wish.by) == ("A1", "operator")
@@ -519,12 +519,12 @@ async def test_only_an_alert_that_exists_can_be_acknowledged() -> None:
 
 async def test_a_flight_lasts_until_the_landing() -> None:
     api = Api()
-    assert (await api.forward_post("/land")).status == 404
-    assert (await api.forward_post("/fly", {"until_wall_s": WALL_S + 60})).status == 202
+    assert (await api.post("/land")).status == 404
+    assert (await api.post("/fly", {"until_wall_s": WALL_S + 60})).status == 202
     flight = (await call(api.app, "GET", "/alerts", certificate="ams")).json["flight"]
     assert (flight["by"], flight["landed_wall_s"]) == ("operator", None)
-    assert (await api.forward_post("/land")).json["landed_wall_s"] == WALL_S
-    assert (await api.forward_post("/land")).status == 404
+    assert (await api.post("/land")).json["landed_wall_s"] == WALL_S
+    assert (await api.post("/land")).status == 404
 
 
 @pytest.mark.parametrize(
@@ -577,8 +577,8 @@ async def test_what_people_asked_for_is_kept_under_their_names() -> None:
     app = make_app(api.face, api.store, "main", AccessControl(TOKEN, NAMES, frozenset(("deputy.anna",))))
     await call(app, "POST", "/restart", {"node": "fra"}, certificate="deputy.anna")
     await call(app, "POST", "/failover", {"to": "fra"}, certificate="deputy.anna")
-    await api.forward_post("/pause", {"for_s": 60})
-    assert (await api.forward_get("/deeds")).status == 403
+    await api.post("/pause", {"for_s": 60})
+    assert (await api.get("/deeds")).status == 403
     deeds = (await call(app, "GET", "/deeds", certificate="deputy.anna")).json
     told = [(each["who"], each["what"]) for each in deeds]
     assert told == [("deputy.anna", "restart fra"), ("operator", "pause")]

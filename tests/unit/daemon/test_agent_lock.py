@@ -15,8 +15,8 @@ from tests.wait import WAIT_S
 OTHER = """
 import signal, sys, time
 from pathlib import Path
-from flightmode.daemon.agent_lock import Turn
-turn = Turn(Path(sys.argv[1]))
+from flightmode.daemon.agent_lock import AgentLock
+turn = AgentLock(Path(sys.argv[1]))
 print(*(getattr(turn, name)() for name in sys.argv[2:]), flush=True)
 signal.pause()
 """
@@ -37,13 +37,13 @@ def another(home: Path, *takes: str) -> Iterator[subprocess.Popen[str]]:
 
 def test_the_turn_is_one_process_s_and_goes_with_it(tmp_path: Path) -> None:
     with AgentLock(tmp_path) as mine:
-        with another(tmp_path, "take"):
+        with another(tmp_path, "try_acquire"):
             assert not mine.try_acquire()
         assert mine.try_acquire()
 
 
 async def test_who_waits_has_the_turn_when_the_other_one_crashes(tmp_path: Path) -> None:
-    with AgentLock(tmp_path) as mine, another(tmp_path, "take") as agent:
+    with AgentLock(tmp_path) as mine, another(tmp_path, "try_acquire") as agent:
         waiting = asyncio.create_task(mine.acquire())
         await asyncio.sleep(0.05)
         assert not waiting.done()
@@ -53,7 +53,7 @@ async def test_who_waits_has_the_turn_when_the_other_one_crashes(tmp_path: Path)
 
 
 def test_a_stand_in_is_told_to_end(tmp_path: Path) -> None:
-    with AgentLock(tmp_path) as mine, another(tmp_path, "stand_in", "take") as stand_in:
+    with AgentLock(tmp_path) as mine, another(tmp_path, "register_stand_in", "try_acquire") as stand_in:
         assert mine.has_stand_in()
         mine.stop_stand_in()
         assert stand_in.wait(timeout=WAIT_S) == -15
@@ -62,7 +62,7 @@ def test_a_stand_in_is_told_to_end(tmp_path: Path) -> None:
 
 
 def test_an_agent_is_never_told_to_end(tmp_path: Path) -> None:
-    with AgentLock(tmp_path) as mine, another(tmp_path, "take") as agent:
+    with AgentLock(tmp_path) as mine, another(tmp_path, "try_acquire") as agent:
         assert not mine.has_stand_in()
         mine.stop_stand_in()
         with pytest.raises(subprocess.TimeoutExpired):
@@ -70,5 +70,5 @@ def test_an_agent_is_never_told_to_end(tmp_path: Path) -> None:
 
 
 def test_two_do_not_stand_in(tmp_path: Path) -> None:
-    with AgentLock(tmp_path) as mine, another(tmp_path, "stand_in"):
+    with AgentLock(tmp_path) as mine, another(tmp_path, "register_stand_in"):
         assert not mine.register_stand_in()

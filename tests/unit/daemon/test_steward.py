@@ -60,14 +60,14 @@ host = "10.0.0.9"
 """
 BEGINS = """
 import json, os, pickle, sys
-from flightmode.daemon.skip_rich_import import colourless
+from flightmode.daemon.skip_rich_import import hide_rich_module
 config, node = pickle.load(sys.stdin.buffer)
-with colourless():
-    from flightmode.daemon.json_logging import log_as_json
-    from flightmode.daemon.steward import duties_of
-log_as_json()
+with hide_rich_module():
+    from flightmode.daemon.json_logging import configure_json_logging
+    from flightmode.daemon.steward import build_duties
+configure_json_logging()
 from simulator.memory.store import MemoryCluster, MemoryStore
-duties = [duty.name for duty in duties_of(config, node, MemoryStore(MemoryCluster()))]
+duties = [duty.name for duty in build_duties(config, node, MemoryStore(MemoryCluster()))]
 with open("/proc/self/statm") as file:
     mb = int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 1e6
 print(json.dumps({"duties": duties, "mb": mb, "modules": list(sys.modules)}))

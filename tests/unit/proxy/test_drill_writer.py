@@ -52,7 +52,7 @@ class World:
             await self.follow.poll_orders()
         return self.heard
 
-    async def fetch_acks(self, after_s: float, failure: Exception | None = None) -> None:
+    async def answers(self, after_s: float, failure: Exception | None = None) -> None:
         await until(lambda: self.is_waiting)
         self.now_s += after_s
         self.outcomes.put_nowait(failure)
@@ -99,19 +99,19 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
 
 async def test_it_measures_the_pause_and_the_errors_and_finds_a_lost_row(world: World) -> None:
     assert await world.report() == WriterReport(process="p1")
-    await world.fetch_acks(9, ServerRefusedConnection("no table yet"))
+    await world.answers(9, ServerRefusedConnection("no table yet"))
     assert (await world.report()).problem == "no table yet"
-    await world.fetch_acks(9)
+    await world.answers(9)
     assert await world.report() == WriterReport("d1", "p1", writes=1)
-    await world.fetch_acks(2, ServerRefusedConnection("lost\nmore"))
-    await world.fetch_acks(1)
+    await world.answers(2, ServerRefusedConnection("lost\nmore"))
+    await world.answers(1)
     assert await world.report() == WriterReport("d1", "p1", 2, 1, 3.0, problem="lost")
     await until(lambda: world.is_waiting)
     world.now_s += 4
     assert (await world.report(COUNT)).pause_s == 4.0, "a wait that still lasts"
     world.rows.remove(2)
     world.is_readable = False
-    await world.fetch_acks(0)
+    await world.answers(0)
     unread = await until(lambda: world.report(COUNT), holds=lambda r: "read back" in r.problem)
     assert unread.rows_lost is None
     world.is_readable, world.now_s = True, world.now_s + 30
@@ -123,12 +123,12 @@ async def test_a_stored_row_without_an_acknowledgement_does_not_hide_a_lost_one(
     world: World,
 ) -> None:
     await world.report()
-    await world.fetch_acks(0)
-    await world.fetch_acks(0, ServerRefusedConnection("the answer was lost"))
+    await world.answers(0)
+    await world.answers(0, ServerRefusedConnection("the answer was lost"))
     await until(lambda: world.is_waiting)
     await world.report(COUNT)
     world.rows = {2}
-    await world.fetch_acks(0)
+    await world.answers(0)
     last = await until(lambda: world.report(COUNT), holds=lambda r: r.rows_lost is not None)
     assert (last.writes, last.rows_lost) == (2, 1)
     await world.report(WriterOrders())
@@ -139,7 +139,7 @@ async def test_it_stops_and_cleans_up_at_the_deadline_and_does_not_begin_again(
     world: World,
 ) -> None:
     await world.report()
-    await world.fetch_acks(59)
+    await world.answers(59)
     assert (await world.report(None)).writes == 1
     world.now_s += 1
     assert await world.report(None) == WriterReport(process="p1")
@@ -160,7 +160,7 @@ async def test_its_own_trouble_is_only_reported(world: World) -> None:
     world.refusal = None
     assert (await world.report()).problem == "not served"
     with capture_logs():
-        await world.fetch_acks(0, ZeroDivisionError())
+        await world.answers(0, ZeroDivisionError())
         await until(world.report, holds=lambda seen: "internal error" in seen.problem)
 
 

@@ -34,5 +34,5 @@ class DashboardRoutes:
             if self._handlers is None:
                 # In a thread, because proxies must not wait for the imports.
                 module = await asyncio.to_thread(importlib.import_module, f"{__package__}.handlers")
-                self._handlers = module.Handlers(self._means)
+                self._handlers = module.DashboardHandlers(self._means)
         return self._handlers

@@ -87,12 +87,12 @@ class Pair:
         """
         try:
             for piece in pieces(turn):
-                self.direct.wire.send_write(piece)
+                self.direct.wire.send(piece)
             self.direct.hear_all()
         except ConnectionError as error:
             raise Void from error
         for piece in pieces(turn):
-            self.proxied.wire.send_write(piece)
+            self.proxied.wire.send(piece)
         self.proxied.hear_up_to(self.direct.heard)
         self.keeps |= any(said.pins for said in turn)
         ends = [said for said in turn if said.raw[:1] not in b"Hdcf"]
@@ -104,9 +104,9 @@ class Pair:
 
         Raises TimeoutError or ConnectionError.
         """
-        self.direct.wire.send_write(ENDING)
+        self.direct.wire.send(ENDING)
         self.direct.hear_out("over")
-        self.proxied.wire.send_write(ENDING)
+        self.proxied.wire.send(ENDING)
         self.proxied.hear_out("over")
 
     @property

@@ -30,7 +30,7 @@ class Talk:
         self.settings: dict[str, str] = {}
         self.is_ready = False
         """Whether the last message was ReadyForQuery, outside a transaction."""
-        self.wire.send_write(startup(**came_with))
+        self.wire.send(startup(**came_with))
         for message in self.wire.until_ready():
             self._keep(message)
         self.heard.clear()
@@ -82,7 +82,7 @@ class Direct(Talk):
         connection = socket.socket(socket.AF_UNIX)
         connection.connect(str(file))
         super().__init__(connection, **came_with)
-        self.wire.send_write(query("SELECT pg_backend_pid()"))
+        self.wire.send(query("SELECT pg_backend_pid()"))
         pid = words(self.wire.until_ready())[1]
         self._state = Path(f"/proc/{pid}/stat")
 

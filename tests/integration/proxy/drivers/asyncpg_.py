@@ -18,7 +18,7 @@ async def visit(client: Any, number: int) -> None:
         assert len([row async for row in client.cursor("SELECT generate_series(1, 50)")]) == 50
     await client.copy_records_to_table("seen", records=[("asyncpg", number)])
     try:
-        await client.fetch_segment("SELECT 1 / 0")
+        await client.fetch("SELECT 1 / 0")
     except asyncpg.DivisionByZeroError:
         assert await client.fetchval("SELECT current_setting('app.client')") == str(number)
 

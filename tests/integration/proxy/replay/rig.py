@@ -85,10 +85,10 @@ def first(server: Server, sql: str) -> Any:
 def say(wire: Wire, *statements: str) -> list[str]:
     """Send one query after the other, and return the last answer. The others must succeed."""
     for statement in statements[:-1]:
-        wire.send_write(query(statement))
+        wire.send(query(statement))
         told = wire.until_ready()
         assert "E" not in dict(told), (statement, told)
-    return wire.read(query(statements[-1]))
+    return wire.ask(query(statements[-1]))
 
 
 class Rig:

@@ -137,7 +137,7 @@ def test_a_pipeline_inside_a_transaction_gets_each_answer_once(rig: Rig) -> None
     with rig.wire() as wire:
         say(wire, "BEGIN")
         rig.link.lose(Loss(TEA, "answered", passes=lambda answer: answer[:30]))
-        wire.send_write(extended(ORDER), extended("SELECT 7"), query("SELECT 8"))
+        wire.send(extended(ORDER), extended("SELECT 7"), query("SELECT 8"))
         assert [words(wire.until_ready())[-3:] for _ in range(3)] == [
             ["2", "INSERT 0 1", "T"],
             ["7", "SELECT 1", "T"],

@@ -58,7 +58,7 @@ def test_a_commit_that_has_happened_is_found(rig: Rig, ask: Ask) -> None:
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER)
         rig.link.lose(Loss(b"COMMIT", "answered"))
-        assert wire.read(ask("COMMIT"))[-2:] == COMMITTED
+        assert wire.ask(ask("COMMIT"))[-2:] == COMMITTED
         assert (rig.orders(), rig.runs()) == (1, 1)
         assert say(wire, "SELECT count(*) FROM orders") == ["T", "1", "SELECT 1", "I"]
 
@@ -68,7 +68,7 @@ def test_a_commit_that_never_arrived_is_not_taken_for_the_one_before(rig: Rig, a
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER, "COMMIT", "BEGIN", ORDER)
         rig.link.lose(Loss(b"COMMIT", "unsent"))
-        assert wire.read(ask("COMMIT"))[-2:] == COMMITTED
+        assert wire.ask(ask("COMMIT"))[-2:] == COMMITTED
         assert (rig.orders(), rig.runs()) == (2, 3)
 
 
@@ -86,7 +86,7 @@ def test_the_same_token_under_another_origin_is_not_the_commit(rig: Rig) -> None
 def test_a_lone_write_that_never_arrived_runs_once(rig: Rig, ask: Ask) -> None:
     with rig.wire() as wire:
         rig.link.lose(Loss(TEA, "unsent"))
-        assert wire.read(ask(ORDER))[-2:] == INSERTED
+        assert wire.ask(ask(ORDER))[-2:] == INSERTED
         assert (rig.orders(), rig.runs()) == (1, 1)
 
 
@@ -94,7 +94,7 @@ def test_a_lone_write_that_never_arrived_runs_once(rig: Rig, ask: Ask) -> None:
 def test_a_lone_write_that_has_committed_gets_its_own_answer(rig: Rig, ask: Ask) -> None:
     with rig.wire() as wire:
         rig.link.lose(Loss(TEA, "answered", passes=all_but_ready))
-        assert wire.read(ask(f"{ORDER} RETURNING id, run"))[-3:] == ["1,1", *INSERTED]
+        assert wire.ask(ask(f"{ORDER} RETURNING id, run"))[-3:] == ["1,1", *INSERTED]
         assert (rig.orders(), rig.runs()) == (1, 1)
 
 
@@ -208,7 +208,7 @@ def test_a_commit_that_is_still_running_happens_once(rig: Rig) -> None:
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER)
         rig.link.lose(Loss(b"COMMIT", "running", rig.until_at_gate, lingers=True))
-        wire.send_write(query("COMMIT"))
+        wire.send(query("COMMIT"))
         until_blocking(rig.runs, "the transaction has run again", equals=2)
         rig.open_gate()
         assert (words(wire.until_ready()), rig.orders()) == (COMMITTED, 1)
@@ -252,7 +252,7 @@ def test_a_commit_that_waits_for_its_standby_is_not_acknowledged_early(rig: Rig)
         say(wire, "BEGIN", ORDER)
         with standby_away(rig):
             rig.link.lose(Loss(b"COMMIT", "running", lambda: rig.until_backends(WAITING)))
-            wire.send_write(query("COMMIT"))
+            wire.send(query("COMMIT"))
             until_blocking(lambda: rig.backends(FENCING) or rig.runs() > 1, "the proxy has acted")
             assert (rig.backends(WAITING), rig.orders(), rig.runs()) == (1, 0, 1)
             assert not has_answer(wire)
@@ -266,7 +266,7 @@ def test_a_found_commit_is_acknowledged_only_once_the_standby_has_it(rig: Rig) -
         say(wire, "BEGIN", ORDER)
         with standby_away(rig):
             rig.link.lose(Loss(b"COMMIT", "answered"))
-            wire.send_write(query("COMMIT"))
+            wire.send(query("COMMIT"))
             until_blocking(lambda: rig.backends(WAITING) or has_answer(wire), "the proxy has acted")
             assert not has_answer(wire)
         assert (words(wire.until_ready()), rig.orders(), rig.runs()) == (COMMITTED, 1, 1)
@@ -285,7 +285,7 @@ def test_a_role_that_wants_no_warnings_is_told_of_an_unconfirmed_commit(rig: Rig
     with rig.wire() as wire:
         say(wire, "SELECT 1", *statements[:-1])
         with standby_away(rig):
-            wire.send_write(query(statements[-1]))
+            wire.send(query(statements[-1]))
             rig.until_backends(WAITING)
             rig.server.sql(f"SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE {WAITING}")
             assert words(wire.until_ready()) == UNKNOWN
@@ -327,7 +327,7 @@ def test_a_backend_that_drops_temporary_tables_does_not_commit_the_token(rig: Ri
 def test_a_write_that_is_pipelined_behind_a_lone_write(rig: Rig, when: str, ask: Ask) -> None:
     with rig.wire() as wire:
         rig.link.lose(Loss(TEA, when, passes=all_but_ready))
-        wire.send_write(ask(ORDER), ask(ORDER.replace("tea", "jam")))
+        wire.send(ask(ORDER), ask(ORDER.replace("tea", "jam")))
         for item in ("tea", "jam"):
             answer = words(wire.until_ready())[-2:]
             stored = rig.value(f"SELECT count(*) FROM orders WHERE item = '{item}'")

@@ -136,7 +136,7 @@ def test_a_statement_that_waits_while_a_slot_is_created_is_not_skipped(rig: Rig,
     write = "INSERT INTO orders (run) SELECT gate()"
     rig.close_gate()
     with rig.wire() as wire, ThreadPoolExecutor(1) as thread:
-        wire.send_write(query(f"DO $$BEGIN {write}; END$$" if kind == "do" else write))
+        wire.send(query(f"DO $$BEGIN {write}; END$$" if kind == "do" else write))
         rig.until_at_gate()
         slot = thread.submit(rig.server.sql, SLOT)
         waits = "wait_event = 'transactionid'"

@@ -68,9 +68,9 @@ def test_a_statement_that_uses_a_file_of_the_server(rig: Rig, statement: str) ->
 def test_a_copy_from_the_client(rig: Rig) -> None:
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER)
-        wire.send_write(query("COPY orders (item) FROM STDIN"))
+        wire.send(query("COPY orders (item) FROM STDIN"))
         assert wire.next()[0] == "G"
-        assert wire.read(frame(b"d", b"jam\n"), frame(b"c")) == ["COPY 1", "T"]
+        assert wire.ask(frame(b"d", b"jam\n"), frame(b"c")) == ["COPY 1", "T"]
         rig.link.cut()
         assert (say(wire, "SELECT 1"), rig.runs()) == (["40001", "E"], 1)
 
@@ -91,7 +91,7 @@ def test_a_session_with_state_on_its_server(rig: Rig, statement: str, is_before:
     with rig.wire() as wire:
         say(wire, *([statement, "BEGIN"] if is_before else ["BEGIN", statement]), ORDER)
         rig.link.cut()
-        wire.send_write(query("SELECT 1"))
+        wire.send(query("SELECT 1"))
         assert wire.next()[0] == "E"
         assert (rig.orders(), rig.runs()) == (0, 1)
 
@@ -100,7 +100,7 @@ def test_a_listen_inside_the_transaction(rig: Rig) -> None:
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER, "LISTEN news")
         rig.link.cut()
-        wire.send_write(query("SELECT 1"))
+        wire.send(query("SELECT 1"))
         assert wire.next()[0] == "E"
         assert (rig.orders(), rig.runs()) == (0, 1)
 

@@ -193,7 +193,7 @@ def test_a_cursor_shows_no_later_commit(rig: Rig, is_portal: bool) -> None:
     with rig.wire() as wire:
         say(wire, "BEGIN")
         if is_portal:
-            wire.read(parse("TABLE mutex"), bind(portal="c"), execute(1, "c"), SYNC)
+            wire.ask(parse("TABLE mutex"), bind(portal="c"), execute(1, "c"), SYNC)
         else:
             say(wire, "DECLARE c CURSOR FOR TABLE mutex", "FETCH 1 c")
         assert say(wire, lose_before(rig, "FETCH ALL c", "INSERT INTO mutex VALUES (3)")) == RETRY
@@ -210,7 +210,7 @@ def test_a_copy_gets_no_commit_from_after_its_answer(rig: Rig) -> None:
 def test_a_holder_and_a_waiter_commit_in_the_order_of_their_answers(rig: Rig) -> None:
     with rig.wire() as holder, rig.wire() as waiter:
         say(holder, "BEGIN", "UPDATE mutex SET n = 3 WHERE id = 1")
-        waiter.send_write(query("UPDATE mutex SET n = 4 WHERE id = 1"))
+        waiter.send(query("UPDATE mutex SET n = 4 WHERE id = 1"))
         rig.until_backends("wait_event_type = 'Lock'")
         rig.link.cut()
         assert say(holder, "COMMIT") in (COMMITTED, REFUSED)

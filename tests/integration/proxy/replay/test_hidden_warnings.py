@@ -72,7 +72,7 @@ def test_a_cancelled_wait_for_the_standby_is_no_success(rig: Rig, way: str, mode
     with rig.wire() as wire:
         say(wire, *before, "SELECT 1")
         await_standbys(rig, "nobody")
-        wire.send_write(query(last), query("SELECT 2"))
+        wire.send(query(last), query("SELECT 2"))
         until_blocking(lambda: rig.rows(WAITS), "the commit waits")
         if way in FAST:
             # This ends the proxy's own commit at once. Otherwise the proxy gives it up.
@@ -116,7 +116,7 @@ def test_a_deferred_trigger_runs_after_the_token(rig: Rig, *, is_new: bool) -> N
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER, "COMMIT", *[f"CREATE {trigger}"] * is_new, "BEGIN", ORDER)
         await_standbys(rig, "nobody")
-        wire.send_write(query("COMMIT"))
+        wire.send(query("COMMIT"))
         until_blocking(lambda: rig.rows(WAITS), "the commit waits")
         until_blocking(lambda: rig.rows(f"{WAITS} AND query ~ 'emit_message'"), "it waits")
         assert words(wire.until_ready())[-2:] == ["08007", "I"]
@@ -139,7 +139,7 @@ def test_a_trigger_from_another_connection_hides_nothing(rig: Rig, mode: str, re
         rig.create(TRIGGER)
         say(wire, "SELECT 1", *before)
         await_standbys(rig, "nobody")
-        wire.send_write(query(last))
+        wire.send(query(last))
         is_late = "clock_timestamp() > query_start + '300 ms'"
         until_blocking(lambda: rig.rows(f"{WAITS} AND {is_late}"), "the commit waits")
         until_blocking(lambda: rig.rows(f"{WAITS} AND query ~ 'emit_message'"), "it waits")
@@ -163,7 +163,7 @@ def test_a_computed_name_hides_nothing(rig: Rig, mode: str, behind: list[str]) -
         say(wire, "BEGIN", ORDER, "COMMIT")
         rig.create(f"ALTER TABLE orders ADD note text DEFAULT {level}")
         await_standbys(rig, "nobody")
-        wire.send_write(*map(query, [ORDER, *behind]))
+        wire.send(*map(query, [ORDER, *behind]))
         is_late = "clock_timestamp() > query_start + '300 ms'"
         until_blocking(lambda: rig.rows(f"{WAITS} AND {is_late}"), "the commit waits")
         until_blocking(lambda: rig.rows(f"{WAITS} AND query ~ 'emit_message'"), "it waits")
@@ -181,9 +181,9 @@ def test_a_group_that_has_begun_goes_on_behind_a_slow_commit(rig: Rig) -> None:
     rig.start(replay="off")
     waits = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
     with rig.wire() as wire:
-        wire.send_write(query(f"{ORDER} RETURNING pg_sleep(1)"), parse("SELECT 2"))
+        wire.send(query(f"{ORDER} RETURNING pg_sleep(1)"), parse("SELECT 2"))
         is_late = "clock_timestamp() > query_start + '300 ms'"
         until_blocking(lambda: rig.rows(f"{waits} AND {is_late}"), "the write is slow")
-        wire.send_write(bind(), execute(), SYNC)
+        wire.send(bind(), execute(), SYNC)
         assert words(wire.until_ready())[-2:] == ["INSERT 0 1", "I"]
         assert words(wire.until_ready())[-2:] == ["SELECT 1", "I"]

@@ -198,7 +198,7 @@ def test_a_lone_write_that_was_waiting_is_noticed(rig: Rig) -> None:
     """Its token is older than the holder's last answer."""
     with rig.wire() as holder, rig.wire() as waiter:
         say(holder, "BEGIN", TOUCH)
-        waiter.send_write(query("UPDATE mutex SET n = 7 WHERE id = 1"))
+        waiter.send(query("UPDATE mutex SET n = 7 WHERE id = 1"))
         rig.until_backends("wait_event_type = 'Lock'")
 
         def let_the_waiter_commit() -> None:

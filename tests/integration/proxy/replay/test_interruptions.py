@@ -93,7 +93,7 @@ def test_a_replay_that_takes_too_long_is_cancelled(rig: Rig) -> None:
 def test_a_client_that_waits_for_a_replay_is_not_idle(rig: Rig) -> None:
     with rig.wire() as wire:
         hold_the_replay(rig, wire)
-        wire.send_write(query("COMMIT"))
+        wire.send(query("COMMIT"))
         with reloaded(rig.proxy, times={"idle_in_transaction_s": 1}):
             rig.until_backends(f"{IN_GATE} AND now() - query_start > '3 s'")
         rig.open_gate()
@@ -105,7 +105,7 @@ def test_a_commit_in_doubt_is_not_idle(rig: Rig) -> None:
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER, "SELECT gate()")
         rig.link.lose(Loss(b"COMMIT", "unsent", rig.close_gate))
-        wire.send_write(query("COMMIT"))
+        wire.send(query("COMMIT"))
         rig.until_at_gate()
         with reloaded(rig.proxy, times={"idle_in_transaction_s": 1}):
             rig.until_backends(f"{IN_GATE} AND now() - query_start > '3 s'")
@@ -117,7 +117,7 @@ def test_the_idle_timeout_of_the_server_is_not_undone(rig: Rig) -> None:
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER, "SET LOCAL idle_in_transaction_session_timeout = 50")
         rig.until_backends("state = 'idle in transaction'", 0)
-        wire.send_write(query("SELECT 1"))
+        wire.send(query("SELECT 1"))
         assert wire.next()[0] == "E"
         assert rig.runs() == 1
 
@@ -127,18 +127,18 @@ def test_an_operator_who_ends_a_backend_is_not_overruled(rig: Rig, state: str) -
     rig.close_gate()
     with rig.wire() as wire:
         if state == "lone":
-            wire.send_write(query(f"{ORDER} RETURNING gate()"))
+            wire.send(query(f"{ORDER} RETURNING gate()"))
         else:
             say(wire, "BEGIN", ORDER)
         if state == "running":
-            wire.send_write(query("SELECT gate()"))
+            wire.send(query("SELECT gate()"))
         rig.until_at_gate(state != "idle")
         pid = rig.value("SELECT pid FROM pg_stat_activity WHERE backend_xid IS NOT NULL")
         rig.terminate(f"pid = {pid}")
         rig.until_backends(f"pid = {pid}", 0)
         rig.open_gate()
         if state == "idle":
-            wire.send_write(query("SELECT 1"))
+            wire.send(query("SELECT 1"))
         kinds = iter(lambda: wire.next()[0], None)
         assert next(kind for kind in kinds if kind in "EZ") == "E"
         assert (rig.orders(), rig.runs()) == (0, 1)
@@ -152,7 +152,7 @@ def test_replays_behind_a_full_pool_do_not_wait_for_each_other(rig: Rig, pool_si
         holder, *others = (stack.enter_context(rig.wire()) for _ in range(4))
         say(holder, "BEGIN", RAISE)
         for other in others:
-            other.send_write(query(RAISE))
+            other.send(query(RAISE))
         rig.until_backends("wait_event_type = 'Lock'", pool_size - 1)
         # The old backend keeps its lock until the proxy ends it, which needs a server.
         rig.link.lose(Loss(b"COMMIT", "unsent", lingers=True))
@@ -167,7 +167,7 @@ def test_two_replays_that_want_the_same_row_do_not_block_each_other(rig: Rig) ->
     with rig.wire() as holder, rig.wire() as waiter:
         say(holder, "BEGIN", RAISE)
         say(waiter, "BEGIN")
-        waiter.send_write(query(RAISE), query("SELECT 1"))
+        waiter.send(query(RAISE), query("SELECT 1"))
         rig.until_backends("wait_event_type = 'Lock'")
         rig.link.cut(lingers=True)
 
@@ -206,7 +206,7 @@ def test_a_proxy_that_dies_commits_nothing(rig: Rig, is_replaying: bool) -> None
     with rig.wire() as wire:
         if is_replaying:
             hold_the_replay(rig, wire)
-            wire.send_write(query("COMMIT"))
+            wire.send(query("COMMIT"))
         else:
             say(wire, "BEGIN", ORDER)
         rig.proxy.stop()

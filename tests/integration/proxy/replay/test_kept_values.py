@@ -55,9 +55,9 @@ def test_an_earlier_statement_follows_the_local_search_path(rig: Rig, is_prepare
     choose = parse("SET LOCAL search_path = tenant") + bind() + execute()
     with rig.wire() as wire:
         say(wire, "BEGIN")
-        wire.read(choose if is_prepared_inside else b"", prepare, SYNC)
+        wire.ask(choose if is_prepared_inside else b"", prepare, SYNC)
         say(wire, "COMMIT", "BEGIN")
-        key = wire.read(choose, RUN)[-3]
+        key = wire.ask(choose, RUN)[-3]
         rig.link.cut()
         assert say(wire, "COMMIT") == COMMITTED
     assert (rig.rows(f"SELECT key::text FROM tenant.{table}"), rig.orders()) == ([(key,)], 0)
@@ -68,9 +68,9 @@ def test_a_parameter_never_gets_another_type_from_the_search_path(rig: Rig) -> N
     add_tenant(rig, "things (n real)")
     seven = b"\0\1\0\1\0\1\0\0\0\4\0\0\0\7\0\0"
     with rig.wire() as wire:
-        wire.read(parse("INSERT INTO things VALUES ($1)", "s"), SYNC)
+        wire.ask(parse("INSERT INTO things VALUES ($1)", "s"), SYNC)
         say(wire, "BEGIN", "SET LOCAL search_path = tenant")
-        assert wire.read(bind("s", values=seven), execute(), SYNC) == ["2", "INSERT 0 1", "T"]
+        assert wire.ask(bind("s", values=seven), execute(), SYNC) == ["2", "INSERT 0 1", "T"]
         rig.link.cut()
         assert say(wire, "COMMIT") == REFUSED
 
@@ -80,12 +80,12 @@ def test_a_constant_never_gets_another_time_zone(rig: Rig, is_earlier: bool) -> 
     insert = "INSERT INTO orders (made) VALUES ('2020-01-01 00:00')"
     with rig.wire() as wire:
         if is_earlier:
-            wire.read(parse(insert, "s"), SYNC)
+            wire.ask(parse(insert, "s"), SYNC)
         say(wire, "BEGIN")
         if not is_earlier:
-            wire.read(parse(f"{insert} RETURNING key", "s"), SYNC)
+            wire.ask(parse(f"{insert} RETURNING key", "s"), SYNC)
         say(wire, "SET LOCAL TimeZone = 'Pacific/Chatham'")
-        assert wire.read(RUN)[-2:] == ["INSERT 0 1", "T"]
+        assert wire.ask(RUN)[-2:] == ["INSERT 0 1", "T"]
         rig.link.cut()
         assert say(wire, "COMMIT") == REFUSED
 
@@ -94,29 +94,29 @@ def test_a_constant_never_gets_another_time_zone(rig: Rig, is_earlier: bool) -> 
 def test_an_unanswered_pipeline_runs_an_earlier_statement_unless_it_changes_settings(rig: Rig, sets_zone: bool) -> None:
     front = "SET LOCAL TimeZone = 'Pacific/Chatham'" if sets_zone else "SAVEPOINT early"
     with rig.wire() as wire:
-        wire.read(parse(TEA, "s"), SYNC)
+        wire.ask(parse(TEA, "s"), SYNC)
         say(wire, "BEGIN")
         rig.link.lose(Loss(front.encode(), "unsent"))
-        answer = wire.read(parse(front), bind(), execute(), RUN)
+        answer = wire.ask(parse(front), bind(), execute(), RUN)
         assert answer[-2:] == (["40001", "E"] if sets_zone else ["INSERT 0 1", "T"])
 
 
 def test_an_earlier_statement_leaves_room_for_the_isolation_level(rig: Rig) -> None:
     level = parse("SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED") + bind() + execute()
     with rig.wire() as wire:
-        wire.read(parse(f"{TEA} RETURNING key", "s"), SYNC)
+        wire.ask(parse(f"{TEA} RETURNING key", "s"), SYNC)
         say(wire, "BEGIN")
-        key = wire.read(level, RUN)[-3]
+        key = wire.ask(level, RUN)[-3]
         rig.link.cut()
         assert (say(wire, "COMMIT"), stored(rig)) == (COMMITTED, [f"{key},tea"])
 
 
 def test_keys_are_kept_around_a_savepoint_that_has_failed(rig: Rig) -> None:
     with rig.wire() as wire:
-        wire.read(parse(f"{TEA} RETURNING key", "s"), SYNC)
+        wire.ask(parse(f"{TEA} RETURNING key", "s"), SYNC)
         say(wire, "BEGIN")
-        wire.send_write(query("SAVEPOINT fm_own"), RUN, parse("SELEKT"), RUN, query("ROLLBACK TO fm_own"))
+        wire.send(query("SAVEPOINT fm_own"), RUN, parse("SELEKT"), RUN, query("ROLLBACK TO fm_own"))
         assert [wire.until_ready()[-1][1] for _ in range(4)] == [b"T", b"T", b"E", b"T"]
-        key = wire.read(RUN)[-3]
+        key = wire.ask(RUN)[-3]
         rig.link.cut()
         assert (say(wire, "COMMIT"), stored(rig)) == (COMMITTED, [f"{key},tea"])

@@ -29,7 +29,7 @@ QUERIES = (
 def ask_all(wire: Wire) -> list[object]:
     answers: list[object] = []
     for sql in QUERIES:
-        wire.send_write(query(sql))
+        wire.send(query(sql))
         answers.append(wire.until_ready())
     return answers
 

@@ -107,7 +107,7 @@ def test_a_transaction_is_not_replayed_without_the_lock_of_its_session(rig: Rig)
     with rig.wire() as wire:
         say(wire, "SELECT pg_advisory_lock(1)", "BEGIN", ORDER)
         rig.link.cut()
-        wire.send_write(query("SELECT 1"))
+        wire.send(query("SELECT 1"))
         assert (wire.next()[0], rig.runs()) == ("E", 1)
 
 

@@ -21,7 +21,7 @@ BEFORE = {
 def test_a_query_may_follow_an_extended_message(rig: Rig, before: str, in_block: bool) -> None:
     with rig.wire() as wire:
         say(wire, "SELECT 1", *(("BEGIN", ORDER) if in_block else ()))
-        answer = wire.read(BEFORE[before], query("COMMIT" if in_block else ORDER))
+        answer = wire.ask(BEFORE[before], query("COMMIT" if in_block else ORDER))
         assert answer[-2:] == (COMMITTED if in_block else INSERTED)
         assert say(wire, "SELECT 7") == ["T", "7", "SELECT 1", "I"]
     assert rig.orders() == 1
@@ -32,5 +32,5 @@ def test_writes_of_a_client_that_leaves_at_once_are_done(rig: Rig, replay: str) 
     rig.start(replay=replay)
     with rig.wire() as wire:
         say(wire, "SELECT 1", "SELECT 2")
-        wire.send_write(*[query(ORDER)] * 5, TERMINATE)
+        wire.send(*[query(ORDER)] * 5, TERMINATE)
     until_blocking(rig.orders, "all orders are written", equals=5)

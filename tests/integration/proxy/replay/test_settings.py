@@ -72,12 +72,12 @@ def test_a_statement_that_was_prepared_under_other_settings_keeps_its_meaning(ri
     rig.start(pool_size=1)
     with rig.wire() as wire:
         say(wire, *before)
-        wire.read(parse(DAY, "s"), SYNC)
+        wire.ask(parse(DAY, "s"), SYNC)
         say(wire, "COMMIT", "RESET DateStyle", "BEGIN")
-        wire.read(RUN)
+        wire.ask(RUN)
         (meant,) = say(wire, "SELECT extract(month FROM day) FROM days")[1:-2]
         say(wire, "ROLLBACK", "BEGIN")
-        wire.read(RUN)
+        wire.ask(RUN)
         rig.link.cut()
         assert (say(wire, "COMMIT")[0], months(rig)) in [("COMMIT", [int(meant)]), ("40001", [])]
 
@@ -88,13 +88,13 @@ def test_a_statement_is_parsed_again_under_its_set_local(rig: Rig, is_pipelined:
     rig.start(pool_size=1)
     with rig.wire() as wire:
         say(wire, "BEGIN", local)
-        wire.read(parse(DAY, "s"), RUN)
+        wire.ask(parse(DAY, "s"), RUN)
         say(wire, "COMMIT", "BEGIN")
         if is_pipelined:
-            wire.read(parse(local), bind(), execute(), RUN)
+            wire.ask(parse(local), bind(), execute(), RUN)
         else:
             say(wire, local)
-            wire.read(RUN)
+            wire.ask(RUN)
         rig.link.cut()
         assert (say(wire, "COMMIT")[0], months(rig)) in [("COMMIT", [2, 2]), ("40001", [2])]
 

@@ -65,21 +65,21 @@ class Cluster:
     def put(self, key: str, value: object) -> None:
         self.etcd.commit((), (Put(key, codec.dump(value)),))
 
-    async def forward_get(self, path: str, query: str = "") -> Any:
+    async def get(self, path: str, query: str = "") -> Any:
         return (await call(self.app, "GET", path, query=query, certificate="ams")).json
 
-    async def forward_post(self, path: str, body: object = None, by: str = "operator") -> Reply:
+    async def post(self, path: str, body: object = None, by: str = "operator") -> Reply:
         return await call(self.app, "POST", path, body, certificate=by)
 
     async def start(self, kind: str, name: str = "r") -> Reply:
-        return await self.forward_post("/drills", {"kinds": [kind], "cluster": "main", "id": name})
+        return await self.post("/drills", {"kinds": [kind], "cluster": "main", "id": name})
 
     async def turn(self, *schedule: Any, **options: Any) -> bool:
         clocks = StewardClocks(self.face.now_s, self.face.wall_s)
         return await DrillDuty(
             "ams",
             self.records,
-            self.forward_get,
+            self.get,
             local_fault_client(),
             clocks,
             *schedule,
@@ -94,12 +94,12 @@ async def test_a_start_is_logged_may_be_repeated_and_keeps_others_out() -> None:
     cluster = Cluster()
     replies = [await cluster.start("primary", name) for name in "rrs"]
     assert [each.status for each in replies] == [202, 202, 409]
-    assert (await cluster.forward_post("/drills/abort")).json == {"id": "r"}
+    assert (await cluster.post("/drills/abort")).json == {"id": "r"}
     await cluster.turn()
     assert ((await cluster.start("primary")).status, await cluster.turn()) == (202, False)
-    assert (await cluster.forward_get("/drills/history"))["results"][0]["verdict"] == "aborted"
+    assert (await cluster.get("/drills/history"))["results"][0]["verdict"] == "aborted"
     assert await cluster.deeds() == [("operator", "drill primary"), ("operator", "abort the drill")]
-    assert (await cluster.forward_post("/drills/abort")).status == 404
+    assert (await cluster.post("/drills/abort")).status == 404
 
 
 @pytest.mark.parametrize("is_signed", [True, False])
@@ -118,13 +118,13 @@ async def test_only_a_database_node_begins_a_drill_and_only_on_request(is_signed
 async def test_the_guard_refuses_a_start(defect: str) -> None:
     cluster = Cluster()
     if defect == "flight":
-        await cluster.forward_post("/fly", {"until_wall_s": WALL_S + 9})
+        await cluster.post("/fly", {"until_wall_s": WALL_S + 9})
     elif defect == "old backups":
         late = WalReport("ams", WALL_S, "1", POSITION, WALL_S - 781)
         cluster.put(keys.duty_report("main", "archive"), late)
     else:
         cluster.face.now = NOW_S + 3.1
-    (plan,) = (await cluster.forward_get("/drills/plan", "kinds=host"))["plans"]
+    (plan,) = (await cluster.get("/drills/plan", "kinds=host"))["plans"]
     error = (await cluster.start("host")).json["error"]
     assert (error["code"], error["hint"]) == ("FM530", plan["refusals"][0]["remedy"])
     assert (await cluster.records.read()).revision == 0
@@ -159,14 +159,14 @@ async def test_a_flight_that_cannot_be_read_counts_as_one() -> None:
 )
 async def test_a_wrong_start_is_rejected(change: dict[str, object]) -> None:
     body = {"kinds": ["host"], "cluster": "main"} | change
-    assert (await Cluster().forward_post("/drills", body)).status == 400
+    assert (await Cluster().post("/drills", body)).status == 400
 
 
 @pytest.mark.parametrize("who", ["deputy.al", "web"])
 async def test_others_than_the_owner_only_read(who: str) -> None:
     cluster = Cluster()
     for path in ("/drills", "/drills/abort", "/drills/disaster", "/drills/hold"):
-        assert (await cluster.forward_post(path, {}, who)).status == 403
+        assert (await cluster.post(path, {}, who)).status == 403
     reply = await call(cluster.app, "GET", "/drills", certificate=who)
     assert reply.json["next_wall_s"] == WALL_S + 86400
 
@@ -175,7 +175,7 @@ async def test_only_the_first_process_of_a_proxy_reports_and_its_count_stays() -
     cluster, first = Cluster(), {"drill": "r-entry", "process": "1", "writes": 5, "proxy": "x"}
 
     async def told(by: str = "web", **changes: object) -> str:
-        return str((await cluster.forward_post("/drills/writer", first | changes, by)).json["drill"])
+        return str((await cluster.post("/drills/writer", first | changes, by)).json["drill"])
 
     assert (await told(), await cluster.records.read_writer_reports("r-entry")) == ("", ())
     drills = in_fault(DrillKind.ENTRY)
@@ -185,9 +185,9 @@ async def test_only_the_first_process_of_a_proxy_reports_and_its_count_stays() -
     assert [await told(), await told(process="2"), await told("ams")] == ["r-entry", "", ""]
     await told(rows_lost=1)
     await told(writes=9)
-    (kept,) = (await cluster.forward_get("/drills"))["writers"]
+    (kept,) = (await cluster.get("/drills"))["writers"]
     assert (kept["proxy"], kept["writes"], kept["rows_lost"]) == ("web", 5, 1)
-    assert (await cluster.forward_post("/drills/writer", {"rows_lost": -1}, "web")).status == 400
+    assert (await cluster.post("/drills/writer", {"rows_lost": -1}, "web")).status == 400
 
 
 async def test_a_restore_drill_asks_for_a_rehearsal_and_takes_its_report() -> None:
@@ -224,7 +224,7 @@ async def test_a_steward_starts_the_schedule_s_drills() -> None:
 async def test_only_a_disaster_s_result_can_be_stored_and_only_once() -> None:
     cluster = Cluster()
     body = codec.to_data(DrillResultRecord("d", DrillKind.DISASTER, DrillVerdict.PASSED, "", 1, 2))
-    replies = [await cluster.forward_post("/drills/disaster", body | each) for each in ({}, {}, {"kind": "host"})]
+    replies = [await cluster.post("/drills/disaster", body | each) for each in ({}, {}, {"kind": "host"})]
     assert [each.status for each in replies] == [202, 202, 400]
     assert len((await cluster.records.read_history()).results) == 1
 
@@ -253,7 +253,7 @@ async def test_only_the_target_entry_gets_the_fault_and_its_end() -> None:
 async def test_no_drill_begins_during_a_deploy() -> None:
     cluster, found = Cluster(), []
     for name, step in (("a", "began"), ("b", "done"), ("a", "failed")):
-        await cluster.forward_post("/record/deploys", {"id": name, "kind": "deploy", "step": step})
+        await cluster.post("/record/deploys", {"id": name, "kind": "deploy", "step": step})
         found.append((await cluster.start("primary")).status)
     assert found == [409, 409, 202]
 
@@ -279,11 +279,11 @@ def test_the_look_tells_which_entry_gets_no_customers_any_more() -> None:
 
 async def test_a_command_holds_drills_off_until_it_ends_or_falls_silent() -> None:
     cluster, hold = Cluster(), {"id": "a", "command": "config apply"}
-    assert (await cluster.forward_post("/drills/hold", hold | {"command": "`x`"})).status == 400
-    assert (await cluster.forward_post("/drills/hold", hold, by="deputy.al")).status == 403
-    assert (await cluster.forward_post("/drills/hold", hold)).status == 202
+    assert (await cluster.post("/drills/hold", hold | {"command": "`x`"})).status == 400
+    assert (await cluster.post("/drills/hold", hold, by="deputy.al")).status == 403
+    assert (await cluster.post("/drills/hold", hold)).status == 202
     assert "config apply` is running" in (await cluster.start("host")).json["error"]["message"]
     assert not list(explain_holds((await cluster.records.read()).value, WALL_S + HOLD_S + 1))
-    await cluster.forward_post("/drills/hold", hold | {"has_ended": True})
-    await cluster.forward_post("/drills/hold", hold)
+    await cluster.post("/drills/hold", hold | {"has_ended": True})
+    await cluster.post("/drills/hold", hold)
     assert (await cluster.start("host")).status == 202, "a late renewal changes nothing"

@@ -211,7 +211,7 @@ async def test_a_node_follows_what_another_has_written() -> None:
 
 
 async def test_a_cluster_without_an_entry_says_so() -> None:
-    reply = await Api().forward_post("/entry/undrain", {"machine": "web1"})
+    reply = await Api().post("/entry/undrain", {"machine": "web1"})
     assert (reply.status, reply.json["error"]["hint"]) == (404, "flightmode provision")
 
 

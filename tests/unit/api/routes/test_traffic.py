@@ -30,12 +30,12 @@ class Node:
     async def post(self, path: str, body: object, by: str | None = "web") -> int:
         return (await call(self._app, "POST", path, body, certificate=by)).status
 
-    async def forward_get(self, path: str, query: str = "") -> Reply:
+    async def get(self, path: str, query: str = "") -> Reply:
         self._face.view = view()
         return await call(self._app, "GET", path, query=query, certificate="operator")
 
     async def verdict(self) -> str:
-        return str((await self.forward_get("/status")).json["customers"])
+        return str((await self.get("/status")).json["customers"])
 
 
 async def test_status_health_and_metrics_share_the_verdict() -> None:
@@ -43,15 +43,15 @@ async def test_status_health_and_metrics_share_the_verdict() -> None:
     for traffic, hurt in ((WAITING, 1), (ProxyTraffic("1"), 0)):
         assert await node.post("/traffic", {"traffic": asdict(traffic), "newer": 1}) == 204
         assert await node.verdict() == ("hurt" if hurt else "served")
-        assert (await node.forward_get("/health", "strict")).status == (503 if hurt else 200)
-        assert (await node.forward_get("/health")).status == 200
-        metrics = (await node.forward_get("/metrics")).body.decode()
+        assert (await node.get("/health", "strict")).status == (503 if hurt else 200)
+        assert (await node.get("/health")).status == 200
+        metrics = (await node.get("/metrics")).body.decode()
         assert f"flightmode_customers_hurt {hurt}.0" in metrics
         assert f"flightmode_green {1 - hurt}.0" in metrics
     node.now_s += 21
     assert await node.verdict() == "stopped"
     node.now_s += 10 * 86400
-    assert "silent for 10 days" in (await node.forward_get("/status")).json["findings"][0]["what"]
+    assert "silent for 10 days" in (await node.get("/status")).json["findings"][0]["what"]
 
 
 async def test_a_stranger_reports_nothing_and_a_proxy_only_its_own_traffic() -> None:
@@ -87,11 +87,11 @@ async def test_the_report_of_an_old_proxy_counts_and_an_old_steward_reads_a_new_
     old = {"turned_away": 5, "waits_s": 0.0, "served": True, "why": "too many clients"}
     assert await node.post("/clients", old) == 204
     assert await node.verdict() == "hurt"
-    assert (await node.forward_get("/clients")).json["proxies"] == [{"proxy": "web", "ago_s": 0, **old}]
+    assert (await node.get("/clients")).json["proxies"] == [{"proxy": "web", "ago_s": 0, **old}]
     node.now_s += 31
     assert await node.verdict() == "served"
     await node.post("/traffic", {"traffic": asdict(WAITING)})
-    assert (await node.forward_get("/clients")).json["proxies"][0]["waits_s"] == 20
+    assert (await node.get("/clients")).json["proxies"][0]["waits_s"] == 20
 
 
 async def test_a_node_learns_of_a_proxy_from_another_but_keeps_its_own_newer_report() -> None:
@@ -99,7 +99,7 @@ async def test_a_node_learns_of_a_proxy_from_another_but_keeps_its_own_newer_rep
     await one.post("/traffic", {"traffic": asdict(WAITING)})
     one.now_s += 3
     assert other.inbox.has_late_proxy_report()
-    (heard,) = TrafficAnswer.model_validate_json((await one.forward_get("/traffic")).body).proxies
+    (heard,) = TrafficAnswer.model_validate_json((await one.get("/traffic")).body).proxies
     other.inbox.record_proxy_report(heard)
     assert (await other.verdict(), other.inbox.has_late_proxy_report()) == ("hurt", False)
     await other.post("/traffic", {"traffic": asdict(ProxyTraffic("1"))})

@@ -188,4 +188,4 @@ async def test_a_number_that_no_answer_could_hold_is_refused(path: str, body: ob
 
 async def test_an_odd_host_and_an_unknown_path_get_ordinary_answers() -> None:
     assert (await call(Api().app, "GET", "/status", headers={"Host": "["})).status == 200
-    assert (await Api().forward_get("/nothing")).headers["x-content-type-options"] == "nosniff"
+    assert (await Api().get("/nothing")).headers["x-content-type-options"] == "nosniff"

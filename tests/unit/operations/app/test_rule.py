@@ -34,7 +34,7 @@ class World:
         self.machines = {name: DeployMachineState(name, "a", True, frozenset("0a")) for name in self.names}
 
     @property
-    def releases_dir(self) -> str:
+    def releases(self) -> str:
         return "".join(each.current for each in self.machines.values())
 
     def run(self, release: str, *, is_rollback: bool = False) -> Iterator[None]:
@@ -63,7 +63,7 @@ class World:
         if step.do is DeployStepKind.BUILD:
             self._change(name, built=machine.built | {step.release})
         elif step.do is DeployStepKind.MIGRATE:
-            assert step.release not in self.releases_dir
+            assert step.release not in self.releases
             self.migrations += 1
             self._change(name, migrated=self.record.attempt)
         elif step.do is DeployStepKind.DRAIN:
@@ -102,7 +102,7 @@ def test_typed_again_it_ends_with_one_release_and_one_migration(broken: str) -> 
     fails = "b@" in broken
     for world in killed(broken):
         list(world.run("b"))
-        assert (world.releases_dir, world.failed) == ("aaa" if fails else "bbb", fails)
+        assert (world.releases, world.failed) == ("aaa" if fails else "bbb", fails)
         assert all(each.has_passed for each in world.machines.values())
         assert world.record.history == (("0", "a") if fails else ("0", "a", "b"))
         assert (world.migrations, world.record.drains, world.record.target) == (1, (), "")
@@ -111,28 +111,28 @@ def test_typed_again_it_ends_with_one_release_and_one_migration(broken: str) -> 
 def test_an_interrupted_deploy_can_be_rolled_back_or_replaced() -> None:
     for world in killed():
         list(world.rollback())
-        assert (world.releases_dir, world.record.history, world.record.drains) == (
+        assert (world.releases, world.record.history, world.record.drains) == (
             "aaa",
             ("0", "a"),
             (),
         )
     for world in killed():
         list(world.run("c"))
-        assert (world.releases_dir, world.record.history[1:]) == ("ccc", ("a", "c"))
+        assert (world.releases, world.record.history[1:]) == ("ccc", ("a", "c"))
 
 
 def test_an_interrupted_rollback_goes_back_only_one_release() -> None:
     for world in killed(in_rollback=True):
         list(world.rollback())
-        assert (world.releases_dir, world.record.history, world.migrations) == ("000", ("0",), 0)
+        assert (world.releases, world.record.history, world.migrations) == ("000", ("0",), 0)
 
 
 def test_if_the_old_release_fails_too_the_new_one_stays_where_it_works() -> None:
     world = World(names=("ams", "fra"))
     for _ in world.run("b"):
-        if world.releases_dir == "ba":
+        if world.releases == "ba":
             world.broken = {"b@fra", "a@fra", "a@ams"}
-    assert (world.releases_dir, world.failed, world.record.target) == ("ba", True, "b")
+    assert (world.releases, world.failed, world.record.target) == ("ba", True, "b")
 
 
 def test_five_releases_are_kept_and_each_new_deploy_migrates() -> None:
