@@ -8,16 +8,16 @@ from flightmode.alert.service_periods import ServiceLevel
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.errors import AgentsSilent, FailoverWorked
 from flightmode.errors.notify import UpgradeGivenUp
+from flightmode.health import entry_codes as entry_lacks
 from flightmode.health import finding_codes as lacks
+from flightmode.health.cache_codes import CacheDown, CacheFull
 from flightmode.health.service_reachability import ServiceOutOfReach, ServiceUnproved
+from flightmode.health.worker_codes import WORK_STOPS, FilesOnOneMachine, WorkerNowhere
 from flightmode.model.cluster_state import is_planned_change
 from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.entry import PLANNED_S
 from flightmode.model.status import Status, StatusFinding
 from flightmode.model.worker_lease import TAKE_OVER_S
-from flightmode.parts.app.rules.worker_findings import WORK_STOPS, FilesOnOneMachine, WorkerNowhere
-from flightmode.parts.cache.rules.findings import CacheDown, CacheFull
-from flightmode.parts.entry.rules import finding_kinds as entry_lacks
-from flightmode.parts.entry.rules.site_facts import PLANNED_S
 
 BLIND: Final = AgentsSilent.code
 """The code of the signal that no node answers."""

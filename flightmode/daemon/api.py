@@ -40,6 +40,8 @@ from flightmode.daemon.drill_schedule import read_drill_schedule
 from flightmode.daemon.factories import build_key_reader, open_store
 from flightmode.errors import FileMissing, FileUnsafe
 from flightmode.health.customer_evidence import ExpectedReporters
+from flightmode.health.hooks import HealthHooks
+from flightmode.hooks import load_hooks
 from flightmode.machine.processes import provisioned_wall_s
 from flightmode.model.deputy_certificate import deputy_common_name
 from flightmode.model.entry import entry_common_name, is_covered_by_certificate
@@ -197,11 +199,12 @@ def expected_reporters(config: Config, provisioned_s: float | None = None) -> Ex
         workers=tuple(config.app.workers),
         run_once=config.app.run_once,
         provers=_list_nodes_with_proofs(config),
+        hooks=load_hooks(HealthHooks, config),
     )
 
 
 def _list_nodes_with_proofs(config: Config) -> tuple[str, ...]:
-    """Return the nodes to which `proof_duty.list_required_services` gives a need."""
+    """Return the nodes to which `service_proof_duty.list_required_services` gives a need."""
     site = site_of(config)
     steers = site is not None and (site.ttl_s is not None or site.floating is not None)
     if config.people or config.status_page.bucket:

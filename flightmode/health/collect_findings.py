@@ -1,9 +1,9 @@
 """Green means that customers are served, and that the next failover has all that it needs.
 
-Pure.  `facts_of` in `api/state/health_findings.py` makes the `HealthFacts` from what a node sees.
+Pure.  `collect_health_facts` in `api/state/health_findings.py` makes the `HealthFacts` from what a node sees.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from flightmode.health import (
@@ -17,34 +17,23 @@ from flightmode.health import (
     standby_checks,
 )
 from flightmode.health.customer_impact import judge_customer_impact
+from flightmode.health.entry_codes import EXPIRIES
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
+from flightmode.health.hooks import CheckStage, HealthCheck, HealthHooks
 from flightmode.health.major_upgrade_status import describe_upgrade_phase, is_planned_wait
+from flightmode.health.worker_codes import WORK_STOPS
 from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.parts.app.rules import worker_findings
-from flightmode.parts.cache.rules import findings as cache
-from flightmode.parts.entry.rules import certificate_findings, dns_findings, floating_findings
-from flightmode.parts.entry.rules import findings as entries
-from flightmode.parts.entry.rules.bypassed_app_findings import soften_bypassed_findings
-from flightmode.parts.entry.rules.finding_kinds import EXPIRIES
-from flightmode.parts.history.rules import findings as record
 
-Need = Callable[[HealthFacts], Iterator[Finding]]
-"""One check.  It yields a finding for each thing that is missing."""
-
-NEEDS: Final[tuple[Need, ...]] = (
+_CHECKS: Final[tuple[HealthCheck | CheckStage, ...]] = (
     cluster_checks.check_primary_serves,
     customer_impact.check_write_probe,
-    entries.check_drains_and_maintenance,
-    certificate_findings.check_site_certificate,
-    floating_findings.check_address_serves,
-    entries.check_every_entry_serves,
+    CheckStage.SERVICE,
     customer_impact.check_proxies_report,
     customer_impact.check_clients_served,
-    entries.check_orders_followed,
-    entries.check_error_rate,
+    CheckStage.REQUESTS,
     customer_impact.check_websites,
-    worker_findings.check_workers,
+    CheckStage.BACKGROUND,
     cluster_checks.check_etcd_members,
     cluster_checks.check_sync_standby,
     cluster_checks.check_failover_allowed,
@@ -66,14 +55,8 @@ NEEDS: Final[tuple[Need, ...]] = (
     replication_origins.check_replication_origins,
     service_reachability.check_services_reachable,
     node_checks.check_for_unknown_facts,
-    entries.check_second_entry,
-    dns_findings.check_two_nodes_probe,
-    dns_findings.check_dns_follows_health,
-    floating_findings.check_address_can_move,
-    certificate_findings.check_peer_cert_expiry,
-    cache.check_cache_failover,
-    record.check_every_node_records,
-    worker_findings.check_local_files,
+    CheckStage.RESERVES,
+    CheckStage.ADVICE,
 )
 
 
@@ -82,8 +65,19 @@ def collect_findings(facts: HealthFacts) -> tuple[Finding, ...]:
 
     Empty means that customers are served, and that the next single failure costs nothing.
     """
-    found = soften_bypassed_findings(facts.evidence.entry, (each for need in NEEDS for each in need(facts)))
+    hooks = facts.evidence.expected.hooks
+    found: Iterable[Finding] = (each for check in _list_checks(hooks) for each in check(facts))
+    for part in hooks:
+        found = part.revise_findings(facts, found)
     return tuple(sorted(found, key=lambda each: (not each.hurts, each.level is not Level.ALARM)))
+
+
+def _list_checks(hooks: tuple[HealthHooks, ...]) -> Iterator[HealthCheck]:
+    for each in _CHECKS:
+        if isinstance(each, CheckStage):
+            yield from (check for part in hooks for check in part.checks.get(each, ()))
+        else:
+            yield each
 
 
 def summarize_health(facts: HealthFacts, findings: tuple[Finding, ...]) -> str:
@@ -111,7 +105,7 @@ def summarize_health(facts: HealthFacts, findings: tuple[Finding, ...]) -> str:
     if not findings:
         return f"{serves}, and the next single failure costs nothing"
     alarms = {each.code for each in findings if each.level is Level.ALARM}
-    if alarms & worker_findings.WORK_STOPS and alarms <= worker_findings.WORK_STOPS | EXPIRIES:
+    if alarms & WORK_STOPS and alarms <= WORK_STOPS | EXPIRIES:
         return f"{serves} and your customers are served, but a worker does not do its work"
     if alarms and alarms <= EXPIRIES:
         return f"{serves} and your customers are served, but a certificate expires soon"

@@ -1,14 +1,15 @@
 """What one node has heard from the proxies and the stewards about the customers."""
 
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, Protocol
 
+from flightmode.health.hooks import HealthHooks
 from flightmode.model.cache import CacheReport
 from flightmode.model.customer_verdict import HarmCauses, WebsiteChecks
+from flightmode.model.entry_overview import EntryOverview
 from flightmode.model.proxy_traffic import ProxyTraffic
 from flightmode.model.replication_origins import OriginsReport
 from flightmode.model.service_proofs import NodeProofs
-from flightmode.parts.entry.rules.site_facts import SiteFacts
 
 SILENT_S: Final = 20.0
 """A proxy that has missed three reports is silent.  A restart takes less."""
@@ -36,6 +37,21 @@ class ExpectedReporters:
     run_once: tuple[str, ...] = ()
     provers: tuple[str, ...] = ()
     """The nodes that must prove that they reach some outside service."""
+    hooks: tuple[HealthHooks, ...] = ()
+    """Those of the parts that it uses."""
+
+
+class EntryEvidence(Protocol):
+    """What the core needs to know of the web entry."""
+
+    @property
+    def seen(self) -> EntryOverview: ...
+
+    @property
+    def in_maintenance(self) -> bool: ...
+
+    @property
+    def just_left_maintenance(self) -> bool: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +76,7 @@ class CustomerEvidence:
     sites: tuple[tuple[str, WebsiteChecks], ...] = ()
     """The fresh looks at the user's websites, by node."""
     causes: HarmCauses = field(default_factory=HarmCauses)
-    entry: SiteFacts | None = None
+    entry: EntryEvidence | None = None
     """None in a cluster without a web entry."""
     cache: CacheReport | None = None
     origins: OriginsReport | None = None

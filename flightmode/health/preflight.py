@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from flightmode.health import outside_heartbeat
+from flightmode.health.hooks import PartReadiness
 from flightmode.health.machine_load import HOUR_S, TREND_HOURS, MachineReadings
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.duration import humanize_duration
@@ -148,13 +149,10 @@ class FlightFacts:
     alarms_ended_wall_s: float | None = None
     """When the last of `alarms` was resolved.  None if one is still open."""
     limits: Sequence[FlightCheck] = ()
-    """The lines about things that run out, from `flight_limits.py`."""
-    entry: Sequence[FlightCheck] = ()
-    """The lines about the web entry, from `flight_entry.py`."""
-    drills: Sequence[FlightCheck] = ()
-    """The lines about drills, from `flight_drills.py`."""
+    """The lines about things that run out, from `resource_limit_checks.py`."""
+    parts: Sequence[PartReadiness] = ()
     theft: Sequence[FlightCheck] = ()
-    """The line about the storage's key, from `flight_theft.py`."""
+    """The line about the storage's key, from `stolen_key_check.py`."""
     notes: Sequence[tuple[str, str]] = ()
     """Like `lacks`, but they make neither a failover nor a flight worse."""
 
@@ -469,7 +467,7 @@ _CHECKS: Final[tuple[Callable[[FlightFacts], Iterator[FlightCheck]], ...]] = (
     _check_ack_buttons,
     _check_outside_heartbeat,
     _check_pending_updates,
-    lambda facts: iter(facts.entry),
+    lambda facts: (line for part in facts.parts for line in part.check_service(facts)),
     _check_dependencies,
-    lambda facts: iter(facts.drills),
+    lambda facts: (line for part in facts.parts for line in part.check_practice(facts)),
 )

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from flightmode.errors import ReachTested
 from flightmode.health import finding_codes as lacks
+from flightmode.health.hooks import PartReadiness
 from flightmode.health.machine_load import HourlyPeak, MachineReadings
 from flightmode.health.outside_heartbeat import HeartbeatPing
 from flightmode.health.preflight import CALM_S, BackupFacts, DependencyState, ExpiringToken, FlightFacts
@@ -14,9 +15,6 @@ from flightmode.health.stolen_key_check import check_stolen_key_risk
 from flightmode.model.cluster_state import is_planned_change
 from flightmode.model.resource_limits import LimitsReport
 from flightmode.model.status import Status
-from flightmode.parts.drills.rules.alert_suppression import is_drilled_failover
-from flightmode.parts.drills.rules.preflight import DrillFacts, run_drill_checks
-from flightmode.parts.entry.rules.preflight import EntryPreflightFacts, run_entry_checks
 
 _DEPENDENCIES_FRESH_S: Final = 600.0
 _ADVICE: Final = (lacks.IndexesOutdated.code,)
@@ -48,9 +46,7 @@ class FlightApiAnswers:
     history: Sequence[Body] | None
     """The last changes of leader, as `GET /history` has them."""
     limits: Sequence[LimitsReport] | None = None
-    entry: EntryPreflightFacts | None = None
-    """None only if flightmode.toml has no web entry."""
-    drills: DrillFacts | None = None
+    parts: Sequence[PartReadiness] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,15 +86,14 @@ def build_flight_facts(
         notes=[(x.what, x.remedy) for x in status.findings or () if x.code in _ADVICE],
         primary=status.writes,
         standbys=[each for each in databases if each != status.writes],
-        last_failover_wall_s=_last_failover_s(answers.history or (), answers.drills),
+        last_failover_wall_s=_last_failover_s(answers.history or (), answers.parts),
         failovers_seen=answers.history is not None,
         alarms=None if alarms is None else [f"{e['code']} {e['cause']}" for e in alarms],
         alarms_ended_wall_s=None if None in cleared else max(cleared, default=None),
         customers=status.customers,
         born_wall_s=born_s,
         limits=check_resource_limits(answers.limits, list(ends), wall_s, until_wall_s, born_s),
-        entry=run_entry_checks(answers.entry, databases, until_wall_s) if answers.entry else (),
-        drills=tuple(run_drill_checks(answers.drills, wall_s, has_entry=answers.entry is not None)),
+        parts=answers.parts,
         backups=None if answers.backups is None else _parse_backup_facts(answers.backups),
         theft=check_stolen_key_risk(answers.backups),
         readings={} if found is None else fresh_readings(found["nodes"], wall_s),
@@ -125,18 +120,17 @@ def _list_status_problems(status: Status) -> Sequence[tuple[str, str]]:
     return [(each.what, each.remedy) for each in status.findings if each.code not in _ADVICE]
 
 
-def _last_failover_s(history: Sequence[Body], drills: DrillFacts | None) -> float | None:
-    """Return the time of the last failover that was no drill's.
+def _last_failover_s(history: Sequence[Body], parts: Sequence[PartReadiness]) -> float | None:
+    """Return the time of the last failover that no part has caused on purpose.
 
     It also counts if a switchover has since moved the primary back.
     """
-    windows = () if drills is None else drills.windows
     times = (
         each["wall_s"]
         for each in history
         if each["previous"] not in (None, each["leader"])
         and not is_planned_change(each["reason"])
-        and not is_drilled_failover(windows, each["previous"], each["term"], each["wall_s"])
+        and not any(part.caused_failover(each["previous"], each["term"], each["wall_s"]) for part in parts)
     )
     return max(times, default=None)
 

@@ -6,7 +6,6 @@ from datetime import date
 from typing import Final
 
 from flightmode.health.preflight import FlightCheck
-from flightmode.model.drill import DrillResultRecord
 from flightmode.model.plural import format_count
 
 DAYS: Final = 7
@@ -72,18 +71,12 @@ def add_check_results(week: WeekReadiness, today: str, checks: Sequence[FlightCh
 
 
 def add_drill_results(
-    week: WeekReadiness, results: Sequence[DrillResultRecord], date_of: Callable[[float], str]
+    week: WeekReadiness, results: Sequence[tuple[float, str]], date_of: Callable[[float], str]
 ) -> WeekReadiness:
-    """Note the drills of the week's days.  `results` has the oldest first."""
+    """Note the drills of the week's days.  `results` has the time and the words of each, oldest first."""
     first = week.days[0].date if week.days else ""
-    found = (WeeklyDrillEntry(date_of(each.ended_wall_s), _describe_drill(each)) for each in results)
+    found = (WeeklyDrillEntry(date_of(wall_s), text) for wall_s, text in results)
     return replace(week, drills=tuple(each for each in found if each.date >= first)[-_DRILLS:])
-
-
-def _describe_drill(result: DrillResultRecord) -> str:
-    pause_s = result.figures.pause_s
-    pause = "" if pause_s is None else f", with a pause of {pause_s:.1f} s"
-    return f"`{result.kind}` {result.verdict}{pause}"
 
 
 def format_weekly_report(week: WeekReadiness, today: str) -> tuple[str, str] | None:

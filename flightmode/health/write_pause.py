@@ -2,8 +2,8 @@
 
 from typing import Final
 
+from flightmode.health import entry_codes as entry_lacks
 from flightmode.health import finding_codes as lacks
-from flightmode.parts.entry.rules import finding_kinds as entry_lacks
 
 REPORTED_S: Final = 10.0
 """How long the reports of proxies and agents may still show a pause that has ended."""

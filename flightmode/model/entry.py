@@ -15,6 +15,8 @@ from flightmode.model.traffic_totals import TrafficTotals
 REPORT_PATH: Final = "/entry/report"
 """Each entry posts its `EntryReport` here, on every node.  The answer has its `EntryOrders`."""
 REPORT_EVERY_S: Final = 5.0
+PLANNED_S: Final = 3600.0
+"""How long a drain or a maintenance counts as somebody's work in progress."""
 _PREFIX: Final = "entry."
 _WILDCARD: Final = "*."
 PROBE_LABEL: Final = "flightmode-probe"

@@ -38,11 +38,12 @@ from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.operations.local.progress import Report, ignore_progress
 from flightmode.operations.status import fetch_full_status
 from flightmode.parts.drills.operations.drill_client import refuse_during_drill
-from flightmode.parts.drills.rules.preflight import DrillFacts
+from flightmode.parts.drills.rules.preflight import DrillFacts, build_drill_readiness
 from flightmode.parts.drills.store.preflight_facts import DRILL_PATHS, decode_drill_facts
 from flightmode.parts.entry.operations.node_requests import fetch_address_changes
 from flightmode.parts.entry.operations.preflight_facts import collect_entry_facts
 from flightmode.parts.entry.rules.overview import AddressChange
+from flightmode.parts.entry.rules.preflight import build_entry_readiness
 from flightmode.pki.certificate_checks import expiry_wall_s
 from flightmode.pki.passwords import API_TOKEN
 from flightmode.store import codec
@@ -68,7 +69,9 @@ async def run_preflight_checks(
         )
         drills = await _fetch_drill_facts(cluster)
     config = here.config
-    answers = FlightApiAnswers(status, alerts, backups, readings, history, decode_limit_reports(limits), entry, drills)
+    parts = [build_entry_readiness(entry)] if entry else []
+    parts.append(build_drill_readiness(drills, has_entry=entry is not None))
+    answers = FlightApiAnswers(status, alerts, backups, readings, history, decode_limit_reports(limits), parts)
     people = {key: each.name or key for key, each in config.people.items()}
     tokens = await list_expiring_tokens(config, {key: _read_person_addresses(here, key) for key in people})
     deputies = [key for key, each in config.people.items() if each.deputy]

@@ -13,10 +13,21 @@ Errors are sorted into two kinds, and only two (S1):
 
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Generic, Protocol, TypeVar
 
 from flightmode.model.etcd_placement import EtcdLeaderLocation
 from flightmode.model.etcd_space import EtcdSpace
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class StoredRecord(Generic[T]):
+    """A record as it was read.  One that does not exist has its defaults, and revision 0."""
+
+    key: str
+    value: T
+    revision: int
 
 
 @dataclass(frozen=True, slots=True)

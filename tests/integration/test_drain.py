@@ -10,10 +10,12 @@ from chaos.entries import DOMAIN
 from flightmode.api.app import make_app
 from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.errors import DrainRefused, EntryUnfinished
+from flightmode.health.customer_evidence import ExpectedReporters
 from flightmode.model.entry_overview import LatestEntryReport
 from flightmode.model.node_contact import NodeContact
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.parts.entry.api.report_cache import EntryReportCache
+from flightmode.parts.entry.hooks.health import HOOKS
 from flightmode.parts.entry.operations.drain import drain_machine, set_maintenance, undrain_machine
 from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -36,7 +38,7 @@ class OneNode(ClusterClient):
             bed,
             EntryReportCache(bed.entries.site, records, time.monotonic, time.time),
         )
-        inbox = ReportInbox(time.monotonic, entries=self._known)
+        inbox = ReportInbox(time.monotonic, ExpectedReporters(hooks=(HOOKS,)), entries=self._known)
         self._app = make_app(Face(), store, "main", ACCESS, inbox=inbox)
 
     async def _send_request(self, method: str, node: str, path: str, body: object) -> NodeResponse:

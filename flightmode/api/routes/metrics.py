@@ -23,6 +23,7 @@ from flightmode.model.member import NodeKind
 from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import View
 from flightmode.parts.entry.api.metrics import ENTRY_METRICS, entry_metrics
+from flightmode.parts.entry.rules.site_facts import site_facts_of
 
 Sample = tuple[tuple[str, ...], float]
 Values = Callable[[View], Iterable[Sample]]
@@ -256,8 +257,8 @@ class _AgentCollector(Collector):
                 family.add_metric(labels, value)
             yield family
         yield from _build_finding_metrics(view, now_s, self._evidence)
-        if self._evidence.entry is not None:
-            yield from entry_metrics(self._evidence.entry)
+        if (site := site_facts_of(self._evidence)) is not None:
+            yield from entry_metrics(site)
         problem = GaugeMetricFamily(PROBLEM, PROBLEM_HELP, labels=("code",))
         if decision is not None and decision.problem is not None:
             problem.add_metric((decision.problem.partition(":")[0],), 1.0)

@@ -18,6 +18,7 @@ from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import View
 from flightmode.parts.app.api.status import AppMachineStatus, build_app_status
 from flightmode.parts.entry.api.status import EntryStatus, entry_status
+from flightmode.parts.entry.rules.site_facts import site_facts_of
 from flightmode.store import codec
 
 
@@ -222,7 +223,7 @@ def build_cluster_status(
             )
             for each in findings
         ),
-        entry=None if evidence.entry is None else entry_status(evidence.entry),
+        entry=None if (site := site_facts_of(evidence)) is None else entry_status(site),
         app=build_app_status(evidence) or None,
         major_upgrade=major_status(view, current.wall_s),
     )

@@ -13,12 +13,12 @@ from flightmode.errors import RecordUnreadable
 from flightmode.health.preflight import DAY_S, ExpiringToken, run_flight_checks
 from flightmode.health.preflight_facts import ASKED, FlightApiAnswers, FlightExpectations, build_flight_facts
 from flightmode.health.weekly_readiness import WeekReadiness, add_check_results, add_drill_results
-from flightmode.model.drill import DrillsRecord
 from flightmode.model.entry_overview import PATH as ENTRY_PATH
 from flightmode.model.entry_overview import EntryOverview
 from flightmode.model.status import Status
+from flightmode.parts.drills.rules.preflight import build_drill_readiness
 from flightmode.parts.drills.store.preflight_facts import DRILL_PATHS, decode_drill_facts
-from flightmode.parts.entry.rules.preflight import EntryPreflightFacts
+from flightmode.parts.entry.rules.preflight import EntryPreflightFacts, build_entry_readiness
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
 from flightmode.store.limit_reports import decode_limit_reports
@@ -63,15 +63,17 @@ class WeeklyReportDuty:
         entry = await self._collect_entry_facts() if expected.has_entry else None
         drills = decode_drill_facts(*await asyncio.gather(*map(self._client.ask, DRILL_PATHS)))
         wall_s = self._wall_s()
-        if drills is not None and _is_drill_running(drills.drills, wall_s):
+        parts = [build_entry_readiness(entry)] if entry else []
+        parts.append(build_drill_readiness(drills, has_entry=expected.has_entry))
+        if any(each.is_disturbing(wall_s) for each in parts):
             return
         reports = decode_limit_reports(limits)
-        answers = FlightApiAnswers(status, alerts, backups, readings, history, reports, entry, drills)
+        answers = FlightApiAnswers(status, alerts, backups, readings, history, reports, parts)
         found = run_flight_checks(build_flight_facts(answers, expected, wall_s, wall_s + DAY_S))
         before = await context.reports.read_report(WeekReadiness, NAME) or WeekReadiness()
         week = add_check_results(before, self._local_date(wall_s), found)
-        if drills is not None:
-            week = add_drill_results(week, drills.results, self._local_date)
+        if known := [each.events for each in parts if each.events is not None]:
+            week = add_drill_results(week, [each for events in known for each in events], self._local_date)
         await context.reports.publish(week)
 
     def _local_date(self, wall_s: float) -> str:
@@ -84,8 +86,3 @@ class WeeklyReportDuty:
             return EntryPreflightFacts(None if answer is None else codec.from_data(EntryOverview, answer))
         except RecordUnreadable as wrong:
             return EntryPreflightFacts(None, wrong.message)
-
-
-def _is_drill_running(drills: DrillsRecord, wall_s: float) -> bool:
-    """Whether a drill runs.  The look would then say nothing about the day."""
-    return drills.request is not None and wall_s < drills.request.expires_wall_s

@@ -14,10 +14,12 @@ from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.cli.entry_report import render_entry_status
 from flightmode.cli.output import out
 from flightmode.errors import NodeUnreachable
+from flightmode.health.customer_evidence import ExpectedReporters
 from flightmode.model.entry import AppState, DnsDutyState, DnsProviderTrial, EntryRequests, FailoverTrial, MachineDrain
 from flightmode.model.entry_overview import EntryOverview
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.parts.entry.api.report_cache import EntryReportCache
+from flightmode.parts.entry.hooks.health import HOOKS
 from flightmode.parts.entry.operations import node_requests
 from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -74,7 +76,9 @@ class World:
             raise NodeUnreachable(f"{node} does not answer")
         await self._follow()
         if self.lacks not in self._apps:
-            inbox = ReportInbox(lambda: 0.0, entries=None if self.lacks else self.entries)
+            inbox = ReportInbox(
+                lambda: 0.0, ExpectedReporters(hooks=(HOOKS,)), entries=None if self.lacks else self.entries
+            )
             self._apps[self.lacks] = make_app(Face(), self.store, "main", ACCESS, inbox=inbox)
         path, _, query = url.partition("?")
         path = path.replace("/entry", "/unknown") if self.lacks == "route" else path

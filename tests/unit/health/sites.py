@@ -22,6 +22,7 @@ from flightmode.model.entry import (
 from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
 from flightmode.model.proxy_traffic import ProxyTraffic
 from flightmode.model.view import StoreView
+from flightmode.parts.entry.hooks.health import HOOKS
 from flightmode.parts.entry.rules.site_facts import SiteFacts
 from tests.unit.views import NOW_S, WALL_S, store, view
 
@@ -62,7 +63,7 @@ class Shop:
             certificate=SiteCertificate(fingerprint="new", domains=(DOMAIN,)),
             orders_ago_s=600.0,
         )
-        expected = ExpectedReporters(tuple((each.name, each.host) for each in machines))
+        expected = ExpectedReporters(tuple((each.name, each.host) for each in machines), hooks=(HOOKS,))
         proxies = tuple(Heard(each, 1.0, ProxyTraffic()) for each in names)
         return cls(seen, CustomerEvidence(expected, 600.0, proxies), store()).expires(80 * DAY_S)
 

@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from flightmode.health import entry_codes as entry_lacks
 from flightmode.health import finding_codes as lacks
 from flightmode.health.outside_heartbeat import HURT, reason_to_withhold_ping
 from flightmode.model.drill import SETTLE_S, DrillKind, DrillPhase, DrillsRecord, DrillVerdict
 from flightmode.model.status import Status, StatusFinding
 from flightmode.parts.drills.rules.alert_suppression import REJOINS_S, REPORTED_S, drop_drill_findings
-from flightmode.parts.entry.rules import finding_kinds as entry_lacks
 from tests.unit.drill_values import FAULT_S, LIMIT_S, NOW, PHASE_S, result, running
 
 PAUSE_S = LIMIT_S + REPORTED_S

@@ -15,7 +15,7 @@ from flightmode.model.drill import (
     DrillsRecord,
     DrillVerdict,
 )
-from flightmode.parts.drills.rules.preflight import OLD_S, DrillFacts
+from flightmode.parts.drills.rules.preflight import OLD_S, DrillFacts, build_drill_readiness
 from flightmode.steward.alerts.weekly_report import WeeklyReportDuty
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
@@ -27,7 +27,9 @@ from tests.unit.views import STATE
 
 def lines(name: str, facts: DrillFacts | None, after_s: float = 3660, **failover: object) -> list[FlightCheck]:
     history = [*HISTORY, changed(0, "ams was silent for 2.0 s") | failover]
-    answers = FlightApiAnswers(STATUS, ALERTS, None, None, history, drills=facts)
+    answers = FlightApiAnswers(
+        STATUS, ALERTS, None, None, history, parts=[build_drill_readiness(facts, has_entry=False)]
+    )
     found = run_flight_checks(
         build_flight_facts(answers, FlightExpectations({}, ()), NOW + after_s, NOW + after_s + DAY_S)
     )

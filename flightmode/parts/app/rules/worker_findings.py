@@ -1,74 +1,17 @@
-"""The findings about the application's workers and files, FM846 to FM852."""
+"""The checks of the application's workers and files."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
 
+from flightmode.health import worker_codes as lacks
 from flightmode.health.customer_evidence import SILENT_S, CustomerEvidence
 from flightmode.health.customer_impact import is_rolling_out
 from flightmode.health.facts import HealthFacts
-from flightmode.health.finding import Finding, Level
-from flightmode.health.finding_codes import Shortfall
+from flightmode.health.finding import Finding
 from flightmode.model import app_paths
 from flightmode.model.app_report import AppReport, LocalFiles, WorkerReport, WorkerState
 from flightmode.model.plural import format_count
 from flightmode.model.printable import escape_unprintable
-
-
-class WorkerCrashes(Shortfall):
-    """A worker of the application keeps crashing."""
-
-    code = "FM846"
-    hint = "flightmode explain FM846"
-    level = Level.ALARM
-
-
-class WorkerStopped(Shortfall):
-    """A worker of the application is stopped on a machine."""
-
-    code = "FM847"
-    hint = "flightmode explain FM847"
-    level = Level.ALARM
-
-
-class WorkerNowhere(Shortfall):
-    """A worker that must run once runs on no machine."""
-
-    code = "FM848"
-    hint = "flightmode explain FM848"
-    level = Level.ALARM
-
-
-class WorkersUnseen(Shortfall):
-    """A machine does not report a worker, so its state is unknown."""
-
-    code = "FM849"
-    hint = "flightmode explain FM849"
-
-
-class WorkerKilled(Shortfall):
-    """A worker was killed a moment ago, usually because memory ran out.  It runs again."""
-
-    code = "FM850"
-    hint = "flightmode explain FM850"
-
-
-class FilesOnOneMachine(Shortfall):
-    """The application keeps files that only one machine has."""
-
-    code = "FM851"
-    hint = "flightmode explain FM851"
-
-
-class WorkerRunsTwice(Shortfall):
-    """A worker that must run once runs on several machines."""
-
-    code = "FM852"
-    hint = "flightmode explain FM852"
-
-
-WORK_STOPS: Final = frozenset(each.code for each in (WorkerCrashes, WorkerStopped, WorkerNowhere))
-"""The alarms about background work.  They say nothing about the next failover."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +53,7 @@ def check_workers(facts: HealthFacts) -> Iterator[Finding]:
         if report is None:
             if expected and not (machine.is_older and is_changing):
                 text = f"the state of the workers on {name} is unknown: {machine.why_unknown}"
-                yield WorkersUnseen.build_finding(text, name)
+                yield lacks.WorkersUnseen.build_finding(text, name)
             continue
         has = report.workers if report.release else ()
         for worker in has:
@@ -119,7 +62,7 @@ def check_workers(facts: HealthFacts) -> Iterator[Finding]:
         if lacking and released:
             what = f"the worker {', '.join(lacking)}" if report.release else "a release"
             text = f"{name} lacks {what}, so it does not do all background work"
-            yield WorkersUnseen.build_finding(text, name, "flightmode provision")
+            yield lacks.WorkersUnseen.build_finding(text, name, "flightmode provision")
     yield from _check_duplicate_workers(facts.evidence.expected.run_once, released)
     # A machine that has not been heard yet may be the one that runs it.
     if facts.evidence.listened_s >= SILENT_S or all(each.report for each in machines):
@@ -130,16 +73,16 @@ def _check_worker_state(machine: str, worker: WorkerReport) -> Iterator[Finding]
     name, why = escape_unprintable(worker.name), escape_unprintable(worker.why)
     subject = f"the worker {name} on {machine}"
     if worker.state == WorkerState.CRASHING:
-        yield WorkerCrashes.build_finding(f"{subject} keeps crashing: {why}", machine)
+        yield lacks.WorkerCrashes.build_finding(f"{subject} keeps crashing: {why}", machine)
     elif worker.state == WorkerState.STOPPED:
         # The name comes from the machine, and a person may paste this command.
         is_plain = name.isascii() and name.replace("-", "").isalnum()
         remedy = f"systemctl restart {app_paths.worker_unit(name)}" if is_plain else None
-        yield WorkerStopped.build_finding(f"{subject} is stopped", machine, remedy)
+        yield lacks.WorkerStopped.build_finding(f"{subject} is stopped", machine, remedy)
     elif worker.state not in tuple(WorkerState):
-        yield WorkersUnseen.build_finding(f"{subject} is {escape_unprintable(worker.state)}", machine)
+        yield lacks.WorkersUnseen.build_finding(f"{subject} is {escape_unprintable(worker.state)}", machine)
     elif why:
-        yield WorkerKilled.build_finding(f"{subject} {why}", machine)
+        yield lacks.WorkerKilled.build_finding(f"{subject} {why}", machine)
 
 
 def _check_duplicate_workers(run_once: Sequence[str], reports: Mapping[str, AppReport]) -> Iterator[Finding]:
@@ -152,7 +95,7 @@ def _check_duplicate_workers(run_once: Sequence[str], reports: Mapping[str, AppR
         ]
         if busy[1:]:
             text = f"the worker {name} must run once, but runs on {' and '.join(busy)}"
-            yield WorkerRunsTwice.build_finding(text)
+            yield lacks.WorkerRunsTwice.build_finding(text)
 
 
 def _check_singleton_running(workers: list[WorkerReport]) -> Iterator[Finding]:
@@ -160,7 +103,7 @@ def _check_singleton_running(workers: list[WorkerReport]) -> Iterator[Finding]:
     for name in sorted({each.name for each in workers if each.runs_once}):
         if all(each.state in idle for each in workers if each.name == name):
             text = f"the worker {escape_unprintable(name)} must run once, but no machine is seen to run it"
-            yield WorkerNowhere.build_finding(text)
+            yield lacks.WorkerNowhere.build_finding(text)
 
 
 def check_local_files(facts: HealthFacts) -> Iterator[Finding]:
@@ -169,7 +112,7 @@ def check_local_files(facts: HealthFacts) -> Iterator[Finding]:
         files = machine.report and machine.report.files
         if files and files.count:
             text = f"only {machine.name} has {describe_files(files)}: a lost machine loses them"
-            yield FilesOnOneMachine.build_finding(text, machine.name)
+            yield lacks.FilesOnOneMachine.build_finding(text, machine.name)
 
 
 def describe_files(files: LocalFiles) -> str:

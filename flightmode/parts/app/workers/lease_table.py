@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from flightmode.model.worker_lease import LeaseRow
-from flightmode.parts.jobs.postgres.claims import JobTables, connect_through_proxy
+from flightmode.postgres.jobs_database import JobsConnection, connect_through_proxy
 from flightmode.postgres.sql.connection import Connection
 
 _ANSWER_S: Final = 10.0
@@ -24,7 +24,7 @@ UPDATE flightmode.leases SET renewals = renewals + 1 WHERE worker = %s AND token
 """
 
 
-class WorkerLeases(JobTables):
+class WorkerLeases(JobsConnection):
     """The table, through the proxy and as the application's role.  Raises PostgresError."""
 
     def __init__(self, read_login: Callable[[], str]) -> None:

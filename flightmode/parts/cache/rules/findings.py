@@ -1,79 +1,42 @@
-"""The findings about the cache, FM780 to FM783 and FM857.  None concerns the database."""
+"""The check of the cache."""
 
 from collections.abc import Iterator
 from typing import Final
 
+from flightmode.health import cache_codes as lacks
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
-from flightmode.health.finding_codes import Shortfall
 from flightmode.model.cache import FULL_ABOVE, CacheObservation
 
 FRESH_S: Final = 120.0
 """By then, another steward has taken over from a dead one."""
 
 
-class CacheDown(Shortfall):
-    """The cache has no primary, so the application can't use it."""
-
-    code = "FM780"
-    hint = "flightmode explain FM780"
-
-
-class CacheAlone(Shortfall):
-    """A server of the cache is no replica that could take over."""
-
-    code = "FM781"
-    hint = "flightmode explain FM781"
-
-
-class SentinelSilent(Shortfall):
-    """One of the cache's Sentinels does not answer."""
-
-    code = "FM782"
-    hint = "flightmode explain FM782"
-
-
-class CacheUnseen(Shortfall):
-    """No steward reports on the cache, so its state is unknown."""
-
-    code = "FM783"
-    hint = "flightmode explain FM783"
-
-
-class CacheFull(Shortfall):
-    """The cache is nearly full of keys that may not be evicted. At its limit it refuses tasks."""
-
-    code = "FM857"
-    hint = "flightmode explain FM857"
-
-
 def check_cache_failover(facts: HealthFacts) -> Iterator[Finding]:
-    """Judge the steward's report, if flightmode.toml has a cache."""
+    """Judge the steward's report."""
     evidence, report = facts.evidence, facts.evidence.cache
-    if not evidence.expected.has_cache:
-        return
     if report is not None and facts.wall_s - report.wall_s <= FRESH_S:
         yield from cache_findings(report.seen)
     elif evidence.listened_s > FRESH_S:
-        yield CacheUnseen.build_finding("No steward has reported on the cache for two minutes.")
+        yield lacks.CacheUnseen.build_finding("No steward has reported on the cache for two minutes.")
 
 
 def cache_findings(seen: CacheObservation) -> Iterator[Finding]:
     """Yield what the cache lacks."""
     if seen.primary is None:
-        yield CacheDown.build_finding(f"The cache has no primary: {_explain_no_primary(seen)}.")
+        yield lacks.CacheDown.build_finding(f"The cache has no primary: {_explain_no_primary(seen)}.")
     elif (primary := seen.find_server(seen.primary)) is not None and primary.is_full:
         what = f"The cache uses more than {FULL_ABOVE:.0%} of cache.memory_mb, and can't make room."
-        yield CacheFull.build_finding(what)
+        yield lacks.CacheFull.build_finding(what)
     for node in seen.cache.servers if seen.primary else ():
         if node.host not in (seen.primary, *seen.replicas):
             what = f"The cache has no replica on {node.name}: {_explain_no_replica(seen, node.host)}."
-            yield CacheAlone.build_finding(what, node.name)
+            yield lacks.CacheAlone.build_finding(what, node.name)
     answering = {each.host for each in seen.sentinels}
     for node in seen.cache.nodes:
         if node.host not in answering:
             what = f"The cache's Sentinel on {node.name} does not answer."
-            yield SentinelSilent.build_finding(what, node.name)
+            yield lacks.SentinelSilent.build_finding(what, node.name)
 
 
 def _explain_no_primary(seen: CacheObservation) -> str:

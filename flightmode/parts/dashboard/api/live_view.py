@@ -28,9 +28,9 @@ from flightmode.parts.dashboard.api.preflight_readiness import (
 from flightmode.parts.dashboard.api.render import render_template, run_in_render_thread
 from flightmode.parts.dashboard.api.restore_window import describe_restore_window
 from flightmode.parts.dashboard.api.sources import DashboardSources
-from flightmode.parts.drills.rules.preflight import DrillFacts
+from flightmode.parts.drills.rules.preflight import DrillFacts, build_drill_readiness
 from flightmode.parts.drills.store.records import DrillRecords
-from flightmode.parts.entry.rules.preflight import EntryPreflightFacts
+from flightmode.parts.entry.rules.preflight import EntryPreflightFacts, build_entry_readiness
 from flightmode.store import codec
 
 _PARTS: Final = ("headline", "alerts", "ready", "restore", "machines", "findings", "deeds")
@@ -181,5 +181,7 @@ def _readiness_if_allowed(facts: DashboardFacts) -> ReadinessSummary | None:
         return None
     seen = None if entry is None else entry.seen
     answers = build_preflight_answers(status, facts.alerts, facts.backups, facts.measured)
-    answers = replace(answers, entry=EntryPreflightFacts(seen) if expected.has_entry else None, drills=facts.drills)
-    return run_readiness_checks(build_flight_facts(answers, expected, facts.wall_s, facts.wall_s + DAY_S))
+    parts = [build_entry_readiness(EntryPreflightFacts(seen))] if expected.has_entry else []
+    answers = replace(answers, parts=(*parts, build_drill_readiness(facts.drills, has_entry=expected.has_entry)))
+    flight = build_flight_facts(answers, expected, facts.wall_s, facts.wall_s + DAY_S)
+    return run_readiness_checks(flight, has_entry=expected.has_entry)

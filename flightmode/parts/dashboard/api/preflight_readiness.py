@@ -53,14 +53,14 @@ def build_preflight_answers(
     )
 
 
-def run_readiness_checks(facts: FlightFacts) -> ReadinessSummary:
+def run_readiness_checks(facts: FlightFacts, *, has_entry: bool = False) -> ReadinessSummary:
     """Run the checks, and name those that a node can't run."""
     found = tuple(sorted(run_flight_checks(facts), key=lambda each: (each.go, each.pending)))
     unchecked = (
         "the certificates of the application's machines",
         "when the tokens of alert services expire",
         "whether the buttons in alerts work",
-        *(("a test record in DNS",) if facts.entry else ()),
+        *(("a test record in DNS",) if has_entry else ()),
     )
     to_fix = sum(each.must_be_fixed for each in found)
     pending = sum(each.pending for each in found)

@@ -28,7 +28,7 @@ from flightmode.parts.drills.rules.cluster_snapshot import (
 )
 from flightmode.parts.entry.api.status import entry_status
 from flightmode.parts.entry.rules.floating_drain_progress import floating_address_holder
-from flightmode.parts.entry.rules.site_facts import EntryMachineFacts, SiteFacts
+from flightmode.parts.entry.rules.site_facts import EntryMachineFacts, SiteFacts, site_facts_of
 from flightmode.store import codec, keys
 from flightmode.store.port import StoreSnapshot
 
@@ -56,7 +56,7 @@ def build_snapshot(view: View, now_s: float, wall_s: float, evidence: CustomerEv
             for each in status.findings
         ),
         requests=tuple(each.kind for each in status.requests),
-        entries=() if evidence.entry is None else tuple(_snapshot_entries(evidence.entry)),
+        entries=() if (site := site_facts_of(evidence)) is None else tuple(_snapshot_entries(site)),
         proxies=tuple(sorted({each.proxy for each in reporting if each.ago_s < SILENT_S})),
     )
 

@@ -2,8 +2,10 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
+from flightmode.health.hooks import PartReadiness
 from flightmode.health.preflight import DAY_S, FlightCheck
 from flightmode.model.drill import (
     DrillKind,
@@ -14,6 +16,7 @@ from flightmode.model.drill import (
     DrillWindow,
 )
 from flightmode.model.duration import humanize_duration
+from flightmode.parts.drills.rules.alert_suppression import is_drilled_failover
 
 OLD_S: Final = 90 * DAY_S
 _NAME: Final = "drills"
@@ -37,6 +40,23 @@ class DrillFacts:
     @property
     def windows(self) -> tuple[DrillWindow, ...]:
         return (*self.history.windows, *self.drills.windows)
+
+
+def build_drill_readiness(facts: DrillFacts | None, *, has_entry: bool) -> PartReadiness:
+    """Return the drills' share of the checks, and of the weekly report."""
+    request = None if facts is None else facts.drills.request
+    return PartReadiness(
+        check_practice=lambda flight: run_drill_checks(facts, flight.wall_s, has_entry=has_entry),
+        caused_failover=partial(is_drilled_failover, () if facts is None else facts.windows),
+        is_disturbing=lambda wall_s: request is not None and wall_s < request.expires_wall_s,
+        events=None if facts is None else [(each.ended_wall_s, _describe_drill(each)) for each in facts.results],
+    )
+
+
+def _describe_drill(result: DrillResultRecord) -> str:
+    pause_s = result.figures.pause_s
+    pause = "" if pause_s is None else f", with a pause of {pause_s:.1f} s"
+    return f"`{result.kind}` {result.verdict}{pause}"
 
 
 def run_drill_checks(facts: DrillFacts | None, wall_s: float, *, has_entry: bool) -> Iterator[FlightCheck]:

@@ -10,7 +10,7 @@ from flightmode.errors import FaultRefused, FaultUnknown, RecordUnreadable, Stor
 from flightmode.model.audit_log import AuditEntry
 from flightmode.model.drill import DRILL_DUTY, WITH_FAULT, DrillRequest, DrillsRecord, RunningDrill
 from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
-from flightmode.parts.drills.fault.port import FaultInjector
+from flightmode.model.fault_injector import FaultInjector
 from flightmode.parts.drills.rules import cluster_snapshot as looks
 from flightmode.parts.drills.rules.cluster_snapshot import DrillSnapshot
 from flightmode.parts.drills.rules.state_machine import (
@@ -24,10 +24,10 @@ from flightmode.parts.drills.rules.state_machine import (
     is_target,
 )
 from flightmode.parts.drills.store.records import DrillRecords
-from flightmode.parts.entry.store.records import StoredRecord
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.loop import StewardClocks
 from flightmode.store import codec
+from flightmode.store.port import StoredRecord
 
 _log = structlog.get_logger("steward.drills")
 

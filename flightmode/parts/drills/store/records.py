@@ -20,10 +20,9 @@ from flightmode.model.drill import (
 )
 from flightmode.parts.drills.rules.result_retention import add_to_history
 from flightmode.parts.drills.rules.state_machine import LATE_S, DrillStep, is_fault_wanted
-from flightmode.parts.entry.store.records import StoredRecord
 from flightmode.store import codec, keys
 from flightmode.store.audit_log import read_audit_log
-from flightmode.store.port import Compare, Put, Store
+from flightmode.store.port import Compare, Put, Store, StoredRecord
 
 T = TypeVar("T")
 

@@ -11,7 +11,7 @@ import structlog
 from flightmode.errors import FaultRefused, FaultUnknown
 from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
 from flightmode.model.entry import EntryOrders, EntryReport
-from flightmode.parts.drills.fault.port import FaultInjector
+from flightmode.model.fault_injector import FaultInjector
 
 _log = structlog.get_logger("entry.drill")
 

@@ -9,15 +9,17 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.health import finding_codes as lacks
+from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
-from flightmode.parts.entry.rules.site_facts import SiteFacts
+from flightmode.parts.entry.rules.site_facts import site_facts_of
 
 _OF_CLIENTS: Final = frozenset({lacks.StatementsFail.code, lacks.ClientsTurnedAway.code})
 _OF_PROXIES: Final = _OF_CLIENTS | {lacks.ProxySilent.code, lacks.CustomersUnseen.code}
 
 
-def soften_bypassed_findings(entry: SiteFacts | None, findings: Iterable[Finding]) -> Iterator[Finding]:
+def soften_bypassed_findings(facts: HealthFacts, findings: Iterable[Finding]) -> Iterator[Finding]:
     """Yield the findings, but none that claims harm where no customer gets."""
+    entry = site_facts_of(facts.evidence)
     machines = {} if entry is None else {each.name: each for each in entry.machines}
     for each in findings:
         machine = machines.get(each.node or "") if each.code in _OF_PROXIES else None

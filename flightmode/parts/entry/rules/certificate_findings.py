@@ -4,14 +4,14 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
+from flightmode.health import entry_codes as lacks
 from flightmode.health.client_findings import sanitize_remote_text
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
 from flightmode.model.duration import humanize_duration
 from flightmode.model.entry import is_covered_by_certificate
-from flightmode.parts.entry.rules import finding_kinds as lacks
 from flightmode.parts.entry.rules.overview import has_fresh_records
-from flightmode.parts.entry.rules.site_facts import FOLLOWS_S, SiteFacts
+from flightmode.parts.entry.rules.site_facts import FOLLOWS_S, SiteFacts, site_facts_of
 
 _DAY_S: Final = 86400.0
 _WARN_S: Final = 30 * _DAY_S
@@ -26,7 +26,7 @@ _FIRST_S: Final = 600.0
 
 def check_site_certificate(facts: HealthFacts) -> Iterator[Finding]:
     """Check that the entries serve a valid certificate, and that the next one comes in time."""
-    entry = facts.evidence.entry
+    entry = site_facts_of(facts.evidence)
     if entry is None or entry.was_never_up:
         return
     for machine in entry.machines:
@@ -107,7 +107,7 @@ def _old_certificate_finding(entry: SiteFacts, name: str, ends_s: float | None) 
 
 def check_peer_cert_expiry(facts: HealthFacts) -> Iterator[Finding]:
     """Warn before an entry can no longer talk to the other entries and to the nodes."""
-    entry = facts.evidence.entry
+    entry = site_facts_of(facts.evidence)
     if entry is None:
         return
     # An entry with an expired one can't report any more, so an old report counts too.

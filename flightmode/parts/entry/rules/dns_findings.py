@@ -4,23 +4,23 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
+from flightmode.health import entry_codes as lacks
 from flightmode.health.client_findings import sanitize_remote_text
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
 from flightmode.model.duration import humanize_duration
 from flightmode.model.entry import DnsRecordSet, dns_record_type
-from flightmode.parts.entry.rules import finding_kinds as lacks
 from flightmode.parts.entry.rules.address_health import VOTES
 from flightmode.parts.entry.rules.dns_steps import is_pointed_elsewhere
 from flightmode.parts.entry.rules.overview import LEDGER_FRESH_S, has_fresh_records, old_ttl_left_s
-from flightmode.parts.entry.rules.site_facts import DEAD_S, SiteFacts
+from flightmode.parts.entry.rules.site_facts import DEAD_S, SiteFacts, site_facts_of
 
 LONGEST_TTL_S: Final = 300
 
 
 def check_two_nodes_probe(facts: HealthFacts) -> Iterator[Finding]:
     """Check that two nodes would see an entry fail.  A node can't report its own machine's loss."""
-    entry = facts.evidence.entry
+    entry = site_facts_of(facts.evidence)
     if entry is None or not facts.store.reachable:
         # Without etcd there are no probes, and the finding about etcd says so.
         return
@@ -52,7 +52,7 @@ def _find_unprobed_addresses(entry: SiteFacts) -> Iterator[Finding]:
 
 def check_dns_follows_health(facts: HealthFacts) -> Iterator[Finding]:
     """Check that a steward can change the records, and what they hold."""
-    entry = facts.evidence.entry
+    entry = site_facts_of(facts.evidence)
     if entry is None:
         return
     site, ledger = entry.seen.site, entry.seen.dns

@@ -5,16 +5,16 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.errors import shell_quote
+from flightmode.health import entry_codes as lacks
 from flightmode.health.client_findings import FAILS_S, sanitize_remote_text
 from flightmode.health.customer_impact import has_no_primary, is_rolling_out
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
 from flightmode.model.duration import humanize_duration
-from flightmode.model.entry import EntryReport, dns_record_type
-from flightmode.parts.entry.rules import finding_kinds as lacks
+from flightmode.model.entry import PLANNED_S, EntryReport, dns_record_type
 from flightmode.parts.entry.rules.dns_findings import LONGEST_TTL_S
 from flightmode.parts.entry.rules.overview import REPORT_FRESH_S, cache_time_left_s, has_fresh_records, longest_ttl_s
-from flightmode.parts.entry.rules.site_facts import FOLLOWS_S, PLANNED_S, EntryMachineFacts, SiteFacts
+from flightmode.parts.entry.rules.site_facts import FOLLOWS_S, EntryMachineFacts, SiteFacts, site_facts_of
 
 _SHARE: Final = 0.25
 """The share of a minute's requests.  One broken page stays below it, also with a failover."""
@@ -26,7 +26,7 @@ _LASTS_S: Final = 20.0
 
 def check_every_entry_serves(facts: HealthFacts) -> Iterator[Finding]:
     """Check the site as a whole, and then each machine.  A machine gets one finding."""
-    entry = facts.evidence.entry
+    entry = site_facts_of(facts.evidence)
     if entry is None:
         return
     if entry.was_never_up:
@@ -170,7 +170,7 @@ def _reason_suffix(reason: str) -> str:
 
 def check_error_rate(facts: HealthFacts) -> Iterator[Finding]:
     """Check HAProxy's counts of server errors, unless another finding explains them all."""
-    entry = facts.evidence.entry
+    entry = site_facts_of(facts.evidence)
     if entry is None or has_no_primary(facts) or entry.in_maintenance:
         return
     if entry.was_never_up or _has_no_app(entry):
@@ -187,7 +187,7 @@ def _has_high_error_rate(report: EntryReport) -> bool:
 
 def check_second_entry(facts: HealthFacts) -> Iterator[Finding]:
     """Check that flightmode.toml lists a machine to fail over to."""
-    entry = facts.evidence.entry
+    entry = site_facts_of(facts.evidence)
     if entry is None:
         return
     site = entry.seen.site
@@ -202,7 +202,7 @@ def check_second_entry(facts: HealthFacts) -> Iterator[Finding]:
 
 def check_drains_and_maintenance(facts: HealthFacts) -> Iterator[Finding]:
     """Report the maintenance and each drain.  A maintenance that lasts too long is an outage."""
-    entry = facts.evidence.entry
+    entry = site_facts_of(facts.evidence)
     if entry is None:
         return
     for_s, wish = entry.maintenance_s, entry.seen.wishes.maintenance
@@ -227,7 +227,7 @@ def _author_suffix(who: str) -> str:
 
 def check_orders_followed(facts: HealthFacts) -> Iterator[Finding]:
     """Check that each entry has its settings, the drains and the maintenance in force."""
-    entry = facts.evidence.entry
+    entry = site_facts_of(facts.evidence)
     if entry is None:
         return
     seen = entry.seen

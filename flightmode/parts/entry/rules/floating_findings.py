@@ -4,22 +4,22 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
+from flightmode.health import entry_codes as lacks
 from flightmode.health.client_findings import sanitize_remote_text
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
 from flightmode.model.duration import humanize_duration
-from flightmode.parts.entry.rules import finding_kinds as lacks
 from flightmode.parts.entry.rules.floating_address import IDLE_EVERY_S, explain_dead_address, health_by_machine
 from flightmode.parts.entry.rules.floating_drain_progress import floating_address_holder
 from flightmode.parts.entry.rules.overview import has_fresh_records
-from flightmode.parts.entry.rules.site_facts import DEAD_S, FOLLOWS_S, SiteFacts
+from flightmode.parts.entry.rules.site_facts import DEAD_S, FOLLOWS_S, SiteFacts, site_facts_of
 
 _UNKEPT_S: Final = 2 * IDLE_EVERY_S
 
 
 def check_address_serves(facts: HealthFacts) -> Iterator[Finding]:
     """Check the address that customers use.  If no entry works, another finding says so."""
-    entry = facts.evidence.entry
+    entry = site_facts_of(facts.evidence)
     floating = None if entry is None else entry.seen.site.floating
     if entry is None or floating is None or not any(e.works for e in entry.health_by_address.values()):
         return
@@ -38,7 +38,7 @@ def check_address_serves(facts: HealthFacts) -> Iterator[Finding]:
 
 def check_address_can_move(facts: HealthFacts) -> Iterator[Finding]:
     """Check that the hook works, and that somebody calls it."""
-    entry = facts.evidence.entry
+    entry = site_facts_of(facts.evidence)
     floating = None if entry is None else entry.seen.site.floating
     if entry is None or floating is None:
         return

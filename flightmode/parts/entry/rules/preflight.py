@@ -6,6 +6,7 @@ from math import ceil
 from typing import Final
 
 from flightmode.errors import shell_quote
+from flightmode.health.hooks import PartReadiness
 from flightmode.health.preflight import FlightCheck
 from flightmode.model.duration import humanize_duration
 from flightmode.model.entry import DnsProviderTrial, FailoverTrial
@@ -33,6 +34,11 @@ class EntryPreflightFacts:
     remedy: str = _LOOK
     trial_ids: Collection[str] | None = None
     """The tests that began after this look did.  None: no test was wanted."""
+
+
+def build_entry_readiness(facts: EntryPreflightFacts) -> PartReadiness:
+    """Return the web entry's share of the checks."""
+    return PartReadiness(check_service=lambda flight: run_entry_checks(facts, flight.databases, flight.until_wall_s))
 
 
 def run_entry_checks(facts: EntryPreflightFacts, nodes: Sequence[str], until_wall_s: float) -> list[FlightCheck]:

@@ -5,14 +5,13 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
 
-from flightmode.model.entry import EntryReport, MachineDrain, dns_record_type
+from flightmode.health.customer_evidence import CustomerEvidence
+from flightmode.model.entry import PLANNED_S, EntryReport, MachineDrain, dns_record_type
 from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
 from flightmode.parts.entry.rules.address_health import VOTES, AddressHealth, health_by_address
 from flightmode.parts.entry.rules.drain_requests import is_app_up
 from flightmode.parts.entry.rules.overview import classify_entries, has_fresh_records
 
-PLANNED_S: Final = 3600.0
-"""How long a drain or a maintenance counts as somebody's work in progress."""
 DEAD_S: Final = 10.0
 """How long two nodes must see an address fail.  A restart of HAProxy takes less."""
 FOLLOWS_S: Final = 30.0
@@ -146,6 +145,12 @@ class SiteFacts:
         is_closed = machine.in_dns is False or bool(machine.dead_addresses(0.0)) or machine.is_planned
         others = (each for each in self.machines if each is not machine and each.drain is None)
         return (machine.report is not None or is_closed) and any(e.app_is_up for e in others)
+
+
+def site_facts_of(evidence: CustomerEvidence) -> SiteFacts | None:
+    """Return all that the evidence has about the web entry.  The core sees only some of it."""
+    assert evidence.entry is None or isinstance(evidence.entry, SiteFacts)
+    return evidence.entry
 
 
 def _any_or_unknown(*answers: bool | None) -> bool | None:

@@ -16,9 +16,10 @@ from flightmode.model.entry import CertificateSubject, DnsDutyState, SiteCertifi
 from flightmode.parts.entry.acme.port import AcmeAuthority
 from flightmode.parts.entry.rules import certificate_renewal
 from flightmode.parts.entry.steward.dns_challenge import DnsChallenge
-from flightmode.parts.entry.store.records import EntryRecords, StoredRecord
+from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.loop import StewardClocks
+from flightmode.store.port import StoredRecord
 
 _log = structlog.get_logger("steward")
 

@@ -25,9 +25,9 @@ from flightmode.parts.entry.rules.dns_steps import (
 )
 from flightmode.parts.entry.rules.overview import IDLE_READ_S
 from flightmode.parts.entry.steward.state_cache import EntryStateCache
-from flightmode.parts.entry.store.records import StoredRecord
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.loop import StewardClocks
+from flightmode.store.port import StoredRecord
 
 _log = structlog.get_logger("steward.dns")
 

@@ -17,9 +17,9 @@ from flightmode.model.floating_address import FloatingRecord
 from flightmode.parts.entry.floating.hook import AddressHook
 from flightmode.parts.entry.rules import floating_address
 from flightmode.parts.entry.steward.state_cache import EntryStateCache
-from flightmode.parts.entry.store.records import StoredRecord
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.loop import StewardClocks
+from flightmode.store.port import StoredRecord
 
 _log = structlog.get_logger("steward.floating")
 

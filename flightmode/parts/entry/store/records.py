@@ -1,25 +1,16 @@
 """Reads and writes the records of the web entry."""
 
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 from flightmode.errors import RecordUnreadable
 from flightmode.model.drill import EntryFault
 from flightmode.model.entry import DnsDutyState, DnsProviderTrial, EntryProbes, EntryRequests, SiteCertificate
 from flightmode.model.floating_address import FloatingRecord
 from flightmode.store import codec, keys
-from flightmode.store.port import Compare, Put, Store, StoreSnapshot
+from flightmode.store.port import Compare, Put, Store, StoredRecord, StoreSnapshot
 
 T = TypeVar("T")
-
-
-@dataclass(frozen=True, slots=True)
-class StoredRecord(Generic[T]):
-    """A record as it was read.  One that does not exist has its defaults, and revision 0."""
-
-    key: str
-    value: T
-    revision: int
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,15 +5,12 @@ methods raise PostgresError.  No role but the superuser can create anything in t
 the steward runs no code of a user there.
 """
 
-import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
-from typing import Any, Final, LiteralString
+from typing import Any, Final
 
-import psycopg
 from psycopg import sql
 
-from flightmode.errors import ServerRefusedConnection, ServerSilent
 from flightmode.model.jobs import (
     DATABASE,
     KEPT_RUNS,
@@ -27,11 +24,9 @@ from flightmode.model.jobs import (
     ScheduledJob,
 )
 from flightmode.postgres.internal_databases import create_own_database, open_own_database
+from flightmode.postgres.jobs_database import JobsConnection, connect_through_proxy
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.sql.connection import Connection, fetch_rows
-from flightmode.postgres.sql.login import connect
 
-_ANSWER_S: Final = 20.0
 _NOW: Final = "extract(epoch FROM clock_timestamp())::float8"
 _SCHEMA: Final = """
 CREATE SCHEMA IF NOT EXISTS flightmode;
@@ -113,13 +108,8 @@ SELECT {_RUN}, output FROM flightmode.runs WHERE job = %s ORDER BY due DESC, att
 """
 
 
-class JobTables:
-    """A connection that is opened again after each failure."""
-
-    def __init__(self, connect: Callable[[], Awaitable[Connection]], answer_s: float = _ANSWER_S) -> None:
-        self._connect, self._answer_s = connect, answer_s
-        self._link: Connection | None = None
-        self._warning = ""
+class JobTables(JobsConnection):
+    """What the runners and the steward both do."""
 
     async def read_jobs(self) -> JobsSnapshot:
         """Read all jobs and their runs."""
@@ -134,31 +124,6 @@ class JobTables:
     async def mark_interrupted(self, job: str, run: JobRun) -> None:
         """Record that a run was cut off, unless it was renewed since it was read."""
         await self._query(_CUT_OFF, job, run.due_wall_s, run.attempt, run.seen_wall_s)
-
-    async def close(self) -> None:
-        """Close the connection.  The next statement opens another."""
-        link, self._link = self._link, None
-        if link is not None:
-            await link.close()
-
-    async def _query(self, query: LiteralString | sql.Composed, *values: Any) -> list[Any]:
-        if self._link is None:
-            self._link = await self._connect()
-            self._link.add_notice_handler(self._record_warning)
-        self._warning = ""
-        try:
-            rows = await fetch_rows(self._link, query, values, within_s=self._answer_s)
-        except BaseException:
-            await self.close()
-            raise
-        if self._warning:
-            # After a cancelled wait for the standby, PostgreSQL reports success with a warning.
-            raise ServerRefusedConnection(self._warning)
-        return rows
-
-    def _record_warning(self, notice: psycopg.errors.Diagnostic) -> None:
-        if notice.severity_nonlocalized == "WARNING":
-            self._warning = notice.message_primary or "a warning"
 
 
 class PostgresJobClaims(JobTables):
@@ -230,15 +195,3 @@ class JobsDatabase(JobTables):
 def _parse_run_row(row: Sequence[Any]) -> JobRun:
     due_s, attempt, state, *rest = row
     return JobRun(due_s, attempt, JobRunState(state), *rest)
-
-
-async def connect_through_proxy(database_url: str) -> Connection:
-    """Connect to this database with the login of the application."""
-    words = {"dbname": DATABASE, "application_name": "flightmode-jobs", "prepare_threshold": None}
-    try:
-        async with asyncio.timeout(_ANSWER_S):
-            return await connect(database_url, **words)
-    except TimeoutError:
-        raise ServerSilent(f"the proxy did not answer within {_ANSWER_S:g} s") from None
-    except psycopg.OperationalError as error:
-        raise ServerRefusedConnection(str(error).strip()) from None

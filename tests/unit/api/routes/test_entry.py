@@ -9,6 +9,7 @@ import pytest
 from flightmode.api.app import make_app
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.health.customer_evidence import ExpectedReporters
 from flightmode.model.entry import (
     AcmeAttempts,
     AppState,
@@ -24,6 +25,7 @@ from flightmode.model.entry import (
 from flightmode.model.entry_overview import EntryOverview
 from flightmode.parts.entry.api.report_cache import EntryReportCache
 from flightmode.parts.entry.api.routes import EntryAnswer
+from flightmode.parts.entry.hooks.health import HOOKS
 from flightmode.parts.entry.rules.overview import has_fresh_records
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.store import codec
@@ -58,7 +60,7 @@ class Node:
         self.now_s, self.store = 0.0, Yielding(etcd or MemoryCluster())
         self.records = EntryRecords(self.store, "main")
         self.entries = EntryReportCache(site, self.records, lambda: self.now_s, lambda: WALL_S)
-        inbox = ReportInbox(lambda: self.now_s, entries=self.entries)
+        inbox = ReportInbox(lambda: self.now_s, ExpectedReporters(hooks=(HOOKS,)), entries=self.entries)
         self.app = make_app(Face(), self.store, "main", ACCESS, inbox=inbox)
 
     async def read_report(self, machine: str, down: str = "", **more: Any) -> EntryOrders | None:

@@ -16,6 +16,7 @@ from flightmode.api.app import AccessControl, make_app
 from flightmode.api.state.agent_state import DecisionSummary
 from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.errors import StoreError
+from flightmode.health.customer_evidence import ExpectedReporters
 from flightmode.model import drill
 from flightmode.model.audit_log import AuditEntry, AuditLogRecord
 from flightmode.model.cluster_state import CommitMode, LeaderChange, LeaderStopReason
@@ -34,6 +35,7 @@ from flightmode.model.traffic_totals import ProxyPause, TrafficTotals
 from flightmode.model.view import StoreView
 from flightmode.parts.history.api.change_tracker import ChangeTracker
 from flightmode.parts.history.api.routes import RecordRoutes
+from flightmode.parts.history.hooks.health import HOOKS
 from flightmode.parts.history.recorder.reader import RecordReader
 from flightmode.parts.history.recorder.writer import RecordWriter
 from flightmode.parts.history.steward.collector import CollectorSources, DatabaseSources, RecordCollector
@@ -62,7 +64,7 @@ class Node(Face):
         self.of_fra: RecorderStatus | None = None
         self.news_of_fra: RecordNews | None = None
         self.path, self.log = directory / "record" / "r.sqlite", directory / "log"
-        self.etcd, self.inbox = MemoryStore(MemoryCluster()), ReportInbox(self.now_s)
+        self.etcd, self.inbox = MemoryStore(MemoryCluster()), ReportInbox(self.now_s, ExpectedReporters(hooks=(HOOKS,)))
         self.reader = RecordReader(self.path, "ams", self.wall_s)
         self.changes = ChangeTracker("ams", self, self.inbox)
         routes, access = (

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from flightmode.health.entry_codes import DnsUnmanaged
 from flightmode.health.finding_codes import DiskFills
 from flightmode.health.service_reachability import ServiceOutOfReach, ServiceUnproved
 from flightmode.model.backup_archive import RehearsalReport
@@ -18,7 +19,6 @@ from flightmode.parts.drills.rules.cluster_snapshot import (
 )
 from flightmode.parts.drills.rules.plan import pause_limit_s, plan_drill
 from flightmode.parts.drills.rules.preconditions import list_health_problems, list_refusals
-from flightmode.parts.entry.rules.finding_kinds import DnsUnmanaged
 from tests.unit.views import POLICY, STATE, WALL_S
 
 NODES = tuple(NodeSnapshot(each.name) for each in POLICY.nodes)

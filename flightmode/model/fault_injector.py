@@ -6,7 +6,7 @@ from flightmode.model.drill_fault import FaultOrder, Obstacles
 
 
 class FaultInjector(Protocol):
-    """`fault.client.own_faults()` returns the one of this process."""
+    """`local_fault_client()` of the drills returns the one of this process."""
 
     async def find_obstacles(self) -> Obstacles:
         """Say which faults can't be made now, and why.  Changes nothing, and raises nothing.

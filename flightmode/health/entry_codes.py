@@ -1,4 +1,4 @@
-"""The kinds of findings about the web entry, FM741 to FM761.  See `shortfalls.py`."""
+"""The kinds of findings about the web entry, FM741 to FM761.  See `finding_codes.py`."""
 
 from flightmode.health.finding import Level
 from flightmode.health.finding_codes import Shortfall

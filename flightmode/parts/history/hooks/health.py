@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from flightmode.errors import RecordUnwritable
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
+from flightmode.health.hooks import CheckStage, HealthHooks
 
 
 def check_every_node_records(facts: HealthFacts) -> Iterator[Finding]:
@@ -12,3 +13,6 @@ def check_every_node_records(facts: HealthFacts) -> Iterator[Finding]:
     for node, why in facts.evidence.unrecorded:
         text = f"{node} does not record what happens: {why}"
         yield Finding(Level.WARNING, RecordUnwritable.code, text, RecordUnwritable.hint, node)
+
+
+HOOKS = HealthHooks({CheckStage.RESERVES: (check_every_node_records,)})

@@ -1,0 +1,62 @@
+"""The kinds of findings about the application's workers and files, FM846 to FM852."""
+
+from typing import Final
+
+from flightmode.health.finding import Level
+from flightmode.health.finding_codes import Shortfall
+
+
+class WorkerCrashes(Shortfall):
+    """A worker of the application keeps crashing."""
+
+    code = "FM846"
+    hint = "flightmode explain FM846"
+    level = Level.ALARM
+
+
+class WorkerStopped(Shortfall):
+    """A worker of the application is stopped on a machine."""
+
+    code = "FM847"
+    hint = "flightmode explain FM847"
+    level = Level.ALARM
+
+
+class WorkerNowhere(Shortfall):
+    """A worker that must run once runs on no machine."""
+
+    code = "FM848"
+    hint = "flightmode explain FM848"
+    level = Level.ALARM
+
+
+class WorkersUnseen(Shortfall):
+    """A machine does not report a worker, so its state is unknown."""
+
+    code = "FM849"
+    hint = "flightmode explain FM849"
+
+
+class WorkerKilled(Shortfall):
+    """A worker was killed a moment ago, usually because memory ran out.  It runs again."""
+
+    code = "FM850"
+    hint = "flightmode explain FM850"
+
+
+class FilesOnOneMachine(Shortfall):
+    """The application keeps files that only one machine has."""
+
+    code = "FM851"
+    hint = "flightmode explain FM851"
+
+
+class WorkerRunsTwice(Shortfall):
+    """A worker that must run once runs on several machines."""
+
+    code = "FM852"
+    hint = "flightmode explain FM852"
+
+
+WORK_STOPS: Final = frozenset(each.code for each in (WorkerCrashes, WorkerStopped, WorkerNowhere))
+"""The alarms about background work.  They say nothing about the next failover."""

@@ -1,0 +1,6 @@
+"""The checks of the application."""
+
+from flightmode.health.hooks import CheckStage, HealthHooks
+from flightmode.parts.app.rules.worker_findings import check_local_files, check_workers
+
+HOOKS = HealthHooks({CheckStage.BACKGROUND: (check_workers,), CheckStage.ADVICE: (check_local_files,)})

@@ -1,0 +1,25 @@
+"""The checks of the web entry."""
+
+from flightmode.health.hooks import CheckStage, HealthHooks
+from flightmode.parts.entry.rules import certificate_findings, dns_findings, findings, floating_findings
+from flightmode.parts.entry.rules.bypassed_app_findings import soften_bypassed_findings
+
+HOOKS = HealthHooks(
+    checks={
+        CheckStage.SERVICE: (
+            findings.check_drains_and_maintenance,
+            certificate_findings.check_site_certificate,
+            floating_findings.check_address_serves,
+            findings.check_every_entry_serves,
+        ),
+        CheckStage.REQUESTS: (findings.check_orders_followed, findings.check_error_rate),
+        CheckStage.RESERVES: (
+            findings.check_second_entry,
+            dns_findings.check_two_nodes_probe,
+            dns_findings.check_dns_follows_health,
+            floating_findings.check_address_can_move,
+            certificate_findings.check_peer_cert_expiry,
+        ),
+    },
+    revise_findings=soften_bypassed_findings,
+)
