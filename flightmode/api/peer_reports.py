@@ -9,7 +9,6 @@ import ssl
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-import aiohttp
 import structlog
 from pydantic import BaseModel
 
@@ -17,6 +16,7 @@ from flightmode.api.routes.traffic_reports import TrafficAnswer
 from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.model.entry_overview import PATH as ENTRY_PATH
 from flightmode.model.proxy_traffic import EVERY_S, PATH
+from flightmode.node_client import NodeApiClient
 from flightmode.parts.entry.api.routes import EntryAnswer
 
 _log = structlog.get_logger("api.peers")
@@ -38,8 +38,7 @@ async def poll_peer_reports(inbox: ReportInbox, urls: Sequence[str], tls: ssl.SS
         for each in answer.root.entries:
             inbox.entries.store_report(each)
 
-    connector, timeout = aiohttp.TCPConnector(ssl=tls), aiohttp.ClientTimeout(total=_WITHIN_S)
-    async with aiohttp.ClientSession(connector=connector, timeout=timeout) as session:
+    async with NodeApiClient(lambda: tls) as session:
         is_first = True
         while True:
             asking = []
@@ -52,13 +51,11 @@ async def poll_peer_reports(inbox: ReportInbox, urls: Sequence[str], tls: ssl.SS
             await asyncio.sleep(EVERY_S / 2)
 
 
-async def _fetch_peer_report(
-    session: aiohttp.ClientSession, url: str, kind: type[Kind], hear: Callable[[Kind], None]
-) -> None:
+async def _fetch_peer_report(session: NodeApiClient, url: str, kind: type[Kind], hear: Callable[[Kind], None]) -> None:
+    reply = await session.get(url, _WITHIN_S)
     try:
-        async with session.get(url) as reply:
-            answer = kind.model_validate_json(await reply.read())
-    except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as failure:
-        _log.debug("a node does not say what it has heard", url=url, why=str(failure))
+        answer = kind.model_validate_json(reply.body)
+    except ValueError as failure:
+        _log.debug("a node does not say what it has heard", url=url, why=reply.problem or str(failure))
         return
     hear(answer)

@@ -2,17 +2,15 @@
 
 import asyncio
 import importlib
-import json
 import ssl
 from typing import TYPE_CHECKING, Any, Final
-
-import aiohttp
 
 from flightmode.config import Config, locations_of
 from flightmode.config.derived_values import api_url
 from flightmode.daemon.factories import postgres_config
 from flightmode.errors import NodeUnreachable
 from flightmode.model.statement_stats import TopStatements
+from flightmode.node_client import NodeApiClient
 
 if TYPE_CHECKING:
     from flightmode.health.preflight_facts import FlightExpectations
@@ -52,18 +50,13 @@ class NodeOutside:
         )
 
     async def get_from_node(self, node: str, path: str) -> Any:
-        timeout = aiohttp.ClientTimeout(total=_WITHIN_S)
-        try:
-            async with (
-                aiohttp.ClientSession(timeout=timeout) as session,
-                session.get(api_url(self._config, node) + path, ssl=self._tls) as reply,
-            ):
-                status, answer = reply.status, json.loads(await reply.read())
-        except (aiohttp.ClientError, TimeoutError, OSError, ValueError):
-            raise NodeUnreachable(f"{node} does not answer") from None
-        if status == 404:
+        async with NodeApiClient(lambda: self._tls) as client:
+            reply = await client.get(api_url(self._config, node) + path, _WITHIN_S)
+        if (answer := reply.parse_json()) is None:
+            raise NodeUnreachable(f"{node} does not answer")
+        if reply.status == 404:
             raise NodeUnreachable(f"{node} runs an older release")
-        if status != 200:
+        if reply.status != 200:
             raise NodeUnreachable(answer["error"]["message"])
         return answer
 

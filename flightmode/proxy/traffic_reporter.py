@@ -7,21 +7,19 @@ import asyncio
 import json
 import os
 import secrets
-import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
-import aiohttp
 import structlog
 
-from flightmode.errors import FlightmodeError
 from flightmode.health.traffic_window import TrafficWindow, add_sample, build_traffic_report
 from flightmode.model import planned_stop
 from flightmode.model.app_report import AppReport
 from flightmode.model.proxy_traffic import EVERY_S, PATH, IdleProbeResult, PoolQueue, ProxySample, ProxyTraffic
 from flightmode.model.traffic_totals import TrafficTotals
+from flightmode.node_client import NodeApiClient
 from flightmode.pki.tls_contexts import ReloadingClientTls
 from flightmode.proxy.cumulative_stats import TotalsAccumulator
 from flightmode.proxy.traffic_report import encode_report, sample_from_stats
@@ -40,21 +38,16 @@ class NodeReportClient:
     """Posts to all nodes at once, over connections that stay open."""
 
     def __init__(self, urls: Callable[[], Sequence[str]], tls_dir: Path, tls_stem: str) -> None:
-        self._urls, self._tls = urls, ReloadingClientTls(tls_dir, tls_stem)
-        self._session: aiohttp.ClientSession | None = None
+        self._urls, self._client = urls, NodeApiClient(ReloadingClientTls(tls_dir, tls_stem).current_context)
         self._is_heard = True
 
     async def post_to_all(self, body: bytes, within_s: float) -> bool:
         """Return whether any node took the report.  Logs only when that changes."""
-        try:
-            tls = self._tls.current_context()
-        except (FlightmodeError, OSError) as wrong:
-            whys: list[str | None] = [str(wrong)]
-        else:
-            posts = (self._post_to_node(url + PATH, tls, body, within_s) for url in self._urls())
-            whys = await asyncio.gather(*posts)
-        was_heard, self._is_heard = self._is_heard, None in whys
+        urls = [url + PATH for url in self._urls()]
+        replies = await self._client.all(urls, within_s, body)
+        was_heard, self._is_heard = self._is_heard, any(not each.problem for each in replies)
         if was_heard and not self._is_heard:
+            whys = [f"{url}: {reply.problem}" for url, reply in zip(urls, replies, strict=True)]
             _log.warning("no node takes this proxy's reports", why=whys)
         elif self._is_heard and not was_heard:
             _log.info("a node takes this proxy's reports again")
@@ -62,32 +55,14 @@ class NodeReportClient:
 
     async def confirm_planned_stop(self, url: str, said: planned_stop.StopConfirmation) -> None:
         """Confirm a planned stop to one node.  A failure is only logged."""
-        body = json.dumps(asdict(said)).encode()
-        try:
-            tls = self._tls.current_context()
-        except (FlightmodeError, OSError) as wrong:
-            why: str | None = str(wrong)
-        else:
-            why = await self._post_to_node(url + planned_stop.PATH, tls, body, _CONFIRMS_WITHIN_S)
-        if why is not None:
-            _log.info("the leader did not take the confirmation of its stop", why=why)
+        url += planned_stop.PATH
+        reply = await self._client.post(url, json.dumps(asdict(said)).encode(), _CONFIRMS_WITHIN_S)
+        if reply.problem:
+            _log.info("the leader did not take the confirmation of its stop", why=f"{url}: {reply.problem}")
 
     async def close(self) -> None:
         """Close the connections.  May be repeated."""
-        if self._session is not None:
-            await self._session.close()
-            self._session = None
-
-    async def _post_to_node(self, url: str, tls: ssl.SSLContext, body: bytes, within_s: float) -> str | None:
-        """Return why the node did not take the report, or None if it did."""
-        if self._session is None:
-            self._session = aiohttp.ClientSession(headers={"Content-Type": "application/json"})
-        try:
-            async with asyncio.timeout(within_s), self._session.post(url, data=body, ssl=tls) as reply:
-                await reply.read()
-        except (aiohttp.ClientError, OSError) as wrong:
-            return f"{url}: {str(wrong) or 'no answer in time'}"
-        return None if reply.status < 300 else f"{url}: HTTP {reply.status}"
+        await self._client.close()
 
 
 class TrafficReporter:

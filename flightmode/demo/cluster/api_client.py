@@ -1,31 +1,32 @@
 """Calls a demo node's API with the operator's certificate."""
 
 import asyncio
+import json
 import time
-
-import aiohttp
 
 from flightmode.config.derived_values import api_url
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.errors import RehearsalFailed
+from flightmode.node_client import NodeApiClient
 from flightmode.pki import client_context
 
-_DEADLINE = aiohttp.ClientTimeout(total=5.0)
+_WITHIN_S = 5.0
 _WELL_S = 60.0
 _POLL_S = 0.02
 
 
-def _open_session(cluster: DemoCluster) -> aiohttp.ClientSession:
+def _open_client(cluster: DemoCluster) -> NodeApiClient:
     tls = client_context(cluster.directory / "operator", "client")
-    return aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls), timeout=_DEADLINE)
+    return NodeApiClient(lambda: tls)
 
 
 async def request_switchover(cluster: DemoCluster, target: str) -> None:
     """Request a switchover, without waiting for it.  Raises RehearsalFailed if it is refused."""
     url = f"{api_url(cluster.config, target)}/switchover"
-    async with _open_session(cluster) as session, session.post(url, json={"to": target}) as answer:
-        if answer.status != 202:
-            raise RehearsalFailed(f"the switchover was refused: {await answer.text()}")
+    async with _open_client(cluster) as client:
+        reply = await client.post(url, json.dumps({"to": target}).encode(), _WITHIN_S)
+    if reply.status != 202:
+        raise RehearsalFailed(f"the switchover was refused: {reply.body.decode() or reply.problem}")
 
 
 async def wait_until_healthy(cluster: DemoCluster, node: str) -> None:
@@ -34,13 +35,9 @@ async def wait_until_healthy(cluster: DemoCluster, node: str) -> None:
     Before that, it has never seen its PostgreSQL run, and would restart a dead one in place.
     """
     url, until_s = f"{api_url(cluster.config, node)}/health", time.monotonic() + _WELL_S
-    async with _open_session(cluster) as session:
+    async with _open_client(cluster) as client:
         while time.monotonic() < until_s:
-            try:
-                async with session.get(url) as answer:
-                    if answer.status == 200:
-                        return
-            except (aiohttp.ClientError, TimeoutError):
-                """It does not listen yet, or its API still loads."""
+            if (await client.get(url, _WITHIN_S)).status == 200:
+                return
             await asyncio.sleep(_POLL_S)
     raise RehearsalFailed(f"the agent of {node} is not healthy after {_WELL_S:.0f} s")

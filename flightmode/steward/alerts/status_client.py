@@ -1,26 +1,24 @@
 """Reads the cluster's status from the nodes' APIs."""
 
-import asyncio
 import json
 import ssl
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from contextlib import aclosing
 from typing import Any, Final
 
-import aiohttp
 import structlog
 
 from flightmode.alert.offline_merge import OfflineBook
 from flightmode.errors import RecordUnreadable
 from flightmode.model.node_contact import STALE_S
 from flightmode.model.status import Status
+from flightmode.node_client import NodeApiClient, NodeReply
 from flightmode.store import codec
 
 _log = structlog.get_logger("steward.status_client")
 
 _WITHIN_S: Final = 3.0
 _ALIVE_WITHIN_S: Final = 1.5
-_FAILURES: Final = (aiohttp.ClientError, TimeoutError, OSError, ValueError)
 
 
 class ApiStatusClient:
@@ -28,7 +26,7 @@ class ApiStatusClient:
 
     def __init__(self, me: str, urls: Mapping[str, str], tls: ssl.SSLContext) -> None:
         """`urls`: the base URL of each node's API, by name."""
-        self._me, self._urls, self._tls = me, urls, tls
+        self._me, self._urls, self._get_tls = me, urls, lambda: tls
 
     async def status(self) -> Status | None:
         """Return the first fresh status that has findings, or else the least stale one.
@@ -55,10 +53,10 @@ class ApiStatusClient:
             return await anext(answers, None)
 
     async def _query_nodes_in_turn(self, path: str, *kinds: type) -> AsyncGenerator[Any, None]:
-        async with self._open_session(_WITHIN_S) as session:
+        async with NodeApiClient(self._get_tls) as client:
             for node in sorted(self._urls, key=lambda name: name != self._me):
-                found = await _fetch_json(session, self._urls[node] + path, *kinds)
-                if found is not None and "error" not in found:
+                found = (await client.get(self._urls[node] + path, _WITHIN_S)).parse_json()
+                if type(found) in kinds and "error" not in found:
                     yield found
 
     async def is_sending(self, node: str) -> bool:
@@ -67,64 +65,40 @@ class ApiStatusClient:
         An older version doesn't report this, so any answer counts as yes.  A node whose agent hangs
         counts as no, because two senders are better than none.
         """
-        async with self._open_session(_ALIVE_WITHIN_S) as session:
-            found = await _fetch_json(session, f"{self._urls[node]}/health", dict)
-        return found is not None and "error" not in found and found.get("speaks") is not False
+        return any(each.get("speaks") is not False for each in await self._get_objects([node], "/health"))
 
     async def fetch_alert_books(self, nodes: Collection[str]) -> Sequence[OfflineBook]:
         """Fetch the alert books of all these nodes in parallel.
 
         Older versions have none to give.
         """
-        async with self._open_session(_ALIVE_WITHIN_S) as session:
-            urls = [f"{self._urls[name]}/alerts/copy" for name in nodes]
-            answers = await asyncio.gather(*(_fetch_json(session, url, dict) for url in urls))
+        answers = await self._get_objects(nodes, "/alerts/copy")
         return [each for each in map(_parse_offline_book, answers) if each is not None]
 
     async def get_from_all(self, path: str) -> Sequence[Mapping[str, Any]]:
         """Ask all nodes in parallel, and return the answers that are no errors."""
-        async with self._open_session(_ALIVE_WITHIN_S) as session:
-            asking = (_fetch_json(session, url + path, dict) for url in self._urls.values())
-            answers = await asyncio.gather(*asking)
-        return [each for each in answers if each is not None and "error" not in each]
+        return await self._get_objects(self._urls, path)
 
     async def post_to_all(self, path: str, body: Mapping[str, Any]) -> None:
         """Post a report to every node.  A node that does not take it gets the next one."""
+        replies = await self._request_all(self._urls, path, json.dumps(body).encode())
+        for node, reply in zip(self._urls, replies, strict=True):
+            if reply.problem:
+                _log.debug("a node did not take a report", node=node, why=reply.problem)
 
-        async def post(session: aiohttp.ClientSession, node: str) -> None:
-            try:
-                async with session.post(self._urls[node] + path, json=body) as reply:
-                    reply.raise_for_status()
-            except _FAILURES as failure:
-                _log.debug("a node did not take a report", node=node, why=str(failure))
+    async def _get_objects(self, nodes: Collection[str], path: str) -> list[Mapping[str, Any]]:
+        """Return the JSON objects that are no errors, whatever the HTTP status."""
+        answers = (reply.parse_json() for reply in await self._request_all(nodes, path))
+        return [each for each in answers if isinstance(each, dict) and "error" not in each]
 
-        async with self._open_session(_ALIVE_WITHIN_S) as session:
-            await asyncio.gather(*(post(session, node) for node in self._urls))
-
-    def _open_session(self, within_s: float) -> aiohttp.ClientSession:
-        timeout = aiohttp.ClientTimeout(total=within_s)
-        connector = aiohttp.TCPConnector(ssl=self._tls)
-        return aiohttp.ClientSession(connector=connector, timeout=timeout)
+    async def _request_all(self, nodes: Collection[str], path: str, body: bytes | None = None) -> list[NodeReply]:
+        async with NodeApiClient(self._get_tls) as client:
+            return await client.all([self._urls[node] + path for node in nodes], _ALIVE_WITHIN_S, body)
 
 
-def _parse_offline_book(answer: Mapping[str, Any] | None) -> OfflineBook | None:
+def _parse_offline_book(answer: Mapping[str, Any]) -> OfflineBook | None:
     """Parse an alert book.  Returns None if it is invalid, or only readable by a newer version."""
-    if answer is None:
-        return None
     try:
         return codec.from_data(OfflineBook, answer)
     except RecordUnreadable:
         return None
-
-
-async def _fetch_json(session: aiohttp.ClientSession, url: str, *kinds: type) -> Any:
-    """Fetch JSON, whatever the HTTP status.
-
-    Returns None on failure, or if it is none of `kinds`.
-    """
-    try:
-        async with session.get(url) as reply:
-            found = json.loads(await reply.read())
-    except _FAILURES:
-        return None
-    return found if isinstance(found, kinds) else None

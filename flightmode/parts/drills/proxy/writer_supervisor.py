@@ -5,16 +5,17 @@ logged and reported, and never reaches the proxy's other tasks.
 """
 
 import asyncio
+import json
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-import aiohttp
 import structlog
 
 from flightmode.errors import FlightmodeError
 from flightmode.model.drill import WRITER_BUSY_S, WRITER_IDLE_S, WRITER_PATH, WriterOrders, WriterReport
+from flightmode.node_client import NodeApiClient
 from flightmode.parts.drills.proxy.writer import DrillWriter
 from flightmode.pki.tls_contexts import ReloadingClientTls
 from flightmode.store import codec
@@ -31,32 +32,22 @@ class WriterOrdersClient:
     """Asks one node, and the next one after each failure."""
 
     def __init__(self, urls: Callable[[], Sequence[str]], tls_dir: Path, tls_stem: str) -> None:
-        self._urls, self._tls = urls, ReloadingClientTls(tls_dir, tls_stem)
-        self._session: aiohttp.ClientSession | None = None
+        self._urls, self._client = urls, NodeApiClient(ReloadingClientTls(tls_dir, tls_stem).current_context)
         self._turn = 0
 
     async def fetch_orders(self, report: WriterReport) -> WriterOrders | None:
         """Return the orders.  None if the node is silent, lacks etcd, or is an older release."""
         urls = self._urls()
-        url, body = urls[self._turn % len(urls)] + WRITER_PATH, codec.to_data(report)
-        self._session = self._session or aiohttp.ClientSession()
-        try:
-            async with (
-                asyncio.timeout(_WITHIN_S),
-                self._session.post(url, json=body, ssl=self._tls.current_context()) as reply,
-            ):
-                answer = await reply.read()
-                reply.raise_for_status()
-                return codec.load(WriterOrders, answer)
-        except (aiohttp.ClientError, OSError, FlightmodeError):
+        url, body = urls[self._turn % len(urls)] + WRITER_PATH, json.dumps(codec.to_data(report)).encode()
+        reply = await self._client.post(url, body, _WITHIN_S)
+        orders = None if reply.problem else codec.load_if_readable(WriterOrders, reply.body)
+        if orders is None:
             self._turn += 1
-            return None
+        return orders
 
     async def close(self) -> None:
         """Close the connections.  May be repeated."""
-        session, self._session = self._session, None
-        if session is not None:
-            await session.close()
+        await self._client.close()
 
 
 class WriterSupervisor:

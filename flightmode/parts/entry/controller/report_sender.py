@@ -2,16 +2,15 @@
 
 import asyncio
 import json
-import ssl
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
-import aiohttp
 import structlog
 
-from flightmode.errors import FlightmodeError, RecordUnreadable
+from flightmode.errors import RecordUnreadable
 from flightmode.model.entry import REPORT_PATH, EntryOrders, EntryReport
+from flightmode.node_client import NodeApiClient
 from flightmode.pki.tls_contexts import ReloadingClientTls
 from flightmode.store import codec
 
@@ -24,8 +23,7 @@ class EntryReportSender:
     """Talks to each node by itself, so that a silent one delays no other."""
 
     def __init__(self, tls_dir: Path, take: Callable[[EntryOrders], None]) -> None:
-        self._tls, self._take = ReloadingClientTls(tls_dir, "client"), take
-        self._session: aiohttp.ClientSession | None = None
+        self._client, self._take = NodeApiClient(ReloadingClientTls(tls_dir, "client").current_context), take
         self._posts: dict[str, asyncio.Task[None]] = {}
         self._whys: dict[str, str] = {}
 
@@ -44,18 +42,17 @@ class EntryReportSender:
         for each in self._posts.values():
             each.cancel()
         await asyncio.gather(*self._posts.values(), return_exceptions=True)
-        if self._session is not None:
-            await self._session.close()
+        await self._client.close()
 
     async def _post_to_node(self, url: str, body: bytes, obeys: bool) -> None:
-        why, orders = "", None
+        reply = await self._client.post(url + REPORT_PATH, body, _WITHIN_S)
+        why, orders = reply.problem, None
         try:
-            orders = await self._request_orders(url, body, self._tls.current_context())
+            if not why and (data := reply.parse_json()["orders"]) is not None:
+                orders = codec.from_data(EntryOrders, data)
         except (RecordUnreadable, ValueError, KeyError, TypeError):
             # The error may quote the answer, which may hold a private key.
             why = "its answer can't be read"
-        except (aiohttp.ClientError, OSError, FlightmodeError) as wrong:
-            why = str(wrong) or "no answer in time"
         if why != self._whys.get(url, ""):
             self._whys[url] = why
             if why:
@@ -64,12 +61,3 @@ class EntryReportSender:
                 _log.info("a node takes this entry's reports again", node=url)
         if orders is not None and obeys:
             self._take(orders)
-
-    async def _request_orders(self, url: str, body: bytes, tls: ssl.SSLContext) -> EntryOrders | None:
-        if self._session is None:
-            self._session = aiohttp.ClientSession(headers={"Content-Type": "application/json"})
-        async with asyncio.timeout(_WITHIN_S), self._session.post(f"{url}{REPORT_PATH}", data=body, ssl=tls) as reply:
-            answer = await reply.read()
-            reply.raise_for_status()
-        orders = json.loads(answer)["orders"]
-        return None if orders is None else codec.from_data(EntryOrders, orders)

@@ -4,12 +4,11 @@ import ssl
 from collections.abc import Mapping
 from typing import Final, Protocol, TypeVar
 
-import aiohttp
 import structlog
 
-from flightmode.errors import RecordUnreadable
 from flightmode.model.history_record import LATEST_PATH, RecorderStatus
 from flightmode.model.record_news import NEWS_PATH, RecordNews, RecordNewsRequest
+from flightmode.node_client import NodeApiClient, NodeReply
 from flightmode.store import codec
 
 _log = structlog.get_logger("steward.record")
@@ -35,29 +34,23 @@ class HttpsRecordClient:
     """Implements `RecordNodeClient`."""
 
     def __init__(self, urls: Mapping[str, str], tls: ssl.SSLContext) -> None:
-        connector = aiohttp.TCPConnector(ssl=tls, keepalive_timeout=_KEEP_S)
-        self._urls = urls
-        self._session = aiohttp.ClientSession(
-            connector=connector,
-            timeout=aiohttp.ClientTimeout(total=_WITHIN_S),
-            headers={"Content-Type": "application/json"},
-        )
+        self._urls, self._client = urls, NodeApiClient(lambda: tls, _KEEP_S)
 
     async def fetch_changes(self, node: str, asked: RecordNewsRequest) -> RecordNews | None:
-        return await self._request_json(RecordNews, "POST", self._urls[node] + NEWS_PATH, codec.dump(asked))
+        url = self._urls[node] + NEWS_PATH
+        return _decode_reply(RecordNews, url, await self._client.post(url, codec.dump(asked), _WITHIN_S))
 
     async def fetch_latest_sample(self, node: str) -> RecorderStatus | None:
-        return await self._request_json(RecorderStatus, "GET", self._urls[node] + LATEST_PATH, None)
+        url = self._urls[node] + LATEST_PATH
+        return _decode_reply(RecorderStatus, url, await self._client.get(url, _WITHIN_S))
 
     async def close(self) -> None:
         """Close the connections."""
-        await self._session.close()
+        await self._client.close()
 
-    async def _request_json(self, kind: type[T], method: str, url: str, body: bytes | None) -> T | None:
-        try:
-            async with self._session.request(method, url, data=body) as reply:
-                reply.raise_for_status()
-                return codec.from_data(kind, await reply.json())
-        except (aiohttp.ClientError, OSError, ValueError, RecordUnreadable) as failure:
-            _log.debug("a node gives nothing for the record", url=url, why=str(failure))
-            return None
+
+def _decode_reply(kind: type[T], url: str, reply: NodeReply) -> T | None:
+    found = None if reply.problem else codec.load_if_readable(kind, reply.body)
+    if found is None:
+        _log.debug("a node gives nothing for the record", url=url, why=reply.problem or "its answer can't be read")
+    return found
