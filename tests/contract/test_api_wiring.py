@@ -210,9 +210,9 @@ async def test_the_page_asks_the_node_that_it_names(tmp_path: Path, monkeypatch:
         await ask("GET", f"{ams}/health", client_context(tmp_path / "tls", "node"))
         outside = made.call_args_list[0].kwargs["outside"]
         for name in ("ams", "fra"):
-            assert (await outside.ask(name, "/record/latest"))["node"] == name
+            assert (await outside.get_from_node(name, "/record/latest"))["node"] == name
         with pytest.raises(NodeUnreachable, match="wit does not answer"):
-            await outside.ask("wit", "/record/latest")
+            await outside.get_from_node("wit", "/record/latest")
         with pytest.raises(NodeUnreachable, match="fra runs an older release"):
-            await outside.ask("fra", "/newer")
-        assert (await outside.expected()).websites == ("shop",)
+            await outside.get_from_node("fra", "/newer")
+        assert (await outside.preflight_expectations()).websites == ("shop",)

@@ -172,7 +172,7 @@ async def scene(request: pytest.FixtureRequest) -> AsyncIterator[Scene]:
 @pytest.mark.slow
 @pytest.mark.parametrize("scene", ["directory", "s3"], indirect=True)
 async def test_a_node_proves_the_storage_with_its_own_secrets(scene: Scene) -> None:
-    context = AsyncMock(me="fra", **{"reports.report.return_value": None})
+    context = AsyncMock(me="fra", **{"reports.read_report.return_value": None})
 
     async def prove(config: ArchiveConfig) -> None:
         await StorageProof(PgBackRest(config), time.monotonic).prove(context)
@@ -235,12 +235,12 @@ async def test_a_segment_that_was_pushed_is_listed(scene: Scene) -> None:
     assert scene.archive.prepared
     name = await scene.switched()
     path = scene.primary.config.data_dir / "pg_wal" / name
-    await scene.archive.push(path)
-    await scene.archive.push(path)
+    await scene.archive.push_segment(path)
+    await scene.archive.push_segment(path)
     checksum = hashlib.sha1(path.read_bytes()).hexdigest()
-    assert (await scene.archive.segments())[name].checksum == checksum
-    assert name in await scene.archive.segments(name[:16])
-    assert name not in await scene.archive.segments("00000009" + name[8:16])
+    assert (await scene.archive.list_segments())[name].checksum == checksum
+    assert name in await scene.archive.list_segments(name[:16])
+    assert name not in await scene.archive.list_segments("00000009" + name[8:16])
 
 
 async def test_a_stored_segment_can_be_fetched_also_while_the_server_is_down(scene: Scene) -> None:

@@ -53,7 +53,7 @@ class Machine:
 
     # ------------------------------------------------------------------ Postgres
 
-    async def settle(self, within_s: float, held: Callable[[], bool]) -> None:
+    async def wait_for_transactions(self, within_s: float, held: Callable[[], bool]) -> None:
         self.happened.append(f"settle within {within_s:g} s")
         if not self.answers:
             raise ServerSilent("no answer")
@@ -62,7 +62,7 @@ class Machine:
         self.happened.append("end walsenders")
         return False
 
-    async def has_ended_its_wal(self) -> bool:
+    async def has_shutdown_checkpoint(self) -> bool:
         return True
 
 

@@ -55,7 +55,7 @@ async def test_refused_writes_add_up_until_one_passes_and_never_count_as_a_hang(
     )
     prober, postgres, seen = (
         PrimaryProber(clock, WakeupBell()),
-        Mock(probe=AsyncMock(side_effect=outcomes)),
+        Mock(probe_write=AsyncMock(side_effect=outcomes)),
         [],
     )
     for now_s in (10.0, 11.0, 12.0, 13.0):

@@ -29,7 +29,7 @@ IN_PART = pytest.raises(typer.Exit, check=lambda ended: ended.exit_code == 3)
     ],
 )
 def test_undo(done: UndoResult, is_dry: bool, is_part: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("place", "check_configured", "this_machine", "restoring_on", "postgres_config"):
+    for name in ("load_cluster_dir", "require_backups_configured", "local_node_name", "build_locked_restore", "postgres_config"):
         monkeypatch.setattr(undo, name, Mock())
     monkeypatch.setattr(undo, "act_as_postgres_user", nullcontext)
     monkeypatch.setattr(undo, "UndoOperation", lambda *_: Mock(undo=AsyncMock(return_value=done)))
@@ -39,9 +39,9 @@ def test_undo(done: UndoResult, is_dry: bool, is_part: bool, monkeypatch: pytest
 
 @pytest.mark.parametrize("outcome", [WHOLE, PART])
 def test_restore(outcome: TableRestoreOutcome) -> None:
-    async def bring_back(_: RestoreTarget, on_restored: Mock) -> list[TableRestoreOutcome]:
+    async def restore_tables(_: RestoreTarget, on_restored: Mock) -> list[TableRestoreOutcome]:
         on_restored(Mock(wall_s=0))
         return [outcome]
 
     with IN_PART if outcome is PART else nullcontext():
-        restore._restore_beside_cluster(Mock(bring_back=bring_back), RestoreTarget(None, ("t",)), json=True)
+        restore._restore_beside_cluster(Mock(restore_tables=restore_tables), RestoreTarget(None, ("t",)), json=True)

@@ -49,9 +49,9 @@ class Nodes:
     async def get(self, node: str, path: str) -> NodeResponse:
         if node == "ams":
             raise NodeUnreachable("ams is silent")
-        return replace(await self.best(path), status=self.status)
+        return replace(await self.get_best(path), status=self.status)
 
-    async def best(self, path: str) -> NodeResponse:
+    async def get_best(self, path: str) -> NodeResponse:
         if path != "/drills":
             found = (
                 DrillResultHistory((result(DrillKind.LINK),)) if "history" in path else DrillPlanList("a", self.plans)
@@ -74,7 +74,7 @@ class Nodes:
 
 
 Types = Callable[[str], tuple[object, str]]
-HERE = SimpleNamespace(tls=lambda *_: None, config=SimpleNamespace(cluster=SimpleNamespace(name="shop")))
+HERE = SimpleNamespace(find_operator_cert=lambda *_: None, config=SimpleNamespace(cluster=SimpleNamespace(name="shop")))
 
 
 @pytest.fixture
@@ -86,7 +86,7 @@ def nodes(monkeypatch: pytest.MonkeyPatch) -> Nodes:
         yield made
 
     for module in (command, flight):
-        monkeypatch.setattr(module, "by_operator", connected)
+        monkeypatch.setattr(module, "operator_client", connected)
     monkeypatch.setattr(command, "load_cluster_dir", lambda _: HERE)
     monkeypatch.setattr("flightmode.parts.drills.operations.drill_client.POLL_S", 0.0)
     monkeypatch.setattr("typer.prompt", lambda *_, **__: "another")
@@ -245,7 +245,7 @@ def test_nothing_is_restarted_beside_a_fault(
     drills = replace(running(kinds[0]), request=DrillRequest("r1", kinds[1:], "jo", NOW, NOW + 9000))
     said = {"/alerts": {"flight": None}, "/drills": DrillsAnswer(NOW + after_s, drills)}
 
-    async def best(path: str, *_: object) -> NodeResponse:
+    async def get_best(path: str, *_: object) -> NodeResponse:
         return NodeResponse("fra", 200, codec.to_data(said[path]))
 
     monkeypatch.setattr(flight_guard, "operator_client", lambda *_: nullcontext(SimpleNamespace(get_best=best)))

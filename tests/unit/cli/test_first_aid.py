@@ -34,10 +34,10 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
 
     @asynccontextmanager
     async def connected(*_: object) -> AsyncIterator[object]:
-        yield SimpleNamespace(all=made.all, post=post)
+        yield SimpleNamespace(get_from_all=made.all, post=post)
 
     monkeypatch.setattr(command, "operator_client", connected)
-    monkeypatch.setattr(command, "load_cluster_dir", lambda _: SimpleNamespace(tls=lambda *_: None))
+    monkeypatch.setattr(command, "load_cluster_dir", lambda _: SimpleNamespace(find_operator_cert=lambda *_: None))
     monkeypatch.setattr("typer.confirm", lambda *_, **__: False)
     return made
 

@@ -74,7 +74,7 @@ class World:
             raise found
         return found
 
-    async def all(self, path: str) -> tuple[list[NodeResponse], dict[str, FlightmodeError]]:
+    async def get_from_all(self, path: str) -> tuple[list[NodeResponse], dict[str, FlightmodeError]]:
         now = self.shown.pop(0) if len(self.shown) > 1 else self.shown[0]
         if isinstance(now, FlightmodeError):
             raise now
@@ -87,7 +87,7 @@ class World:
             NodeResponse("fra", 200, stale),
         ], {}
 
-    async def carry(self, _: object, wish: OperatorRequest) -> dict[str, str]:
+    async def submit_and_wait(self, _: object, wish: OperatorRequest) -> dict[str, str]:
         self.note(f"ask {wish.path} {wish.body['major']} {wish.body['within_s']:g}")
         self.shown = self.after_request
         return {"id": "one"}
@@ -95,13 +95,13 @@ class World:
     async def back_up(self, *_: object, **__: object) -> None:
         self.backups = self.note("back up", NEW_BACKUPS if self.shown == [DONE] else OLD_BACKUPS)
 
-    async def backups_of(self, _: object) -> dict[str, Any]:
+    async def fetch_backups(self, _: object) -> dict[str, Any]:
         return self.backups
 
-    async def quiet(self, *_: object) -> dict[str, str]:
+    async def wait_until_stable(self, *_: object) -> dict[str, str]:
         return {"writes": "ams"}
 
-    def files_only(self, here: ClusterDir, **_: object) -> SimpleNamespace:
+    def config_only_rollout(self, here: ClusterDir, **_: object) -> SimpleNamespace:
         async def primary() -> None:
             self.note("health")
 
@@ -112,7 +112,7 @@ class World:
             assert not primary_last
             return int(self.note(f"roll out {here.config.cluster.postgres_major}", 3))
 
-        return SimpleNamespace(primary=primary, plans=plans, order=str, all=every)
+        return SimpleNamespace(find_healthy_primary=primary, plan_machines=plans, order_machines=str, update_all=every)
 
     @asynccontextmanager
     async def api(self, *_: object) -> AsyncIterator["World"]:
@@ -147,7 +147,7 @@ class Host:
 def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     made = World(tmp_path / "flightmode.toml")
     made.toml.write_text(FILE)
-    for name in ("carry", "back_up", "backups_of", "quiet", "files_only"):
+    for name in ("submit_and_wait", "back_up", "fetch_backups", "wait_until_stable", "config_only_rollout"):
         monkeypatch.setattr(nodes, name, getattr(made, name))
     monkeypatch.setattr(nodes, "operator_client", made.api)
     monkeypatch.setattr(nodes, "connect_to_hosts", made.remotes)

@@ -21,16 +21,16 @@ from flightmode.provision.systemd_units import proxy_socket_unit, quote_argument
 from tests.unit.config.test_parsing import GOOD, changed, problems
 
 BY_A_RULE = {
-    "nodes": "names_of_nodes",
-    "people": "names_of_people_and_dependencies",
-    "websites": "names_of_people_and_dependencies",
-    "dependencies": "names_of_people_and_dependencies",
+    "nodes": "check_node_names",
+    "people": "check_table_names",
+    "websites": "check_table_names",
+    "dependencies": "check_table_names",
     "jobs": "job_problems",
     "drills.schedule": "_check_schedule",
-    "postgres.also_at": "values_are_one_line",
-    "postgres.parameters": "parameters_are_free, values_are_one_line; and PostgreSQL judges them",
+    "postgres.also_at": "check_single_line_values",
+    "postgres.parameters": "check_parameter_names, check_single_line_values; and PostgreSQL judges them",
 }
-"""The settings that have no pattern.  A rule in check.py validates each, with a better message."""
+"""The settings that have no pattern.  A rule in validation_rules.py validates each, with a better message."""
 
 
 def _texts(kind: type[BaseModel], path: str = "") -> Iterator[tuple[str, FieldInfo]]:

@@ -28,7 +28,7 @@ class Node:
     async def mark(self, _: float) -> None:
         self.events.append("archive")
 
-    async def bring_up(self, wall_s: None) -> SimpleNamespace:
+    async def start_scratch_server(self, wall_s: None) -> SimpleNamespace:
         self.events.append(f"restore {wall_s}")
         return SimpleNamespace(backup=SimpleNamespace(database_bytes=7))
 
@@ -48,7 +48,7 @@ class Node:
     async def is_archiving(self, _: object) -> bool:
         return True
 
-    async def obstacles(self, major: int) -> tuple[UpgradeObstacle, ...]:
+    async def find_obstacles(self, major: int) -> tuple[UpgradeObstacle, ...]:
         return (UpgradeObstacle(f"of_{major}", "", ""),)
 
 
@@ -60,7 +60,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
     monkeypatch.setattr(major_trial, "postgres_config", lambda *_: SimpleNamespace(data_dir=data))
     monkeypatch.setattr(major_trial, "upgrade_copy", made.upgrade)
     monkeypatch.setattr(major_trial, "has_user_archive", made.is_archiving)
-    for name in ("Scratch", "restoring_into", "Directories"):
+    for name in ("ScratchServer", "build_restore_into", "LocalMajorUpgrade"):
         monkeypatch.setattr(major_trial, name, lambda *_: made)
     return made
 

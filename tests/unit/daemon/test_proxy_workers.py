@@ -38,7 +38,7 @@ async def test_the_proxy_s_report_has_the_workers(tmp_path: Path) -> None:
     workers, nodes = LocalWorkers(Mock(), Mock(), FakeRoot(tmp_path).watcher), AsyncMock()
     await workers.inspect_app()
     await TrafficReporter(Mock(), 1, nodes, Mock(), Mock(), workers.get_report).send_final_report()
-    assert json.loads(nodes.post.call_args.args[0])["traffic"]["app"]["release"] == "abc-1234"
+    assert json.loads(nodes.post_to_all.call_args.args[0])["traffic"]["app"]["release"] == "abc-1234"
 
 
 async def test_a_first_look_that_hangs_is_reported_and_holds_nothing_up() -> None:

@@ -28,7 +28,7 @@ from tests.wait import until
 async def test_a_node_s_facts_reach_its_record(
     node: str, peers: set[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    nodes = AsyncMock(**{"news.return_value": None, "latest.return_value": None})
+    nodes = AsyncMock(**{"fetch_changes.return_value": None, "fetch_latest_sample.return_value": None})
     monkeypatch.setattr(history_recorder, "HttpsRecordClient", lambda *_: nodes)
     CertificateAuthority.create("shop").issue_node(node, ["127.0.0.1"]).save(tmp_path / "tls", "node")
     config, store = parse_config(TOML + PLACES, base=tmp_path), MemoryStore(MemoryCluster())
@@ -51,5 +51,5 @@ async def test_a_node_s_facts_reach_its_record(
         await asyncio.wait({recording})
     assert [each.wall_s for each in found if each.code == "machine"] == [WALL_S - 100]
     assert HistoryEventKind.DEED in {each.kind for each in found}
-    assert {each.args[0] for each in nodes.latest.await_args_list} == peers
+    assert {each.args[0] for each in nodes.fetch_latest_sample.await_args_list} == peers
     nodes.close.assert_awaited_once()

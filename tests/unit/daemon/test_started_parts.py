@@ -63,8 +63,8 @@ async def test_the_entry_makes_and_ends_the_fault_of_its_latest_orders(
     for controller.orders in (EntryOrders(1, fault=order), EntryOrders(2, fault_ended="d1")):
         report = observe(EntryReport("web"), Mock(), EntryRequests())
         await asyncio.sleep(0)
-    faults.make.assert_awaited_once_with(order)
-    faults.end.assert_awaited_once_with("d1")
+    faults.inject_fault.assert_awaited_once_with(order)
+    faults.end_fault.assert_awaited_once_with("d1")
     assert report.fault_made == "d1"
 
 
@@ -72,13 +72,13 @@ async def test_the_proxy_runs_each_part_and_closes_each_connection(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     runs, closes = (
-        ("Watcher", "Reporter", "Confirmer", "Prober", "FollowOrders"),
-        ("Nodes", "AnyNode"),
+        ("ClusterWatcher", "TrafficReporter", "StopConfirmer", "IdleProber", "WriterSupervisor"),
+        ("NodeReportClient", "WriterOrdersClient"),
     )
-    parts = {name: AsyncMock() for name in (*runs, *closes, "RunningProxy")}
+    parts = {name: AsyncMock() for name in (*runs, *closes, "TakeoverServer")}
     for name, part in parts.items():
         monkeypatch.setattr(proxy, name, Mock(return_value=part))
-    parts["Watcher"].run.side_effect = asyncio.Event().wait
+    parts["ClusterWatcher"].run.side_effect = asyncio.Event().wait
     monkeypatch.setattr(proxy, "build_store_factory", Mock())
     monkeypatch.setattr(proxy.ProxyProcess, "_start_metrics_server", Mock())
     monkeypatch.setattr(proxy.ProxyProcess, "_consume_events", AsyncMock())
@@ -86,9 +86,9 @@ async def test_the_proxy_runs_each_part_and_closes_each_connection(
     running = proxy.ProxyProcess(Mock(), lambda: config, places, config)
     serving = asyncio.create_task(running.serve())
     try:
-        await until(lambda: parts["RunningProxy"].offer.await_count)
+        await until(lambda: parts["TakeoverServer"].offer_takeover.await_count)
         # The first report waits for a look at the application.
-        await until(lambda: parts["Reporter"].run.await_count)
+        await until(lambda: parts["TrafficReporter"].run.await_count)
     finally:
         serving.cancel()
         await asyncio.wait({serving})

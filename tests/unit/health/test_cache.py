@@ -79,7 +79,7 @@ async def test_the_steward_s_report_reaches_the_api(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(CacheAdminClient, "observe_all", AsyncMock(return_value=WHOLE))
     reports, report = AsyncMock(), CacheReport(WALL_S, WHOLE)
     for stored in (None, report, replace(report, wall_s=0), replace(report, seen=seen())):
-        reports.report.return_value = stored
+        reports.read_report.return_value = stored
         await duty.work(Mock(wall_s=WALL_S, reports=reports))
     assert [call.args for call in reports.publish.call_args_list] == [(report,)] * 3
 

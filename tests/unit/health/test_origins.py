@@ -59,21 +59,21 @@ def test_ready_origins_and_a_short_wait_are_no_finding() -> None:
 async def test_the_steward_publishes_each_change_and_since_when_something_is_wrong() -> None:
     server, reports = AsyncMock(nodes=("ams",), pg_major=15), AsyncMock()
     keep, published = OriginsDuty(server), list[OriginsReport]()
-    reports.report.side_effect = lambda *_: published[-1] if published else None
+    reports.read_report.side_effect = lambda *_: published[-1] if published else None
     reports.publish.side_effect = published.append
 
     async def work(wall_s: float) -> None:
         await keep.work(Mock(wall_s=wall_s, members=(), reports=reports))
 
     server.read_inventory.return_value = OriginInventory("then", has_origins=False, databases={})
-    server.room.return_value = OriginCapacity(10, tracks_commits=True, others=0, strangers=())
+    server.read_node_capacity.return_value = OriginCapacity(10, tracks_commits=True, others=0, strangers=())
     await work(1.0)
     await work(2.0)
     server.read_inventory.side_effect = PostgresError("no answer")
     with pytest.raises(PostgresError):
         await work(3.0)
     server.read_inventory.side_effect = None
-    server.room.return_value = OriginCapacity(138, tracks_commits=True, others=0, strangers=())
+    server.read_node_capacity.return_value = OriginCapacity(138, tracks_commits=True, others=0, strangers=())
     await work(4.0)
     await work(5.0)
     stuck, blind, ready = published
@@ -85,7 +85,7 @@ async def test_the_steward_publishes_each_change_and_since_when_something_is_wro
 async def test_commit_times_that_are_turned_off_later_are_reported(node: str) -> None:
     server, off = AsyncMock(nodes=("ams", "fra"), pg_major=15), set[str]()
     server.read_inventory.return_value = OriginInventory("then", has_origins=True, databases={})
-    server.room.side_effect = lambda name: OriginCapacity(138, name not in off, 0, ())
+    server.read_node_capacity.side_effect = lambda name: OriginCapacity(138, name not in off, 0, ())
     keep = OriginsDuty(server)
     assert await keep.ensure_origins() == ()
     off.add(node)

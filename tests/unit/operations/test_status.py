@@ -50,7 +50,7 @@ class Nodes:
         healthy = {"green": True, "findings": [], "headline": GREEN, "writes": "ams"}
         return [NodeResponse("ams", 200, json.loads(RECORDED.read_text()) | healthy)], {}
 
-    async def best(self, _: str, better: Callable[[NodeResponse], float] = lambda _: 0.0) -> NodeResponse:
+    async def get_best(self, _: str, better: Callable[[NodeResponse], float] = lambda _: 0.0) -> NodeResponse:
         if not self.backups:
             raise NodeUnreachable("no node answers")
         return min((NodeResponse("ams", 200, each) for each in self.backups), key=better)

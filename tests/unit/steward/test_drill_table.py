@@ -18,7 +18,7 @@ async def test_it_is_prepared_once_for_each_request_with_a_fault() -> None:
 
     async def calls(drills: DrillsRecord | None) -> int:
         create.reset_mock()
-        await keep.work(SimpleNamespace(reports=SimpleNamespace(report=AsyncMock(return_value=drills))))  # type: ignore[arg-type]
+        await keep.work(SimpleNamespace(reports=SimpleNamespace(read_report=AsyncMock(return_value=drills))))  # type: ignore[arg-type]
         return create.await_count
 
     assert await calls(None) == await calls(DrillsRecord()) == 0

@@ -147,12 +147,12 @@ async def test_the_proofs_reach_the_api() -> None:
 async def test_the_storage_is_written_each_hour_and_after_a_failure() -> None:
     archive, context, clock = AsyncMock(), AsyncMock(), Mock(return_value=0.0)
     backups: Any = ("one",)
-    context.reports.report.return_value = BackupReport("ams", 0.0, backups)
+    context.reports.read_report.return_value = BackupReport("ams", 0.0, backups)
     proof = StorageProof(archive, clock)
     for clock.return_value in (0.0, 3599.0, 3600.0):
         await proof.prove(context)
-    assert (archive.contents.await_count, archive.write_test_file.await_count) == (2, 2)
-    archive.stanzas.side_effect = [[], ["shop"]]
+    assert (archive.read_contents.await_count, archive.write_test_file.await_count) == (2, 2)
+    archive.list_stanzas.side_effect = [[], ["shop"]]
     with pytest.raises(ArchiveError, match="empty here, but ams has seen backups"):
         await proof.prove(context)
     await proof.prove(context)
@@ -164,17 +164,17 @@ async def test_a_storage_without_the_newest_backup_is_another_one() -> None:
     new: Any = Mock(label="new", ended_wall_s=2.0)
     archive, context = AsyncMock(), AsyncMock()
     proof = StorageProof(archive, lambda: 0.0)
-    context.reports.report.return_value = BackupReport("ams", 0.0, (old, new))
-    for archive.contents.return_value in (
+    context.reports.read_report.return_value = BackupReport("ams", 0.0, (old, new))
+    for archive.read_contents.return_value in (
         RepositoryContents(None),
         RepositoryContents("1", (old,)),
     ):
         with pytest.raises(ArchiveError, match="lacks the backup new, which ams has seen"):
             await proof.prove(context)
     # The report is older than an expiry, or than a major upgrade.
-    context.reports.report.return_value = BackupReport("ams", 0.0, (old,))
+    context.reports.read_report.return_value = BackupReport("ams", 0.0, (old,))
     births: Any = ("first", "second")
-    for archive.contents.return_value in (
+    for archive.read_contents.return_value in (
         RepositoryContents("1", (new,)),
         RepositoryContents("2", ancestry=births),
     ):

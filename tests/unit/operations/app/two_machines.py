@@ -195,7 +195,7 @@ class Site:
         )
         return EntryOverview(self.web, self.wall_s, 60.0, heard, self.records_ago_s, 1, self.wishes)
 
-    async def all(self, _: str) -> tuple[list[NodeResponse], dict[str, object]]:
+    async def get_from_all(self, _: str) -> tuple[list[NodeResponse], dict[str, object]]:
         if not self.nodes_answer:
             raise NodeUnreachable("no node answers")
         return [NodeResponse("wit", 200, codec.to_data(self.seen()))], {}

@@ -53,7 +53,7 @@ class Person:
             await request_backup(store, "main", BackupWish(full=False), "bob")
         return NodeResponse("ams", 202, accepted.model_dump())
 
-    async def best(self, *_: object) -> NodeResponse:
+    async def get_best(self, *_: object) -> NodeResponse:
         if not self.answers:
             raise NodeUnreachable("no node answers")
         world = self.stage.world
@@ -151,12 +151,12 @@ async def test_a_cached_answer_does_not_end_a_request_with_the_previous_one(stag
         old: NodeResponse | None = None
 
         async def post(self, path: str, body: dict[str, Any]) -> NodeResponse:
-            self.old = await super().best()
+            self.old = await super().get_best()
             return await super().post(path, body)
 
-        async def best(self, *_: object) -> NodeResponse:
+        async def get_best(self, *_: object) -> NodeResponse:
             old, self.old = self.old, None
-            return old or await super().best()
+            return old or await super().get_best()
 
     class Refusing(MemoryArchive):
         async def read_contents(self) -> RepositoryContents:

@@ -110,14 +110,14 @@ class Machine:
         self._cluster, self._is_full = cluster, is_full
         scratch = SimpleNamespace(
             check_can_replace=lambda: None,
-            written=self._on(timeline),
-            settle=self._notes("settled"),
+            read_wal_position=self._on(timeline),
+            stop_and_prepare_data=self._notes("settled"),
             prepare_data_dir_swap=self._replacing,
             remove=self._notes("removed"),
         )
         restoring = SimpleNamespace(
             scratch=scratch,
-            server=SimpleNamespace(written=self._on(2)),
+            server=SimpleNamespace(read_wal_position=self._on(2)),
             start_scratch_server=self._notes("restored"),
             archive_latest_wal=self._store_latest,
         )

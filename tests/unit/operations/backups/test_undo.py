@@ -69,7 +69,7 @@ def steps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Steps:
     made.repair.preview.return_value, made.repair.apply.return_value = ROWS, (ROWS, 11)
     made.repair.find_reset_sequences.return_value = []
     wal = AsyncMock()
-    wal.find.return_value = FoundTransaction(COMMITTED, made.events, CatalogHistory(15))
+    wal.find_transaction.return_value = FoundTransaction(COMMITTED, made.events, CatalogHistory(15))
     monkeypatch.setattr(PrimaryWal, "open", AsyncMock(return_value=wal))
     monkeypatch.setattr(UndoDatabase, "query_catalogs", AsyncMock(return_value=[("shop",)]))
     home = UndoDatabase(replace(CONFIG, socket_dir=tmp_path), "postgres")
@@ -111,4 +111,4 @@ async def test_a_database_comes_back_from_before_its_drop_only_after_a_yes(steps
     steps.events.append(DestructiveEvent(ObjectLoss.DROP_DATABASE, 0, 5, Lsn(0x400)))
     done = await steps.undo(yes=yes)
     steps.restoring.start_scratch_server.assert_awaited_once_with(None, 0x400)
-    assert (done.applied, steps.database.bring_back.await_count) == (yes, int(yes))
+    assert (done.applied, steps.database.restore_into_cluster.await_count) == (yes, int(yes))

@@ -507,8 +507,8 @@ async def test_the_end_waits_until_no_node_calls_the_new_member_unstable(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     calm, doubting = (Mock(body={"findings": [{"code": each}]}) for each in ("FM664", "FM661"))
-    cluster = AsyncMock(**{"all.side_effect": [([calm, doubting], []), ([calm, calm], [])]})
+    cluster = AsyncMock(**{"get_from_all.side_effect": [([calm, doubting], []), ([calm, calm], [])]})
     monkeypatch.setattr(health, "operator_client", lambda *_: nullcontext(cluster))
     monkeypatch.setattr(health, "_POLL_S", 0.0)
     await health.wait_for_new_member(Mock(), 300)
-    assert cluster.all.await_count == 2
+    assert cluster.get_from_all.await_count == 2

@@ -76,10 +76,10 @@ class World:
         return SimpleNamespace(run=run, put=put)
 
     @asynccontextmanager
-    async def remotes_of(self, _: object, hosts: Sequence[DesiredHost]) -> AsyncIterator[object]:
+    async def connect_to_hosts(self, _: object, hosts: Sequence[DesiredHost]) -> AsyncIterator[object]:
         yield {each.name: self.link(each.name) for each in hosts}
 
-    async def restart(self, _: object, name: str, act: Act, **how: object) -> None:
+    async def restart_drained(self, _: object, name: str, act: Act, **how: object) -> None:
         self.events.append(f"drain-{name}")
         await act()
         assert how["units"] == ([WEB_UNIT] if "old" in self.events else None)
@@ -87,7 +87,7 @@ class World:
             raise self.checks.pop(0)
         self.events.append(f"undrain-{name}")
 
-    async def catch_up(self, _: object, **__: object) -> list[str]:
+    async def catch_up_machines(self, _: object, **__: object) -> list[str]:
         self.events.append("catch-up")
         if isinstance(self.catches_up, Exception):
             raise self.catches_up
@@ -97,7 +97,7 @@ class World:
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> World:
     made = World()
-    for name in ("remotes_of", "restart", "catch_up"):
+    for name in ("connect_to_hosts", "restart_drained", "catch_up_machines"):
         monkeypatch.setattr(settings_update, name, getattr(made, name))
     return made
 
@@ -180,11 +180,11 @@ async def test_a_rolling_change_restarts_the_application_only_if_asked(
         work = {"ams": RESTART, "wit": REMOVE}.get(hosts[0].name, AppWork.NOTHING)
         return [HostPlan(hosts[0].name, (), (), app=work)]
 
-    for name in ("nobody_has_moved", "wait_for_entries", "primary_of"):
+    for name in ("check_no_node_moved", "wait_for_entries", "find_primary"):
         monkeypatch.setattr(rolling_update, name, returning("ams"))
     monkeypatch.setattr(rolling_update, "require_nothing_pending", lambda *_: None)
     monkeypatch.setattr(rolling_update, "load_host_bundle", lambda *_: BUNDLE)
-    monkeypatch.setattr(rolling_update, "connect_to_hosts", world.remotes_of)
+    monkeypatch.setattr(rolling_update, "connect_to_hosts", world.connect_to_hosts)
     await rolling_update.RollingUpdate(
         HERE, planner, NOTHING_NEW, wait_s=0, report=world.news.append, with_app=with_app
     ).update_all(primary_last=False)
@@ -224,9 +224,9 @@ async def test_provision_brings_the_application_and_says_what_is_next(
 
 
 WAITS = (
-    "wait_for_newcomer",
-    *("_settled", "wait_until_serving", "close_etcd", "_finish_release", "wait_for_proxies"),
-    *("wait_until_healthy", "get_votes"),
+    "wait_for_new_member",
+    *("_reload_and_await_health", "wait_until_serving", "close_etcd_to_apps", "_finish_release", "wait_for_proxies"),
+    *("wait_until_healthy", "promote_learners"),
 )
 
 

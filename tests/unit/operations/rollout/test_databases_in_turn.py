@@ -75,11 +75,11 @@ async def test_config_apply_creates_them_once(
     told: list[str], monkeypatch: pytest.MonkeyPatch, primary: str | None
 ) -> None:
     rolling = SimpleNamespace(
-        plans=noting([], ""),
-        primary=noting([], ""),
-        order=lambda _: [],
-        all=noting(told, "machines"),
-        status=noting([], "", {"nodes": []}),
+        plan_machines=noting([], ""),
+        find_healthy_primary=noting([], ""),
+        order_machines=lambda _: [],
+        update_all=noting(told, "machines"),
+        fetch_status=noting([], "", {"nodes": []}),
         removed=SimpleNamespace(check=lambda _: None),
     )
     monkeypatch.setattr(create_databases, "_find_healthy_primary", noting([], "", primary))

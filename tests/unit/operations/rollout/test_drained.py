@@ -59,7 +59,7 @@ class World:
         heard = tuple(LatestEntryReport(0.0, EntryReport(name, obeys=1, apps=apps)) for name in names)
         return EntryOverview(self.site, self.wall_s, 60.0, heard, 0.0, 1, self.wishes)
 
-    async def all(self, _: str) -> tuple[list[NodeResponse], dict[str, object]]:
+    async def get_from_all(self, _: str) -> tuple[list[NodeResponse], dict[str, object]]:
         return [NodeResponse("wit", 200, codec.to_data(self.seen()))], {}
 
     async def post_to(self, node: str, path: str, body: dict[str, Any]) -> NodeResponse:
@@ -128,13 +128,13 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
         made.primary = "fra"
         made.events.append(f"switch {name}")
 
-    for name in ("nobody_has_moved", "quiet", "wait_until_agent_answers", "wait_for_entries"):
+    for name in ("check_no_node_moved", "wait_until_stable", "wait_until_agent_answers", "wait_for_entries"):
         monkeypatch.setattr(rolling_update, name, nothing)
     for module in (rolling_update, remove_entries):
-        monkeypatch.setattr(module, "remotes_of", made.remotes)
+        monkeypatch.setattr(module, "connect_to_hosts", made.remotes)
         monkeypatch.setattr(module, "swap_directories", made.carry_out)
     for module in (temporary_drain, remove_entries):
-        monkeypatch.setattr(module, "by_operator", made.client)
+        monkeypatch.setattr(module, "operator_client", made.client)
     monkeypatch.setattr(rolling_update, "load_host_bundle", lambda *_: BUNDLE)
     monkeypatch.setattr(RollingUpdate, "find_healthy_primary", primary)
     monkeypatch.setattr(RollingUpdate, "switch_over", switch_over)

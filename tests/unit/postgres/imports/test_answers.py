@@ -184,7 +184,7 @@ def test_the_superuser_stores_only_settings_that_the_application_has_made_up() -
 
 async def test_a_setting_that_the_code_reads_must_arrive() -> None:
     target: Any = AsyncMock()
-    target.carry_over.return_value = {"pgcrypto.key": "permission denied"}
+    target.apply_settings.return_value = {"pgcrypto.key": "permission denied"}
     steps, record = (
         ImportSteps(target, lambda _: None, 1),
         ImportRecord("copy", "shop", "app", "there"),

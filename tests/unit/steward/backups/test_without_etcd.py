@@ -59,7 +59,7 @@ async def test_a_standby_stores_nothing_without_etcd(stage: Stage, monkeypatch: 
 
     store = Failing(stage.world.cluster)
     store.fault = "away"
-    monkeypatch.setattr(stage.server, "written", in_recovery)
+    monkeypatch.setattr(stage.server, "read_wal_position", in_recovery)
     stage.restart(store=store)
     stage.server.write(2)
     await stage.stored(2)

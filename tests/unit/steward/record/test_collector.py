@@ -237,7 +237,7 @@ async def test_the_loop_outlives_a_mistake_and_writes_its_last_counts(
     for at in range(2):
         await node.report(TrafficTotals("1", 500 + at, 3 * at))
         await node.round(0)
-    monkeypatch.setattr(node.collector, "collect", None)
+    monkeypatch.setattr(node.collector, "collect_once", None)
     running = asyncio.create_task(node.collector.run())
     await asyncio.sleep(0)
     assert running.cancel()

@@ -172,7 +172,7 @@ class Leader(Nodes):
         reply = await call(self.app, "GET", path, certificate="operator")
         return NodeResponse(node, reply.status, reply.json)
 
-    async def best(self, path: str, better: object = None) -> NodeResponse:
+    async def get_best(self, path: str, better: object = None) -> NodeResponse:
         return await self.get("ams", path)
 
 
