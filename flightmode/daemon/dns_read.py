@@ -14,7 +14,7 @@ from flightmode.signals import reset_signals
 def main() -> int:
     """Return 0 if the provider has answered."""
     try:
-        asyncio.run(pickle.load(sys.stdin.buffer).read(sys.argv[1], "A"))
+        asyncio.run(pickle.load(sys.stdin.buffer).read_records(sys.argv[1], "A"))
     except FlightmodeError as failure:
         print(failure.message)
         return 1

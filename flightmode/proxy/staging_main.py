@@ -1,6 +1,6 @@
 """Runs a staging copy's proxy.
 
-A steward of version 0.1.0 starts it as `python -m flightmode.proxy.staging_main SETTINGS`.  That
+A steward of version 0.1.0 starts it as `python -m flightmode.proxy.alone SETTINGS`.  That
 process ends with the steward, or when its settings file is deleted with the copy.
 """
 

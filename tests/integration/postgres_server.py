@@ -85,8 +85,8 @@ _SHORT_TIMEOUTS = (
     "server._LOOK_S",
     "server.AT_ONCE_S",
     "roles._ACT_S",
-    "health.probe.PROBE_S",
-    "health.readiness._ASK_S",
+    "health.write_probe.PROBE_S",
+    "health.promotion_readiness._ASK_S",
     "sql.login_sqlstate._ASKS_S",
     "system.nonblocking_reads.WITHIN_S",
 )

@@ -8,10 +8,13 @@ import os
 import tomllib
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from flightmode.model.node_contact import API_PORT, SSH_PORT, SSH_USER, TLS_DIRECTORY, NodeContact, ssh_login_arguments
 from flightmode.operations.local.config_file import DEFAULT_CONFIG, locate_operator_cert, read_config_text, require_node
+
+if TYPE_CHECKING:
+    from flightmode.operations.local.cluster_dir import ClusterDir
 
 __all__ = ["DEFAULT_CONFIG", "NodeContacts", "QuickConfig"]
 
@@ -53,12 +56,12 @@ class QuickConfig:
             self._login = _make_ssh_arguments(data.get("provision", {}), Path(os.path.abspath(path)).parent)
         except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
             whole = self._load_full_config()
-            self.contacts, self._tls, self._login = whole.contacts, None, whole.login
+            self.contacts, self._tls, self._login = whole.contacts, None, whole.ssh_arguments
             self.makes_backups = whole.config.backup.kind is not None
             self.calls_people = bool(whole.config.people)
             self.jobs = tuple(whole.config.jobs)
 
-    def _load_full_config(self) -> Any:
+    def _load_full_config(self) -> "ClusterDir":
         """Parse and validate the whole file.  Raises ConfigInvalid."""
         from flightmode.operations.local.cluster_dir import load_cluster_dir
 
@@ -74,8 +77,7 @@ class QuickConfig:
     def find_operator_cert(self, given: Path | None, node: str | None) -> tuple[Path, str]:
         """Return the directory and the file stem of the operator's certificate."""
         if given is None and self._tls is None:
-            found: tuple[Path, str] = self._load_full_config().tls(None, node)
-            return found
+            return self._load_full_config().find_operator_cert(None, node)
         return locate_operator_cert(given, self._tls or Path(), self.path)
 
 

@@ -29,7 +29,13 @@ IN_PART = pytest.raises(typer.Exit, check=lambda ended: ended.exit_code == 3)
     ],
 )
 def test_undo(done: UndoResult, is_dry: bool, is_part: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("load_cluster_dir", "require_backups_configured", "local_node_name", "build_locked_restore", "postgres_config"):
+    for name in (
+        "load_cluster_dir",
+        "require_backups_configured",
+        "local_node_name",
+        "build_locked_restore",
+        "postgres_config",
+    ):
         monkeypatch.setattr(undo, name, Mock())
     monkeypatch.setattr(undo, "act_as_postgres_user", nullcontext)
     monkeypatch.setattr(undo, "UndoOperation", lambda *_: Mock(undo=AsyncMock(return_value=done)))

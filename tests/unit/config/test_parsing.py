@@ -216,7 +216,8 @@ RULE_BREAKERS = {
     "check_node_names": GOOD.replace("nodes.fra", "nodes.Fra-1"),
     "check_website_urls": GOOD + '\n[websites.shop]\nurl = "https://shop.example:80a/"\n',
     "check_table_names": GOOD + "\n[people.'../jo']\n",
-    "check_domain_expiry_dates": GOOD + '\n[dependencies.shop]\nurl = "https://shop.example"\ndomain_ends = "2027-02-31"\n',
+    "check_domain_expiry_dates": GOOD
+    + '\n[dependencies.shop]\nurl = "https://shop.example"\ndomain_ends = "2027-02-31"\n',
     "check_token_expiry_dates": GOOD + '\n[people.jo]\ntoken_ends = "2027-02-31"\n',
     "check_node_hosts_are_ips": GOOD.replace("10.0.0.2", "fra.example.com"),
     "check_port_conflicts": GOOD.replace("10.0.0.2", "10.0.0.1"),

@@ -80,7 +80,7 @@ async def test_config_apply_creates_them_once(
         order_machines=lambda _: [],
         update_all=noting(told, "machines"),
         fetch_status=noting([], "", {"nodes": []}),
-        removed=SimpleNamespace(check=lambda _: None),
+        removed=SimpleNamespace(raise_if_unfinished=lambda _: None),
     )
     monkeypatch.setattr(create_databases, "_find_healthy_primary", noting([], "", primary))
     monkeypatch.setattr(apply_config, "config_only_rollout", lambda *_, **__: rolling)

@@ -184,7 +184,7 @@ class Reports:
     async def read_report(self, kind: type[T], _: str) -> T | None:
         return self.known.get(kind)
 
-    wish = read_report
+    read_request = read_report
 
     async def publish(self, report: object) -> None:
         self.known[type(report)] = report

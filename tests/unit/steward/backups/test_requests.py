@@ -35,15 +35,15 @@ from tests.unit.steward.test_duties import DAY, SIZE, Server, World, keeper
 
 REQUESTS: Final = {
     "prepare": 10,
-    "contents": 6,
-    "segments": 6,
-    "lineage": 3,
-    "record": 1,
-    "push": 3,
-    "fetch": 3,
+    "read_contents": 6,
+    "list_segments": 6,
+    "read_lineage": 3,
+    "store_lineage": 1,
+    "push_segment": 3,
+    "fetch_segment": 3,
     "back_up": 30,
-    "expire": 40,
-    "size": 25,
+    "expire_backups": 40,
+    "total_bytes": 25,
     "restore": 10,
 }
 """The most requests that each call makes, for a small database."""
@@ -60,7 +60,7 @@ class Counting:
         found = getattr(self._archive, name)
         if callable(found):
             # `keeper` calls `check_read_write` in the place of `try_write`, which stores one small file.
-            self._counts[name] += REQUESTS["record" if name == "try_out" else name]
+            self._counts[name] += REQUESTS["store_lineage" if name == "check_read_write" else name]
         return found
 
     def __setattr__(self, name: str, value: object) -> None:
@@ -128,6 +128,6 @@ async def test_an_idle_cluster_makes_under_a_thousand_requests_a_day(tmp_path: P
     rehearsed = await world.read_report(RehearsalReport, REHEARSAL_DUTY)
     assert isinstance(rehearsed, RehearsalReport)
     assert rehearsed.problem is None
-    assert {"back_up", "expire", "restore", "fetch", "try_out"} <= set(counts)
-    assert counts["contents"] < REQUESTS["contents"] * DAY / ROUND_S / 2, "most rounds ask nothing"
+    assert {"back_up", "expire_backups", "restore", "fetch_segment", "check_read_write"} <= set(counts)
+    assert counts["read_contents"] < REQUESTS["read_contents"] * DAY / ROUND_S / 2, "most rounds ask nothing"
     assert counts.total() < 1000, counts

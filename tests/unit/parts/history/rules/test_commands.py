@@ -69,7 +69,7 @@ def nodes(tmp_path: Path, toml: Path, monkeypatch: pytest.MonkeyPatch) -> Nodes:
 
 @pytest.fixture
 def types(toml: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Types:
-    for module in ("cli.commands.incident", "operations.incident"):
+    for module in ("cli.commands.incident", "parts.history.operations.incident"):
         monkeypatch.setattr(f"flightmode.{module}.time", SimpleNamespace(time=lambda: NOW_S))
     return lambda *words: flightmode(capsys, *words, "--config", toml)
 
