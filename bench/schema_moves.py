@@ -1,4 +1,4 @@
-"""Runs generated databases through `import`, `import --follow`, `export_database` and the major upgrade."""
+"""Runs generated databases through `import`, `import --follow`, `export` and the major upgrade."""
 
 import asyncio
 import re

@@ -3,7 +3,7 @@
     python -m flightmode.daemon.staging_runner HOME BIN_DIR
 
 The steward has no right to change its user.  It connects to a socket, and systemd starts this
-process with the connection as its input and output.  The steward sends one line, `run` or `empty_directory`.
+process with the connection as its input and output.  The steward sends one line, `run` or `empty`.
 The copy runs until the connection closes.  If its server or its proxy fails, both end.
 """
 

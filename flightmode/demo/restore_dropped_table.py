@@ -68,7 +68,7 @@ async def _wait_for_first_backup(cluster: DemoCluster, leader: str) -> None:
 
 
 async def run_flightmode(cluster: DemoCluster, *words: str) -> Any:
-    """Run a `run_flightmode` command, and return its JSON output."""
+    """Run a `flightmode` command, and return its JSON output."""
     toml = str(cluster.write_operator_toml())
     argv = [sys.executable, "-m", "flightmode.cli.main", *words, "--json", "--config", toml]
     return json.loads(await asyncio.to_thread(run, argv, within_s=_RESTORED_S))

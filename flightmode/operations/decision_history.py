@@ -1,4 +1,4 @@
-"""`flightmode why` and `replay_journal`: lists the nodes' decisions, and replays a journal."""
+"""`flightmode why` and `check-journal`: lists the nodes' decisions, and replays a journal."""
 
 import os
 from collections import deque

@@ -1,4 +1,4 @@
-"""`flightmode preflight`, `start_flight` and `end_flight`: before, during and after the owner's absence."""
+"""`flightmode preflight`, `fly` and `land`: before, during and after the owner's absence."""
 
 import asyncio
 import math

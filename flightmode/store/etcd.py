@@ -13,7 +13,7 @@ bound a call nor leave a frozen member.  The rules (S1):
   left, is no answer.
 
 The files: `wire` (JSON), `gateway` (one exchange), `endpoints` (whom to ask),
-`calls` (deadlines), `etcd_watch` (streams), `etcd_members` (etcd's own members), `make_proxy_relay` (what
+`calls` (deadlines), `etcd_watch` (streams), `etcd_members` (etcd's own members), `relay` (what
 proxies may read).
 """
 

@@ -279,12 +279,12 @@ def _build_kind_node_key(below: str, kind: str, node: str | None) -> str:
 
 
 def parse_history_term(cluster: str, key: str) -> int | None:
-    """The term of a `term_history` key; None if it is another key."""
+    """The term of a `history` key; None if it is another key."""
     rest = key.removeprefix(history_prefix(cluster))
     return int(rest) if rest != key and rest.isascii() and rest.isdigit() else None
 
 
 def parse_member_node(cluster: str, key: str) -> str | None:
-    """The node of a `members_prefix` key; None if it is another key."""
+    """The node of a `members` key; None if it is another key."""
     rest = key.removeprefix(members_prefix(cluster))
     return rest if rest != key and NAME.fullmatch(rest) else None

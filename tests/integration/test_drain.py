@@ -1,4 +1,4 @@
-"""The logic of `drain_machine`, `undrain_machine` and `set_maintenance`, with real HAProxy and a node's real API."""
+"""The logic of `drain`, `undrain` and `maintenance`, with real HAProxy and a node's real API."""
 
 import ssl
 import time

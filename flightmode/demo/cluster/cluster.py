@@ -120,7 +120,7 @@ class DemoCluster:
     # ---------------------------------------------------------------- files
 
     def recreate_directory(self, name: str, room: str) -> None:
-        """Recreate a node's lost `etcd_members` or `state` directory, empty."""
+        """Recreate a node's lost `etcd` or `state` directory, empty."""
         (self.directory / name / room).mkdir(mode=0o700, exist_ok=True)
         chown_to_node_user(self.directory / name / room)
 
@@ -247,7 +247,7 @@ class DemoCluster:
         return process
 
     def find_process(self, name: str, what: str) -> asyncio.subprocess.Process:
-        """The `agent`, `fence` or `etcd_members` that was last started on a node."""
+        """The `agent`, `fence` or `etcd` that was last started on a node."""
         return self._processes[name, what]
 
     def _flightmode_argv(self, verb: str, node: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""The leader's duty `usable_backups`: takes a backup when one is due, or when the operator asks."""
+"""The leader's duty `backups`: takes a backup when one is due, or when the operator asks."""
 
 from dataclasses import dataclass, replace
 from typing import Final, Protocol
@@ -82,7 +82,7 @@ class BaseBackupDuty:
         return new is not None and abs(wall_s - new.backup.ended_wall_s) <= _OFFERED_S
 
     async def checkpoint_if_urgent(self, context: DutyContext) -> None:
-        """The duty `checkpoint_if_urgent`: finish a spread checkpoint at once if the backup has become urgent."""
+        """The duty `hurry`: finish a spread checkpoint at once if the backup has become urgent."""
         if not self._spreads:
             return
         wish = await context.reports.read_request(BackupRequest, BACKUP_DUTY)

@@ -1,4 +1,4 @@
-"""The leader's duty `archived_timeline`: tells the agents the highest timeline in the repository (B3).
+"""The leader's duty `timeline`: tells the agents the highest timeline in the repository (B3).
 
 The duty `archive` finds that number.  Agents don't read its report, which is large, and lies
 outside the keys that they read before each decision.

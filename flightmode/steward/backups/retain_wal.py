@@ -1,4 +1,4 @@
-"""Each database node's duty `retain_wal`: retains WAL until it is archived.
+"""Each database node's duty `hold`: retains WAL until it is archived.
 
 The next leader archives what this one has not, so it must still have that WAL.
 """

@@ -248,7 +248,7 @@ def test_nothing_is_restarted_beside_a_fault(
     async def get_best(path: str, *_: object) -> NodeResponse:
         return NodeResponse("fra", 200, codec.to_data(said[path]))
 
-    monkeypatch.setattr(flight_guard, "operator_client", lambda *_: nullcontext(SimpleNamespace(get_best=best)))
+    monkeypatch.setattr(flight_guard, "operator_client", lambda *_: nullcontext(SimpleNamespace(get_best=get_best)))
     here: Any = HERE
     asyncio.run(flight_guard.refuse_known_flight(here, during_flight=False, report=print))
     asyncio.run(flight_guard.require_no_flight(here, during_flight=False, during_drill=True))

@@ -1,5 +1,6 @@
 """Every action has a description in words."""
 
+import json
 from dataclasses import astuple
 from typing import Any, get_args
 
@@ -20,7 +21,7 @@ st.register_type_strategy(Lsn, st.integers(0, 2**64 - 1).map(Lsn))
 def test_every_verb_is_a_sentence(verb: type, data: st.DataObject) -> None:
     action: Any = data.draw(st.from_type(verb))
     # Hypothesis also draws the strings of our source code, and some contain a verb's name.
-    assume(verb.__name__ not in str(astuple(action)))
+    assume(verb.__name__ not in json.dumps(astuple(action), default=str))
     sentence = describe_action(action)
     assert len(sentence) > 5
     assert verb.__name__ not in sentence

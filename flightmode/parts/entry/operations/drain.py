@@ -1,4 +1,4 @@
-"""`flightmode drain`, `undrain_machine` and `set_maintenance`: record the wish, and see the entries follow."""
+"""`flightmode drain`, `undrain` and `maintenance`: record the wish, and see the entries follow."""
 
 import time
 from collections.abc import Sequence

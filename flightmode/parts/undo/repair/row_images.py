@@ -22,7 +22,7 @@ REPAIRED: Final = "repaired"
 class RowImages:
     """The changed rows of one table with its partitions.
 
-    The files `old` and `new` have the columns c0, c1 and so on, and before them `copy` and `row_hash_sql`.
+    The files `old` and `new` have the columns c0, c1 and so on, and before them `copy` and `hash`.
     In a table without a key, those identify a row: its number among equal rows, and its content.
     """
 

@@ -1,4 +1,4 @@
-"""`flightmode incident` and `read_uptime`, from the nodes' SQLite files to the screen."""
+"""`flightmode incident` and `uptime`, from the nodes' SQLite files to the screen."""
 
 import json
 from collections.abc import Callable
