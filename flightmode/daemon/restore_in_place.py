@@ -1,7 +1,5 @@
 """Builds what `flightmode restore --in-place` needs on this machine."""
 
-import asyncio
-import time
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -24,6 +22,7 @@ from flightmode.operations.clients.requests import (
 )
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
+from flightmode.polling import Poll
 from flightmode.postgres.server import PostgresServer
 from flightmode.steward.backups.recover import CompletedRestore
 from flightmode.store.etcd import EtcdStore
@@ -48,15 +47,13 @@ class _RestoreRequests:
 
     async def wait_until_writable(self, term: int) -> None:
         """Wait until this node accepts writes in `term` or later.  Raises RequestUnfinished."""
-        until_s = time.monotonic() + _SERVES_S
-        while time.monotonic() < until_s:
+        async for _ in Poll(_SERVES_S, _POLL_S, late_try=False):
             try:
                 status = (await self._cluster.get_best("/status", freshness_rank)).body
             except NodeUnreachable:
                 status = {"writes": None}
             if status["writes"] == self._me and status["state"]["term"] >= term:
                 return
-            await asyncio.sleep(_POLL_S)
         text = f"{self._me} has the restored data, but does not accept writes yet"
         raise RequestUnfinished(text, hint="flightmode status")
 

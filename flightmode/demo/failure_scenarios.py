@@ -16,6 +16,7 @@ from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome,
 from flightmode.demo.load.proxied_workload import ClientErrorSummary, ProxiedWorkload, summarize_errors
 from flightmode.errors import RehearsalFailed
 from flightmode.model.postgres_state import PostgresRunState
+from flightmode.polling import Poll
 
 _WRITES_AGAIN_S = 60.0
 _BACK_S = 90.0
@@ -144,12 +145,10 @@ def _count_outcome(window: list[CommitAttempt], outcome: CommitOutcome) -> int:
 
 async def _wait_for_commit_after(stage: ScenarioStage, moment_s: float) -> None:
     """Wait until a commit that ended after the moment was acknowledged."""
-    until_s = stage.clock.now_s() + _WRITES_AGAIN_S
-    while stage.clock.now_s() < until_s:
+    async for _ in Poll(_WRITES_AGAIN_S, 0.02, late_try=False, now_s=stage.clock.now_s):
         newest = reversed(stage.workload.history[-200:])
         if any(a.outcome is CommitOutcome.ACKNOWLEDGED and a.ended_s > moment_s for a in newest):
             return
-        await asyncio.sleep(0.02)
     raise RehearsalFailed(f"no commit was acknowledged for {_WRITES_AGAIN_S:.0f} s")
 
 
@@ -190,11 +189,11 @@ async def partition_primary(stage: ScenarioStage, primary: str) -> str:
 async def reconnect_primary(stage: ScenarioStage, primary: str) -> str:
     """Reconnect the old primary, but only after its own fence has stopped it."""
     pid = stage.cluster.find_postmaster_pid(primary)
-    until_s = stage.clock.now_s() + _FENCED_S
-    while pid is not None and is_alive(pid):
-        if stage.clock.now_s() > until_s:
-            raise RehearsalFailed(f"the cut off primary {primary} was not fenced")
-        await asyncio.sleep(0.02)
+    async for _ in Poll(_FENCED_S, 0.02, now_s=stage.clock.now_s):
+        if pid is None or not is_alive(pid):
+            break
+    else:
+        raise RehearsalFailed(f"the cut off primary {primary} was not fenced")
     stage.say(f"{primary} was stopped by its own fence; joining the network again")
     await stage.cluster.lab.reconnect_host(primary)
     return "fenced itself"

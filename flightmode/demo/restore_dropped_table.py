@@ -3,7 +3,6 @@
 import asyncio
 import json
 import sys
-import time
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -12,6 +11,7 @@ from flightmode.agent.clock import Clock
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.lab.run_commands import run
 from flightmode.errors import RehearsalFailed
+from flightmode.polling import Poll
 from flightmode.postgres.sql.login import connect_as_client
 
 ROWS: Final = 50_000
@@ -52,8 +52,7 @@ async def drop_and_restore(cluster: DemoCluster, clock: Clock) -> TableRestoreRe
 
 async def _wait_for_first_backup(cluster: DemoCluster, leader: str) -> None:
     """Wait for the first backup, which the demo's failures may have interrupted."""
-    until_s = time.monotonic() + _BACKED_UP_S
-    while True:
+    async for _ in Poll(_BACKED_UP_S, 0.5):
         # Not `status`: it also fails while the rehearsed failures still count as hurt customers.
         try:
             if (await run_flightmode(cluster, "backup", "list"))["newest_wall_s"] is not None:
@@ -61,10 +60,8 @@ async def _wait_for_first_backup(cluster: DemoCluster, leader: str) -> None:
             why = "none can be restored"
         except RehearsalFailed as failure:
             why = failure.message
-        if time.monotonic() > until_s:
-            text = f"there was no backup after {_BACKED_UP_S:.0f} s; see {leader}/steward.log"
-            raise RehearsalFailed(f"{text}: {why}", hint="flightmode demo --keep")
-        await asyncio.sleep(0.5)
+    text = f"there was no backup after {_BACKED_UP_S:.0f} s; see {leader}/steward.log"
+    raise RehearsalFailed(f"{text}: {why}", hint="flightmode demo --keep")
 
 
 async def run_flightmode(cluster: DemoCluster, *words: str) -> Any:

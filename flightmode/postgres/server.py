@@ -1,6 +1,5 @@
 """Implements `port.Postgres` for a real local server and its data directory."""
 
-import asyncio
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -20,6 +19,7 @@ from flightmode.errors import (
 )
 from flightmode.model.lsn import Lsn
 from flightmode.model.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView
+from flightmode.polling import Poll
 from flightmode.postgres import new_primary, roles, settings
 from flightmode.postgres.conf import standby_minimums
 from flightmode.postgres.conf.conf_file import ConfFile, ConfigRereader
@@ -318,13 +318,11 @@ class PostgresServer:
     async def _wait_for_query_result(
         self, query: LiteralString | sql.Composed, values: tuple[Any, ...], wanted: object, no: str
     ) -> None:
-        until_s = time.monotonic() + _EFFECTIVE_S
-        while time.monotonic() < until_s:
+        async for _ in Poll(_EFFECTIVE_S, _POLL_S, late_try=False):
             async with local_connection(self._config) as connection:
                 rows = await fetch_rows(connection, query, values, within_s=_ACT_S)
             if rows and rows[0][0] == wanted:
                 return
-            await asyncio.sleep(_POLL_S)
         raise SyncNamesUnproven(f"{no} within {_EFFECTIVE_S:g} s")
 
     async def detach(self) -> None:

@@ -30,6 +30,7 @@ from flightmode.model.policy import Policy
 from flightmode.model.postgres_state import PostgresRunState
 from flightmode.parts.drills.fault.nftables_rules import render_isolation_rules
 from flightmode.pki import client_context, read_secret
+from flightmode.polling import Poll
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.etcd_members import EtcdMembers
@@ -290,13 +291,11 @@ class DemoCluster:
 
         Raises RehearsalFailed, describing the last state.
         """
-        until_s = time.monotonic() + within_s
         picture: DemoClusterState | None = None
-        while time.monotonic() < until_s:
+        async for _ in Poll(within_s, _POLL_S, late_try=False):
             picture = await self.read_state() or picture
             if picture is not None and holds(picture):
                 return picture
-            await asyncio.sleep(_POLL_S)
         text = f"waited {within_s:.0f} s for {what}; {_describe_state(picture)}"
         failed = RehearsalFailed(text, hint="flightmode demo --keep")
         for name in NODES:

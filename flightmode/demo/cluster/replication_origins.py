@@ -3,7 +3,6 @@
 The leader's steward would need a few seconds, and many labs run no steward.
 """
 
-import asyncio
 import time
 from typing import Final
 
@@ -15,6 +14,7 @@ from flightmode.demo.cluster.config_files import node_user
 from flightmode.demo.cluster.host_names import DATABASES
 from flightmode.errors import PostgresError, RehearsalFailed
 from flightmode.model.replication_origins import ORIGINS_DUTY, OriginsReport
+from flightmode.polling import Poll
 from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.settings import PostgresConfig, PostgresPeer
 from flightmode.steward.replication_origins import OriginsDuty
@@ -30,8 +30,7 @@ async def create_origins(config: Config, store: Store, leader: str, within_s: fl
     silent = structlog.wrap_logger(structlog.ReturnLogger())
     # The nodes admit only each other over the network, so ask each on its own socket.
     keep = OriginsDuty(servers[leader], lambda name: servers[name].read_node_capacity(name), silent)
-    until_s = time.monotonic() + within_s
-    while True:
+    async for _ in Poll(within_s, _POLL_S):
         try:
             left = await keep.ensure_origins()
         except PostgresError as failure:
@@ -41,10 +40,8 @@ async def create_origins(config: Config, store: Store, leader: str, within_s: fl
             key = keys.duty_report(config.cluster.name, ORIGINS_DUTY)
             await store.commit((), (Put(key, codec.dump(OriginsReport(time.time()))),))
             return
-        if time.monotonic() >= until_s:
-            text = f"could not create the replication origins: {'; '.join(left)}"
-            raise RehearsalFailed(text, hint="flightmode demo --keep")
-        await asyncio.sleep(_POLL_S)
+    text = f"could not create the replication origins: {'; '.join(left)}"
+    raise RehearsalFailed(text, hint="flightmode demo --keep")
 
 
 def _node_postgres_config(config: Config, name: str) -> PostgresConfig:

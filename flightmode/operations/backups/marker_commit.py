@@ -4,13 +4,12 @@ Point-in-time recovery ends at the first commit after the target.  That commit p
 earlier one is missing.  Without it, only the leader's report can say which WAL covers the target.
 """
 
-import asyncio
-import time
 import uuid
 from typing import Final
 
 from flightmode.errors import ArchiveTaken, MomentUnreachable, StoreError
 from flightmode.model.backup_archive import ARCHIVE_DUTY, EndMarkerRequest, Lineage, WalReport
+from flightmode.polling import Poll
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store
 
@@ -42,9 +41,8 @@ async def request_marker_commit(store: Store, cluster: str, within_s: float) -> 
 
     Raises MomentUnreachable, which says why that has not happened.
     """
-    key, until_s = keys.duty_request(cluster, ARCHIVE_DUTY), time.monotonic() + within_s
-    asked = False
-    while True:
+    key, asked = keys.duty_request(cluster, ARCHIVE_DUTY), False
+    async for _ in Poll(within_s, _POLL_S):
         try:
             if not asked:
                 await store.commit((), (Put(key, codec.dump(EndMarkerRequest(uuid.uuid4().hex))),))
@@ -60,7 +58,5 @@ async def request_marker_commit(store: Store, cluster: str, within_s: float) -> 
             if wish is not None and stored is not None and stored.wish == wish.id:
                 return
             why = (stored and stored.problem) or "its steward has not answered"
-        if time.monotonic() >= until_s:
-            text = f"The primary did not archive its latest changes within {within_s:g} s: {why}"
-            raise MomentUnreachable(text, hint="flightmode status")
-        await asyncio.sleep(_POLL_S)
+    text = f"The primary did not archive its latest changes within {within_s:g} s: {why}"
+    raise MomentUnreachable(text, hint="flightmode status")

@@ -14,6 +14,7 @@ from flightmode.model.backup_archive import AT_ONCE, BackupCatalog, Lineage, exp
 from flightmode.model.lsn import Lsn
 from flightmode.operations.backups.restore_tables import copy_restored_tables
 from flightmode.operations.local.progress import Report
+from flightmode.polling import Poll
 from flightmode.postgres.restore.outcome import TableRestoreOutcome
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.wal.retention import LocalWal, WalWritePosition
@@ -184,15 +185,13 @@ class NodeRestore:
         may not need them, and a full storage can still be read.
         Recovery then shows whether it is reached.
         """
-        until_s = time.monotonic() + self.stored_s
-        while segments := segments - await self._list_archived_segments(segments):
-            if time.monotonic() > until_s:
-                text = f"the latest changes were not archived within {self.stored_s:g} s"
-                if wall_s is None:
-                    raise ArchiveUnreachable(text, hint="flightmode logs --steward")
-                self.report(f"{text}: continuing with the WAL that is already archived")
+        async for _ in Poll(self.stored_s, _POLL_S):
+            if not (segments := segments - await self._list_archived_segments(segments)):
                 return
-            await asyncio.sleep(_POLL_S)
+        text = f"the latest changes were not archived within {self.stored_s:g} s"
+        if wall_s is None:
+            raise ArchiveUnreachable(text, hint="flightmode logs --steward")
+        self.report(f"{text}: continuing with the WAL that is already archived")
 
     async def _list_archived_segments(self, segments: set[str]) -> set[str]:
         """Return the stored names in the folders of these segments."""

@@ -14,6 +14,7 @@ from flightmode.model.plural import format_count
 from flightmode.operations.clients.requests import freshness_rank, operator_client
 from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
 from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.polling import Poll
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.rollout.etcd_members import nodes_without_member
 from flightmode.provision.service_check import parse_service_problems, render_entry_check, render_service_check
@@ -186,15 +187,14 @@ async def poll_for_primary(here: ClusterDir, wait_s: float) -> dict[str, Any] | 
     Returns None if no node answered the last request.
     """
     found: dict[str, Any] | None = None
-    until_s = time.monotonic() + wait_s
-    while True:
+    async for _ in Poll(wait_s, _POLL_S):
         try:
             found = await fetch_status(here)
         except FlightmodeError:
             found = None
-        if (found is not None and found["writes"] is not None) or time.monotonic() > until_s:
-            return found
-        await asyncio.sleep(_POLL_S)
+        if found is not None and found["writes"] is not None:
+            break
+    return found
 
 
 async def _list_etcd_problems(here: ClusterDir, nodes: Sequence[str]) -> tuple[str, ...]:
@@ -221,15 +221,12 @@ async def _poll_until_no_problems(
     here: ClusterDir, look: Callable[[], Awaitable[tuple[str, ...]]], wait_s: float
 ) -> None:
     """Poll until `look` finds nothing lacking.  Raises RequestUnfinished with what still is."""
-    until_s = time.monotonic() + wait_s
-    while True:
+    async for _ in Poll(wait_s, _POLL_S):
         try:
             lacking = await look()
         except FlightmodeError as failure:
             lacking = (failure.message,)
         if not lacking:
             return
-        if time.monotonic() > until_s:
-            text = f"the cluster is not healthy after {wait_s:.0f} s: {'; '.join(lacking)}"
-            raise RequestUnfinished(text, hint=f"flightmode status --config {shell_quote(here.path)}")
-        await asyncio.sleep(_POLL_S)
+    text = f"the cluster is not healthy after {wait_s:.0f} s: {'; '.join(lacking)}"
+    raise RequestUnfinished(text, hint=f"flightmode status --config {shell_quote(here.path)}")

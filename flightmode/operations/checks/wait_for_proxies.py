@@ -1,7 +1,5 @@
 """Waits until the nodes have heard from the proxies that a command has started."""
 
-import asyncio
-import time
 from collections.abc import Collection, Iterable
 from typing import Any, Final
 
@@ -10,6 +8,7 @@ from flightmode.health.finding_codes import CustomersUnseen, ProxySilent
 from flightmode.operations.clients.requests import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
+from flightmode.polling import Poll
 
 _WITHIN_S: Final = 45.0
 """A proxy reports every five seconds."""
@@ -23,17 +22,17 @@ async def wait_for_proxies(here: ClusterDir, names: Collection[str], wait_s: flo
     such as the replacement of a node, which must not stop for that.
     """
     apps = here.config.provision.apps.keys() & set(names)
-    until_s, missed = time.monotonic() + min(wait_s, _WITHIN_S), list[str]()
-    while apps:
+    if not apps:
+        return
+    async for _ in Poll(min(wait_s, _WITHIN_S), _POLL_S):
         try:
             async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
                 answers, _ = await cluster.get_from_all("/status")
             missed = describe_missing_proxies((each.body for each in answers), apps)
         except FlightmodeError as failure:
             missed = [f"it is unknown whether the proxies report: {failure.message}"]
-        if not missed or time.monotonic() > until_s:
-            break
-        await asyncio.sleep(_POLL_S)
+        if not missed:
+            return
     for text in missed:
         report(Caution(f"{text}. Next: flightmode status --config {shell_quote(here.path)}"))
 

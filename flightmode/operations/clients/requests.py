@@ -22,6 +22,7 @@ from flightmode.operations.local.node_addresses import NodeContacts
 from flightmode.operations.local.progress import DecisionMade, Report, ignore_progress
 from flightmode.pki.renewal_hint import add_renewal_hint
 from flightmode.pki.tls_contexts import client_context, fast_client_context
+from flightmode.polling import Poll
 
 _POLL_S = 0.1
 
@@ -99,11 +100,9 @@ async def _poll_until_result(
     until_s: float, look: Callable[[], Awaitable[dict[str, Any] | None]]
 ) -> dict[str, Any] | None:
     """Poll `look` until it returns a result.  Returns None at `until_s`."""
-    while time.monotonic() < until_s:
-        found = await look()
-        if found is not None:
+    async for _ in Poll(until_s - time.monotonic(), _POLL_S, late_try=False):
+        if (found := await look()) is not None:
             return found
-        await asyncio.sleep(_POLL_S)
     return None
 
 

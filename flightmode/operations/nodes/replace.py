@@ -4,10 +4,8 @@ The start is recorded in `leaving/` beside flightmode.toml,
 so that an interrupted command can resume.
 """
 
-import asyncio
 import os
 import shutil
-import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -62,6 +60,7 @@ from flightmode.parts.entry.operations.drain_leaving import drain_leaving_machin
 from flightmode.parts.entry.operations.temporary_drain import end_operation_drain
 from flightmode.parts.entry.provision.operator_files import entry_tls_dir
 from flightmode.pki import CertificateAuthority
+from flightmode.polling import Poll
 from flightmode.provision.apply import plan_all_hosts, run_plans
 from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle
 from flightmode.provision.node_secrets import copy_secrets_to_node_dir
@@ -413,8 +412,8 @@ class NodeReplacer:
         self, holds: Callable[[dict[str, Any]], bool], what: str, asked: ClusterDir | None = None
     ) -> dict[str, Any]:
         """Poll until the status satisfies `holds`, and return it.  Raises RequestUnfinished."""
-        until_s, last = time.monotonic() + self._wait_s, "no node has answered"
-        while time.monotonic() < until_s:
+        last = "no node has answered"
+        async for _ in Poll(self._wait_s, _POLL_S, late_try=False):
             try:
                 status = await self._access.fetch_status(asked or self.cluster_dir)
                 if holds(status):
@@ -422,7 +421,6 @@ class NodeReplacer:
                 last = str(status["route"])
             except FlightmodeError as failure:
                 last = failure.message
-            await asyncio.sleep(_POLL_S)
         text = f"waited {self._wait_s:.0f} s for {what}: {last}"
         raise RequestUnfinished(text, hint=f"flightmode node finish --config {shell_quote(self._path)}")
 

@@ -5,10 +5,8 @@ and renamed into place, and a rewind leaves a marker until it is done.  The dire
 replaces is kept under another name, because it may hold WAL that no other node has (I10).
 """
 
-import asyncio
 import secrets
 import shutil
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -26,6 +24,7 @@ from flightmode.errors import (
     shell_quote,
 )
 from flightmode.model.lsn import Lsn
+from flightmode.polling import Poll
 from flightmode.postgres.datadir import controldata, rewind_wal, syncfs, tablespaces, timeline_history
 from flightmode.postgres.settings import MONITOR, REWIND, SIGNAL, SUPERUSER, PostgresConfig, peer_conninfo
 from flightmode.postgres.sql import queries
@@ -182,9 +181,9 @@ async def _wait_for_source_timeline(config: PostgresConfig, member: str) -> None
     A promoted server writes it at its next checkpoint.  `prepare` on the source requests one, and
     then restores our rights.  A rewind that began without them would fail, and cost a clone.
     """
-    until_s, lacks = time.monotonic() + _SOURCE_READY_S, ""
+    tries, lacks = Poll(_SOURCE_READY_S, _POLL_S, late_try=False), ""
     async with connect_to_peer(config, member, REWIND) as source:
-        while time.monotonic() < until_s:
+        async for _ in tries:
             ((told, written),) = await fetch_rows(source, queries.TIMELINES, within_s=_ANSWER_S)
             if told != written:
                 lacks = "has written no checkpoint since it was promoted"
@@ -192,7 +191,6 @@ async def _wait_for_source_timeline(config: PostgresConfig, member: str) -> None
                 return
             else:
                 lacks = f"has not granted {REWIND} the functions that pg_rewind needs"
-            await asyncio.sleep(_POLL_S)
     raise SourceNotReady(f"{member} {lacks}")
 
 

@@ -1,13 +1,13 @@
 """Looks at the primary's sessions and locks, and signals a session that is in the way."""
 
 import asyncio
-import time
 from dataclasses import replace
 from typing import Any, Final, LiteralString
 
 from flightmode.errors import PostgresError
 from flightmode.model.first_aid import WRAPAROUND_AGE, RemedyOutcome
 from flightmode.model.postgres_activity import LockWait, PostgresActivity, PostgresSession, VacuumHorizon
+from flightmode.polling import Poll
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import Connection, fetch_rows, is_on_postgres_database, open_local
 
@@ -112,12 +112,10 @@ class PrimarySessions:
         same = (one.pid, one.started_us, one.state_us)
         if await self._query(signal, *same, *more) != [(True,)]:
             return RemedyOutcome.NEEDLESS
-        until_s = time.monotonic() + _OBEYS_S
-        while await self._query(f"SELECT pid {_SAME}", *same):
-            if time.monotonic() >= until_s:
-                return RemedyOutcome.FAILED
-            await asyncio.sleep(_POLL_S)
-        return RemedyOutcome.DONE
+        async for _ in Poll(_OBEYS_S, _POLL_S):
+            if not await self._query(f"SELECT pid {_SAME}", *same):
+                return RemedyOutcome.DONE
+        return RemedyOutcome.FAILED
 
     async def _query(self, query: LiteralString, *values: int) -> list[tuple[Any, ...]]:
         if self._link is None:

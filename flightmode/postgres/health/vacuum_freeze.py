@@ -1,12 +1,11 @@
 """Vacuums the tables that cause a wraparound, also while PostgreSQL refuses transaction IDs."""
 
-import asyncio
 import os
-import time
 from typing import Final
 
 from flightmode.errors import PostgresCommandFailed
 from flightmode.model.first_aid import WRAPAROUND_AGE
+from flightmode.polling import Poll
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
 from flightmode.postgres.sql.raw_names import build_dbname_argument
@@ -63,11 +62,10 @@ async def freeze_oldest_tables(config: PostgresConfig) -> list[str]:
             left.append(f"database {shown} ({failure.message})")
         else:
             left += [f"{table.strip()} of database {shown}"] if table.strip() else []
-    until_s = time.monotonic() + (0.0 if left else _AUTOVACUUM_S)
-    while closed := [name for name, is_open in await _list_old_databases(config, WRAPAROUND_AGE) if not is_open]:
-        if time.monotonic() >= until_s:
+    async for _ in Poll(0.0 if left else _AUTOVACUUM_S, _POLL_S):
+        closed = [name for name, is_open in await _list_old_databases(config, WRAPAROUND_AGE) if not is_open]
+        if not closed:
             break
-        await asyncio.sleep(_POLL_S)
     names = (os.fsencode(name).decode(errors="replace") for name in closed)
     return [*left, *(f"database {name}, which only autovacuum can enter" for name in names)]
 

@@ -4,16 +4,15 @@ No new server can decode the old WAL.  So a consumer must have every change befo
 stops, and its new slot must exist before the first change on the new one.
 """
 
-import asyncio
 import os
 import re
 import shutil
-import time
 from dataclasses import replace
 from typing import Final
 
 from flightmode.errors import UpgradeBlocked, UpgradeFailed
 from flightmode.model.lsn import Lsn
+from flightmode.polling import Poll
 from flightmode.postgres.conf.dry_run import logical_slots
 from flightmode.postgres.limits.session import open_short_session
 from flightmode.postgres.major_upgrade.gather_facts import PATIENT
@@ -48,19 +47,19 @@ async def record_caught_up_slots(config: PostgresConfig, notes: MajorUpgradeNote
 
     Raises UpgradeBlocked, PostgresError.
     """
-    until_s = time.monotonic() + CATCH_UP_S
+    tries = Poll(CATCH_UP_S, _POLL_S)
     present: Lsn | None = None
     async with local_connection(config) as link:
-        while rows := await fetch_rows(link, _SLOTS, within_s=_ANSWER_S):
-            if present is None and (quiet := await fetch_rows(link, _QUIET, within_s=_ANSWER_S)):
+        async for _ in tries:
+            rows = await fetch_rows(link, _SLOTS, within_s=_ANSWER_S)
+            if rows and present is None and (quiet := await fetch_rows(link, _QUIET, within_s=_ANSWER_S)):
                 present = Lsn.parse(quiet[0][0])
             behind = [row[0] for row in rows if present is None or Lsn.parse(row[4]) < present]
             if not behind:
                 break
-            if time.monotonic() > until_s:
-                told = f"have not confirmed all changes within {CATCH_UP_S:g} s"
-                raise UpgradeBlocked(f"the consumers of the slots {', '.join(behind)} {told}")
-            await asyncio.sleep(_POLL_S)
+        else:
+            told = f"have not confirmed all changes within {CATCH_UP_S:g} s"
+            raise UpgradeBlocked(f"the consumers of the slots {', '.join(behind)} {told}")
     slots = tuple((row[0], os.fsdecode(row[1]), row[2], row[3]) for row in rows)
     return replace(notes, slots=slots, consumed=str(present or ""))
 

@@ -8,7 +8,6 @@ import asyncio
 import errno
 import os
 import socket
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final, LiteralString
@@ -17,6 +16,7 @@ import psycopg
 from psycopg import AsyncConnection, sql
 
 from flightmode.errors import ServerRefusedConnection, ServerSilent
+from flightmode.polling import Poll
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.login import PINNED, connect
 from flightmode.postgres.sql.login_sqlstate import NO_DATABASE, is_temporary_refusal, probe_login_sqlstate
@@ -129,15 +129,14 @@ async def local_connection(
     config: PostgresConfig, *, within_s: float = CONNECT_S, patience_s: float = 0.0, database: str | None = None
 ) -> AsyncIterator[Connection]:
     """Open a connection for one task.  Retries a refused login for `patience_s`."""
-    until_s = time.monotonic() + patience_s
-    while True:
+    async for _ in Poll(patience_s, _AGAIN_S):
         try:
             connection = await open_local(config, within_s=within_s, database=database)
             break
-        except ServerRefusedConnection:
-            if time.monotonic() >= until_s:
-                raise
-        await asyncio.sleep(_AGAIN_S)
+        except ServerRefusedConnection as refused:
+            last = refused
+    else:
+        raise last
     try:
         yield connection
     finally:

@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, LiteralString
 
+from flightmode.polling import Poll
 from flightmode.postgres.port import QUIET_S
 from flightmode.postgres.sql.connection import Connection, fetch_rows
 
@@ -52,12 +53,11 @@ async def _poll_until_quiet(
     proxies have said that there is none.
     """
     now_s = asyncio.get_running_loop().time
-    began_s = busy_s = now_s()
-    while now_s() - began_s < within_s:
+    busy_s = now_s()
+    async for _ in Poll(within_s, _POLL_S, late_try=False, now_s=now_s):
         was_held = held()
         if (await fetch_rows(connection, query, values, within_s=_ANSWERS_S))[0][0]:
             busy_s = now_s()
         elif was_held or now_s() - busy_s >= QUIET_S:
             return True
-        await asyncio.sleep(_POLL_S)
     return False

@@ -24,6 +24,7 @@ import structlog
 from flightmode.errors import ArchiveError, PostgresError
 from flightmode.model.backup_archive import StoredFile, WalSegment
 from flightmode.model.lsn import Lsn
+from flightmode.polling import Poll
 from flightmode.postgres.datadir import controldata
 from flightmode.postgres.datadir import rewind_wal as segments
 from flightmode.postgres.settings import PostgresConfig
@@ -189,8 +190,7 @@ async def _check_timeline(leader: UpstreamServer, ours: int) -> None:
 
 async def _wait_until_archived(backups: WalArchiveReader, names: Sequence[str], within_s: float) -> dict[str, float]:
     """Return when each segment was archived, waiting for the newest ones.  Raises ArchiveError."""
-    until_s = time.monotonic() + within_s
-    while True:
+    async for _ in Poll(within_s, _POLL_S):
         found: dict[str, float] = {}
         for folder in sorted({name[:16] for name in names}):
             found |= {name: file.wall_s for name, file in (await backups.list_segments(folder)).items()}
@@ -199,9 +199,9 @@ async def _wait_until_archived(backups: WalArchiveReader, names: Sequence[str], 
             return found
         later = sum(name > missing[0] for name in found)
         # Only the newest can still be uploading.  If none is stored, waiting won't help either.
-        if not found or later >= _AT_ONCE or time.monotonic() >= until_s:
-            raise ArchiveError(f"{missing[0]} is not in the backups")
-        await asyncio.sleep(_POLL_S)
+        if not found or later >= _AT_ONCE:
+            break
+    raise ArchiveError(f"{missing[0]} is not in the backups")
 
 
 def _page_lsn(page: bytes) -> int:

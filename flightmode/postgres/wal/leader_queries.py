@@ -1,13 +1,12 @@
 """What a standby that lacks WAL asks of its leader's server.  Implements `refilling.UpstreamServer`."""
 
-import asyncio
-import time
 from typing import Final
 
 from psycopg import sql
 
 from flightmode.errors import PostgresError
 from flightmode.model.lsn import Lsn
+from flightmode.polling import Poll
 from flightmode.postgres.datadir.create import connect_to_peer, query_peer
 from flightmode.postgres.settings import MONITOR, REPLICATION, PostgresConfig, member_slot_name
 from flightmode.postgres.sql import queries
@@ -41,14 +40,11 @@ class LeaderQueries:
                 query = sql.SQL(text).format(sql.Identifier(name))
                 await run_idempotent_ddl(source, query, done=done, within_s=_ANSWER_S)
         # A new slot is visible a moment before it retains WAL.
-        until_s = time.monotonic() + _ANSWER_S
-        while True:
+        async for _ in Poll(_ANSWER_S, _POLL_S):
             held = dict(await query_peer(config, member, queries.RESERVED, _ANSWER_S, role=MONITOR))
             if name in held:
                 return Lsn.parse(held[name])
-            if time.monotonic() >= until_s:
-                raise PostgresError(f"could not recreate the slot {name} on {member}")
-            await asyncio.sleep(_POLL_S)
+        raise PostgresError(f"could not recreate the slot {name} on {member}")
 
     async def database_bytes(self) -> int:
         rows = await query_peer(self._config, self._member, queries.SIZE, _SIZE_S, role=MONITOR)

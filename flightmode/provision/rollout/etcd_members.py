@@ -9,10 +9,8 @@ Source: etcd's operations guide, "Runtime reconfiguration": remove first, then a
 quorum is never larger than it has to be; etcd's "Learner" design.
 """
 
-import asyncio
 import re
 import shlex
-import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from typing import TypeVar
 
@@ -20,6 +18,7 @@ from flightmode.config import Config
 from flightmode.errors import RequestRefused, RequestUnfinished, StoreUnknown
 from flightmode.model.node_contact import bracket_ipv6
 from flightmode.model.plural import format_count
+from flightmode.polling import Poll
 from flightmode.provision.desired_state import ETCD, ETCD_DROP_INS, STATE, DesiredFile, Ownership
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.store.etcd_members import EtcdHealth, EtcdMember, EtcdMembers
@@ -73,8 +72,7 @@ async def promote_learners(members: EtcdMembers, config: Config, names: Collecti
     May be repeated.  After RequestUnfinished, etcd continues without them.
     """
     urls, last = {_peer_url(config, name): name for name in names}, "etcd does not answer"
-    until_s = time.monotonic() + within_s
-    while True:
+    async for _ in Poll(within_s, _AGAIN_S):
         try:
             waiting = [each for each in await members.list() if each.learner and urls.keys() & set(each.peer_urls)]
             if not waiting:
@@ -85,14 +83,12 @@ async def promote_learners(members: EtcdMembers, config: Config, names: Collecti
                     await members.promote(each.id)
         except StoreUnknown as unknown:
             last = unknown.message
-        if time.monotonic() > until_s:
-            text = (
-                f"etcd on {', '.join(names)} has not joined the others after {within_s:.0f} s, and "
-                f"they continue without it: {last}. The machines must reach each other at "
-                f"{', '.join(urls)}: check your provider's firewall"
-            )
-            raise RequestUnfinished(text, hint="flightmode node finish")
-        await asyncio.sleep(_AGAIN_S)
+    text = (
+        f"etcd on {', '.join(names)} has not joined the others after {within_s:.0f} s, and "
+        f"they continue without it: {last}. The machines must reach each other at "
+        f"{', '.join(urls)}: check your provider's firewall"
+    )
+    raise RequestUnfinished(text, hint="flightmode node finish")
 
 
 async def list_members(members: EtcdMembers) -> Sequence[EtcdMember]:
@@ -187,14 +183,12 @@ async def _retry_until_answered(act: Callable[[], Awaitable[T]]) -> T:
     etcd may be electing a leader, or may refuse a change ("unhealthy cluster") because a member has
     been connected for less than 5 s.
     """
-    until_s = time.monotonic() + _KNOWN_WITHIN_S
-    while True:
+    async for _ in Poll(_KNOWN_WITHIN_S, _AGAIN_S):
         try:
             return await act()
-        except StoreUnknown:
-            if time.monotonic() > until_s:
-                raise
-        await asyncio.sleep(_AGAIN_S)
+        except StoreUnknown as unknown:
+            last = unknown
+    raise last
 
 
 def build_join_drop_in(member: int, known: Sequence[EtcdMember], config: Config) -> DesiredFile:

@@ -1,13 +1,13 @@
 """Verifies over SSH which release each process really runs."""
 
 import asyncio
-import time
 from collections.abc import Collection, Mapping, Sequence
 
 from flightmode.errors import StepFailed, shell_quote
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
+from flightmode.polling import Poll
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.process_releases import (
     HostProcesses,
@@ -35,13 +35,11 @@ async def wait_for_installed_release(
     remote: RemoteHost, host: DesiredHost, spared: Collection[str] = (), within_s: float = SETTLES_S
 ) -> HostProcesses:
     """The host's processes once all run the installed release, or at the end of `within_s`."""
-    until_s = time.monotonic() + within_s
-    while True:
+    async for _ in Poll(within_s, _POLL_S):
         found = await read_running_releases(remote, host)
-        is_settled = not (found.draining_proxies or describe_outdated(host, found, found.installed, spared=spared))
-        if is_settled or time.monotonic() >= until_s:
-            return found
-        await asyncio.sleep(_POLL_S)
+        if not (found.draining_proxies or describe_outdated(host, found, found.installed, spared=spared)):
+            break
+    return found
 
 
 async def verify_release(

@@ -31,6 +31,7 @@ from flightmode.model.duration import humanize_duration
 from flightmode.operations.clients.api import ClusterClient, error_from_response
 from flightmode.parts.drills.rules.command_holds import explain_holds
 from flightmode.parts.drills.rules.state_machine import LATE_S
+from flightmode.polling import Poll
 from flightmode.store import codec
 
 T = TypeVar("T")
@@ -105,15 +106,12 @@ class DrillClient:
             await asyncio.sleep(POLL_S)
 
     async def _call_with_retries(self, ask: Callable[[], Awaitable[T]]) -> T:
-        began_s = self._now_s()
-        while True:
+        async for _ in Poll(SILENT_S, POLL_S, now_s=self._now_s):
             try:
                 return await ask()
             except FlightmodeError as failure:
-                if self._now_s() - began_s >= SILENT_S:
-                    text = f"no node has told of the drill for {humanize_duration(SILENT_S)}"
-                    raise DrillOutcomeUnknown(f"{text}: {failure.message}") from None
-            await asyncio.sleep(POLL_S)
+                why = failure.message
+        raise DrillOutcomeUnknown(f"no node has told of the drill for {humanize_duration(SILENT_S)}: {why}")
 
     async def _get_from_any_node(self, kind: type[T], path: str) -> T:
         failures: list[FlightmodeError] = []

@@ -11,6 +11,7 @@ from typing import Final
 
 from flightmode.errors import HaproxyRefuses, HaproxySilent
 from flightmode.model.haproxy import ROUTER_SOCKET, HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
+from flightmode.polling import Poll
 
 SOCKET: Final = "master.sock"
 _WITHIN_S: Final = 3.0
@@ -66,8 +67,8 @@ class HaproxyMaster:
     async def reload(self) -> None:
         """Reload, and wait for the new worker.  Raises HaproxyRefuses if none starts."""
         before, loop = await self._list_processes(), asyncio.get_running_loop()
-        began_s, asked_s = loop.time(), None
-        while loop.time() - began_s < _RELOADS_WITHIN_S:
+        asked_s = None
+        async for _ in Poll(_RELOADS_WITHIN_S, _PAUSE_S, late_try=False, now_s=loop.time):
             # The master closes its connections while it reloads.
             with suppress(HaproxySilent):
                 now = await self._list_processes()
@@ -80,7 +81,6 @@ class HaproxyMaster:
                 if is_due and now.reloads == before.reloads:
                     asked_s = loop.time()
                     await self._send_command("reload")
-            await asyncio.sleep(_PAUSE_S)
         raise HaproxySilent(f"HAProxy has no new worker {_RELOADS_WITHIN_S:g} s after a reload")
 
     def _has_worker(self) -> bool:

@@ -1,6 +1,5 @@
 """Carries out one request of `flightmode import` on the primary.  One runs at a time."""
 
-import asyncio
 import fcntl
 import json
 import os
@@ -21,6 +20,7 @@ from flightmode.parts.imports.postgres.connections import format_error
 from flightmode.parts.imports.postgres.facts import ImportRequest
 from flightmode.parts.imports.postgres.target import ImportRecord, ImportTarget
 from flightmode.pki import write_private
+from flightmode.polling import Poll
 from flightmode.postgres.settings import PostgresConfig
 
 _STOP_S: Final = 120.0
@@ -136,9 +136,9 @@ async def _abort_import(steps: ImportSteps, lock: ImportLock, request: ImportReq
         steps.report("stopping the running import")
         with suppress(ProcessLookupError):
             os.kill(holder[0], signal.SIGTERM)
-        until_s = time.monotonic() + _STOP_S
-        while lock.read_holder() == holder and time.monotonic() < until_s:  # noqa: ASYNC110
-            await asyncio.sleep(_POLL_S)
+        async for _ in Poll(_STOP_S, _POLL_S):
+            if lock.read_holder() != holder:
+                break
     with lock.hold(record.database if record else None):
         steps.delete_dump()
         if record is None:

@@ -19,6 +19,7 @@ from flightmode.parts.imports.postgres.facts import ImportedTable, SourceFacts, 
 from flightmode.parts.imports.postgres.source import ImportSource
 from flightmode.parts.imports.postgres.subscription import ImportSlot, ImportSubscription, read_slot, read_write_marker
 from flightmode.parts.imports.postgres.target import ImportRecord
+from flightmode.polling import Poll
 from flightmode.postgres.sql.connection import Connection
 
 _STALLED_S: Final = 120.0
@@ -96,19 +97,17 @@ async def _find_schema_change(
 
 async def _find_replication_stall(record: ImportRecord, link: Connection, slot: ImportSlot) -> str:
     """A worker runs also while it waits for a lock, or fails again and again at one change."""
-    until_s = time.monotonic() + _SILENT_S
-    while slot.is_active and slot.confirmed < slot.written:
+    if not slot.is_active or slot.confirmed >= slot.written:
+        return ""
+    async for _ in Poll(_SILENT_S, _POLL_S):
         if (now := await read_slot(link, record.name)) is None:
             return _SLOT_LOST
         if now.confirmed > slot.confirmed:
-            break
-        if time.monotonic() > until_s:
-            return (
-                f"the copy has applied nothing for {_SILENT_S:.0f} s. "
-                f"Unless one huge transaction is on its way, `{_LOG}` says why"
-            )
-        await asyncio.sleep(_POLL_S)
-    return ""
+            return ""
+    return (
+        f"the copy has applied nothing for {_SILENT_S:.0f} s. "
+        f"Unless one huge transaction is on its way, `{_LOG}` says why"
+    )
 
 
 async def describe_import(steps: ImportSteps, record: ImportRecord, *, is_running: bool) -> dict[str, Any]:

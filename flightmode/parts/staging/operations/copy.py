@@ -28,6 +28,7 @@ from flightmode.parts.staging.postgres.copy import ReadyStagingCopy, StagingCont
 from flightmode.parts.staging.proxy.settings import is_valid_proxy_user
 from flightmode.parts.staging.steward.staging_duty import StagingRecordFile, discard_copy
 from flightmode.pki import CertificateAuthority
+from flightmode.polling import Poll
 from flightmode.provision.systemd_units import PROGRAM
 from flightmode.remote.ssh import SshHost
 
@@ -130,14 +131,15 @@ class StagingCopyManager:
         until_s = time.monotonic() + self.opens_s
         for port in ports:
             where = make_conninfo(host=self.host, port=port, user="app", connect_timeout=5)
-            while await asyncio.to_thread(pq.PGconn.ping, where.encode()) != pq.Ping.OK:
-                if time.monotonic() > until_s:
-                    text = (
-                        f"the copy was deleted, because the steward did not open its port {port} "
-                        f"within {self.opens_s:g} s{self.copy.read_log_tail()}"
-                    )
-                    raise PostgresError(text, hint="flightmode logs --steward")
-                await asyncio.sleep(_POLL_S)
+            async for _ in Poll(until_s - time.monotonic(), _POLL_S):
+                if await asyncio.to_thread(pq.PGconn.ping, where.encode()) == pq.Ping.OK:
+                    break
+            else:
+                text = (
+                    f"the copy was deleted, because the steward did not open its port {port} "
+                    f"within {self.opens_s:g} s{self.copy.read_log_tail()}"
+                )
+                raise PostgresError(text, hint="flightmode logs --steward")
 
     def _describe_copy(self, staged: StagingCopyRecord, ready: ReadyStagingCopy) -> dict[str, Any]:
         urls, pooled = (

@@ -8,7 +8,6 @@ import asyncio
 import fcntl
 import os
 import shutil
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -19,6 +18,7 @@ import structlog
 from flightmode.errors import RequestOpen
 from flightmode.model.staging_copy import StagingCopyRecord
 from flightmode.pki.private_files import write_private
+from flightmode.polling import Poll
 from flightmode.process.guarded_path import GuardedPath
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
@@ -81,15 +81,15 @@ class StagingRecordFile:
 
         Raises RequestOpen if another process has it after `patience_s`.
         """
-        until_s = time.monotonic() + patience_s
         number = os.open(self._lock, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
         try:
             self._set_owner(self._lock)
-            while not _try_lock(number):
-                if time.monotonic() >= until_s:
-                    text = "a staging copy is being created or deleted on that node"
-                    raise RequestOpen(text, hint="flightmode staging list")
-                await asyncio.sleep(_POLL_S)
+            async for _ in Poll(patience_s, _POLL_S):
+                if _try_lock(number):
+                    break
+            else:
+                text = "a staging copy is being created or deleted on that node"
+                raise RequestOpen(text, hint="flightmode staging list")
             yield
         finally:
             os.close(number)
