@@ -1,6 +1,6 @@
 """Decides when the site's certificate is ordered, within the limits of Let's Encrypt.
 
-`wall_s` is the time by the authority's clock, except in `published`.  So a node with a wrong clock
+`wall_s` is the time by the authority's clock, except in `published_addresses`.  So a node with a wrong clock
 orders neither early nor late.
 """
 
