@@ -43,14 +43,10 @@ def build_backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty
     server, old_wal = LocalWal(own), OldWal(own)
     if config.backup.kind is None:
         release = retain_wal.ReleaseWalDuty(server)
+        delete = partial(pre_upgrade_backups.delete_old_wal, old_wal)
         return (
             Duty(retain_wal.NAME, DutyPlacement.EVERYWHERE, 60.0, release.work),
-            Duty(
-                pre_upgrade_backups.NAME,
-                DutyPlacement.EVERYWHERE,
-                60.0,
-                partial(pre_upgrade_backups.delete_old_wal, old_wal),
-            ),
+            Duty(pre_upgrade_backups.NAME, DutyPlacement.EVERYWHERE, 60.0, delete),
         )
     storage = archive_config(config, node)
     archive = PgBackRest(storage)

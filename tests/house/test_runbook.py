@@ -56,8 +56,8 @@ def test_each_code_of_the_reference_is_explained_by_a_program_that_has_just_star
     """It needs a new process: in this one, other tests have imported all modules with errors."""
     listed = (RUNBOOK.parent / "reference" / "errors.md").read_text()
     codes = re.findall(r"^- `(FM\d+)`", listed, re.MULTILINE)
-    program = "import sys; from flightmode.operations.explain import page; "
-    program += "[page(code) for code in sys.argv[1:]]"
+    program = "import sys; from flightmode.operations.explain import read_runbook_page; "
+    program += "[read_runbook_page(code) for code in sys.argv[1:]]"
     assert "FM654" in codes
     subprocess.run([sys.executable, "-c", program, *codes], check=True)
 

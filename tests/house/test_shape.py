@@ -167,6 +167,8 @@ def test_every_module_of_the_wheel_is_reached_from_an_entry_point() -> None:
     graph = grimp.build_graph("flightmode", cache_dir=None)
     entries = {module for module in graph.modules if module.endswith(".__main__")} | set(ENTRY_POINTS)
     entries |= {verb.module for verb in VERBS.values()}
+    # `flightmode.hooks` imports these by name.
+    entries |= {module for module in graph.modules if re.fullmatch(r"flightmode\.parts\.\w+\.hooks\.\w+", module)}
     assert entries <= graph.modules, "an entry point is missing"
     reached = with_packages(entries)
     fresh = reached

@@ -92,7 +92,7 @@ class World:
         self.shown = self.after_request
         return {"id": "one"}
 
-    async def back_up(self, *_: object, **__: object) -> None:
+    async def request_backup(self, *_: object, **__: object) -> None:
         self.backups = self.note("back up", NEW_BACKUPS if self.shown == [DONE] else OLD_BACKUPS)
 
     async def fetch_backups(self, _: object) -> dict[str, Any]:
@@ -147,7 +147,7 @@ class Host:
 def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     made = World(tmp_path / "flightmode.toml")
     made.toml.write_text(FILE)
-    for name in ("submit_and_wait", "back_up", "fetch_backups", "wait_until_stable", "config_only_rollout"):
+    for name in ("submit_and_wait", "request_backup", "fetch_backups", "wait_until_stable", "config_only_rollout"):
         monkeypatch.setattr(nodes, name, getattr(made, name))
     monkeypatch.setattr(nodes, "operator_client", made.api)
     monkeypatch.setattr(nodes, "connect_to_hosts", made.remotes)

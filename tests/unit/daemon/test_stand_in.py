@@ -48,7 +48,7 @@ async def test_a_stand_in_waits_for_an_agent_that_knows_no_turn(tmp_path: Path) 
 
 
 async def test_a_new_agent_ends_the_stand_in_and_goes_on(tmp_path: Path) -> None:
-    with AgentLock(tmp_path) as turn, another(tmp_path, "stand_in", "take") as stand_in:
+    with AgentLock(tmp_path) as turn, another(tmp_path, "register_stand_in", "try_acquire") as stand_in:
         port = partial(bind, HOST, free_port())
         listening = await take_over_as_agent(turn, hands(), POLICY, port, load)
         listening.close()

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -109,7 +110,7 @@ class World:
         ], {}
 
     async def seen(self) -> FirstAidOverview:
-        return await fetch_overview(cast("ClusterClient", self))
+        return await fetch_overview(cast("ClusterClient", SimpleNamespace(get_from_all=self.all)))
 
     async def press(self, *remedies: str) -> Reply:
         body = {"remedies": remedies}

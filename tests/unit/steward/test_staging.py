@@ -69,10 +69,10 @@ async def test_it_runs_until_its_time_is_over_also_without_etcd(scene: Scene) ->
     assert scene.copy.runs
     await scene.keeper.stop_copy()
     assert not scene.copy.runs, "it ends with the steward"
-    await scene.keeper.alone()
+    await scene.keeper.run_without_etcd()
     assert scene.copy.runs
     scene.now_s = 3 * DAY
-    await scene.keeper.alone()
+    await scene.keeper.run_without_etcd()
     assert not scene.copy.room.exists()
     assert scene.book.read() is None
 

@@ -14,7 +14,7 @@ from tests.unit.api.dashboard.node import DEPUTY, Node
 from tests.unit.asgi import call
 
 ROOT = Path(__file__).parents[4]
-PAGE = ROOT / "flightmode" / "api" / "dashboard"
+PAGE = ROOT / "flightmode" / "parts" / "dashboard" / "api"
 DYGRAPHS = "065bb9a7158dadc02b1c204b962dcc45279304dffbe80d5cb898ff33afac5c40"
 """The SHA-256 of dygraph.min.js in Debian's libjs-dygraphs 2.2.1-1."""
 

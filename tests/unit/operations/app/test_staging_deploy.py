@@ -57,7 +57,7 @@ class StagingHost(Host):
         if command.startswith("cat "):
             return RemoteCommandResult(1, "", "No such file or directory")
         parts = {"login": "psycopg", "provision": staging_install.IS_PROVISIONED}
-        parts |= {f"entry {json.loads(given)['host']}": ""} if "class Visit" in command else {}
+        parts |= {f"entry {json.loads(given)['host']}": ""} if "class StagingProbe" in command else {}
         if broken := [key for key in self.site.broken & parts.keys() if parts[key] in command]:
             return RemoteCommandResult(1, broken[0], "")
         if command.endswith((staging_install.RESET, staging_install.LOAD)):

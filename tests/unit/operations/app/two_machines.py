@@ -111,7 +111,7 @@ class Host:
             self.current = text
             self.passed = text if self.is_up else ""
             site.happened(f"{text or 'stop'} {self.name}")
-        is_sick = "def wait(" in command and not self.is_up
+        is_sick = "def wait_until_healthy(" in command and not self.is_up
         return RemoteCommandResult(UNHEALTHY, "it keeps exiting\nImportError", "") if is_sick else OK
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:

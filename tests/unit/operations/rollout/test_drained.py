@@ -132,7 +132,7 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
         monkeypatch.setattr(rolling_update, name, nothing)
     for module in (rolling_update, remove_entries):
         monkeypatch.setattr(module, "connect_to_hosts", made.remotes)
-        monkeypatch.setattr(module, "swap_directories", made.carry_out)
+        monkeypatch.setattr(module, "run_plans", made.carry_out)
     for module in (temporary_drain, remove_entries):
         monkeypatch.setattr(module, "operator_client", made.client)
     monkeypatch.setattr(rolling_update, "load_host_bundle", lambda *_: BUNDLE)
