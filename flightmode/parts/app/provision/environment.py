@@ -69,8 +69,12 @@ def read_app_secrets(config: Config, home: Path, *, reserved: Container[str] = _
 
 def _read_secrets_file(path: Path) -> str:
     if not path.exists():
-        text = f"app.secrets_file: {path} is missing. Create it, and add NAME=value lines"
-        raise AppSecretsWrong(text, hint=f"install -D -m 600 /dev/null {shell_quote(path)}")
+        text = (
+            f"app.secrets_file: {path} is missing. If your machines already run the application, restore the file: "
+            "an empty one would erase their secrets. See docs/how-to/lost-directory.md.\n"
+            "For a new application, create it with mode 0600, and add NAME=value lines"
+        )
+        raise AppSecretsWrong(text, hint=f"ls -l {shell_quote(path.parent)}")
     check_private(path)
     try:
         return decode_text_file(path.read_bytes())
