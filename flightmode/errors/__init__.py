@@ -20,6 +20,8 @@ Each class answers three questions: whose fault (its branch), may I try again
 may match on it.  `exit_status` follows sysexits.h where it has a word for it.
 """
 
+from importlib import import_module
+
 from flightmode.errors.agent import AgentError, DutyLost
 from flightmode.errors.app import (
     AppChangeFailed,
@@ -414,30 +416,53 @@ __all__ = [
     "XidsRunOut",
     "all_error_classes",
     "error_from_code",
+    "find_error_class",
     "hint_for_message",
     "shell_quote",
 ]
 
 
+_MORE_MODULES = (
+    "flightmode.health.finding_codes",
+    "flightmode.health.service_reachability",
+    "flightmode.parts.entry.rules.finding_kinds",
+    "flightmode.parts.app.rules.worker_findings",
+    "flightmode.parts.cache.rules.findings",
+    "flightmode.agent.job_runner",
+    "flightmode.agent.planned_stop",
+    "flightmode.agent.action_executor",
+)
+"""The modules that define codes outside this package."""
+
+
+def _list_subclasses(kind: type[FlightmodeError]) -> list[type[FlightmodeError]]:
+    return [kind, *(each for child in kind.__subclasses__() for each in _list_subclasses(child))]
+
+
 def all_error_classes() -> tuple[type[FlightmodeError], ...]:
     """The whole tree, in the order of the codes."""
+    for module in _MORE_MODULES:
+        import_module(module)
+    return tuple(sorted(_list_subclasses(FlightmodeError), key=lambda kind: kind.code))
 
-    def below(kind: type[FlightmodeError]) -> list[type[FlightmodeError]]:
-        return [kind, *(each for child in kind.__subclasses__() for each in below(child))]
 
-    return tuple(sorted(below(FlightmodeError), key=lambda kind: kind.code))
+def find_error_class(code: str) -> type[FlightmodeError] | None:
+    """Return the class of a code.  It imports further modules only until it has found the code."""
+    for module in (__name__, *_MORE_MODULES) if code.startswith("FM") else ():
+        import_module(module)
+        if found := next((each for each in _list_subclasses(FlightmodeError) if each.code == code), None):
+            return found
+    return None
 
 
 def error_from_code(code: str, message: str, hint: str) -> FlightmodeError:
     """The error of that code, as another node told it."""
-    kind = next((each for each in all_error_classes() if each.code == code), FlightmodeError)
-    failure = FlightmodeError.__new__(kind)
+    failure = FlightmodeError.__new__(find_error_class(code) or FlightmodeError)
     FlightmodeError.__init__(failure, message, hint=hint)
     return failure
 
 
 def hint_for_message(told: str) -> str | None:
-    """The command to type next, for what a node tells as `CODE: text`; None: no code that is
-    known here."""
-    code = told.partition(":")[0]
-    return next((kind.hint for kind in all_error_classes() if kind.code == code), None)
+    """Return the command to type next for a node's `CODE: text`, or None if the code is unknown."""
+    kind = find_error_class(told.partition(":")[0])
+    return None if kind is None else kind.hint

@@ -4,7 +4,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.errors import all_error_classes
+from flightmode.errors import find_error_class
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.history_record import ClusterSample, HistoryEvent, HistoryEventKind
 from flightmode.model.traffic_totals import TrafficTotals
@@ -69,7 +69,7 @@ def cut_before_quotation(text: str) -> str:
 
 def describe_error_code(code: str) -> str:
     """Return the fixed description of a code.  A finding's own text may have values."""
-    found = next((each.__doc__ for each in all_error_classes() if each.code == code), None)
+    found = kind.__doc__ if (kind := find_error_class(code)) else None
     return " ".join((found or code).partition("\n\n")[0].split())
 
 

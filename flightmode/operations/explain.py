@@ -1,21 +1,13 @@
 """`flightmode explain`: finds pages in the runbook, which is installed with the program."""
 
 import re
-from importlib import import_module
 from importlib.resources import files
 from typing import Final
 
-from flightmode.errors import RequestWrong, all_error_classes
+from flightmode.errors import RequestWrong, find_error_class
 
 INDEX: Final = "README"
 _LINK: Final = re.compile(r"\[([^\]]+)\]\((\.\./)?([^)#]+)\.md(?:#[^)]*)?\)")
-_MORE_ERRORS: Final = (
-    "flightmode.agent.action_executor",
-    "flightmode.agent.job_runner",
-    "flightmode.agent.planned_stop",
-    "flightmode.health.finding_codes",
-)
-"""Modules that define errors outside `flightmode.errors`, and must be imported to find them."""
 
 
 def read_runbook_page(name: str) -> str:
@@ -27,9 +19,7 @@ def read_runbook_page(name: str) -> str:
     found = {known.lower(): each for known, each in pages.items()}.get(name.lower())
     if found is not None:
         return found.read_text(encoding="utf-8")
-    for module in _MORE_ERRORS:
-        import_module(module)
-    kind = next((each for each in all_error_classes() if each.code == name.upper()), None)
+    kind = find_error_class(name.upper())
     if kind is None:
         names = ", ".join(sorted(pages.keys() - {INDEX}))
         raise RequestWrong(f"there is no page {name!r}; choose from: {names}", hint="flightmode explain")
