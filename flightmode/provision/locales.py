@@ -1,10 +1,28 @@
-"""The shell command that generates a locale of the C library on a database node.  Pure."""
+"""Finds how to generate a locale of the C library on a database node.  Pure."""
 
+import re
 from shlex import quote
 from typing import Final
 
 DIRECTORY: Final = "/usr/lib/locale"
 LIST: Final = "/etc/locale.gen"
+_NAME: Final = re.compile(r"([a-z]{2,3}_[A-Z]{2})(?:\.([\w-]+))?(@[a-z]+)?", re.ASCII)
+
+
+def find_localedef_recipe(name: str, supported: str) -> tuple[str, str] | None:
+    """Return the definition and the character map for localedef, from glibc's list."""
+    if not (parts := _NAME.fullmatch(name)):
+        return None
+    definition = parts[1] + (parts[3] or "")
+    for entry, _, charmap in (each.partition(" ") for each in supported.splitlines()):
+        is_meant = _normalize_charmap(parts[2]) == _normalize_charmap(charmap) if parts[2] else entry == name
+        if is_meant and re.sub(r"\.[^@]*", "", entry) == definition:
+            return definition, charmap
+    return None
+
+
+def _normalize_charmap(charmap: str) -> str:
+    return re.sub(r"[\W_]", "", charmap).lower()
 
 
 def build_locale_command(name: str, definition: str, charmap: str) -> str:

@@ -15,9 +15,8 @@ from flightmode.model.member import NodeKind
 from flightmode.model.printable import escape_unprintable
 from flightmode.operations.clients.psql import SuperuserPsql
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.parts.imports.postgres.locales import find_localedef_recipe
 from flightmode.provision.desired_state import FENCE
-from flightmode.provision.locales import build_locale_command
+from flightmode.provision.locales import build_locale_command, find_localedef_recipe
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.remote.port import RemoteHost
 

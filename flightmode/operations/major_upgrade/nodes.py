@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
+from flightmode.config.derived_values import list_database_nodes
 from flightmode.errors import MajorRehearsalFailed, RequestWrong
 from flightmode.model.major_upgrade import PATH, MajorUpgradeRecord, UpgradePhase
 from flightmode.model.processes import CURRENT
@@ -22,7 +23,6 @@ from flightmode.operations.local.progress import Caution, Report
 from flightmode.operations.major_upgrade.forecast import OWN_ARCHIVE
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.operations.rollout.apply_config import config_only_rollout
-from flightmode.parts.staging.operations.copy import list_eligible_nodes
 from flightmode.postgres.settings import member_of_slot
 from flightmode.provision.apply import LASTS_WITHIN_S, run_plans
 from flightmode.provision.desired_state import TOML
@@ -175,7 +175,7 @@ class MajorUpgradeNodes:
 
     @asynccontextmanager
     async def _connect_database_nodes(self) -> AsyncIterator[Mapping[str, RemoteHost]]:
-        hosts = [load_desired_host(self.here, name) for name in list_eligible_nodes(self.here)]
+        hosts = [load_desired_host(self.here, name) for name in list_database_nodes(self.here.config)]
         async with connect_to_hosts(self.here, hosts) as remotes:
             yield remotes
 

@@ -7,11 +7,11 @@ loses track of the leader.
 
 from collections.abc import Awaitable, Callable
 
+from flightmode.operations.checks.release_check import SETTLES_S, wait_for_installed_release
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
 from flightmode.operations.rollout.apply_config import config_only_rollout
-from flightmode.parts.app.operations.release_check import SETTLES_S, wait_for_installed_release
 from flightmode.pki import app_certificates
 from flightmode.provision.desired_state import OWN_USER, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host

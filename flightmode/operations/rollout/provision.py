@@ -28,6 +28,7 @@ from flightmode.operations.checks.locales import plan_locales
 from flightmode.operations.checks.node_identity import check_etcd_data_present, check_no_node_moved
 from flightmode.operations.checks.outdated_directory import is_directory_current
 from flightmode.operations.checks.ports import check_ports
+from flightmode.operations.checks.release_check import verify_release
 from flightmode.operations.checks.wait_for_proxies import wait_for_proxies
 from flightmode.operations.clients.requests import OperatorRequest, operator_client, submit_and_wait
 from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
@@ -38,7 +39,6 @@ from flightmode.operations.rollout.create_databases import DatabaseCreator, plan
 from flightmode.operations.rollout.initial_os_updates import Agrees, update_fresh_nodes
 from flightmode.operations.rollout.restarts import install_on_standbys_first, restart_hosts_in_turn
 from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
-from flightmode.parts.app.operations.release_check import verify_release
 from flightmode.parts.app.operations.settings_update import AppUpdate
 from flightmode.parts.entry.operations.remove_entries import remove_entries
 from flightmode.parts.entry.provision.units import HAPROXY

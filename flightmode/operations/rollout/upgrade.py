@@ -7,6 +7,7 @@ from dataclasses import replace
 from flightmode.errors import shell_quote
 from flightmode.model.processes import AGENT, PROXY
 from flightmode.operations.checks.node_identity import check_no_node_moved
+from flightmode.operations.checks.release_check import read_running_releases, verify_release
 from flightmode.operations.checks.wait_for_proxies import wait_for_proxies
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -15,7 +16,6 @@ from flightmode.operations.local.progress import Report
 from flightmode.operations.rollout.close_etcd_to_apps import close_etcd_to_apps
 from flightmode.operations.rollout.rolling_update import RollingUpdate, find_primary
 from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
-from flightmode.parts.app.operations.release_check import read_running_releases, verify_release
 from flightmode.provision import apt_upgrade
 from flightmode.provision.apply import plan_all_hosts, run_plans
 from flightmode.provision.desired_state import DesiredHost

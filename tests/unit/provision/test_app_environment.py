@@ -98,9 +98,7 @@ def test_a_wrong_line_is_named_and_never_quoted(tmp_path: Path, line: str, why: 
 
 
 def test_a_file_that_is_missing_or_open_to_others_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(
-        AppSecretsWrong, match=r"is missing.*restore the", check=lambda e: e.hint_text[:3] == "ls "
-    ):
+    with pytest.raises(AppSecretsWrong, match=r"is missing.*restore the", check=lambda e: e.hint_text[:3] == "ls "):
         read_app_secrets(CONFIG, tmp_path)
     write_private(tmp_path / "app.env", "A=1")
     (tmp_path / "app.env").chmod(0o640)

@@ -6,12 +6,12 @@ from dataclasses import dataclass, field
 from shlex import join
 
 from flightmode.config.databases import database_owner
+from flightmode.config.derived_values import list_database_nodes
 from flightmode.errors import HostUnreachable, StagingCopyUnusable
 from flightmode.model.database_url import database_url
 from flightmode.model.staging_copy import HOME, StagingCopyRecord
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.parts.app.operations.machines import Connect, run_on_each
-from flightmode.parts.staging.operations.copy import list_eligible_nodes
 from flightmode.parts.staging.proxy.settings import USERS
 from flightmode.store import codec
 
@@ -37,7 +37,7 @@ async def find_copy(here: ClusterDir, connect: Connect) -> StagingCopyAccess:
             silent.append(node)
             return None
 
-    nodes = list_eligible_nodes(here)
+    nodes = list_database_nodes(here.config)
     if found := [each for each in (await run_on_each(nodes, ask)).values() if each is not None]:
         return max(found, key=lambda each: each.staged.made_wall_s)
     answering = [each for each in nodes if each not in silent] or nodes

@@ -18,10 +18,10 @@ from flightmode.parts.imports.postgres.connections import fetch_rows
 from flightmode.parts.imports.postgres.facts import ImportRequest, SourceFacts, TargetFacts, TextSample
 from flightmode.parts.imports.postgres.settings import LOCALES
 from flightmode.postgres.sql.connection import Connection
+from flightmode.provision.locales import find_localedef_recipe
 
 ACCEPT: Final = "To import it anyway, add --accept locale"
 _SUPPORTED: Final = Path("/usr/share/i18n/SUPPORTED")
-_NAME: Final = re.compile(r"([a-z]{2,3}_[A-Z]{2})(?:\.([\w-]+))?(@[a-z]+)?", re.ASCII)
 _ASCII: Final = ("C", "POSIX")
 """Locales that know only the letters A to Z.  C.UTF-8 sorts like them, and knows all letters."""
 _BUILT_IN: Final = {"C": "C", "POSIX": "C", "C.UTF-8": "C.UTF-8", "C.UTF8": "C.UTF-8"}
@@ -70,22 +70,6 @@ class ImportLocale:
 async def sample_locale_behavior(link: Connection) -> TextSample:
     """Ask a database to sort some words, to change their case, and to index them for a search."""
     return TextSample(*(await fetch_rows(link, _SAMPLE))[0])
-
-
-def find_localedef_recipe(name: str, supported: str) -> tuple[str, str] | None:
-    """Return the definition and the character map for localedef, from glibc's list.  Pure."""
-    if not (parts := _NAME.fullmatch(name)):
-        return None
-    definition = parts[1] + (parts[3] or "")
-    for entry, _, charmap in (each.partition(" ") for each in supported.splitlines()):
-        is_meant = _normalize_charmap(parts[2]) == _normalize_charmap(charmap) if parts[2] else entry == name
-        if is_meant and re.sub(r"\.[^@]*", "", entry) == definition:
-            return definition, charmap
-    return None
-
-
-def _normalize_charmap(charmap: str) -> str:
-    return re.sub(r"[\W_]", "", charmap).lower()
 
 
 def list_localedef_recipes(theirs: SourceFacts) -> dict[str, tuple[str, str]]:

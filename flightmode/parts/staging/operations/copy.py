@@ -16,8 +16,8 @@ from urllib.parse import quote
 from psycopg import pq
 from psycopg.conninfo import make_conninfo
 
+from flightmode.config.derived_values import list_database_nodes
 from flightmode.errors import FlightmodeError, HostRefused, PostgresError, RequestWrong, error_from_code
-from flightmode.model.member import NodeKind
 from flightmode.model.staging_copy import StagingCopyRecord
 from flightmode.operations.backups.parse_time import format_utc
 from flightmode.operations.backups.restore import NodeRestore
@@ -211,7 +211,7 @@ async def list_copies(
     here: ClusterDir, on: str | None, hands: Here
 ) -> Mapping[str, dict[str, Any] | FlightmodeError | None]:
     """Return each node's copy, None if it has none, or the error if it can't be asked."""
-    names = list_eligible_nodes(here)
+    names = list_database_nodes(here.config)
     if on is not None:
         check_node_eligible(here, on)
         names = [on]
@@ -231,16 +231,10 @@ async def _read_node_copy(here: ClusterDir, name: str, hands: Here) -> dict[str,
     return found
 
 
-def list_eligible_nodes(here: ClusterDir) -> list[str]:
-    """Return the nodes that can hold a copy."""
-    nodes = here.config.nodes.items()
-    return [name for name, each in nodes if each.kind is NodeKind.DATABASE]
-
-
 def check_node_eligible(here: ClusterDir, name: str) -> None:
     """Raise RequestWrong if that node can't hold a copy."""
-    if name not in list_eligible_nodes(here):
-        text = f"a copy needs PostgreSQL, and {name!r} has none: use {' or '.join(list_eligible_nodes(here))}"
+    if name not in (nodes := list_database_nodes(here.config)):
+        text = f"a copy needs PostgreSQL, and {name!r} has none: use {' or '.join(nodes)}"
         raise RequestWrong(text, hint="flightmode staging up --help")
 
 

@@ -6,9 +6,9 @@ import pytest
 
 from flightmode.cli.commands.provision import show_rolling_plan
 from flightmode.model.processes import HostProcess
+from flightmode.operations.checks.release_check import list_release_warnings
 from flightmode.operations.rollout.close_etcd_to_apps import find_reasons_to_keep_etcd
 from flightmode.operations.rollout.upgrade import plan_proxy_takeovers
-from flightmode.parts.app.operations.release_check import list_release_warnings
 from flightmode.provision.desired_state import AGENT, FENCE, PROXY
 from flightmode.provision.plan import HostPlan, ProvisionStep, summarize_plans
 from flightmode.provision.process_releases import HostProcesses

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import StepFailed
+from flightmode.operations.checks import release_check
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress import ignore_progress
 from flightmode.operations.rollout import upgrade
 from flightmode.operations.rollout.rolling_update import RollingUpdate
-from flightmode.parts.app.operations import release_check
 from flightmode.pki import app_certificates
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.plan import HostPlan, proxy_takeover_step

@@ -17,9 +17,10 @@ from flightmode.parts.imports.postgres.facts import (
     TargetFacts,
     TextSample,
 )
-from flightmode.parts.imports.postgres.locales import ImportLocale, choose_locale, find_localedef_recipe
+from flightmode.parts.imports.postgres.locales import ImportLocale, choose_locale
 from flightmode.parts.imports.postgres.source import detect_provider
 from flightmode.parts.imports.postgres.target import sort_by_dependencies
+from flightmode.provision.locales import find_localedef_recipe
 
 GIB = 2**30
 ORDERS = ImportedTable("public", "orders", 2 * GIB)
