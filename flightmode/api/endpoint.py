@@ -1,15 +1,31 @@
 """The description of one endpoint, from which its route and its reference are built."""
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
 
 from pydantic import BaseModel
+from starlette.requests import Request
+from starlette.responses import Response
 
 from flightmode.api.server.auth import KNOWN, OWNER, CallerKind, describe_credentials
+
+BAD_REQUEST: Final = {400: "The request names an unknown node, or is incomplete."}
+REQUEST_ANSWERS: Final = {
+    202: "Accepted. The outcome is at `Location`.",
+    **BAD_REQUEST,
+    409: "Another request of this kind is still open.",
+    503: "etcd did not answer, so the request may or may not be recorded. Check before retrying.",
+}
+REPORT_ANSWERS: Final = {204: "Received.", 400: "The report is incomplete."}
+NOT_OBSERVED: Final = "The agent has not observed the cluster yet."
+ETCD_SILENT: Final = "etcd does not answer."
 
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """One line of the table; `name` is also the name of its handler."""
+    """A method and a path, with its documentation and its callers.  `name` is its `operationId` in OpenAPI."""
 
     method: str
     path: str
@@ -61,3 +77,10 @@ class Endpoint:
     def is_cacheable(self) -> bool:
         """Whether its response can be cached until the agent's next observation."""
         return self.method == "GET" and "{" not in self.path and not self.live
+
+
+GET: Final = partial(Endpoint, "GET")
+POST: Final = partial(Endpoint, "POST")
+
+Handler = Callable[[Request], Awaitable[Response]]
+Route = tuple[Endpoint, Handler]

@@ -1,4 +1,4 @@
-"""Asks the other nodes about proxies and web entries that this node misses.
+"""Asks the other nodes for the reports that this node misses.
 
 A proxy that reaches one node is alive.  Without this, a broken link would raise an alarm on one
 node only, and a restarted node would forget that a proxy has died.
@@ -14,10 +14,8 @@ from pydantic import BaseModel
 
 from flightmode.api.routes.traffic_reports import TrafficAnswer
 from flightmode.api.state.report_inbox import ReportInbox
-from flightmode.model.entry_overview import PATH as ENTRY_PATH
 from flightmode.model.proxy_traffic import EVERY_S, PATH
 from flightmode.node_client import NodeApiClient
-from flightmode.parts.entry.api.routes import EntryAnswer
 
 _log = structlog.get_logger("api.peers")
 
@@ -26,36 +24,37 @@ _WITHIN_S = 2.0
 Kind = TypeVar("Kind", bound=BaseModel)
 
 
-async def poll_peer_reports(inbox: ReportInbox, urls: Sequence[str], tls: ssl.SSLContext) -> None:
-    """Ask once at the start, and then while a report is late, until cancelled."""
+async def poll_proxy_reports(inbox: ReportInbox, peers: Sequence[str], tls: ssl.SSLContext) -> None:
+    """Ask once at the start, and then while a proxy's report is late, until cancelled."""
 
-    def hear_proxies(answer: TrafficAnswer) -> None:
+    def accept(answer: TrafficAnswer) -> None:
         for each in answer.proxies:
             inbox.record_proxy_report(each)
 
-    def hear_entries(answer: EntryAnswer) -> None:
-        assert inbox.entries is not None
-        for each in answer.root.entries:
-            inbox.entries.store_report(each)
+    await poll_peers([url + PATH for url in peers], tls, TrafficAnswer, inbox.has_late_proxy_report, accept)
 
-    async with NodeApiClient(lambda: tls) as session:
-        is_first = True
+
+async def poll_peers(
+    urls: Sequence[str],
+    tls: ssl.SSLContext,
+    kind: type[Kind],
+    is_late: Callable[[], bool],
+    accept: Callable[[Kind], None],
+) -> None:
+    """GET the URLs once at the start, and then while a report `is_late`, until cancelled."""
+
+    async def fetch(url: str) -> None:
+        reply = await client.get(url, _WITHIN_S)
+        try:
+            answer = kind.model_validate_json(reply.body)
+        except ValueError as failure:
+            _log.debug("a node does not say what it has heard", url=url, why=reply.problem or str(failure))
+        else:
+            accept(answer)
+
+    async with NodeApiClient(lambda: tls) as client:
+        await asyncio.gather(*map(fetch, urls))
         while True:
-            asking = []
-            if is_first or inbox.has_late_proxy_report():
-                asking += [_fetch_peer_report(session, url + PATH, TrafficAnswer, hear_proxies) for url in urls]
-            if inbox.entries is not None and inbox.entries.has_late_report():
-                asking += [_fetch_peer_report(session, url + ENTRY_PATH, EntryAnswer, hear_entries) for url in urls]
-            await asyncio.gather(*asking)
-            is_first = False
             await asyncio.sleep(EVERY_S / 2)
-
-
-async def _fetch_peer_report(session: NodeApiClient, url: str, kind: type[Kind], hear: Callable[[Kind], None]) -> None:
-    reply = await session.get(url, _WITHIN_S)
-    try:
-        answer = kind.model_validate_json(reply.body)
-    except ValueError as failure:
-        _log.debug("a node does not say what it has heard", url=url, why=reply.problem or str(failure))
-        return
-    hear(answer)
+            if is_late():
+                await asyncio.gather(*map(fetch, urls))

@@ -18,8 +18,10 @@ from urllib.parse import urlsplit
 
 import structlog
 
-from flightmode.api.app import make_app
-from flightmode.api.peer_reports import poll_peer_reports
+from flightmode.api.app import list_all_routes, make_app
+from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode
+from flightmode.api.peer_reports import poll_proxy_reports
+from flightmode.api.routes.alerts import AlertSources
 from flightmode.api.routes.process_releases import ProcessRoutes
 from flightmode.api.server.admission import ConnectionGate
 from flightmode.api.server.auth import AccessControl
@@ -35,26 +37,16 @@ from flightmode.config.entry_site import entry_machines, normalize_domain, site_
 from flightmode.config.machines import app_machines
 from flightmode.config.replay_origins import needs_replication_origins
 from flightmode.daemon.api_supervisor import ApiSetup
-from flightmode.daemon.dashboard_sources import NodeOutside
-from flightmode.daemon.drill_schedule import read_drill_schedule
-from flightmode.daemon.factories import build_key_reader, open_store
+from flightmode.daemon.factories import build_key_reader, open_store, postgres_config
 from flightmode.errors import FileMissing, FileUnsafe
 from flightmode.health.customer_evidence import ExpectedReporters
 from flightmode.health.hooks import HealthHooks
-from flightmode.hooks import load_hooks
+from flightmode.hooks import load_all_hooks, load_hooks
 from flightmode.machine.processes import provisioned_wall_s
 from flightmode.model.deputy_certificate import deputy_common_name
 from flightmode.model.entry import entry_common_name, is_covered_by_certificate
-from flightmode.model.history_record import FILE as RECORD_FILE
 from flightmode.model.member import OPERATOR
 from flightmode.model.node_contact import canonical_host
-from flightmode.parts.cache.api.report import poll_cache_report
-from flightmode.parts.drills.api.routes import DrillApiSettings
-from flightmode.parts.entry.api.report_cache import EntryReportCache
-from flightmode.parts.entry.store.records import EntryRecords
-from flightmode.parts.history.api.change_tracker import ChangeTracker
-from flightmode.parts.history.api.routes import RecordRoutes
-from flightmode.parts.history.recorder.reader import RecordReader
 from flightmode.pki import read_secret, server_context
 from flightmode.pki.deputy_admissions import DeputyAdmission, read_admissions
 from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY
@@ -99,45 +91,32 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         store = SignedStore(etcd, config.cluster.name, build_key_reader(config, node))
         access = build_access_control(config, _read_token(places.secrets_dir), places.secrets_dir)
         name = config.cluster.name
-        beside = StewardFiles(GuardedPath(places.state_dir, "steward"))
+        steward_files = StewardFiles(GuardedPath(places.state_dir, "steward"))
         processes = ProcessRoutes(mirror.now_s, tuple(config.provision.apps))
         expected = expected_reporters(config, provisioned_wall_s())
-        site, records = site_of(config), EntryRecords(store, name)
-        entries = None if site is None else EntryReportCache(site, records, mirror.now_s, mirror.wall_s)
-        inbox = ReportInbox(mirror.now_s, expected, entries)
-        changes = ChangeTracker(node, mirror, inbox)
-        to_peers = fast_client_context(places.tls_dir)
-        app = make_app(
-            mirror,
-            store,
-            name,
-            access,
-            etcd.make_proxy_relay(name),
-            beside,
-            processes,
-            inbox,
-            secrets_dir=places.secrets_dir,
-            drills=DrillApiSettings(config.backup.archive_every_s, read_drill_schedule(config)),
-            record=RecordRoutes(RecordReader(places.state_dir / RECORD_FILE, node, mirror.wall_s), changes),
-            outside=NodeOutside(config, node, to_peers),
+        inbox = ReportInbox(mirror.now_s, expected)
+        api = ApiContext(mirror, AlertSources(store, name, steward_files), inbox)
+        peers, to_peers = (
+            [api_url(config, each) for each in config.nodes if each != node],
+            fast_client_context(places.tls_dir),
         )
+        start_parts(api, ApiNode(config, node, peers, to_peers, lambda: postgres_config(config, node)))
+        routes = list_all_routes(api, access, etcd.make_proxy_relay(name), processes, places.secrets_dir)
+        app = make_app(routes, mirror, access)
         tls = server_context(places.tls_dir, client_required=False)
         server = ApiServer(app, listening, tls, _build_connection_gate(config), access.is_known_certificate)
         serving = asyncio.create_task(server.run())
         tasks = [asyncio.create_task(_send_roster_to_agent(writer, serving, inbox, setup.beat_s))]
-        peers = [api_url(config, each) for each in config.nodes if each != node]
-        tasks.append(asyncio.create_task(poll_peer_reports(inbox, peers, to_peers)))
-        if entries is not None:
-            tasks.append(asyncio.create_task(entries.keep_refreshed()))
-        if expected.has_cache:
-            tasks.append(asyncio.create_task(poll_cache_report(inbox, store, name)))
+        tasks.append(asyncio.create_task(poll_proxy_reports(inbox, peers, to_peers)))
+        tasks += [asyncio.create_task(run()) for part in api.parts for run in part.tasks]
         if expected.uses_origins:
             tasks.append(asyncio.create_task(poll_origins_report(inbox, store, name)))
         tasks.append(asyncio.create_task(poll_service_proofs(inbox, store, name)))
         try:
             while True:
-                mirror.apply_snapshot(picture := await read_frame(reader))
-                changes.observe_agent(picture.tales)
+                mirror.apply_snapshot(snapshot := await read_frame(reader))
+                for part in api.parts:
+                    part.observe_agent(snapshot.tales)
         finally:
             for task in tasks:
                 task.cancel()
@@ -145,6 +124,14 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
             await serving
             await store.close()
             writer.close()
+
+
+def start_parts(api: ApiContext, node: ApiNode) -> None:
+    """Add every part to `api`.  One that flightmode.toml does not use only keeps its routes."""
+    used = load_hooks(ApiHooks, node.config)
+    api.parts += [
+        each.start(api, node) if each in used else each.start_unused(api) for each in load_all_hooks(ApiHooks)
+    ]
 
 
 def _build_connection_gate(config: Config) -> ConnectionGate:

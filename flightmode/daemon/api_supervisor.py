@@ -57,7 +57,7 @@ class ForwardingJournal:
     def __init__(self, journal: FileJournal) -> None:
         self._journal = journal
         self._last: tuple[View, Decision] | None = None
-        self._tales: deque[DecisionSummary] = deque(maxlen=TALES)
+        self._decisions: deque[DecisionSummary] = deque(maxlen=TALES)
         self._new: list[DecisionSummary] = []
         self._looked = asyncio.Event()
 
@@ -66,9 +66,9 @@ class ForwardingJournal:
         before = recent[-1] if recent else None
         self._journal.write(view, decision, outcomes)
         if recent and recent[-1] is not before:
-            tale = summarize_decision(view.wall_s, decision, recent[-1].errors)
-            append_decision(self._tales, tale)
-            self._new.append(tale)
+            summary = summarize_decision(view.wall_s, decision, recent[-1].errors)
+            append_decision(self._decisions, summary)
+            self._new.append(summary)
         self._last = view, decision
         self._looked.set()
 
@@ -77,7 +77,7 @@ class ForwardingJournal:
 
         The first includes all recent decisions.  A busy reader gets only the latest snapshot.
         """
-        self._new = list(self._tales)
+        self._new = list(self._decisions)
         self._looked.set()
         sent: tuple[View, Decision] | None = None
         while True:
@@ -249,6 +249,6 @@ async def _send_snapshots(link: asyncio.StreamWriter, setup: ApiSetup, telling: 
     """Send the setup, and then snapshots.  A slow reader gets fewer of them."""
     with contextlib.suppress(ConnectionError):
         link.write(encode_frame(setup))
-        async for picture in telling.stream_snapshots():
-            link.write(encode_frame(picture))
+        async for snapshot in telling.stream_snapshots():
+            link.write(encode_frame(snapshot))
             await link.drain()

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
 from flightmode.config.derived_values import api_url
-from flightmode.daemon.drill_schedule import read_drill_schedule
 from flightmode.model.member import NodeKind
 from flightmode.parts.drills.fault.runner_client import local_fault_client
+from flightmode.parts.drills.read_schedule import read_drill_schedule
 from flightmode.parts.drills.steward.duty import DrillDuty
 from flightmode.parts.drills.steward.local_copy import DrillCopy
 from flightmode.parts.drills.store.records import DrillRecords

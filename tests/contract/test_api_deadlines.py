@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.api.app import AccessControl, make_app
+from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
 from flightmode.model.deputy_certificate import fingerprint_of
@@ -18,6 +18,7 @@ from flightmode.pki import CertificateAuthority, client_context, server_context
 from flightmode.store import keys
 from flightmode.store.etcd_messages import build_watch_request
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import APPS, NAMES, Face
 from tests.wait import WAIT_S
 

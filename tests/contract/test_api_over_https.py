@@ -14,7 +14,7 @@ import pytest_asyncio
 from ports import free_port
 from structlog.testing import capture_logs
 
-from flightmode.api.app import AccessControl, make_app
+from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
 from flightmode.errors import PortTaken
@@ -23,6 +23,7 @@ from flightmode.pki import CertificateAuthority, client_context, server_context
 from flightmode.proxy.traffic_report import encode_report
 from flightmode.proxy.traffic_reporter import NodeReportClient
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.wait import WAIT_S, until
 

@@ -30,6 +30,7 @@ from flightmode.model.entry import REPORT_PATH, EntryOrders, EntryReport, EntryR
 from flightmode.model.history_record import FILE, HistoryEvent, HistoryEventKind, HistoryPage
 from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from flightmode.model.record_news import NEWS_PATH, RecordNews
+from flightmode.parts.dashboard.api.node_sources import NodeSources
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter
 from flightmode.pki import CertificateAuthority, client_context
@@ -205,14 +206,14 @@ async def test_the_api_knows_when_the_next_drill_is_due(tmp_path: Path, monkeypa
 
 async def test_the_page_asks_the_node_that_it_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     config = alone(tmp_path, monkeypatch)
-    monkeypatch.setattr(api, "make_app", made := Mock(wraps=api.make_app))
+    monkeypatch.setattr(api, "start_parts", started := Mock(wraps=api.start_parts))
     async with node(config, "ams") as ams, node(config, "fra"):
         await ask("GET", f"{ams}/health", client_context(tmp_path / "tls", "node"))
-        outside = made.call_args_list[0].kwargs["outside"]
+        sources = NodeSources(started.call_args_list[0].args[1])
         for name in ("ams", "fra"):
-            assert (await outside.get_from_node(name, "/record/latest"))["node"] == name
+            assert (await sources.get_from_node(name, "/record/latest"))["node"] == name
         with pytest.raises(NodeUnreachable, match="wit does not answer"):
-            await outside.get_from_node("wit", "/record/latest")
+            await sources.get_from_node("wit", "/record/latest")
         with pytest.raises(NodeUnreachable, match="fra runs an older release"):
-            await outside.get_from_node("fra", "/newer")
-        assert (await outside.preflight_expectations()).websites == ("shop",)
+            await sources.get_from_node("fra", "/newer")
+        assert (await sources.preflight_expectations()).websites == ("shop",)

@@ -18,7 +18,7 @@ import pytest
 import tomlkit
 from ports import free_port
 
-from flightmode.api.app import AccessControl, make_app
+from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
 from flightmode.api.state.agent_state import DecisionSummary, summarize_decision
@@ -44,6 +44,7 @@ from flightmode.pki import CertificateAuthority, server_context
 from flightmode.store import codec, keys
 from flightmode.store.port import Delete, Put
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import NAMES, TOKEN, Face
 from tests.unit.commands import Ran
 from tests.unit.commands import flightmode as run_command
@@ -101,7 +102,7 @@ class Nodes:
         for name, face in self.faces.items():
             beside = StewardFiles(self.directory / name)
             access = AccessControl(TOKEN, NAMES)
-            app = make_app(face, MemoryStore(self.memory), "main", access, beside=beside)
+            app = make_app(face, MemoryStore(self.memory), "main", access, steward_files=beside)
             tls = server_context(self.directory / name, client_required=False)
             servers.append(ApiServer(app, self._sockets[name], tls))
         tasks = [asyncio.create_task(each.run()) for each in servers]

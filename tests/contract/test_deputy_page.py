@@ -15,7 +15,7 @@ from flightmode.alert.alert_book import AlertBook, apply_signals
 from flightmode.alert.service_periods import ServiceLevel, ServiceLevelPeriod
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.alert.user_requests import DUTY, Acknowledgement
-from flightmode.api.app import AccessControl, make_app
+from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
 from flightmode.api.state.report_inbox import ReportInbox
@@ -34,6 +34,7 @@ from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.browser import browser
 from tests.dashboard_page import greens
 from tests.unit.activities import JAM
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import NAMES, TOKEN, Face
 from tests.unit.asgi import call
 from tests.unit.health.test_customers import with_leader

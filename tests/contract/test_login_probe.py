@@ -11,7 +11,7 @@ import pytest
 import tomlkit
 from ports import free_port
 
-from flightmode.api.app import AccessControl, make_app
+from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
 from flightmode.config.derived_values import nodes_of
@@ -27,6 +27,7 @@ from flightmode.pki.passwords import generate_secret
 from flightmode.provision.login_probe import PROGRAM, LoginProbe, PortProtocol, encode_probes
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.contract.test_node_heartbeats import running
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import Face
 from tests.unit.operations.credentials.full_directory import make_full_directory
 from tests.unit.operations.fake_cluster import World

@@ -6,8 +6,8 @@ from typing import Any, get_args, get_origin
 from pydantic import BaseModel
 
 from flightmode.api.endpoint import Endpoint
-from flightmode.api.endpoints import ENDPOINTS
 from flightmode.api.routes.bodies import ErrorAnswer
+from tests.unit.api.apps import ENDPOINTS
 
 
 def reference() -> str:

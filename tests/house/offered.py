@@ -11,13 +11,13 @@ from typing import Any, get_args, get_origin
 import typer
 from pydantic import BaseModel
 
-from flightmode.api.endpoints import ENDPOINTS
-from flightmode.api.routes import metrics
 from flightmode.cli.main import app
 from flightmode.config.describe_fields import unwrap_annotation
 from flightmode.config.schema import Config
 from flightmode.proxy import metrics as of_proxy
+from tests.house import metrics_reference
 from tests.house.reference import known_errors
+from tests.unit.api.apps import ENDPOINTS
 
 ROOT = Path(__file__).parents[2]
 CONSOLE = ROOT / "rust/proxy/src/console"
@@ -81,7 +81,7 @@ def _fields(model: type[BaseModel], prefix: str) -> Iterator[str]:
 
 def _metrics() -> Iterator[str]:
     line = re.compile(r"^- `(\w+)`(?: \(([^)]*)\))?:", re.MULTILINE)
-    for name, brackets in line.findall(metrics.render_metrics_docs() + of_proxy.render_metrics_docs()):
+    for name, brackets in line.findall(metrics_reference.render_metrics_docs() + of_proxy.render_metrics_docs()):
         labels = re.sub(r"^(gauge|counter|histogram)(; )?", "", brackets)
         yield f"metric {name} {{{labels}}}"
 

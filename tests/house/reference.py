@@ -14,14 +14,13 @@ from typing import Any, Final, get_args
 import typer
 
 import flightmode
-from flightmode.api.routes import metrics
 from flightmode.cli import options
 from flightmode.cli.main import app
 from flightmode.config import reference_docs as configuration
 from flightmode.errors import FlightmodeError, all_error_classes
 from flightmode.proxy import metrics as of_proxy
 from tests.house import api_reference as api
-from tests.house import secrets_table
+from tests.house import metrics_reference, secrets_table
 
 _MADE: Final = "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->"
 
@@ -44,7 +43,7 @@ def pages() -> dict[str, str]:
     """File name -> content, below docs/reference/."""
     return {
         "configuration.md": configuration.render_reference_page(),
-        "metrics.md": metrics.render_metrics_docs() + of_proxy.render_metrics_docs(),
+        "metrics.md": metrics_reference.render_metrics_docs() + of_proxy.render_metrics_docs(),
         "errors.md": errors(),
         "exit-codes.md": exit_codes(),
         "cli.md": commands(),

@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from chaos.entries import DOMAIN
-from flightmode.api.app import make_app
 from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.errors import DrainRefused, EntryUnfinished
 from flightmode.health.customer_evidence import ExpectedReporters
@@ -20,6 +19,7 @@ from flightmode.parts.entry.operations.drain import drain_machine, set_maintenan
 from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.entry_bed import Bed, bed_of
+from tests.unit.api.apps import make_app
 from tests.unit.api.routes.test_entry import ACCESS
 from tests.unit.api.test_app import Face
 from tests.unit.asgi import call
@@ -38,8 +38,8 @@ class OneNode(ClusterClient):
             bed,
             EntryReportCache(bed.entries.site, records, time.monotonic, time.time),
         )
-        inbox = ReportInbox(time.monotonic, ExpectedReporters(hooks=(HOOKS,)), entries=self._known)
-        self._app = make_app(Face(), store, "main", ACCESS, inbox=inbox)
+        inbox = ReportInbox(time.monotonic, ExpectedReporters(hooks=(HOOKS,)))
+        self._app = make_app(Face(), store, "main", ACCESS, inbox=inbox, entries=self._known)
 
     async def _send_request(self, method: str, node: str, path: str, body: object) -> NodeResponse:
         await self._known.refresh_from_etcd()

@@ -16,7 +16,7 @@ import pytest
 import pytest_asyncio
 from ports import free_port
 
-from flightmode.api.app import AccessControl, make_app
+from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
 from flightmode.config import Config, parse_config
@@ -33,6 +33,7 @@ from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.etcd_cluster import ETCD
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import Face
 from tests.wait import WAIT_S, until
 

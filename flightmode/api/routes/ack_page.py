@@ -9,17 +9,38 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from string import Template
+from typing import Final
 
 from starlette.requests import Request
 from starlette.responses import HTMLResponse
 
 from flightmode.alert.ack_links import LASTS_S, verify_link
 from flightmode.alert.alert_book import Alert
+from flightmode.api.endpoint import ETCD_SILENT, GET, POST, Route
 from flightmode.api.routes.alerts import AlertSources, write_acknowledgement
+from flightmode.api.server.auth import ANYBODY
 from flightmode.api.state.agent_state import AgentStateReader
 
 _PAGE = Template(Path(__file__).with_name("link.html").read_text(encoding="utf-8"))
 _BUTTON = '<form method="post"><button>I\'m on it</button></form>'
+
+
+_SHOW_ALERT: Final = GET(
+    "/acknowledge/{link}",
+    "link",
+    "The page that an alert message links to: the alarm, and a button to acknowledge it.",
+    {200: "HTML", 404: "HTML: the link has expired or is incomplete.", 503: ETCD_SILENT},
+    signed=True,
+    admits=ANYBODY,
+)
+_ACKNOWLEDGE_LINK: Final = POST(
+    "/acknowledge/{link}",
+    "follow",
+    "Acknowledge the alarm from that page. The link authorizes this and nothing else.",
+    {200: "HTML", 404: "HTML: the link has expired or is incomplete.", 503: ETCD_SILENT},
+    signed=True,
+    admits=ANYBODY,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,13 +50,16 @@ class AckLinkRoutes:
     `secrets` are the keys with which stewards sign.
     """
 
-    face: AgentStateReader
+    agent: AgentStateReader
     sources: AlertSources
     secrets: tuple[str, ...]
     people: Mapping[str, float]
     """Each person's display name, and the time before which their links are void."""
 
-    async def link(self, request: Request) -> HTMLResponse:
+    def list_routes(self) -> list[Route]:
+        return [(_SHOW_ALERT, self.show_alert), (_ACKNOWLEDGE_LINK, self.acknowledge_link)]
+
+    async def show_alert(self, request: Request) -> HTMLResponse:
         found = await self._find_linked_alert(request)
         if found is None:
             return _render_not_found()
@@ -46,20 +70,20 @@ class AckLinkRoutes:
             return _render_alert_page(alert, "This alarm is resolved.")
         return _render_alert_page(alert, alert.signal.cause, _BUTTON)
 
-    async def follow(self, request: Request) -> HTMLResponse:
+    async def acknowledge_link(self, request: Request) -> HTMLResponse:
         """Acknowledge the alarm, because the button was pressed."""
         found = await self._find_linked_alert(request)
         if found is None:
             return _render_not_found()
         alert, who = found
         if alert.acknowledged_by is None:
-            await write_acknowledgement(self.sources, alert, who, self.face.wall_s())
+            await write_acknowledgement(self.sources, alert, who, self.agent.wall_s())
         return _render_alert_page(alert, "Thank you: nobody else is called.")
 
     async def _find_linked_alert(self, request: Request) -> tuple[Alert, str] | None:
         """Return the link's alarm and its person, or None if the link is invalid or outdated."""
         given = request.path_params["link"]
-        tries = (verify_link(each, given, self.face.wall_s()) for each in self.secrets)
+        tries = (verify_link(each, given, self.agent.wall_s()) for each in self.secrets)
         link = next(filter(None, tries), None)
         if link is None or link.until_wall_s - LASTS_S < self.people.get(link.who, math.inf):
             return None

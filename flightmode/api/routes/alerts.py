@@ -195,7 +195,7 @@ class AlertSources:
 
     store: Store
     cluster: str
-    beside: StewardFiles | None = None
+    steward_files: StewardFiles | None = None
 
     async def read_book(self) -> AlertBook | None:
         """Return the book, or None if no steward checks for alerts.  Raises StoreUnknown."""
@@ -206,7 +206,7 @@ class AlertSources:
         try:
             taken = await self.store.read(keys.steward_prefix(self.cluster))
         except StoreError:
-            copy = None if self.beside is None else self.beside.read_alert_book()
+            copy = None if self.steward_files is None else self.steward_files.read_alert_book()
             if copy is None:
                 raise
             return AlertSnapshot(copy, flight_known=False)
@@ -260,11 +260,11 @@ async def build_readings_answer(store: Store, cluster: str) -> ReadingsAnswer:
     )
 
 
-async def acknowledge(sources: AlertSources, wish: Acknowledge, caller: str, wall_s: float) -> Written:
+async def acknowledge(sources: AlertSources, body: Acknowledge, caller: str, wall_s: float) -> Written:
     """Acknowledge an alert.  Raises RequestUnknown if there is no such alert, or StoreUnknown."""
-    found = (await sources.read_book() or AlertBook()).find_alert(wish.alert)
+    found = (await sources.read_book() or AlertBook()).find_alert(body.alert)
     if found is None:
-        text = f"there is no alert {wish.alert!r}"
+        text = f"there is no alert {body.alert!r}"
         raise RequestUnknown(text, hint="flightmode alerts")
     await write_acknowledgement(sources, found, caller, wall_s)
     return Written(id=found.id)
@@ -287,9 +287,9 @@ async def write_acknowledgement(sources: AlertSources, alert: Alert, by: str, wa
         else:
             raise RequestOpen("someone else is acknowledging alerts right now")
     except StoreError:
-        if sources.beside is None or sources.beside.read_alert_book() is None:
+        if sources.steward_files is None or sources.steward_files.read_alert_book() is None:
             raise
-        sources.beside.save_acknowledgement(answer)
+        sources.steward_files.save_acknowledgement(answer)
     else:
         await append_audit_entry(sources.store, sources.cluster, build_ack_audit_entry(alert, by, answer.wall_s))
 

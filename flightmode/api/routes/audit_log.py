@@ -44,12 +44,14 @@ def build_audit_entry(request: ClusterRequest, wall_s: float) -> AuditEntry:
     return AuditEntry(request.asked_by, f"{request.kind}{node}", wall_s)
 
 
-async def append_audit_entry(store: Store, cluster: str, deed: AuditEntry) -> None:
-    """Add a deed to the log.  It is already under way, so a failure is only logged."""
+async def append_audit_entry(store: Store, cluster: str, audit_entry: AuditEntry) -> None:
+    """Add an entry to the log.  Its request is already under way, so a failure is only logged."""
     try:
-        await append_audit_entries(store, cluster, (deed,))
+        await append_audit_entries(store, cluster, (audit_entry,))
     except StoreError as failure:
-        _log.warning("could not add the request to the history", who=deed.who, what=deed.what, why=failure.message)
+        _log.warning(
+            "could not add the request to the history", who=audit_entry.who, what=audit_entry.what, why=failure.message
+        )
 
 
 async def read_audit_entries(store: Store, cluster: str) -> tuple[DeedStatus, ...]:

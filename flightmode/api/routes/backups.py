@@ -147,9 +147,9 @@ async def build_backups_answer(store: Store, cluster: str, wall_s: float) -> Bac
     """Build the answer of GET /backups from the stewards' reports.  Raises StoreUnknown."""
     taken = await store.read(keys.steward_prefix(cluster))
     stored = codec.load_from_snapshot(WalReport, taken, keys.duty_report(cluster, ARCHIVE_DUTY))
-    kept = codec.load_from_snapshot(BackupReport, taken, keys.duty_report(cluster, BACKUP_DUTY))
+    report = codec.load_from_snapshot(BackupReport, taken, keys.duty_report(cluster, BACKUP_DUTY))
     tried = codec.load_from_snapshot(RehearsalReport, taken, keys.duty_report(cluster, REHEARSAL_DUTY))
-    ours, others = ((), ()) if kept is None else (kept.backups, kept.abandoned)
+    ours, others = ((), ()) if report is None else (report.backups, report.abandoned)
     branches = () if stored is None else reported_branches(stored, ours)
     offered = restorable_spans((*others, *ours), branches)
     # An older release finishes a request before the backup's WAL is stored.  The command that
@@ -157,8 +157,8 @@ async def build_backups_answer(store: Store, cluster: str, wall_s: float) -> Bac
     lineage = None if stored is None else stored.lineage
     backups = ours if lineage is None else usable_backups(lineage.live_branch, ours)
     present = [each.to_wall_s for each in offered if not each.abandoned]
-    hindrance = (stored.problem if stored else None) or (kept.hindrance if kept else None)
-    last = last_rehearsal(tried, kept)
+    hindrance = (stored.problem if stored else None) or (report.hindrance if report else None)
+    last = last_rehearsal(tried, report)
     trial = codec.load_from_snapshot(ProtectionReport, taken, keys.duty_report(cluster, PROTECTION_DUTY))
     destroyable, reason = judge_protection_report(trial, wall_s)
     return Backups(
@@ -166,20 +166,20 @@ async def build_backups_answer(store: Store, cluster: str, wall_s: float) -> Bac
         newest_wall_s=present[-1] if present else None,
         spans=tuple(SpanStatus(**asdict(each)) for each in offered),
         backups=tuple(map(_build_backup_status, backups)),
-        stored_bytes=None if kept is None else kept.stored_bytes,
-        running=None if kept is None or kept.running is None else kept.running.value,
-        problem=hindrance or (kept.problem if kept else None),
-        wish=None if kept is None else kept.wish,
+        stored_bytes=None if report is None else report.stored_bytes,
+        running=None if report is None or report.running is None else report.running.value,
+        problem=hindrance or (report.problem if report else None),
+        wish=None if report is None else report.wish,
         rehearsed_wall_s=None if last is None else last.wall_s,
         rehearsal_took_s=None if last is None else last.took_s,
         rehearsal_problem=None if tried is None else tried.problem,
         rehearsal_wish=None if tried is None else tried.wish,
         heard_wall_s=None if stored is None else stored.wall_s,
         hindrance=hindrance,
-        damage=describe_page_damage(kept, _load_page_reports(taken, cluster, wall_s), wall_s),
-        damaged_backup=None if kept is None else kept.damaged,
+        damage=describe_page_damage(report, _load_page_reports(taken, cluster, wall_s), wall_s),
+        damaged_backup=None if report is None else report.damaged,
         wal_damage=describe_reported_damage(stored, wall_s) or describe_unreadable(tried, wall_s),
-        pinned=None if kept is None else kept.pinned,
+        pinned=None if report is None else report.pinned,
         ancestry=tuple(
             BirthStatus(
                 stanza=each.stanza,
@@ -187,7 +187,7 @@ async def build_backups_answer(store: Store, cluster: str, wall_s: float) -> Bac
                 upgraded_from=None if each.upgrade is None else each.upgrade.old_major,
                 has_new_passphrase=each.sealed_passphrase is not None,
             )
-            for each in (() if kept is None else kept.ancestry)
+            for each in (() if report is None else report.ancestry)
         ),
         destroyable=destroyable.value,
         destroyable_reason=reason,
@@ -206,8 +206,10 @@ def _build_duty_status(
     kind: type[BackupRequest | RehearsalRequest], taken: StoreSnapshot, cluster: str, name: str
 ) -> DutyStatus:
     held = taken.entries.get(keys.duty_holder(cluster, name))
-    wish = codec.load_from_snapshot(kind, taken, keys.duty_request(cluster, name))
-    return DutyStatus(sign_of_life=0 if held is None else held.mod_revision, asked=None if wish is None else wish.id)
+    request = codec.load_from_snapshot(kind, taken, keys.duty_request(cluster, name))
+    return DutyStatus(
+        sign_of_life=0 if held is None else held.mod_revision, asked=None if request is None else request.id
+    )
 
 
 def _build_backup_status(backup: BaseBackup) -> BackupStatus:
@@ -221,9 +223,9 @@ def _build_backup_status(backup: BaseBackup) -> BackupStatus:
     )
 
 
-async def request_backup(store: Store, cluster: str, wish: BackupWish, caller: str) -> BackupAccepted:
+async def request_backup(store: Store, cluster: str, request: BackupWish, caller: str) -> BackupAccepted:
     """Request a backup, replacing any earlier request.  Raises StoreUnknown."""
-    kind = BackupKind.FULL if wish.full else BackupKind.INCREMENTAL
+    kind = BackupKind.FULL if request.full else BackupKind.INCREMENTAL
     asked = BackupRequest(uuid.uuid4().hex, kind, caller)
     await store.commit((), (Put(keys.duty_request(cluster, BACKUP_DUTY), codec.dump(asked)),))
     return BackupAccepted(id=asked.id)

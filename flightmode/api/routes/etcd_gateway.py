@@ -8,6 +8,8 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
+from flightmode.api.endpoint import POST, Route
+from flightmode.api.server.auth import OWNER_OR_PROXY
 from flightmode.errors import RequestWrong, StoreUnknown
 from flightmode.store import keys
 from flightmode.store.etcd_messages import (
@@ -23,9 +25,32 @@ _MOST_BYTES: Final = 4096
 _KIND: Final = "application/json"
 
 
+_RECORDS: Final = {
+    200: "The records, in the format of etcd's gateway.",
+    400: "The request is not for exactly this cluster's records.",
+    503: "etcd does not answer.",
+}
+_READ_RECORDS: Final = POST(
+    "/v3/kv/range",
+    "records",
+    "For proxies: the current leader, and each node's own report.",
+    _RECORDS,
+    reads=True,
+    admits=OWNER_OR_PROXY,
+)
+_WATCH_RECORDS: Final = POST(
+    "/v3/watch",
+    "news",
+    "For proxies: a stream of changes to the records of `/v3/kv/range`.",
+    _RECORDS,
+    reads=True,
+    admits=OWNER_OR_PROXY,
+)
+
+
 @dataclass(frozen=True, slots=True)
 class EtcdGatewayRoutes:
-    """One method for each endpoint that `reads`."""
+    """Handles the proxies' reads and watches."""
 
     found: ClusterRecords | None
     """None if this node has no etcd to ask."""
@@ -33,18 +58,21 @@ class EtcdGatewayRoutes:
     note: Callable[[Request], None]
     """Gets each read, to remember which proxy asks."""
 
-    async def records(self, request: Request) -> Response:
+    def list_routes(self) -> list[Route]:
+        return [(_READ_RECORDS, self.read_records), (_WATCH_RECORDS, self.watch_records)]
+
+    async def read_records(self, request: Request) -> Response:
         records = self._require_records()
         if await _parse_first_json_line(request) != build_range_request(keys.cluster_prefix(self.cluster)):
             raise self._wrong_range_error()
         self.note(request)
         return Response(await records.read(), media_type=_KIND)
 
-    async def news(self, request: Request) -> Response:
+    async def watch_records(self, request: Request) -> Response:
         records, asked = self._require_records(), await _parse_first_json_line(request)
-        wish = asked.get("create_request")
+        create = asked.get("create_request")
         try:
-            from_revision = read_int_field(wish, "start_revision") if isinstance(wish, dict) else 0
+            from_revision = read_int_field(create, "start_revision") if isinstance(create, dict) else 0
         except MalformedEtcdAnswer:
             from_revision = 0
         exact = build_watch_request(keys.cluster_prefix(self.cluster), from_revision)

@@ -7,9 +7,10 @@ from pydantic import Field
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from flightmode.api.endpoint import GET, POST, Route
 from flightmode.api.routes import bodies
 from flightmode.api.routes.status import ApiAnswer
-from flightmode.api.server.auth import caller_of
+from flightmode.api.server.auth import OWNER_OR_PROXY, PROXIES, WITNESS, caller_of
 from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.health.customer_evidence import Heard
 from flightmode.model.printable import escape_unprintable
@@ -46,20 +47,42 @@ class ClientsAnswer(ApiAnswer):
     proxies: tuple[ClientsOfProxy, ...]
 
 
+_RECEIVE_REPORT: Final = POST(
+    PATH,
+    "hear",
+    "For old proxies: report that clients are waiting for a server or were refused.",
+    {204: "Received. The node keeps the report for 30 seconds.", 400: "The report is incomplete."},
+    body=ClientsBody,
+    hears=True,
+    admits=PROXIES,
+)
+_LIST_REPORTS: Final = GET(
+    PATH,
+    "clients",
+    "The reports that proxies sent to this node about waiting or refused clients.",
+    {200: "The reports. A proxy with no entry has reported no trouble."},
+    ClientsAnswer,
+    admits=OWNER_OR_PROXY | WITNESS,
+)
+
+
 @dataclass(frozen=True, slots=True)
 class LegacyClientsRoutes:
     """Handles GET and POST of /clients."""
 
     inbox: ReportInbox
 
-    async def hear(self, request: Request) -> Response:
+    def list_routes(self) -> list[Route]:
+        return [(_RECEIVE_REPORT, self.receive_report), (_LIST_REPORTS, self.list_reports)]
+
+    async def receive_report(self, request: Request) -> Response:
         name = caller_of(request).name
         self.inbox.record_proxy_report(
             Heard(name, 0.0, _to_traffic_report(await bodies.parse_body(request, ClientsBody)))
         )
         return Response(status_code=204)
 
-    async def clients(self, _: Request) -> Response:
+    async def list_reports(self, _: Request) -> Response:
         fresh = (each for each in self.inbox.current_evidence().proxies if each.ago_s <= _FRESH_S)
         found = {each.proxy: each for each in map(_to_legacy_report, fresh) if each is not None}
         return JSONResponse(ClientsAnswer(proxies=tuple(found.values())).model_dump())

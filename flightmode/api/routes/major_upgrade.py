@@ -1,21 +1,25 @@
 """`/major-upgrade`: asks the cluster for another PostgreSQL major, and shows how far it is."""
 
 import uuid
+from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from pydantic import Field
 from starlette.requests import Request as HttpRequest
 from starlette.responses import JSONResponse, Response
 
+from flightmode.api.endpoint import GET, NOT_OBSERVED, POST, REQUEST_ANSWERS, Route
+from flightmode.api.hooks import ApiPart
 from flightmode.api.routes import audit_log, bodies
 from flightmode.api.routes.alerts import read_latest_flight
 from flightmode.api.routes.operator_requests import PATIENCE_S, store_request
-from flightmode.api.routes.status import major_status
-from flightmode.api.server.auth import caller_of
+from flightmode.api.routes.status import MajorStatus, major_status
+from flightmode.api.server.auth import OWNER_OR_DEPUTY, WITNESS, caller_of
 from flightmode.api.state.agent_state import AgentStateReader
 from flightmode.errors import AgentUnavailable, RequestOpen
 from flightmode.model.cluster_state import ClusterRequest, RequestKind
-from flightmode.parts.drills.store.records import DrillRecords
+from flightmode.model.major_upgrade import PATH
 from flightmode.store.port import Store
 
 
@@ -26,32 +30,58 @@ class MajorUpgradeWish(bodies.StrictBody):
     within_s: float = Field(gt=0, le=86400, description="Give up if clients have been held for this long.")
 
 
+_GET_UPGRADE: Final = GET(
+    PATH,
+    "major_upgrade",
+    "The cluster's PostgreSQL major, and how far its last upgrade has come.",
+    {200: "The major and the upgrade.", 503: NOT_OBSERVED},
+    MajorStatus,
+    admits=OWNER_OR_DEPUTY | WITNESS,
+)
+_REQUEST_UPGRADE: Final = POST(
+    PATH,
+    "ask_for_major_upgrade",
+    "Upgrade PostgreSQL to a newer major. The cluster carries it out without the caller.",
+    {
+        **REQUEST_ANSWERS,
+        202: "Accepted. `Location` tells whether the leader has begun or refused.",
+        400: "The request is incomplete.",
+        409: "A flight is on, a drill is running, or another upgrade was just requested.",
+    },
+    bodies.Accepted,
+    MajorUpgradeWish,
+)
+
+
 @dataclass(frozen=True, slots=True)
 class MajorUpgradeRoutes:
     """Handles /major-upgrade.  The leader checks all else when it reads the request."""
 
-    face: AgentStateReader
+    agent: AgentStateReader
     store: Store
     cluster: str
+    parts: Sequence[ApiPart]
 
-    async def major_upgrade(self, _: HttpRequest) -> Response:
-        view = self.face.view
+    def list_routes(self) -> list[Route]:
+        return [(_GET_UPGRADE, self.get_upgrade), (_REQUEST_UPGRADE, self.request_upgrade)]
+
+    async def get_upgrade(self, _: HttpRequest) -> Response:
+        view = self.agent.view
         if view is None or view.store.read_s < 0:
             raise AgentUnavailable("the agent has not read the cluster's state yet")
-        return JSONResponse(major_status(view, self.face.wall_s()).model_dump(mode="json"))
+        return JSONResponse(major_status(view, self.agent.wall_s()).model_dump(mode="json"))
 
-    async def ask_for_major_upgrade(self, request: HttpRequest) -> Response:
+    async def request_upgrade(self, request: HttpRequest) -> Response:
         caller, kind = caller_of(request).name, RequestKind.MAJOR_UPGRADE
-        body, wall_s = await bodies.parse_body(request, MajorUpgradeWish), self.face.wall_s()
+        body, wall_s = await bodies.parse_body(request, MajorUpgradeWish), self.agent.wall_s()
         flight = await read_latest_flight(self.store, self.cluster)
         if flight is not None and flight.is_flying(wall_s):
             raise RequestOpen("a flight is on, so the owner could not help", hint="flightmode land")
-        drills = (await DrillRecords(self.store, self.cluster).read()).value
-        if drills.request is not None or drills.running is not None:
-            raise RequestOpen("a drill is running", hint="flightmode drill --help")
+        for part in self.parts:
+            await part.require_idle()
         name, ends_s = uuid.uuid4().hex, wall_s + PATIENCE_S[kind]
-        wish = ClusterRequest(name, kind, None, caller, ends_s, major=body.major, within_s=body.within_s)
-        await store_request(self.store, self.cluster, wish, wall_s)
-        await audit_log.append_audit_entry(self.store, self.cluster, audit_log.build_audit_entry(wish, wall_s))
+        asked = ClusterRequest(name, kind, None, caller, ends_s, major=body.major, within_s=body.within_s)
+        await store_request(self.store, self.cluster, asked, wall_s)
+        await audit_log.append_audit_entry(self.store, self.cluster, audit_log.build_audit_entry(asked, wall_s))
         accepted = bodies.Accepted(id=name, kind=kind, expires_wall_s=ends_s)
         return JSONResponse(accepted.model_dump(), 202, {"Location": f"/requests/{name}"})

@@ -16,14 +16,12 @@ from flightmode.api.state.agent_state import AgentStateReader
 from flightmode.api.state.health_findings import STALL_S, advance_view, collect_health_facts
 from flightmode.decide.client_routing import compute_route, is_writable_primary, unhealthy_reason
 from flightmode.health.collect_findings import collect_findings
-from flightmode.health.customer_evidence import NO_EVIDENCE, CustomerEvidence
+from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.health.customer_impact import judge_customer_impact
 from flightmode.model.cluster_state import CommitMode
 from flightmode.model.member import NodeKind
 from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import View
-from flightmode.parts.entry.api.metrics import ENTRY_METRICS, entry_metrics
-from flightmode.parts.entry.rules.site_facts import site_facts_of
 
 Sample = tuple[tuple[str, ...], float]
 Values = Callable[[View], Iterable[Sample]]
@@ -216,7 +214,7 @@ HURT: Final = "flightmode_customers_hurt"
 HURT_HELP: Final = "1 while customers get errors, have to wait, or can't save anything."
 LACKING: Final = "flightmode_lacking"
 LACKING_HELP: Final = "1 for each problem that hurts customers or the next failover, by code."
-_OF_LACKING: Final = ("code", "level", "node")
+LACKING_LABELS: Final = ("code", "level", "node")
 
 
 def _build_finding_metrics(view: View, now_s: float, evidence: CustomerEvidence) -> Iterator[Metric]:
@@ -226,7 +224,7 @@ def _build_finding_metrics(view: View, now_s: float, evidence: CustomerEvidence)
     is_green = not findings and now_s - view.now_s <= STALL_S
     yield GaugeMetricFamily(GREEN, GREEN_HELP, float(is_green))
     yield GaugeMetricFamily(HURT, HURT_HELP, float(judge_customer_impact(facts, findings).hurts_customers))
-    family = GaugeMetricFamily(LACKING, LACKING_HELP, labels=_OF_LACKING)
+    family = GaugeMetricFamily(LACKING, LACKING_HELP, labels=LACKING_LABELS)
     for labels in dict.fromkeys((e.code, e.level.value, e.node or "") for e in findings):
         family.add_metric(labels, 1.0)
     yield family
@@ -241,56 +239,31 @@ def _sample_gauge(gauge: GaugeSpec, view: View, now_s: float) -> Iterable[Sample
 
 
 class _AgentCollector(Collector):
-    def __init__(self, face: AgentStateReader, evidence: CustomerEvidence) -> None:
-        self._face, self._evidence = face, evidence
+    def __init__(self, agent: AgentStateReader, evidence: CustomerEvidence, of_parts: Iterable[Metric]) -> None:
+        self._agent, self._evidence, self._of_parts = agent, evidence, of_parts
 
     def collect(self) -> Iterator[Metric]:
-        view, decision = self._face.view, self._face.decision
+        view, decision = self._agent.view, self._agent.decision
         if view is None:
             return
-        now_s = self._face.now_s()
+        now_s = self._agent.now_s()
         yield GaugeMetricFamily(LOOP_AGE, LOOP_AGE_HELP, now_s - view.now_s)
-        yield GaugeMetricFamily(DROPPED, DROPPED_HELP, float(self._face.dropped))
+        yield GaugeMetricFamily(DROPPED, DROPPED_HELP, float(self._agent.dropped))
         for gauge in GAUGES:
             family = GaugeMetricFamily(gauge.name, gauge.help, labels=gauge.labels)
             for labels, value in _sample_gauge(gauge, view, now_s):
                 family.add_metric(labels, value)
             yield family
         yield from _build_finding_metrics(view, now_s, self._evidence)
-        if (site := site_facts_of(self._evidence)) is not None:
-            yield from entry_metrics(site)
+        yield from self._of_parts
         problem = GaugeMetricFamily(PROBLEM, PROBLEM_HELP, labels=("code",))
         if decision is not None and decision.problem is not None:
             problem.add_metric((decision.problem.partition(":")[0],), 1.0)
         yield problem
 
 
-class NodeMetrics:
-    """Renders the metrics from a private registry,
-    without those of the process or other libraries."""
-
-    def __init__(self, face: AgentStateReader, evidence: CustomerEvidence = NO_EVIDENCE) -> None:
-        self._registry = CollectorRegistry(auto_describe=False)
-        self._registry.register(_AgentCollector(face, evidence))
-
-    def render(self) -> bytes:
-        """Render the metrics in Prometheus' text format 0.0.4."""
-        return generate_latest(self._registry)
-
-
-def render_metrics_docs() -> str:
-    """Render docs/reference/metrics.md."""
-    rows = [(gauge.name, ", ".join(gauge.labels), gauge.help) for gauge in GAUGES]
-    rows += [(LOOP_AGE, "", LOOP_AGE_HELP), (DROPPED, "", DROPPED_HELP)]
-    rows += [(PROBLEM, "code", PROBLEM_HELP), (LACKING, ", ".join(_OF_LACKING), LACKING_HELP)]
-    rows += [(GREEN, "", GREEN_HELP), (HURT, "", HURT_HELP), *ENTRY_METRICS]
-    table = "\n".join(f"- `{name}`{f' ({labels})' if labels else ''}: {text}" for name, labels, text in sorted(rows))
-    return (
-        "# Metrics\n\n"
-        "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->\n\n"
-        "Each node serves `https://node:8008/metrics` in Prometheus' text format. "
-        "All metrics are gauges. Labels are shown in parentheses. "
-        "A witness has no `flightmode_postgres_…` and no `flightmode_fence_…`. "
-        "Only a cluster with `[entry]` has `flightmode_entry_…`.\n\n"
-        f"{table}\n"
-    )
+def render_metrics(agent: AgentStateReader, evidence: CustomerEvidence, of_parts: Iterable[Metric]) -> bytes:
+    """Render Prometheus' text format 0.0.4, without the metrics of the process or of other libraries."""
+    registry = CollectorRegistry(auto_describe=False)
+    registry.register(_AgentCollector(agent, evidence, of_parts))
+    return generate_latest(registry)

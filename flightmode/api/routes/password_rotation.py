@@ -9,7 +9,9 @@ from pydantic import Field
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from flightmode.api.endpoint import GET, Route
 from flightmode.api.routes.status import ApiAnswer
+from flightmode.api.server.auth import OWNER_OR_PROXY, WITNESS
 from flightmode.config.databases import OWNER_SECRET
 from flightmode.pki.password_changes import read_password_changes
 from flightmode.pki.passwords import BOTH, read_old_and_new_password, read_secret
@@ -27,13 +29,27 @@ class PasswordsAnswer(ApiAnswer):
     )
 
 
+_GET_ROTATION: Final = GET(
+    PATH,
+    "passwords",
+    "The last change of a password that this node has got, and the unfinished ones.",
+    {200: "The changes, without any password."},
+    PasswordsAnswer,
+    live=True,
+    admits=OWNER_OR_PROXY | WITNESS,
+)
+
+
 @dataclass(frozen=True, slots=True)
 class PasswordRoutes:
     """Answers from the node's secrets directory."""
 
     directory: Path | None
 
-    async def passwords(self, _: Request) -> Response:
+    def list_routes(self) -> list[Route]:
+        return [(_GET_ROTATION, self.get_rotation)]
+
+    async def get_rotation(self, _: Request) -> Response:
         return JSONResponse((await asyncio.to_thread(self._read_rotation_state)).model_dump(mode="json"))
 
     def _read_rotation_state(self) -> PasswordsAnswer:

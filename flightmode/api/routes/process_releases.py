@@ -9,8 +9,9 @@ from pydantic import Field
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from flightmode.api.endpoint import GET, Route
 from flightmode.api.routes.status import ApiAnswer
-from flightmode.api.server.auth import caller_of
+from flightmode.api.server.auth import OWNER_OR_PROXY, WITNESS, caller_of
 from flightmode.machine.processes import Installation, inspect_installation
 from flightmode.model.printable import escape_unprintable
 from flightmode.model.processes import USER_AGENT
@@ -44,6 +45,16 @@ class ProcessesAnswer(ApiAnswer):
     )
 
 
+_LIST_PROCESSES: Final = GET(
+    PATH,
+    "processes",
+    "The release that each process on this node runs, and each proxy that asks this node.",
+    {200: "The releases."},
+    ProcessesAnswer,
+    admits=OWNER_OR_PROXY | WITNESS,
+)
+
+
 @dataclass(frozen=True, slots=True)
 class ProcessRoutes:
     """Answers `/processes`, and remembers the proxies that ask this node for the primary."""
@@ -64,7 +75,10 @@ class ProcessRoutes:
         if release in fresh or len(fresh) < _MOST_RELEASES:
             self._asked_s[name] = {**fresh, release: self.now_s()}
 
-    async def processes(self, _: Request) -> Response:
+    def list_routes(self) -> list[Route]:
+        return [(_LIST_PROCESSES, self.list_processes)]
+
+    async def list_processes(self, _: Request) -> Response:
         here = await asyncio.to_thread(self.look)
         found = sorted({(each.name, each.release) for each in here.processes} if here else ())
         answer = ProcessesAnswer(

@@ -47,7 +47,7 @@ async def build_consumers_answer(store: Store, cluster: str, leader: str, wall_s
     told = found.pop(leader, None)
     if told is None:
         return ConsumersAnswer(heard_wall_s=None, consumers=(), unlogged=())
-    kept = {
+    slots_by_node = {
         name: {slot.name for slot in each.slots}
         for name, each in sorted(found.items())
         if each.term == told.term and abs(wall_s - each.wall_s) < _FRESH_S
@@ -60,7 +60,7 @@ async def build_consumers_answer(store: Store, cluster: str, leader: str, wall_s
                 database=slot.database,
                 plugin=slot.plugin,
                 active=slot.active,
-                kept_on=tuple(name for name, slots in kept.items() if slot.name in slots),
+                kept_on=tuple(name for name, slots in slots_by_node.items() if slot.name in slots),
             )
             for slot in told.slots
         ),

@@ -4,6 +4,7 @@ from typing import Any
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from flightmode.api.routes.status_sections import AppMachineStatus, EntryStatus, StatusSections
 from flightmode.api.state.health_findings import advance_view, collect_health_facts
 from flightmode.decide.client_routing import compute_route
 from flightmode.health.collect_findings import collect_findings, summarize_health
@@ -16,9 +17,6 @@ from flightmode.model.decision import Decision
 from flightmode.model.member import ClusterNode, MemberRecord, ObservedMember
 from flightmode.model.postgres_state import PostgresRunState
 from flightmode.model.view import View
-from flightmode.parts.app.api.status import AppMachineStatus, build_app_status
-from flightmode.parts.entry.api.status import EntryStatus, entry_status
-from flightmode.parts.entry.rules.site_facts import site_facts_of
 from flightmode.store import codec
 
 
@@ -185,7 +183,11 @@ class ClusterStatus(ApiAnswer):
 
 
 def build_cluster_status(
-    view: View, decision: Decision | None, now_s: float, evidence: CustomerEvidence = NO_EVIDENCE
+    view: View,
+    decision: Decision | None,
+    now_s: float,
+    evidence: CustomerEvidence = NO_EVIDENCE,
+    sections: StatusSections | None = None,
 ) -> ClusterStatus:
     """Build the status from the agent's last observation.  Pure."""
     current = advance_view(view, now_s)
@@ -223,9 +225,8 @@ def build_cluster_status(
             )
             for each in findings
         ),
-        entry=None if (site := site_facts_of(evidence)) is None else entry_status(site),
-        app=build_app_status(evidence) or None,
         major_upgrade=major_status(view, current.wall_s),
+        **(sections or StatusSections()),
     )
 
 
@@ -236,7 +237,7 @@ def redact_status(status: ClusterStatus) -> ClusterStatus:
     """
     nodes = tuple(each.model_copy(update={"warnings": _redact_warnings(each.warnings)}) for each in status.nodes)
     findings = tuple(each.model_copy(update={"what": _CLOSED}) for each in status.findings)
-    hidden = dict.fromkeys(("entry", "app", "major_upgrade"))
+    hidden = dict.fromkeys((*StatusSections.__annotations__, "major_upgrade"))
     return status.model_copy(update={"nodes": nodes, "findings": findings, **hidden})
 
 

@@ -56,14 +56,14 @@ class AgentStateMirror:
         self.view: View | None = None
         self.decision: Decision | None = None
         self.dropped = 0
-        self._tales: deque[DecisionSummary] = deque(maxlen=TALES)
+        self._decisions: deque[DecisionSummary] = deque(maxlen=TALES)
 
-    def apply_snapshot(self, picture: AgentSnapshot) -> None:
+    def apply_snapshot(self, snapshot: AgentSnapshot) -> None:
         """Apply a new snapshot."""
-        self.view, self.decision = picture.view, picture.decision
-        self.dropped = picture.dropped
-        for tale in picture.tales:
-            append_decision(self._tales, tale)
+        self.view, self.decision = snapshot.view, snapshot.decision
+        self.dropped = snapshot.dropped
+        for summary in snapshot.tales:
+            append_decision(self._decisions, summary)
 
     def now_s(self) -> float:
         return time.clock_gettime(time.CLOCK_BOOTTIME)
@@ -72,4 +72,4 @@ class AgentStateMirror:
         return time.time()
 
     def recent_decisions(self, count: int) -> Sequence[DecisionSummary]:
-        return list(self._tales)[-count:] if count > 0 else []
+        return list(self._decisions)[-count:] if count > 0 else []

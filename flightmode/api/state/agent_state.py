@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from flightmode.decide.describe_actions import describe_action, is_routine
+from flightmode.errors import AgentUnavailable
 from flightmode.model.decision import Decision
 from flightmode.model.view import View
 
@@ -36,11 +37,11 @@ def summarize_decision(wall_s: float, decision: Decision, errors: Sequence[str |
     return DecisionSummary(wall_s, decision.rule, decision.why, decision.problem, did, routine)
 
 
-def append_decision(tales: deque[DecisionSummary], tale: DecisionSummary) -> None:
+def append_decision(decisions: deque[DecisionSummary], summary: DecisionSummary) -> None:
     """Append a decision.  Of consecutive routine ones only the last is kept, so that hours fit."""
-    if tales and tale.routine and tales[-1].routine and tales[-1].rule == tale.rule:
-        tales.pop()
-    tales.append(tale)
+    if decisions and summary.routine and decisions[-1].routine and decisions[-1].rule == summary.rule:
+        decisions.pop()
+    decisions.append(summary)
 
 
 class AgentStateReader(Protocol):
@@ -66,3 +67,10 @@ class AgentStateReader(Protocol):
 
     def recent_decisions(self, count: int) -> Sequence[DecisionSummary]:
         """Return the last `count` notable decisions, oldest first."""
+
+
+def require_view(agent: AgentStateReader) -> View:
+    """Return the last observation.  Raises AgentUnavailable before the first."""
+    if (view := agent.view) is None:
+        raise AgentUnavailable("the agent has just started and has not observed the cluster yet")
+    return view

@@ -18,8 +18,6 @@ from flightmode.model.proxy_traffic import ProxyTraffic
 from flightmode.model.record_news import NO_SAMPLES, STALE_S
 from flightmode.model.replication_origins import OriginsReport
 from flightmode.model.service_proofs import NodeProofs
-from flightmode.parts.entry.api.report_cache import EntryReportCache
-from flightmode.parts.entry.rules.site_facts import SiteFacts
 
 _SITES_S: Final = 45.0
 _CAUSES_S: Final = 15.0
@@ -36,14 +34,9 @@ _MOST_MACHINES: Final = 200
 class ReportInbox:
     """The latest word of each proxy and each steward."""
 
-    def __init__(
-        self,
-        now_s: Callable[[], float],
-        expected: ExpectedReporters | None = None,
-        entries: EntryReportCache | None = None,
-    ) -> None:
-        """`entries` is None in a cluster without a web entry."""
-        self.entries = entries
+    def __init__(self, now_s: Callable[[], float], expected: ExpectedReporters | None = None) -> None:
+        self.part_reports: list[Callable[[CustomerEvidence], CustomerEvidence]] = []
+        """Each adds the reports that a part keeps to the evidence."""
         self.cache: CacheReport | None = None
         self.origins: OriginsReport | None = None
         self.proofs: tuple[NodeProofs, ...] | None = None
@@ -114,18 +107,20 @@ class ReportInbox:
         """Return everything that still counts."""
         now_s, (causes_s, causes) = self._now_s(), self._causes
         sites = sorted(self._sites.items())
-        return CustomerEvidence(
+        evidence = CustomerEvidence(
             self._expected,
             now_s - self._began_s,
             tuple(self._list_proxy_reports(now_s)),
             tuple((node, looks) for node, (at_s, looks) in sites if now_s - at_s < _SITES_S),
             causes if now_s - causes_s < _CAUSES_S else HarmCauses(),
-            None if self.entries is None else SiteFacts(self.entries.overview()),
-            self.cache,
-            self.origins,
-            self.nodes_not_recording(),
+            cache=self.cache,
+            origins=self.origins,
+            unrecorded=self.nodes_not_recording(),
             proofs=self.proofs,
         )
+        for add_reports in self.part_reports:
+            evidence = add_reports(evidence)
+        return evidence
 
     def has_late_proxy_report(self) -> bool:
         """Whether a proxy's report is late here, so that another node may know more."""

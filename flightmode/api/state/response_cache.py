@@ -1,16 +1,15 @@
 """A response cache: each answer is computed once per observation of the agent."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
 from starlette.requests import Request
 from starlette.responses import Response
 
+from flightmode.api.endpoint import Handler
 from flightmode.api.state.agent_state import AgentStateReader
 from flightmode.model.view import View
-
-Handler = Callable[[Request], Awaitable[Response]]
 
 KEPT_S: Final = 0.2
 """The longest lifetime of a response.
@@ -23,7 +22,7 @@ _MOST: Final = 64
 class ResponseCache:
     """Caches the responses since the agent's last observation."""
 
-    face: AgentStateReader
+    agent: AgentStateReader
     _view: View | None = None
     _answers: dict[tuple[str, bytes, bool], tuple[float, Response]] = field(default_factory=dict)
 
@@ -34,11 +33,11 @@ class ResponseCache:
         """
 
         async def answer(request: Request) -> Response:
-            if self._view is not self.face.view or len(self._answers) > _MOST:
-                self._view = self.face.view
+            if self._view is not self.agent.view or len(self._answers) > _MOST:
+                self._view = self.agent.view
                 self._answers.clear()
             key = (request.scope["path"], request.scope["query_string"], shows_all(request))
-            now_s = self.face.now_s()
+            now_s = self.agent.now_s()
             made_s, response = self._answers.get(key, (-KEPT_S, None))
             if response is None or now_s - made_s >= KEPT_S:
                 response = await handler(request)

@@ -10,9 +10,8 @@ from starlette.types import ASGIApp
 from flightmode.alert.alert_book import AlertBook, apply_signals
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.alert.user_requests import Acknowledgement
-from flightmode.api.app import AccessControl, make_app
-from flightmode.api.endpoints import ENDPOINTS
 from flightmode.api.routes.operator_requests import PATIENCE_S
+from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.agent_state import DecisionSummary, summarize_decision
 from flightmode.model.action import Admit, Promote
 from flightmode.model.backup_archive import BackupRequest
@@ -25,6 +24,7 @@ from flightmode.model.view import View
 from flightmode.store import codec, keys
 from flightmode.store.port import Delete, Put
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import ENDPOINTS, make_app
 from tests.unit.asgi import Reply, call
 from tests.unit.views import NOW_S, STATE, WALL_S, member, seen, store, view
 

@@ -2,10 +2,11 @@
 
 from dataclasses import dataclass
 
-from flightmode.api.app import AccessControl, make_app
+from flightmode.api.server.auth import AccessControl
 from flightmode.store import keys
 from flightmode.store.port import Delete
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import NAMES, TOKEN, Face
 from tests.unit.asgi import Reply, call
 from tests.unit.views import WALL_S

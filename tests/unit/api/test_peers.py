@@ -6,9 +6,13 @@ import ssl
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from flightmode.api.peer_reports import poll_peer_reports
+from flightmode.api.hooks import ApiContext
+from flightmode.api.peer_reports import poll_proxy_reports
+from flightmode.api.routes.alerts import AlertSources
 from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.parts.entry.api.routes import build_entry_part
 from tests.unit.api.routes.test_entry import Node
+from tests.unit.api.test_app import Face
 from tests.unit.asgi import call
 from tests.wait import until
 
@@ -22,12 +26,12 @@ async def test_a_node_that_has_just_started_learns_of_the_proxies_and_the_entrie
         reply = await call(old.app, "GET", request.path, certificate="fra")
         return web.Response(body=reply.body, status=reply.status)
 
-    inbox, tls = (
-        ReportInbox(lambda: 0.0, entries=new.entries),
-        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT),
-    )
+    inbox, tls = ReportInbox(lambda: 0.0), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    api = ApiContext(Face(), AlertSources(new.store, "main"), inbox)
     async with RawTestServer(answer) as server:
-        asking = asyncio.create_task(poll_peer_reports(inbox, [f"http://127.0.0.1:{server.port}"], tls))
+        peers = [f"http://127.0.0.1:{server.port}"]
+        tasks = build_entry_part(api, new.entries, peers, tls).tasks
+        asking = asyncio.gather(poll_proxy_reports(inbox, peers, tls), *(run() for run in tasks))
         await until(lambda: new.entries.overview().entries and inbox.current_evidence().proxies)
         asking.cancel()
         await asyncio.gather(asking, return_exceptions=True)

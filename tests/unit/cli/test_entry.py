@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 from starlette.applications import Starlette
 
-from flightmode.api.app import make_app
 from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.cli.entry_report import render_entry_status
 from flightmode.cli.output import out
@@ -23,6 +22,7 @@ from flightmode.parts.entry.hooks.health import HOOKS
 from flightmode.parts.entry.operations import node_requests
 from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.routes.test_entry import ACCESS
 from tests.unit.api.test_app import Face
 from tests.unit.asgi import call
@@ -76,10 +76,9 @@ class World:
             raise NodeUnreachable(f"{node} does not answer")
         await self._follow()
         if self.lacks not in self._apps:
-            inbox = ReportInbox(
-                lambda: 0.0, ExpectedReporters(hooks=(HOOKS,)), entries=None if self.lacks else self.entries
-            )
-            self._apps[self.lacks] = make_app(Face(), self.store, "main", ACCESS, inbox=inbox)
+            inbox = ReportInbox(lambda: 0.0, ExpectedReporters(hooks=(HOOKS,)))
+            entries = None if self.lacks else self.entries
+            self._apps[self.lacks] = make_app(Face(), self.store, "main", ACCESS, inbox=inbox, entries=entries)
         path, _, query = url.partition("?")
         path = path.replace("/entry", "/unknown") if self.lacks == "route" else path
         app = self._apps[self.lacks]

@@ -8,8 +8,8 @@ import pytest
 from flightmode.config import Config
 from flightmode.config.drills import DrillSettings
 from flightmode.config.schedule_rules import drill_problems
-from flightmode.daemon.drill_schedule import read_drill_schedule
 from flightmode.model.drill import DrillKind
+from flightmode.parts.drills.read_schedule import read_drill_schedule
 from flightmode.parts.drills.rules.schedule import DrillSchedule
 
 

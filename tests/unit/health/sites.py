@@ -22,6 +22,7 @@ from flightmode.model.entry import (
 from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
 from flightmode.model.proxy_traffic import ProxyTraffic
 from flightmode.model.view import StoreView
+from flightmode.parts.entry.api.status import entry_status
 from flightmode.parts.entry.hooks.health import HOOKS
 from flightmode.parts.entry.rules.site_facts import SiteFacts
 from tests.unit.views import NOW_S, WALL_S, store, view
@@ -69,7 +70,9 @@ class Shop:
 
     def status(self) -> ClusterStatus:
         evidence = replace(self.evidence, entry=SiteFacts(self.seen))
-        return build_cluster_status(view("wit", store=self.etcd), None, NOW_S, evidence)
+        return build_cluster_status(
+            view("wit", store=self.etcd), None, NOW_S, evidence, {"entry": entry_status(SiteFacts(self.seen))}
+        )
 
     def but(self, **changes: Any) -> Self:
         return replace(self, seen=replace(self.seen, **changes))

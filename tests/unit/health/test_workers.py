@@ -16,6 +16,7 @@ from flightmode.health.customer_evidence import CustomerEvidence, Heard
 from flightmode.model.app_report import AppReport, LocalFiles, WorkerReport
 from flightmode.model.proxy_traffic import ProxyTraffic
 from flightmode.model.status import Status, StatusFinding
+from flightmode.parts.app.api.status import build_app_status
 from flightmode.parts.dashboard.api.render import render_template
 from flightmode.proxy.traffic_report import encode_report
 from tests.unit.config.test_parsing import GOOD
@@ -42,7 +43,8 @@ def build_status(
     heard = tuple(map(Heard, ("ams", "fra"), (0, ago_s), (each.traffic for each in bodies)))
     expected = replace(EXPECTED, provisioned_wall_s=WALL_S - 60) if is_upgrade else EXPECTED
     about = view("wit")
-    return build_cluster_status(about, None, about.now_s, CustomerEvidence(expected, 99, heard))
+    evidence = CustomerEvidence(expected, 99, heard)
+    return build_cluster_status(about, None, about.now_s, evidence, {"app": build_app_status(evidence)})
 
 
 def list_codes(status: ClusterStatus) -> list[str]:

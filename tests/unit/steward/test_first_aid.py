@@ -17,7 +17,7 @@ from flightmode.alert.service_periods import ServiceLevel
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.alert.status_signals import STOPPED
 from flightmode.alert.user_requests import OwnerFlight
-from flightmode.api.app import AccessControl, make_app
+from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.api.state.steward_files import StewardFiles
 from flightmode.errors import ServerSilent, StoreUnknown
@@ -30,6 +30,7 @@ from flightmode.steward.first_aid import FirstAidDependencies, FirstAidDuty
 from flightmode.store.first_aid_files import read_recorded_acts
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.activities import IDLE, JAM, REPORT, activity, crowd
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import NAMES, TOKEN, Face
 from tests.unit.asgi import Reply, call
 from tests.unit.views import STATE, WALL_S

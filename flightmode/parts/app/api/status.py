@@ -1,36 +1,8 @@
 """The application's part of /status."""
 
-from pydantic import BaseModel, ConfigDict, Field
-
+from flightmode.api.routes.status_sections import AppMachineStatus, WorkerStatus
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.parts.app.rules.worker_findings import AppMachine, list_app_machines
-
-
-class WorkerStatus(BaseModel):
-    """One worker on one machine."""
-
-    model_config = ConfigDict(frozen=True)
-
-    name: str
-    state: str = Field(
-        description="`running`; `starting`; `waiting`: it runs once, and not here; `crashing`; "
-        "`stopped`; `missing`: the machine has no such unit; `unknown`."
-    )
-    runs_once: bool | None = Field(description="null: unknown.")
-
-
-class AppMachineStatus(BaseModel):
-    """One machine of the application."""
-
-    model_config = ConfigDict(frozen=True)
-
-    name: str
-    known: bool = Field(description="Whether the machine has just reported its application.")
-    release: str | None = Field(description="The current release; null: none, or unknown.")
-    workers: tuple[WorkerStatus, ...] = Field(description="Empty before the first deploy.")
-    local_files: int | None = Field(
-        description="How many files in the application's home look like data; null: unknown."
-    )
 
 
 def build_app_status(evidence: CustomerEvidence) -> tuple[AppMachineStatus, ...]:

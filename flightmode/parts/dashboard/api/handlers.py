@@ -1,4 +1,4 @@
-"""Answers the page's requests.  The table of endpoints says who may send each."""
+"""Answers the page's requests.  `routes.py` says who may send each."""
 
 import hashlib
 import json
@@ -30,22 +30,20 @@ _FILES: Final = {
 
 
 class DashboardHandlers:
-    """One method for each of `DASHBOARD_ENDPOINTS`."""
+    """One method for each of the page's endpoints."""
 
-    def __init__(self, means: DashboardSources) -> None:
-        self._means, self._present = means, LiveView(means)
+    def __init__(self, sources: DashboardSources) -> None:
+        self._sources, self._present = sources, LiveView(sources)
 
-    async def dashboard(self, request: Request) -> Response:
-        rights, cluster = (ViewerRights.for_caller_kind(caller_of(request).kind), self._means.sources.cluster)
+    async def get_page(self, request: Request) -> Response:
+        rights, cluster = (ViewerRights.for_caller_kind(caller_of(request).kind), self._sources.api.cluster)
         now = await self._present.render_cached(rights)
         html = await run_in_render_thread(
             lambda: render_template("page", parts=now.parts, rights=rights, cluster=cluster)
         )
         return HTMLResponse(html, headers=FOR_DASHBOARD)
 
-    desk = dashboard
-
-    async def dashboard_file(self, request: Request) -> Response:
+    async def get_file(self, request: Request) -> Response:
         if request.path_params["name"] not in _FILES:
             raise RequestUnknown("the page has no such file", hint="flightmode dashboard")
         content, kind = _FILES[request.path_params["name"]]
@@ -55,35 +53,35 @@ class DashboardHandlers:
             return Response(status_code=304, headers=headers)
         return Response(content, media_type=kind, headers=headers)
 
-    async def dashboard_now(self, request: Request) -> Response:
+    async def get_live_view(self, request: Request) -> Response:
         now = await self._present.render_cached(ViewerRights.for_caller_kind(caller_of(request).kind))
         return JSONResponse({"fresh": now.is_fresh, "state": now.state, "parts": now.parts})
 
-    async def dashboard_series(self, request: Request) -> Response:
+    async def get_series(self, request: Request) -> Response:
         period, readings = self._parse_period(request), await self._present.leader_readings()
-        found = await plots.read_series(self._means, *period)
+        found = await plots.read_series(self._sources, *period)
         body = await run_in_render_thread(lambda: json.dumps(plots.build_plot_data(found, *period, readings)))
         return Response(body, media_type="application/json")
 
-    async def dashboard_incidents(self, request: Request) -> Response:
-        return JSONResponse(await incidents.render_incident_list(self._means, *self._parse_period(request)))
+    async def list_incidents(self, request: Request) -> Response:
+        return JSONResponse(await incidents.render_incident_list(self._sources, *self._parse_period(request)))
 
-    async def dashboard_timeline(self, request: Request) -> Response:
-        return JSONResponse(await incidents.render_timeline(self._means, *self._parse_period(request)))
+    async def get_timeline(self, request: Request) -> Response:
+        return JSONResponse(await incidents.render_timeline(self._sources, *self._parse_period(request)))
 
-    async def dashboard_queries(self, _: Request) -> Response:
-        return JSONResponse({"parts": {"queries": await slow_queries.render_query_table(self._means)}})
+    async def get_query_table(self, _: Request) -> Response:
+        return JSONResponse({"parts": {"queries": await slow_queries.render_query_table(self._sources)}})
 
-    async def statements(self, _: Request) -> Response:
+    async def list_statements(self, _: Request) -> Response:
         try:
-            found = await slow_queries.read_local_statements(self._means)
+            found = await slow_queries.read_local_statements(self._sources)
         except FlightmodeError as failure:
             return JSONResponse(bodies.build_error_body(failure).model_dump(), 503)
         return JSONResponse(codec.to_data(found))
 
     def _parse_period(self, request: Request) -> tuple[float, float]:
         """Return the period that is asked for.  A span ends now, by this node's clock."""
-        to_s = parse_query_number(request, "to", self._means.face.wall_s(), 0, LAST_S)
+        to_s = parse_query_number(request, "to", self._sources.api.agent.wall_s(), 0, LAST_S)
         span_s = parse_query_number(request, "span", 3600, 1, _LONGEST_S)
         from_s = parse_query_number(request, "from", max(to_s - span_s, 0.0), 0, LAST_S)
         if not 0 <= to_s - from_s <= _LONGEST_S:

@@ -25,9 +25,9 @@ _MOST_LISTED: Final = 50
 _MOST_LINES: Final = 300
 
 
-async def render_incident_list(means: DashboardSources, from_s: float, to_s: float) -> dict[str, Any]:
+async def render_incident_list(sources: DashboardSources, from_s: float, to_s: float) -> dict[str, Any]:
     """Render the newest incidents of a period.  `bands` has their times, for the plots."""
-    records, absent = await _fetch_records(means, from_s, to_s)
+    records, absent = await _fetch_records(sources, from_s, to_s)
 
     def answer() -> dict[str, Any]:
         merged = merge_records(records, from_s, to_s, absent=absent)
@@ -49,10 +49,10 @@ async def render_incident_list(means: DashboardSources, from_s: float, to_s: flo
     return await run_in_render_thread(answer)
 
 
-async def render_timeline(means: DashboardSources, from_s: float, to_s: float) -> dict[str, Any]:
+async def render_timeline(sources: DashboardSources, from_s: float, to_s: float) -> dict[str, Any]:
     """Render the timeline of the incident that began nearest to the start of a period."""
-    period = max(from_s - _AROUND_S, 0.0), min(to_s + _AROUND_S, means.face.wall_s())
-    records, absent = await _fetch_records(means, min(period), period[1], all_counts=True)
+    period = max(from_s - _AROUND_S, 0.0), min(to_s + _AROUND_S, sources.api.agent.wall_s())
+    records, absent = await _fetch_records(sources, min(period), period[1], all_counts=True)
 
     def answer() -> dict[str, Any]:
         merged = merge_records(records, *period, absent=absent)
@@ -73,21 +73,21 @@ async def render_timeline(means: DashboardSources, from_s: float, to_s: float) -
 
 
 async def _fetch_records(
-    means: DashboardSources, from_s: float, to_s: float, *, all_counts: bool = False
+    sources: DashboardSources, from_s: float, to_s: float, *, all_counts: bool = False
 ) -> tuple[list[HistoryPage], dict[str, str]]:
     """Return the pages of all nodes, and why the record of a node is missing."""
-    view, peers = means.face.view, means.peer_reachability()
+    view, peers = sources.api.agent.view, sources.peer_reachability()
     records: list[HistoryPage] = []
     absent = {node: "it is silent" for node, lives in peers.items() if not lives}
 
     async def page(node: str, after: str) -> HistoryPage:
         if node not in peers:
-            return await means.record.read_in_thread(
+            return await sources.record.read_in_thread(
                 lambda reader: reader.read_record_page(from_s, to_s, after, all_counts=all_counts)
             )
         more = {"counts": "all"} if all_counts else {}
         query = urlencode({"from": from_s, "to": to_s, "after": after, **more})
-        answer = await means.get_from_node(node, f"{PATH}?{query}")
+        answer = await sources.get_from_node(node, f"{PATH}?{query}")
         return await run_in_render_thread(lambda: codec.from_data(HistoryPage, answer))
 
     async def read(node: str) -> None:

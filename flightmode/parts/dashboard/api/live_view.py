@@ -80,8 +80,8 @@ class RenderedView:
 class LiveView:
     """Renders the present at most once at a time for each kind of caller."""
 
-    def __init__(self, means: DashboardSources) -> None:
-        self._means, now_s = means, means.face.now_s
+    def __init__(self, sources: DashboardSources) -> None:
+        self._sources, self._api, now_s = sources, sources.api, sources.api.agent.now_s
         self._alerts = CachedSource(self._read_alerts, now_s, KEPT_S)
         self._backups = CachedSource(self._read_backups, now_s, 1.0)
         self._measured = CachedSource(self._read_measurements, now_s, 5.0)
@@ -89,7 +89,7 @@ class LiveView:
         self._shown: dict[ViewerRights, tuple[float, asyncio.Task[RenderedView]]] = {}
 
     async def render_cached(self, rights: ViewerRights) -> RenderedView:
-        now_s = self._means.face.now_s()
+        now_s = self._api.agent.now_s()
         began_s, showing = self._shown.get(rights, (now_s, None))
         if showing is None or (showing.done() and now_s - began_s >= KEPT_S):
             showing = asyncio.create_task(self._collect_and_render(rights))
@@ -98,7 +98,7 @@ class LiveView:
 
     async def leader_readings(self) -> ReadingStatus | None:
         """Return what the leader's steward has measured."""
-        measured, view = await self._measured.get(), self._means.face.view
+        measured, view = await self._measured.get(), self._api.agent.view
         if measured is None or view is None or view.store.state is None:
             return None
         leader = view.store.state.leader
@@ -110,40 +110,39 @@ class LiveView:
 
     async def _collect_facts(self, rights: ViewerRights) -> DashboardFacts:
         """The status is taken last, so that it is not older than a slow answer of etcd."""
-        means = self._means
+        sources = self._sources
         backups, alerts, measured, drills = await asyncio.gather(
             self._backups.get(),
             self._alerts.get() if rights.names else _return_none(),
             self._measured.get() if rights.past else _return_none(),
             self._drills.get() if rights.past else _return_none(),
         )
-        expected = await means.outside.preflight_expectations() if rights.past and means.outside else None
-        wall_s, status = means.face.wall_s(), means.cluster_status()
+        expected = await sources.external.preflight_expectations() if rights.past and sources.external else None
+        wall_s, status = self._api.agent.wall_s(), sources.cluster_status()
         if not rights.names:
             return DashboardFacts(wall_s, status and redact_status(status), NO_EVIDENCE, backups)
-        remedies = means.aid.current_remedies() if rights.past else ()
-        evidence = means.inbox.current_evidence()
+        remedies = self._api.first_aid.current_remedies() if rights.past else ()
+        evidence = self._api.inbox.current_evidence()
         return DashboardFacts(wall_s, status, evidence, backups, alerts, measured, expected, drills, remedies)
 
     async def _read_alerts(self) -> Alerts:
-        face = self._means.face
-        people = () if face.view is None else face.view.policy.people
-        return await build_alerts_answer(self._means.sources, people, face.wall_s())
+        agent = self._api.agent
+        people = () if agent.view is None else agent.view.policy.people
+        return await build_alerts_answer(self._api.alert_sources, people, agent.wall_s())
 
     async def _read_backups(self) -> Backups:
-        sources = self._means.sources
-        return await build_backups_answer(sources.store, sources.cluster, self._means.face.wall_s())
+        return await build_backups_answer(self._api.store, self._api.cluster, self._api.agent.wall_s())
 
     async def _read_measurements(self) -> ReadinessInputs:
-        store, cluster = self._means.sources.store, self._means.sources.cluster
+        store, cluster = self._api.store, self._api.cluster
         return ReadinessInputs(
             await build_readings_answer(store, cluster),
-            await build_limits_answer(store, cluster, self._means.face.wall_s(), 0.0),
+            await build_limits_answer(store, cluster, self._api.agent.wall_s(), 0.0),
             [codec.to_data(each) for each in await read_leader_history(store, cluster, 200)],
         )
 
     async def _read_drills(self) -> DrillFacts:
-        records = DrillRecords(self._means.sources.store, self._means.sources.cluster)
+        records = DrillRecords(self._api.store, self._api.cluster)
         return DrillFacts((await records.read()).value, await records.read_history())
 
 

@@ -23,23 +23,23 @@ _COLUMNS: Final = (
 _YEARS_S: Final = 2 * 365 * 86400.0
 
 
-async def read_series(means: DashboardSources, from_s: float, to_s: float) -> HistorySeries:
+async def read_series(sources: DashboardSources, from_s: float, to_s: float) -> HistorySeries:
     """Read this node's series.  The other nodes fill in the time in which it was down."""
-    own = await means.record.read_in_thread(lambda reader: reader.read_series(from_s, to_s, _POINTS))
+    own = await sources.record.read_in_thread(lambda reader: reader.read_series(from_s, to_s, _POINTS))
     if not any(map(_is_empty_point, own.points[:-1])):
         return own
     path = f"{SERIES_PATH}?from={from_s}&to={to_s}&points={_POINTS}"
-    asking = (_fetch_peer_series(means, node, path) for node, lives in means.peer_reachability().items() if lives)
+    asking = (_fetch_peer_series(sources, node, path) for node, lives in sources.peer_reachability().items() if lives)
     for other in filter(None, await asyncio.gather(*asking)):
         own = fill_gaps(own, other)
     return own
 
 
-async def _fetch_peer_series(means: DashboardSources, node: str, path: str) -> HistorySeries | None:
+async def _fetch_peer_series(sources: DashboardSources, node: str, path: str) -> HistorySeries | None:
     """Return None if the node is slow or keeps no record.  Then the gap stays."""
     try:
         async with asyncio.timeout(_PEER_S):
-            answer = await means.get_from_node(node, path)
+            answer = await sources.get_from_node(node, path)
         return await run_in_render_thread(lambda: codec.from_data(HistorySeries, answer))
     except (FlightmodeError, TimeoutError):
         return None

@@ -9,29 +9,29 @@ from flightmode.parts.dashboard.api.sources import DashboardSources
 from flightmode.store import codec
 
 
-async def read_local_statements(means: DashboardSources) -> TopStatements:
+async def read_local_statements(sources: DashboardSources) -> TopStatements:
     """Ask the local server, if it is the primary.  Raises FlightmodeError."""
-    status = means.cluster_status()
-    if status is None or status.writes != status.node or means.outside is None:
+    status = sources.cluster_status()
+    if status is None or status.writes != status.node or sources.external is None:
         raise ServerRefusedConnection("this node has no primary")
-    return await means.outside.read_statement_stats()
+    return await sources.external.read_statement_stats()
 
 
 def _is_witness(status: ClusterStatus) -> bool:
     return any(each.name == status.node and each.kind == NodeKind.WITNESS for each in status.nodes)
 
 
-async def render_query_table(means: DashboardSources) -> str:
+async def render_query_table(sources: DashboardSources) -> str:
     """Render the table, or the reason why there is none."""
-    status, found, problem = means.cluster_status(), None, "there is no primary"
+    status, found, problem = sources.cluster_status(), None, "there is no primary"
     primary = None if status is None else status.writes
     try:
         if status is not None and primary == status.node:
-            found = await read_local_statements(means)
+            found = await read_local_statements(sources)
         elif status is not None and _is_witness(status):
             problem = "the witness may not read them. Open this page on a database node"
         elif primary is not None:
-            found = codec.from_data(TopStatements, await means.get_from_node(primary, PATH))
+            found = codec.from_data(TopStatements, await sources.get_from_node(primary, PATH))
     except FlightmodeError as failure:
         problem = failure.message
     return await run_in_render_thread(lambda: render_template("queries", found=found, primary=primary, problem=problem))

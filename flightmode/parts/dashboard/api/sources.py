@@ -3,11 +3,8 @@
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
-from flightmode.api.routes.alerts import AlertSources
-from flightmode.api.routes.first_aid import FirstAidRoutes
-from flightmode.api.routes.status import ClusterStatus, build_cluster_status
-from flightmode.api.state.agent_state import AgentStateReader
-from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.api.hooks import ApiContext
+from flightmode.api.routes.status import ClusterStatus
 from flightmode.errors import NodeUnreachable
 from flightmode.model.statement_stats import TopStatements
 from flightmode.parts.history.api.routes import RecordRoutes
@@ -33,19 +30,14 @@ class ExternalSources(Protocol):
 class DashboardSources:
     """All sources of the page."""
 
-    face: AgentStateReader
-    sources: AlertSources
-    inbox: ReportInbox
-    aid: FirstAidRoutes
+    api: ApiContext
     record: RecordRoutes
-    outside: ExternalSources | None = None
+    external: ExternalSources | None = None
 
     def cluster_status(self) -> ClusterStatus | None:
         """Return the answer of /status, or None before the agent's first observation."""
-        face = self.face
-        if face.view is None:
-            return None
-        return build_cluster_status(face.view, face.decision, face.now_s(), self.inbox.current_evidence())
+        view = self.api.agent.view
+        return None if view is None else self.api.build_status(view)
 
     def peer_reachability(self) -> dict[str, bool]:
         """Return the other nodes, and whether it is worth asking each."""
@@ -57,6 +49,6 @@ class DashboardSources:
 
     async def get_from_node(self, node: str, path: str) -> Any:
         """GET a path from another node.  Raises NodeUnreachable."""
-        if self.outside is None:
+        if self.external is None:
             raise NodeUnreachable(f"the address of {node} is unknown")
-        return await self.outside.get_from_node(node, path)
+        return await self.external.get_from_node(node, path)

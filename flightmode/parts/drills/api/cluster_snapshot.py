@@ -1,6 +1,5 @@
 """Collects what the rules of drills know of the cluster."""
 
-from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
@@ -26,17 +25,12 @@ from flightmode.parts.drills.rules.cluster_snapshot import (
     DrillSnapshot,
     NodeSnapshot,
 )
-from flightmode.parts.entry.api.status import entry_status
-from flightmode.parts.entry.rules.floating_drain_progress import floating_address_holder
-from flightmode.parts.entry.rules.site_facts import EntryMachineFacts, SiteFacts, site_facts_of
 from flightmode.store import codec, keys
 from flightmode.store.port import StoreSnapshot
 
 _LATE_S: Final = 600.0
 _FRESH_S: Final = 3.0
 """The age at which the agent's copy of the cluster's state counts as unknown."""
-_CHANGE_S: Final = 12.0
-"""What a slow DNS provider needs for each further record."""
 
 
 def build_snapshot(view: View, now_s: float, wall_s: float, evidence: CustomerEvidence) -> DrillSnapshot:
@@ -56,36 +50,18 @@ def build_snapshot(view: View, now_s: float, wall_s: float, evidence: CustomerEv
             for each in status.findings
         ),
         requests=tuple(each.kind for each in status.requests),
-        entries=() if (site := site_facts_of(evidence)) is None else tuple(_snapshot_entries(site)),
+        entries=_snapshot_entries(evidence),
         proxies=tuple(sorted({each.proxy for each in reporting if each.ago_s < SILENT_S})),
     )
 
 
-def _snapshot_entries(site: SiteFacts) -> Iterator[DrillEntrySnapshot]:
-    for each, machine in zip(entry_status(site).machines, site.machines, strict=True):
-        report = site.reports.get(each.name)
-        obstacle = "" if report is None else report.fault_obstacle
-        if obstacle is None:
-            obstacle = "its entry runs an older release"
-        holds = site.seen.floating.holder == each.name
-        is_bypassed, after_s = (_is_entry_bypassed(site, machine), _traffic_shift_delay_s(site, machine))
-        yield DrillEntrySnapshot(each.name, each.state, each.in_dns, obstacle, holds, is_bypassed, after_s)
+def _snapshot_entries(evidence: CustomerEvidence) -> tuple[DrillEntrySnapshot, ...]:
+    if evidence.entry is None:
+        return ()
+    # Imported here, because a cluster without a web entry does not load that part.
+    from flightmode.parts.drills.api.entry_snapshot import snapshot_entries
 
-
-def _traffic_shift_delay_s(site: SiteFacts, machine: EntryMachineFacts) -> float:
-    own = site.seen.site
-    if own.floating is not None:
-        return own.floating.after_s
-    return own.after_s + _CHANGE_S * (len(own.domains) * len(machine.addresses) - 1)
-
-
-def _is_entry_bypassed(site: SiteFacts, machine: EntryMachineFacts) -> bool:
-    floating = site.seen.site.floating
-    if floating is None:
-        return machine.in_dns is False
-    if floating.is_anycast:
-        return machine.last is not None and machine.last.report.announces is False
-    return floating_address_holder(site.seen) not in ("", machine.name)
+    return tuple(snapshot_entries(evidence))
 
 
 def add_steward_reports(
@@ -112,12 +88,12 @@ def add_steward_reports(
 
 def _snapshot_backups(taken: StoreSnapshot, cluster: str, wall_s: float, every_s: float) -> BackupSnapshot:
     stored = codec.load_from_snapshot(WalReport, taken, keys.duty_report(cluster, ARCHIVE_DUTY))
-    kept = codec.load_from_snapshot(BackupReport, taken, keys.duty_report(cluster, BACKUP_DUTY))
-    problems = (stored and stored.problem, kept and kept.problem, describe_reported_damage(stored, wall_s))
+    backups = codec.load_from_snapshot(BackupReport, taken, keys.duty_report(cluster, BACKUP_DUTY))
+    problems = (stored and stored.problem, backups and backups.problem, describe_reported_damage(stored, wall_s))
     return BackupSnapshot(
         late_s=_LATE_S + 3 * every_s,
         newest_wall_s=None if stored is None else stored.newest_wall_s,
         problem=next((each for each in problems if isinstance(each, str)), None),
-        running=kept is not None and kept.running is not None,
+        running=backups is not None and backups.running is not None,
         rehearsal=codec.load_from_snapshot(RehearsalReport, taken, keys.duty_report(cluster, REHEARSAL_DUTY)),
     )

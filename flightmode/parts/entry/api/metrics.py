@@ -5,8 +5,9 @@ from typing import Final
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
+from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.parts.entry.api.status import entry_status
-from flightmode.parts.entry.rules.site_facts import SiteFacts
+from flightmode.parts.entry.rules.site_facts import site_facts_of
 
 _SERVING: Final = "flightmode_entry_serving"
 _IN_DNS: Final = "flightmode_entry_in_dns"
@@ -24,8 +25,10 @@ ENTRY_METRICS: Final = (
 """The name, the label and the meaning of each."""
 
 
-def entry_metrics(entry: SiteFacts) -> Iterator[Metric]:
+def collect_entry_metrics(evidence: CustomerEvidence) -> Iterator[Metric]:
     """Yield each metric, without the values that are unknown."""
+    if (entry := site_facts_of(evidence)) is None:
+        return
     status = entry_status(entry)
     values: dict[str, dict[str, float | None]] = {
         _SERVING: {each.name: each.state == "serving" for each in status.machines},

@@ -1,30 +1,39 @@
-"""`/entry`: takes the web entries' reports and people's wishes, and hands out the orders."""
+"""`/entry`: takes the web entries' reports and people's requests, and hands out the orders."""
 
+import ssl
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
-from pydantic import BaseModel, ConfigDict, Field, RootModel
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from flightmode.api.endpoint import Route
+from flightmode.api.hooks import ApiContext, ApiPart
+from flightmode.api.peer_reports import poll_peers
 from flightmode.api.routes import bodies
-from flightmode.api.routes.status import ApiAnswer
 from flightmode.api.server.auth import caller_of
-from flightmode.errors import NotAllowed, RequestUnknown, RequestWrong, StoreUnknown
+from flightmode.errors import NotAllowed, RequestWrong, StoreUnknown
 from flightmode.model.audit_log import AuditEntry
-from flightmode.model.entry import (
-    EntryOrders,
-    EntryReport,
-    EntryRequests,
-    MachineDrain,
-    MaintenanceMode,
-    entry_common_name,
+from flightmode.model.entry import EntryRequests, MachineDrain, MaintenanceMode, entry_common_name
+from flightmode.model.entry_overview import PATH, LatestEntryReport
+from flightmode.parts.entry.api import endpoints
+from flightmode.parts.entry.api.endpoints import (
+    DrainBody,
+    EntryAnswer,
+    EntryReportBody,
+    MaintenanceBody,
+    TrialBody,
+    UndrainBody,
+    WishAccepted,
 )
-from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
+from flightmode.parts.entry.api.metrics import collect_entry_metrics
 from flightmode.parts.entry.api.report_cache import EntryReportCache
+from flightmode.parts.entry.api.status import entry_status
 from flightmode.parts.entry.rules import drain_requests
+from flightmode.parts.entry.rules.site_facts import SiteFacts, site_facts_of
 from flightmode.store import codec
 from flightmode.store.audit_log import read_audit_log
 from flightmode.store.port import Compare, Put
@@ -32,97 +41,58 @@ from flightmode.store.port import Compare, Put
 _TRIES: Final = 10
 
 
-class EntryReportBody(BaseModel):
-    """An entry's report.  Unknown fields are ignored, because it may be a newer release."""
-
-    model_config = ConfigDict(frozen=True, allow_inf_nan=False)
-
-    report: EntryReport = Field(description="The state of its HAProxy.")
-
-
-class OrdersAnswer(ApiAnswer):
-    """What the entry must do."""
-
-    orders: EntryOrders | None = Field(description="null: this node has no fresh copy from etcd.")
-
-
-class EntryAnswer(RootModel[EntryOverview]):
-    """All that this node knows of the web entry."""
-
-
-class DrainBody(bodies.StrictBody):
-    """The machine to drain."""
-
-    machine: str
-    app_only: bool = Field(False, description="Whether the machine's address stays in DNS.")
-    is_behind: bool = Field(False, description="Whether the machine has missed a deploy.")
-
-
-class UndrainBody(bodies.StrictBody):
-    """The machine that gets requests again."""
-
-    machine: str
-
-
-class MaintenanceBody(bodies.StrictBody):
-    """Whether customers get the maintenance page."""
-
-    on: bool
-
-
-class TrialBody(bodies.StrictBody):
-    """An empty object."""
-
-
-class WishAccepted(ApiAnswer):
-    """The request was recorded."""
-
-    revision: int = Field(description="The revision of the wishes that include it.")
-    trial: str = Field(description="The ID of the latest test of the DNS provider.")
-
-
 @dataclass(frozen=True, slots=True)
 class EntryRoutes:
     """Handles /entry and the paths below it."""
 
-    known: EntryReportCache | None
+    entries: EntryReportCache
 
-    async def entry(self, _: Request) -> Response:
-        return JSONResponse(codec.to_data(self._require_report_cache().overview()))
+    def list_routes(self) -> list[Route]:
+        return [
+            (endpoints.GET_OVERVIEW, self.get_overview),
+            (endpoints.RECEIVE_REPORT, self.receive_report),
+            (endpoints.DRAIN, self.drain),
+            (endpoints.UNDRAIN, self.undrain),
+            (endpoints.SET_MAINTENANCE, self.set_maintenance),
+            (endpoints.REQUEST_DNS_TRIAL, self.request_dns_trial),
+        ]
 
-    async def hear_entry(self, request: Request) -> Response:
+    async def get_overview(self, _: Request) -> Response:
+        return JSONResponse(codec.to_data(self.entries.overview()))
+
+    async def receive_report(self, request: Request) -> Response:
         report = (await bodies.parse_body(request, EntryReportBody)).report
-        name, entries = caller_of(request).name, self._require_report_cache()
+        name = caller_of(request).name
         if name != entry_common_name(report.machine):
             text = f"{name} may only report about its own machine, not {report.machine[:80]!r}"
             raise NotAllowed(text, hint="flightmode provision")
-        entries.store_report(LatestEntryReport(0.0, report))
-        orders = entries.orders_for(report)
+        self.entries.store_report(LatestEntryReport(0.0, report))
+        orders = self.entries.orders_for(report)
         return JSONResponse({"orders": None if orders is None else codec.to_data(orders)})
 
     async def drain(self, request: Request) -> Response:
-        body, entries = await bodies.parse_body(request, DrainBody), self._require_report_cache()
+        body = await bodies.parse_body(request, DrainBody)
         by = caller_of(request).name
-        drain = MachineDrain(body.machine, by, entries.wall_s(), body.app_only, body.is_behind)
+        drain = MachineDrain(body.machine, by, self.entries.wall_s(), body.app_only, body.is_behind)
         what = f"drain {body.machine}"
         return await self._store_request(
-            request, what, lambda w: drain_requests.add_drain(w, drain, entries.overview())
+            request, what, lambda w: drain_requests.add_drain(w, drain, self.entries.overview())
         )
 
     async def undrain(self, request: Request) -> Response:
-        machine, site = ((await bodies.parse_body(request, UndrainBody)).machine, self._require_report_cache().site)
+        machine, site = ((await bodies.parse_body(request, UndrainBody)).machine, self.entries.site)
         what = f"undrain {machine}"
         return await self._store_request(request, what, lambda w: drain_requests.remove_drain(w, machine, site))
 
-    async def maintenance(self, request: Request) -> Response:
+    async def set_maintenance(self, request: Request) -> Response:
         is_on = (await bodies.parse_body(request, MaintenanceBody)).on
-        wanted = MaintenanceMode(caller_of(request).name, self._require_report_cache().wall_s()) if is_on else None
+        wanted = MaintenanceMode(caller_of(request).name, self.entries.wall_s()) if is_on else None
         what = f"maintenance {'on' if is_on else 'off'}"
         return await self._store_request(request, what, lambda w: drain_requests.set_maintenance(w, wanted))
 
-    async def try_dns(self, request: Request) -> Response:
+    async def request_dns_trial(self, request: Request) -> Response:
         await bodies.parse_body(request, TrialBody)
-        if self._require_report_cache().site.ttl_s is None:
+        if self.entries.site.ttl_s is None:
             text = "flightmode.toml names no DNS provider to test: set entry.dns.provider"
             raise RequestWrong(text, hint="flightmode check")
         trial = uuid.uuid4().hex
@@ -131,33 +101,45 @@ class EntryRoutes:
     async def _store_request(
         self, request: Request, what: str, change: Callable[[EntryRequests], EntryRequests]
     ) -> Response:
-        """Change the wishes and extend the audit log, in one transaction.
+        """Change the requests and extend the audit log, in one transaction.
 
-        `change` always gets the wishes that it replaces, so two requests can't both pass a check
+        `change` always gets the requests that it replaces, so two requests can't both pass a check
         that only one may pass.
         """
-        entries = self._require_report_cache()
-        store, cluster = entries.records.store, entries.records.cluster
-        deed = AuditEntry(caller_of(request).name, what, entries.wall_s())
+        store, cluster = self.entries.records.store, self.entries.records.cluster
+        audit_entry = AuditEntry(caller_of(request).name, what, self.entries.wall_s())
         for _ in range(_TRIES):
-            before = (await entries.refresh_from_etcd()).wishes
+            before = (await self.entries.refresh_from_etcd()).wishes
             after, revision = change(before.value), before.revision
             if after != before.value:
                 log = await read_audit_log(store, cluster)
                 done = await store.commit(
                     (Compare(before.key, before.revision), log.unchanged),
-                    (Put(before.key, codec.dump(after)), log.build_put(log.deeds.add_missing_entries((deed,)))),
+                    (Put(before.key, codec.dump(after)), log.build_put(log.deeds.add_missing_entries((audit_entry,)))),
                 )
                 if not done.succeeded:
                     continue
                 revision = done.revision
-                await entries.try_to_refresh()
+                await self.entries.try_to_refresh()
             accepted = WishAccepted(revision=revision, trial=after.trial)
             return JSONResponse(accepted.model_dump(), 202)
         raise StoreUnknown("others keep changing the drains or the audit log: nothing was changed")
 
-    def _require_report_cache(self) -> EntryReportCache:
-        if self.known is None:
-            text = "this node's flightmode.toml has no [entry]"
-            raise RequestUnknown(text, hint="flightmode provision")
-        return self.known
+
+def build_entry_part(api: ApiContext, entries: EntryReportCache, peers: Sequence[str], tls: ssl.SSLContext) -> ApiPart:
+    """Serve `entries`, keep it fresh, and add its reports to the inbox's evidence."""
+
+    def accept(answer: EntryAnswer) -> None:
+        for each in answer.root.entries:
+            entries.store_report(each)
+
+    api.inbox.part_reports.append(lambda evidence: replace(evidence, entry=SiteFacts(entries.overview())))
+    ask_peers = partial(poll_peers, [url + PATH for url in peers], tls, EntryAnswer, entries.has_late_report, accept)
+    return ApiPart(
+        EntryRoutes(entries).list_routes(),
+        tasks=(entries.keep_refreshed, ask_peers),
+        build_status=lambda evidence: {
+            "entry": None if (site := site_facts_of(evidence)) is None else entry_status(site)
+        },
+        collect_metrics=collect_entry_metrics,
+    )

@@ -1,34 +1,7 @@
 """The web entry's part of /status."""
 
-from pydantic import BaseModel, ConfigDict, Field
-
+from flightmode.api.routes.status_sections import EntryMachineStatus, EntryStatus
 from flightmode.parts.entry.rules.site_facts import EntryMachineFacts, SiteFacts
-
-
-class EntryMachineStatus(BaseModel):
-    """One machine with a web entry."""
-
-    model_config = ConfigDict(frozen=True)
-
-    name: str
-    state: str = Field(
-        description="`serving`; `drained`; `down`: two nodes can't get through; `no application`: "
-        "its own fails the health check; `unknown`: a report or a probe is missing."
-    )
-    in_dns: bool | None = Field(description="Whether DNS has one of its addresses; null: unknown, or not managed.")
-
-
-class EntryStatus(BaseModel):
-    """The web entries at a glance.  `GET /entry` has the details."""
-
-    model_config = ConfigDict(frozen=True)
-
-    domains: tuple[str, ...]
-    machines: tuple[EntryMachineStatus, ...]
-    maintenance: bool
-    certificate_ends_wall_s: float | None = Field(
-        description="When the first of the certificates that the entries serve expires."
-    )
 
 
 def entry_status(entry: SiteFacts) -> EntryStatus:

@@ -50,19 +50,19 @@ _ROUTINE: Final = (PUBLISHED, "renew the right to lead", "extend the primary's p
 class ChangeTracker:
     """The changes that one API process has seen."""
 
-    def __init__(self, node: str, face: AgentStateReader, inbox: ReportInbox) -> None:
-        self._node, self._face, self._inbox = node, face, inbox
+    def __init__(self, node: str, agent: AgentStateReader, inbox: ReportInbox) -> None:
+        self._node, self._agent, self._inbox = node, agent, inbox
         self._process, self._count = secrets.token_hex(4), 0
         self._events: deque[HistoryEvent] = deque(maxlen=_KEPT)
-        self._verdicts = deque([(face.now_s(), CustomerVerdict.UNKNOWN)], maxlen=_KEPT)
+        self._verdicts = deque([(agent.now_s(), CustomerVerdict.UNKNOWN)], maxlen=_KEPT)
         self._findings: dict[tuple[str, str], HistoryEvent] = {}
         self._states: dict[object, tuple[object, ...]] = {}
         """The last state of each thing that is watched."""
         self._decided: tuple[object, ...] = ("",)
         self._judged: tuple[float, object] = (-_CALM_S, None)
-        self._began_s, self._has_told = face.now_s(), False
+        self._began_s, self._has_told = agent.now_s(), False
         self.add_event(
-            HistoryEvent(face.wall_s(), HistoryEventKind.START, f"the agent of {node} started", node, "agent")
+            HistoryEvent(agent.wall_s(), HistoryEventKind.START, f"the agent of {node} started", node, "agent")
         )
 
     def add_event(self, event: HistoryEvent) -> None:
@@ -75,11 +75,11 @@ class ChangeTracker:
         """Return why this node's steward does not record, as far as it has told."""
         return dict(self._inbox.nodes_not_recording()).get(self._node, "")
 
-    def observe_agent(self, tales: Sequence[DecisionSummary] = ()) -> None:
+    def observe_agent(self, decisions: Sequence[DecisionSummary] = ()) -> None:
         """Note the agent's latest view and decisions.  Never raises: the API must go on."""
         try:
-            if (view := self._face.view) is not None:
-                self._observe_view(view, tales)
+            if (view := self._agent.view) is not None:
+                self._observe_view(view, decisions)
         except Exception:
             _log.exception("internal error while noting the view for the record")
 
@@ -94,12 +94,12 @@ class ChangeTracker:
                 self._states = {k: s for k, s in self._states.items() if s != (_SILENT,)}
             self._has_told = True
         self.observe_agent()
-        now_s, view = self._face.now_s(), self._face.view
+        now_s, view = self._agent.now_s(), self._agent.view
         while len(self._verdicts) > 1 and now_s - self._verdicts[1][0] > VERDICTS_S:
             self._verdicts.popleft()
         new = self._count - (asked.after if asked.process == self._process else 0)
         silent_s = now_s - (self._began_s if view is None else view.now_s)
-        sample = ClusterSample(self._face.wall_s(), self._verdicts[-1][1])
+        sample = ClusterSample(self._agent.wall_s(), self._verdicts[-1][1])
         return RecordNews(
             self._process,
             self._count,
@@ -110,17 +110,17 @@ class ChangeTracker:
             silent_s if silent_s > STALE_S else 0.0,
         )
 
-    def _observe_view(self, view: View, tales: Sequence[DecisionSummary]) -> None:
-        count, now_s = self._count, self._face.now_s()
+    def _observe_view(self, view: View, decisions: Sequence[DecisionSummary]) -> None:
+        count, now_s = self._count, self._agent.now_s()
         if now_s - view.now_s > STALE_S:
             self._note_verdict(view.now_s + STALE_S, CustomerVerdict.UNKNOWN)
             return
-        for tale in tales:
-            self._note_decision(tale, view)
+        for summary in decisions:
+            self._note_decision(summary, view)
         for subject, state, event in _list_watched_states(view):
             before, self._states[subject] = self._states.get(subject), state
             if before is None and event.code == _SILENT:
-                self.add_event(replace(event, wall_s=self._face.wall_s()))
+                self.add_event(replace(event, wall_s=self._agent.wall_s()))
             elif before != state and (before is not None or event.kind in _FROM_THE_START):
                 self.add_event(event)
         current = advance_view(view, now_s)
@@ -154,23 +154,23 @@ class ChangeTracker:
                 self.add_event(replace(event, text=describe_error_code(event.code)))
         self._findings = now
 
-    def _note_decision(self, tale: DecisionSummary, view: View) -> None:
+    def _note_decision(self, summary: DecisionSummary, view: View) -> None:
         """Keep a decision, unless it repeats the last one or only gives a sign of life."""
-        actions = (each.partition(": FAILED: ") for each in tale.did)
+        actions = (each.partition(": FAILED: ") for each in summary.did)
         did = tuple(
             cut_before_quotation(words) + ": failed" * bool(failed)
             for words, failed, _ in actions
             if failed or words not in _ROUTINE
         )
-        problem = (tale.problem or "").partition(":")[0]
-        decided = tale.rule, problem, did
+        problem = (summary.problem or "").partition(":")[0]
+        decided = summary.rule, problem, did
         if decided == self._decided or (not did and decided[:2] == self._decided[:2]):
             return
         self._decided = decided
-        text = cut_before_quotation(tale.why) + (f" ({problem})" if problem else "")
+        text = cut_before_quotation(summary.why) + (f" ({problem})" if problem else "")
         term = 0 if view.store.state is None else view.store.state.term
         self.add_event(
-            HistoryEvent(tale.wall_s, HistoryEventKind.DECISION, text, self._node, tale.rule, term=term, did=did)
+            HistoryEvent(summary.wall_s, HistoryEventKind.DECISION, text, self._node, summary.rule, term=term, did=did)
         )
 
 

@@ -7,11 +7,14 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import Final, TypeVar
 
-from pydantic import RootModel
+from pydantic import BaseModel, RootModel
 from starlette.requests import Request
 from starlette.responses import Response
 
+from flightmode.api.endpoint import GET, Endpoint, Route
+from flightmode.api.server.auth import OWNER_OR_DEPUTY, WITNESS
 from flightmode.errors import RecordUnavailable, RequestWrong
+from flightmode.model import history_record
 from flightmode.model.history_record import HistoryPage, HistorySeries, RecorderStatus, SamplesPage, UptimePage
 from flightmode.parts.history.api.change_tracker import ChangeTracker
 from flightmode.parts.history.recorder.reader import MOST_POINTS, RecordReader
@@ -45,6 +48,49 @@ class LatestAnswer(RootModel[RecorderStatus]):
     """The answer of GET /record/latest."""
 
 
+_PERIOD: Final = (
+    ("from", "The start, in Unix time. The default is an hour before `to`."),
+    ("to", "The end, in Unix time. The default is now."),
+)
+_PAGED: Final = (*_PERIOD, ("after", "The `after` of the previous page."))
+
+
+def _build_get_endpoint(path: str, summary: str, answer: type[BaseModel], *queries: tuple[str, str]) -> Endpoint:
+    answers = {200: "It has this node's time. It does not need etcd."}
+    answers |= {400: "A parameter is wrong."} if queries else {}
+    answers |= {503: "The record can't be read."}
+    name = path[1:].replace("/", "_")
+    return GET(path, name, summary, answers, answer, None, queries, live=True, admits=OWNER_OR_DEPUTY | WITNESS)
+
+
+_GET_RECORD: Final = _build_get_endpoint(
+    history_record.PATH,
+    "What this node has recorded: events, what customers got, and the clocks' differences.",
+    RecordAnswer,
+    *_PAGED,
+    ("counts", "With `all`, also the counts of proxies and entries that have no failure."),
+)
+_GET_SAMPLES: Final = _build_get_endpoint(
+    history_record.SAMPLES_PATH, "The samples, one for each 10 s.", SamplesAnswer, *_PAGED
+)
+_GET_SERIES: Final = _build_get_endpoint(
+    history_record.SERIES_PATH,
+    "The samples in even steps, for plots.",
+    SeriesAnswer,
+    *_PERIOD,
+    ("points", "The most steps, from 2 to 2000. The default is 700."),
+)
+_GET_UPTIME: Final = _build_get_endpoint(
+    history_record.UPTIME_PATH,
+    "What customers got on each day, with the terms and the drills, for up to 400 days.",
+    UptimeAnswer,
+    *_PAGED,
+)
+_GET_LATEST_SAMPLE: Final = _build_get_endpoint(
+    history_record.LATEST_PATH, "The last sample, and whether the node records.", LatestAnswer
+)
+
+
 class RecordRoutes:
     """Reads the record in one thread of its own, so that no other request waits for the disk."""
 
@@ -52,6 +98,15 @@ class RecordRoutes:
         self._reader, self.changes = reader, changes
         self._thread = ThreadPoolExecutor(1, "record")
         self._waiting = 0
+
+    def list_routes(self) -> list[Route]:
+        return [
+            (_GET_RECORD, self.get_record),
+            (_GET_SAMPLES, self.get_samples),
+            (_GET_SERIES, self.get_series),
+            (_GET_UPTIME, self.get_uptime),
+            (_GET_LATEST_SAMPLE, self.get_latest_sample),
+        ]
 
     async def read_in_thread(self, ask: Callable[[RecordReader], T]) -> T:
         """Return what `ask` gets from the reader.  Raises RecordUnavailable."""
@@ -65,26 +120,26 @@ class RecordRoutes:
         finally:
             self._waiting -= 1
 
-    async def record(self, request: Request) -> Response:
+    async def get_record(self, request: Request) -> Response:
         period, after = self._parse_period(request), request.query_params.get("after", "")
         every = request.query_params.get("counts") == "all"
         return await self._read_as_json_response(
             lambda reader: reader.read_record_page(*period, after, all_counts=every)
         )
 
-    async def record_samples(self, request: Request) -> Response:
+    async def get_samples(self, request: Request) -> Response:
         period, after = self._parse_period(request), request.query_params.get("after", "")
         return await self._read_as_json_response(lambda reader: reader.read_samples(*period, after))
 
-    async def record_uptime(self, request: Request) -> Response:
+    async def get_uptime(self, request: Request) -> Response:
         period, after = self._parse_period(request), request.query_params.get("after", "")
         return await self._read_as_json_response(lambda reader: reader.read_uptime(*period, after))
 
-    async def record_series(self, request: Request) -> Response:
+    async def get_series(self, request: Request) -> Response:
         period, points = (self._parse_period(request), parse_query_number(request, "points", 700, 2, MOST_POINTS))
         return await self._read_as_json_response(lambda reader: reader.read_series(*period, int(points)))
 
-    async def record_latest(self, _: Request) -> Response:
+    async def get_latest_sample(self, _: Request) -> Response:
         problem = "" if self.changes is None else self.changes.recording_problem()
 
         def latest(reader: RecordReader) -> RecorderStatus:

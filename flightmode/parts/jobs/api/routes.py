@@ -3,15 +3,17 @@
 import asyncio
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from pydantic import Field
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from flightmode.api.endpoint import ETCD_SILENT, GET, Route
 from flightmode.api.routes.alerts import AlertSources
 from flightmode.api.routes.status import ApiAnswer
+from flightmode.api.server.auth import KNOWN, OWNER
 from flightmode.api.state.agent_state import AgentStateReader
 from flightmode.errors import RecordUnreadable
 from flightmode.model.jobs import JOBS_DUTY, CachedJobRuns, JobsReport, runs_file_name
@@ -33,26 +35,49 @@ class RunsAnswer(ApiAnswer):
     runs: tuple[dict[str, Any], ...] = Field(description="The runs, the newest first.")
 
 
+_LIST_JOBS: Final = GET(
+    "/jobs",
+    "jobs",
+    "The scheduled jobs: the last run of each, and when it is due next.",
+    {200: "The leader's latest report.", 503: ETCD_SILENT},
+    JobsAnswer,
+    admits=KNOWN,
+)
+_LIST_JOB_RUNS: Final = GET(
+    "/jobs/{job}",
+    "job_runs",
+    "The last runs of one job, with their output. Only the leader's answer is current.",
+    {200: "The runs.", 404: "This node has no runs of such a job."},
+    RunsAnswer,
+    admits=OWNER,
+)
+
+
 @dataclass(frozen=True, slots=True)
 class JobRoutes:
     """The handlers of both routes."""
 
-    face: AgentStateReader
+    agent: AgentStateReader
     sources: AlertSources
 
-    async def jobs(self, _: Request) -> Response:
+    def list_routes(self) -> list[Route]:
+        return [(_LIST_JOBS, self.list_jobs), (_LIST_JOB_RUNS, self.list_job_runs)]
+
+    async def list_jobs(self, _: Request) -> Response:
         key = keys.duty_report(self.sources.cluster, JOBS_DUTY)
         report = codec.load_from_snapshot(JobsReport, await self.sources.store.read(key), key)
         data = None if report is None else codec.to_data(report)
-        answer = JobsAnswer(wall_s=self.face.wall_s(), report=data)
+        answer = JobsAnswer(wall_s=self.agent.wall_s(), report=data)
         return JSONResponse(answer.model_dump(mode="json"))
 
-    async def job_runs(self, request: Request) -> Response:
-        beside, name = self.sources.beside, runs_file_name(request.path_params["job"])
-        kept = None if beside is None else await asyncio.to_thread(_load_stored_runs, beside.room / name)
-        if kept is None:
+    async def list_job_runs(self, request: Request) -> Response:
+        steward_files, name = self.sources.steward_files, runs_file_name(request.path_params["job"])
+        stored = (
+            None if steward_files is None else await asyncio.to_thread(_load_stored_runs, steward_files.room / name)
+        )
+        if stored is None:
             raise HTTPException(404, "this node has no runs of such a job")
-        answer = RunsAnswer(runs=tuple(map(codec.to_data, kept.runs)))
+        answer = RunsAnswer(runs=tuple(map(codec.to_data, stored.runs)))
         return JSONResponse(answer.model_dump(mode="json"))
 
 

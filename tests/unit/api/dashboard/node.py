@@ -6,7 +6,7 @@ from typing import Any
 
 from flightmode.alert.alert_book import AlertBook
 from flightmode.alert.user_requests import DUTY
-from flightmode.api.app import AccessControl, make_app
+from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.errors import NodeUnreachable
 from flightmode.health.preflight_facts import FlightExpectations
@@ -16,6 +16,7 @@ from flightmode.parts.history.recorder.reader import RecordReader
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.unit.asgi import Reply, call
 from tests.unit.health.test_customers import with_leader
@@ -59,7 +60,7 @@ class Node:
             AccessControl(TOKEN, NAMES, frozenset([DEPUTY]), apps=APPS),
             inbox=self.inbox,
             record=RecordRoutes(None if record is None else RecordReader(record, name, self.face.wall_s)),
-            outside=self.others,
+            external=self.others,
         )
 
     async def get(self, path: str, query: str = "", by: str | None = "operator") -> Reply:

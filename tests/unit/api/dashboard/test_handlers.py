@@ -2,8 +2,6 @@
 
 import hashlib
 import re
-import subprocess
-import sys
 import tomllib
 from pathlib import Path
 
@@ -80,9 +78,3 @@ def test_a_wheel_holds_the_templates_and_the_static_files() -> None:
         for file in (ROOT / package.replace(".", "/")).glob(pattern)
     }
     assert {*PAGE.glob("static/*"), *PAGE.glob("templates/*")} <= packed
-
-
-def test_an_idle_api_has_not_loaded_the_page() -> None:
-    code = "import sys, flightmode.daemon.api; print(*sys.modules)"
-    loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
-    assert not {"jinja2", "flightmode.parts.dashboard.api.handlers", "apprise"} & set(loaded)

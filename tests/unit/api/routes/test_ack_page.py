@@ -9,12 +9,13 @@ from flightmode.alert.alert_book import AlertBook, apply_signals, record_acknowl
 from flightmode.alert.offline_merge import OfflineBook
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.alert.user_requests import ANSWER, COPY, DUTY, LOOKS, Acknowledgement
-from flightmode.api.app import AccessControl, make_app
+from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.steward_files import StewardFiles
 from flightmode.errors import StoreUnknown
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, StoreSnapshot
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import TOKEN, Face
 from tests.unit.asgi import Reply, call
 from tests.unit.views import WALL_S

@@ -5,13 +5,14 @@ from dataclasses import replace
 from flightmode.alert.acknowledgements import list_ack_audit_entries
 from flightmode.alert.alert_book import record_acknowledgement
 from flightmode.alert.user_requests import DUTY
-from flightmode.api.app import AccessControl, make_app
+from flightmode.api.server.auth import AccessControl
 from flightmode.model.audit_log import KEPT, AuditEntry, AuditLogRecord
 from flightmode.store import keys
 from flightmode.store.audit_log import append_audit_entries
 from flightmode.store.codec import dump
 from flightmode.store.port import Delete, Put, StoreSnapshot
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.routes.test_ack_page import ADDRESS, BOOK
 from tests.unit.api.test_app import NAMES, TOKEN
 from tests.unit.api.test_deputy_pauses import Node

@@ -8,7 +8,6 @@ import pytest
 from flightmode.alert.alert_book import AlertBook
 from flightmode.alert.trial_alarm import update_test_alerts
 from flightmode.alert.user_requests import FLIGHT, ReachTest
-from flightmode.api.app import make_app
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.report_inbox import DEPLOY_S, ReportInbox
 from flightmode.health.customer_evidence import Heard
@@ -38,6 +37,7 @@ from flightmode.store import codec, keys
 from flightmode.store.audit_log import read_audit_log
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.routes.test_entry import Node
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.unit.asgi import Reply, call

@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from flightmode.api.app import make_app
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.health.customer_evidence import ExpectedReporters
@@ -23,8 +22,8 @@ from flightmode.model.entry import (
     SiteCertificate,
 )
 from flightmode.model.entry_overview import EntryOverview
+from flightmode.parts.entry.api.endpoints import EntryAnswer
 from flightmode.parts.entry.api.report_cache import EntryReportCache
-from flightmode.parts.entry.api.routes import EntryAnswer
 from flightmode.parts.entry.hooks.health import HOOKS
 from flightmode.parts.entry.rules.overview import has_fresh_records
 from flightmode.parts.entry.store.records import EntryRecords
@@ -32,6 +31,7 @@ from flightmode.store import codec
 from flightmode.store.audit_log import read_audit_log
 from flightmode.store.port import Compare, Op, Txn
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Api, Face
 from tests.unit.asgi import Reply, call
 from tests.unit.views import WALL_S
@@ -60,8 +60,8 @@ class Node:
         self.now_s, self.store = 0.0, Yielding(etcd or MemoryCluster())
         self.records = EntryRecords(self.store, "main")
         self.entries = EntryReportCache(site, self.records, lambda: self.now_s, lambda: WALL_S)
-        inbox = ReportInbox(lambda: self.now_s, ExpectedReporters(hooks=(HOOKS,)), entries=self.entries)
-        self.app = make_app(Face(), self.store, "main", ACCESS, inbox=inbox)
+        inbox = ReportInbox(lambda: self.now_s, ExpectedReporters(hooks=(HOOKS,)))
+        self.app = make_app(Face(), self.store, "main", ACCESS, inbox=inbox, entries=self.entries)
 
     async def read_report(self, machine: str, down: str = "", **more: Any) -> EntryOrders | None:
         apps = tuple(AppState(each, each != down) for each in ("web1", "web2"))

@@ -2,7 +2,6 @@
 
 from dataclasses import asdict, replace
 
-from flightmode.api.app import make_app
 from flightmode.api.routes.traffic_reports import TrafficAnswer
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.report_inbox import ReportInbox
@@ -10,6 +9,7 @@ from flightmode.health.customer_evidence import ExpectedReporters, Heard
 from flightmode.model.customer_verdict import HarmCauses, WebsiteCheck, WebsiteChecks
 from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.unit.asgi import Reply, call
 from tests.unit.views import view

@@ -4,9 +4,9 @@ from typing import Any
 
 from rich.console import Console
 
-from flightmode.api.app import AccessControl, make_app
 from flightmode.api.routes.process_releases import ProcessRoutes
 from flightmode.api.routes.status import build_cluster_status
+from flightmode.api.server.auth import AccessControl
 from flightmode.cli.output import render_status
 from flightmode.machine.processes import Installation
 from flightmode.model.processes import HostProcess, node_process_names
@@ -16,6 +16,7 @@ from flightmode.operations.clients.api import NodeResponse
 from flightmode.store import keys
 from flightmode.store.etcd_messages import build_range_request
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.unit.asgi import call
 from tests.unit.views import NOW_S, view

@@ -41,7 +41,7 @@ class Node:
     secrets: Path
 
     async def get(self, node: str, _: str) -> NodeResponse:
-        answer = await PasswordRoutes(self.secrets).passwords(cast("Any", None))
+        answer = await PasswordRoutes(self.secrets).get_rotation(cast("Any", None))
         return NodeResponse(node, 200, json.loads(bytes(answer.body)))
 
     async def get_from_all(self, path: str) -> tuple[list[NodeResponse], dict[str, object]]:

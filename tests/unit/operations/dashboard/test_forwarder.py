@@ -8,7 +8,6 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from flightmode.api.endpoints import ENDPOINTS
 from flightmode.api.server.auth import CallerKind
 from flightmode.errors import NodeTooOld, NodeUnreachable, NotAllowed, PortTaken
 from flightmode.operations.clients.api import NodeResponse
@@ -21,6 +20,7 @@ from flightmode.parts.dashboard.operations.local_server import (
     private_link_file,
 )
 from flightmode.parts.dashboard.operations.node_pool import DashboardNodePool, ForwardedRequest
+from tests.unit.api.apps import ENDPOINTS
 from tests.unit.asgi import call
 
 HOST = "127.0.0.1:7000"

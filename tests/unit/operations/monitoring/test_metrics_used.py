@@ -6,11 +6,11 @@ from itertools import combinations
 import pytest
 import yaml
 
-from flightmode.api.routes import metrics
 from flightmode.operations.explain import read_runbook_page
 from flightmode.operations.monitoring.grafana import build_dashboard
 from flightmode.operations.monitoring.prometheus import render_alert_rules
 from flightmode.proxy import metrics as of_proxy
+from tests.house import metrics_reference
 from tests.house.typable import is_a_command
 
 RULES = yaml.safe_load(render_alert_rules())["groups"][0]["rules"]
@@ -21,7 +21,7 @@ def labels_by_metric() -> dict[str, set[str]]:
     found = {"up": set[str]()}
     listed = re.findall(
         r"(?m)^- `(\w+)`(?: \((.*?)\))?:",
-        metrics.render_metrics_docs() + of_proxy.render_metrics_docs(),
+        metrics_reference.render_metrics_docs() + of_proxy.render_metrics_docs(),
     )
     for name, about in listed:
         labels = set(re.findall(r"\w+", about.rpartition(";")[2])) - {"gauge", "counter"}

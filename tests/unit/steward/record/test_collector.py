@@ -12,7 +12,7 @@ import pytest
 from flightmode.alert.alert_book import Alert, AlertBook, SentMessage
 from flightmode.alert.signal import AlertLevel, AlertSignal
 from flightmode.alert.user_requests import DUTY
-from flightmode.api.app import AccessControl, make_app
+from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.agent_state import DecisionSummary
 from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.errors import StoreError
@@ -47,6 +47,7 @@ from flightmode.steward.loop import StewardClocks
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import APPS, NAMES, Face
 from tests.unit.asgi import Reply, call
 from tests.unit.views import NOW_S, STATE, WALL_S, member, seen, store, view

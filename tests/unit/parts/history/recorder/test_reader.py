@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.api.app import AccessControl, make_app
+from flightmode.api.server.auth import AccessControl
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.history_record import (
     ClusterSample,
@@ -23,6 +23,7 @@ from flightmode.parts.history.recorder.reader import PAGE_ROWS, RecordReader
 from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter
 from flightmode.store import codec
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import NAMES, Face
 from tests.unit.asgi import Reply, call
 

@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from flightmode.api.app import AccessControl, make_app
+from flightmode.api.server.auth import AccessControl
 from flightmode.api.state.steward_files import StewardFiles
 from flightmode.cli.commands import jobs as verb
 from flightmode.config import parse_config
@@ -42,6 +42,7 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.jobs import database
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import NAMES, TOKEN, Face
 from tests.unit.asgi import call
 from tests.unit.commands import flightmode

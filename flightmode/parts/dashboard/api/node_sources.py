@@ -2,12 +2,11 @@
 
 import asyncio
 import importlib
-import ssl
 from typing import TYPE_CHECKING, Any, Final
 
-from flightmode.config import Config, locations_of
+from flightmode.api.hooks import ApiNode
+from flightmode.config import locations_of
 from flightmode.config.derived_values import api_url
-from flightmode.daemon.factories import postgres_config
 from flightmode.errors import NodeUnreachable
 from flightmode.model.statement_stats import TopStatements
 from flightmode.node_client import NodeApiClient
@@ -18,11 +17,11 @@ if TYPE_CHECKING:
 _WITHIN_S: Final = 3.0
 
 
-class NodeOutside:
+class NodeSources:
     """The `ExternalSources` of one node.  It imports what it needs late, and in a thread."""
 
-    def __init__(self, config: Config, node: str, tls: ssl.SSLContext) -> None:
-        self._config, self._node, self._tls = config, node, tls
+    def __init__(self, node: ApiNode) -> None:
+        self._config, self._node = node.config, node
         self._expected: FlightExpectations | None = None
         self._asking = asyncio.Lock()
 
@@ -46,11 +45,11 @@ class NodeOutside:
             deputies=[key for key, each in config.people.items() if each.deputy],
             websites=tuple(config.websites),
             has_entry=bool(config.entry.domains),
-            has_heartbeat=(locations_of(config, self._node).secrets_dir / HEARTBEAT_SECRET).exists(),
+            has_heartbeat=(locations_of(config, self._node.name).secrets_dir / HEARTBEAT_SECRET).exists(),
         )
 
     async def get_from_node(self, node: str, path: str) -> Any:
-        async with NodeApiClient(lambda: self._tls) as client:
+        async with NodeApiClient(lambda: self._node.tls) as client:
             reply = await client.get(api_url(self._config, node) + path, _WITHIN_S)
         if (answer := reply.parse_json()) is None:
             raise NodeUnreachable(f"{node} does not answer")
@@ -66,5 +65,5 @@ class NodeOutside:
 
         # One connection at most, however many pages are open.
         async with self._asking:
-            server = await asyncio.to_thread(postgres_config, self._config, self._node)
+            server = await asyncio.to_thread(self._node.find_postgres)
             return await slowest_statements(server)

@@ -1,0 +1,85 @@
+"""How an optional part adds itself to a node's API."""
+
+import ssl
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from dataclasses import dataclass
+from typing import ClassVar
+
+from prometheus_client.core import Metric
+
+from flightmode.api.endpoint import Route
+from flightmode.api.routes import process_releases
+from flightmode.api.routes.alerts import AlertSources
+from flightmode.api.routes.first_aid import FirstAidRoutes
+from flightmode.api.routes.status import ClusterStatus, build_cluster_status
+from flightmode.api.routes.status_sections import StatusSections
+from flightmode.api.state.agent_state import AgentStateReader, DecisionSummary
+from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.config import Config
+from flightmode.health.customer_evidence import CustomerEvidence
+from flightmode.model.view import View
+from flightmode.postgres.settings import PostgresConfig
+
+
+async def _allow() -> None:
+    return None
+
+
+@dataclass(frozen=True, slots=True)
+class ApiPart:
+    """What one part adds to a running API."""
+
+    routes: Sequence[Route] = ()
+    listed_before: str = process_releases.PATH
+    """The path before which the reference lists the routes."""
+    tasks: Sequence[Callable[[], Coroutine[None, None, None]]] = ()
+    """Loops that run until the API ends, such as those that bring reports to the inbox."""
+    observe_agent: Callable[[Sequence[DecisionSummary]], None] = lambda _: None
+    """Runs after each snapshot of the agent, with the new decisions."""
+    build_status: Callable[[CustomerEvidence], StatusSections] = lambda _: {}
+    """Returns its section of /status."""
+    collect_metrics: Callable[[CustomerEvidence], Iterable[Metric]] = lambda _: ()
+    """Returns its metrics.  Anybody may read them."""
+    require_idle: Callable[[], Awaitable[None]] = _allow
+    """Raises RequestOpen while the part does something during which no major upgrade may begin."""
+
+
+class ApiContext:
+    """What the routes of the core and of the parts share."""
+
+    def __init__(self, agent: AgentStateReader, alert_sources: AlertSources, inbox: ReportInbox) -> None:
+        self.agent, self.alert_sources, self.inbox = agent, alert_sources, inbox
+        self.store, self.cluster = alert_sources.store, alert_sources.cluster
+        self.first_aid = FirstAidRoutes(agent, alert_sources)
+        self.parts: list[ApiPart] = []
+
+    def build_status(self, view: View) -> ClusterStatus:
+        """Return the answer of /status, with the parts' sections."""
+        evidence, sections = self.inbox.current_evidence(), StatusSections()
+        for part in self.parts:
+            sections |= part.build_status(evidence)
+        return build_cluster_status(view, self.agent.decision, self.agent.now_s(), evidence, sections)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ApiNode:
+    """The node on which the API runs, and how it reaches the others and its PostgreSQL."""
+
+    config: Config
+    name: str
+    peer_urls: Sequence[str]
+    tls: ssl.SSLContext
+    find_postgres: Callable[[], PostgresConfig]
+    """Blocks.  Raises ConfigInvalid."""
+
+
+@dataclass(frozen=True, slots=True)
+class ApiHooks:
+    """Every node loads these, because all describe the same API.  So `start` imports the code of an optional part."""
+
+    PLACE: ClassVar[str] = "api"
+
+    start: Callable[[ApiContext, ApiNode], ApiPart] = lambda _api, _node: ApiPart()
+    """Builds the part, if flightmode.toml uses it."""
+    start_unused: Callable[[ApiContext], ApiPart] = lambda _: ApiPart()
+    """Builds the routes that answer if flightmode.toml does not use the part."""

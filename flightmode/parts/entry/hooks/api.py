@@ -1,0 +1,19 @@
+"""Adds the web entry to the nodes' API."""
+
+from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode, ApiPart
+from flightmode.config.entry_site import site_of
+from flightmode.parts.entry.api.endpoints import list_unused_routes
+
+
+def _start(api: ApiContext, node: ApiNode) -> ApiPart:
+    from flightmode.parts.entry.api.report_cache import EntryReportCache
+    from flightmode.parts.entry.api.routes import build_entry_part
+    from flightmode.parts.entry.store.records import EntryRecords
+
+    site = site_of(node.config)
+    assert site is not None
+    entries = EntryReportCache(site, EntryRecords(api.store, api.cluster), api.agent.now_s, api.agent.wall_s)
+    return build_entry_part(api, entries, node.peer_urls, node.tls)
+
+
+HOOKS = ApiHooks(_start, lambda _: ApiPart(list_unused_routes()))
