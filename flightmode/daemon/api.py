@@ -27,7 +27,7 @@ from flightmode.api.server.admission import ConnectionGate
 from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.state.agent_snapshot import AgentStateMirror, encode_frame, read_frame
-from flightmode.api.state.origins_report import poll_origins_report
+from flightmode.api.state.duty_reports import poll_origins_report
 from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.api.state.service_proofs import poll_service_proofs
 from flightmode.api.state.steward_files import StewardFiles

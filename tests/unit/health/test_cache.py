@@ -16,8 +16,8 @@ from flightmode.daemon.api import expected_reporters
 from flightmode.health.customer_evidence import CustomerEvidence
 from flightmode.model.cache import CacheObservation, CacheReport, CacheServerState
 from flightmode.model.status import Status, StatusFinding
-from flightmode.parts.cache.api.report import poll_cache_report
 from flightmode.parts.cache.client import CacheAdminClient
+from flightmode.parts.cache.hooks.api import poll_cache_report
 from flightmode.pki import CertificateAuthority, write_private
 from flightmode.store import codec, keys
 from flightmode.store.port import Put

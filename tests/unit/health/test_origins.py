@@ -6,8 +6,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from flightmode.api.state.duty_reports import poll_origins_report
 from flightmode.api.state.health_findings import findings_at
-from flightmode.api.state.origins_report import poll_origins_report
 from flightmode.api.state.report_inbox import ReportInbox
 from flightmode.config import parse_config
 from flightmode.daemon.api import expected_reporters

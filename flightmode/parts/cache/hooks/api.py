@@ -1,12 +1,16 @@
 """Brings the steward's report on the cache to the nodes' API."""
 
-from flightmode.api.hooks import ApiContext, ApiHooks, ApiNode, ApiPart
+from flightmode.api.hooks import ApiHooks, ApiPart
+from flightmode.api.state.duty_reports import follow_duty_report
+from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.model.cache import DUTY, CacheReport
+from flightmode.store.port import Store
 
 
-def _start(api: ApiContext, _: ApiNode) -> ApiPart:
-    from flightmode.parts.cache.api.report import poll_cache_report
+async def poll_cache_report(inbox: ReportInbox, store: Store, cluster: str) -> None:
+    """Keep the inbox's copy fresh until cancelled.  Without etcd it ages, and becomes unknown."""
+    async for report in follow_duty_report(CacheReport, store, cluster, DUTY):
+        inbox.cache = report
 
-    return ApiPart(tasks=[lambda: poll_cache_report(api.inbox, api.store, api.cluster)])
 
-
-HOOKS = ApiHooks(_start)
+HOOKS = ApiHooks(lambda api, _: ApiPart(tasks=[lambda: poll_cache_report(api.inbox, api.store, api.cluster)]))

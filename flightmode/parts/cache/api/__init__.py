@@ -1,1 +1,0 @@
-"""What the nodes' API serves for the cache."""
