@@ -1,6 +1,6 @@
 """Derives the site and its machines from [entry]."""
 
-from ipaddress import ip_address
+from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_address, ip_network
 from typing import TYPE_CHECKING, Final
 
 from flightmode.model.entry import EntryMachine, EntrySite, is_wildcard, longest_matching_zone, strip_wildcard
@@ -73,6 +73,20 @@ def candidate_app_machines(config: "Config") -> tuple[str, ...]:
     """Return the machines of the application, whether or not it has an entry."""
     databases = (name for name, node in config.nodes.items() if node.kind is NodeKind.DATABASE)
     return config.entry.machines or tuple(config.provision.apps) or tuple(databases)
+
+
+def list_own_proxies(config: "Config") -> list[IPv4Network | IPv6Network]:
+    """Return the trusted proxies that may reach the application's port, like a load balancer.
+
+    A public network is a CDN's, through which anybody can connect.
+    """
+    networks = (ip_network(each, strict=False) for each in config.entry.trusted_proxies)
+    own = [each for each in networks if each.num_addresses == 1 or not each.is_global]
+    # nftables refuses a set whose networks overlap.
+    return [
+        *collapse_addresses(each for each in own if isinstance(each, IPv4Network)),
+        *collapse_addresses(each for each in own if isinstance(each, IPv6Network)),
+    ]
 
 
 def normalize_domain(typed: str) -> str:

@@ -8,6 +8,9 @@ from flightmode.model.staging_site import StagingSite
 
 USER: Final = "flightmode-entry"
 DIRECTORY: Final = "/etc/flightmode/entry"
+HAPROXY: Final = "flightmode-haproxy.service"
+CONTROLLER: Final = "flightmode-entry.service"
+RULES: Final = "/etc/flightmode/entry.nft"
 SETTINGS: Final = "settings.json"
 PAGE: Final = "maintenance.html"
 PAGE_BYTES: Final = 100_000

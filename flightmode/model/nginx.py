@@ -2,6 +2,7 @@
 
 from typing import Final
 
+PACKAGE: Final = "nginx"
 UNIT: Final = "flightmode-nginx.service"
 DEBIAN_UNIT: Final = "nginx.service"
 PROGRAM: Final = "/usr/sbin/nginx"

@@ -3,36 +3,24 @@
 import os.path
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from flightmode.config import Config, locations_of
 from flightmode.config.databases import OWNER_SECRET
-from flightmode.config.derived_values import api_url, bootstrap_node_name
-from flightmode.config.entry_site import entry_machines, site_of
+from flightmode.config.derived_values import bootstrap_node_name
+from flightmode.config.entry_site import entry_machines
 from flightmode.config.machines import app_machines
 from flightmode.config.proxy_shared_user import list_nodes_with_proxy, shares_postgres_user
 from flightmode.model import entry_settings
 from flightmode.model.app_paths import STAGING as STAGING_SITE
 from flightmode.model.configured_file import NamedFile
-from flightmode.model.entry import EntrySite
+from flightmode.model.entry_settings import HAPROXY
 from flightmode.model.floating_address import OWN_HOOK, SECRET
 from flightmode.model.member import NodeKind
 from flightmode.model.node_users import PROXY_USER
 from flightmode.model.signing_keys import ORDER_KEY
 from flightmode.model.staging_site import StagingSite
-from flightmode.parts.entry.provision import units as entry_units
-from flightmode.parts.entry.provision import validation
-from flightmode.parts.entry.provision.floating_address import hook_packages
-from flightmode.parts.entry.provision.units import CONTROLLER, HAPROXY
-from flightmode.parts.staging.provision.units import (
-    RULES,
-    STAGING,
-    STAGING_SOCKET,
-    render_staging_firewall,
-    render_staging_socket,
-    render_staging_unit,
-)
 from flightmode.pki.password_changes import CHANGES
 from flightmode.pki.passwords import API_TOKEN, BOTH
 from flightmode.pki.private_files import APPS, CLIENTS
@@ -55,7 +43,6 @@ from flightmode.provision.systemd_units import (
     steward_unit,
 )
 from flightmode.repository.settings import PASSPHRASE, PROGRAM, RENEWALS
-from flightmode.store import codec
 
 OWN_USER = "flightmode"
 """Runs etcd, the witness' agent and the proxy: a system user that owns nothing else."""
@@ -204,12 +191,8 @@ class HostBundle:
 
 
 def build_base_host(config: Config, name: str, bundle: HostBundle) -> DesiredHost:
-    """The desired state of this node or application host, before `parts.py` adds to it."""
-    host = (_build_app_host if name in config.provision.apps else _build_node_host)(config, name, bundle)
-    site = site_of(config)
-    if site is None or name not in entry_machines(config):
-        return host
-    return _add_web_entry(config, site, host, bundle)
+    """The desired state of this node or application host, before `desired_with_parts.py` adds to it."""
+    return (_build_app_host if name in config.provision.apps else _build_node_host)(config, name, bundle)
 
 
 def _kernel_settings(config: Config, *, database: bool) -> dict[str, str]:
@@ -255,7 +238,8 @@ def _build_node_host(config: Config, name: str, bundle: HostBundle) -> DesiredHo
     masked = ["etcd.service"]
     directories = _node_directories(user)
     if database:
-        files += _database_node_files(config, name)
+        files.append(DesiredFile(LOGROTATE, render_logrotate_config(config, name).encode(), PUBLIC))
+        files.append(DesiredFile(LOGROTATE_TIMES, _HOURLY.encode(), PUBLIC))
         directories[os.path.dirname(LOGROTATE_TIMES)] = Ownership(0o755, "root:root")
         packages += [f"postgresql-{config.cluster.postgres_major}", "logrotate"]
         packages += [] if config.backup.kind is None else [PROGRAM]
@@ -286,17 +270,6 @@ def _build_node_host(config: Config, name: str, bundle: HostBundle) -> DesiredHo
     )
 
 
-def _database_node_files(config: Config, name: str) -> list[DesiredFile]:
-    """The files that only a database node has.  A staging copy restarts with the steward."""
-    rules = render_staging_firewall(config).encode()
-    return [
-        DesiredFile(f"{UNITS}/{STAGING}", render_staging_unit(config, name).encode(), PUBLIC, (STEWARD,)),
-        DesiredFile(RULES, rules, PUBLIC, (STAGING_SOCKET,), judge="nft -c -f -"),
-        DesiredFile(LOGROTATE, render_logrotate_config(config, name).encode(), PUBLIC),
-        DesiredFile(LOGROTATE_TIMES, _HOURLY.encode(), PUBLIC),
-    ]
-
-
 def _node_directories(user: str) -> dict[str, Ownership]:
     return {
         ETC: Ownership(0o755, "root:root"),
@@ -316,7 +289,6 @@ def _has_separate_proxy_user(config: Config, name: str) -> bool:
 def _node_units(config: Config, name: str, user: str, bundle: HostBundle) -> dict[str, str]:
     database = config.nodes[name].kind is NodeKind.DATABASE
     fence = {FENCE: fence_unit(config, name)} if database else {}
-    staging = {STAGING_SOCKET: render_staging_socket(config)} if database else {}
     has_application = name in (*entry_machines(config), *app_machines(config))
     render = render_pooler_unit if _has_separate_proxy_user(config, name) else node_proxy_unit
     return {
@@ -324,7 +296,6 @@ def _node_units(config: Config, name: str, user: str, bundle: HostBundle) -> dic
         ETCD: etcd_unit(config, name, OWN_USER, retired=bundle.retired is not None),
         **fence,
         AGENT: agent_unit(config, name, user, fenced=database),
-        **staging,
         STEWARD: steward_unit(config, name, user),
         **(_proxy_units(config, render(config, name)) if has_application else {}),
     }
@@ -358,44 +329,7 @@ def _build_app_host(config: Config, name: str, bundle: HostBundle) -> DesiredHos
     )
 
 
-def _add_web_entry(config: Config, site: EntrySite, host: DesiredHost, bundle: HostBundle) -> DesiredHost:
-    """Add the web entry.  Its files restart only the controller, which then reloads HAProxy."""
-    user, home = entry_settings.USER, entry_settings.DIRECTORY
-    nodes = tuple(api_url(config, each) for each in config.nodes)
-    witnesses = (name for name, each in config.nodes.items() if each.kind is NodeKind.WITNESS)
-    plain = entry_settings.EntrySettings(host.name, site, nodes, staging=bundle.staging)
-    settings = codec.dump(replace(plain, witnesses=tuple(api_url(config, x) for x in witnesses)))
-    path = f"{home}/{entry_settings.SETTINGS}"
-    units = {
-        HAPROXY: entry_units.render_haproxy_unit(site.floating),
-        CONTROLLER: entry_units.render_controller_unit(site.floating),
-    }
-    rules, own = (entry_units.render_firewall_rules(config, site).encode(), Ownership(0o600, f"{user}:{user}"))
-    files = [
-        *unit_files(units),
-        DesiredFile(entry_units.RULES, rules, PUBLIC, (CONTROLLER,), judge="nft -c -f -"),
-        DesiredFile(path, settings, own, (CONTROLLER,), validation.build_validation_command(path), together="entry"),
-        *(
-            DesiredFile(f"{home}/{name}", content, _entry_file_ownership(name, own), (CONTROLLER,), together="entry")
-            for name, content in bundle.entry.items()
-        ),
-    ]
-    # Root writes into these directories, so the entry's user must not be able to change them.
-    closed = Ownership(0o750, f"root:{user}")
-    for_hook = hook_packages(site.floating)
-    ports = dict.fromkeys((site.http_port, site.https_port, site.peer_port), HAPROXY)
-    return replace(
-        host,
-        packages=tuple(dict.fromkeys((*host.packages, "haproxy", "nftables", *for_hook))),
-        directories={**host.directories, home: closed, f"{home}/tls": closed},
-        files=(*host.files, *files),
-        units=(*host.units, *units),
-        entry_ports=ports if host.role is HostRole.APP else {**ports, config.proxy.port: PROXY},
-        closed_port=site.port if config.app.command else 0,
-    )
-
-
-def _entry_file_ownership(path: str, own: Ownership) -> Ownership:
+def choose_ownership(path: str, own: Ownership) -> Ownership:
     """The hook is a program, which its user may run and not change."""
     return Ownership(0o750, f"root:{own.owner.partition(':')[2]}") if path == OWN_HOOK else own
 
@@ -447,7 +381,7 @@ def _bundle_files(bundle: HostBundle, own: Ownership, restarts: tuple[str, ...])
         DesiredFile(
             f"{ETC}/{path}",
             content,
-            read if f"{ETC}/{path}" == TOML else _entry_file_ownership(path, own),
+            read if f"{ETC}/{path}" == TOML else choose_ownership(path, own),
             _units_to_restart_for(path, restarts),
             together="tls" if _is_tls_path(path) else "",
         )

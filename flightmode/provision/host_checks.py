@@ -5,10 +5,9 @@ from collections.abc import Iterator, Mapping
 from ipaddress import ip_address
 
 from flightmode.config import Config
+from flightmode.config.entry_site import list_own_proxies
 from flightmode.config.proxy_shared_user import describe_shared_user
 from flightmode.model import nginx
-from flightmode.parts.entry.provision import nginx_unit
-from flightmode.parts.entry.provision.units import list_own_proxies
 from flightmode.provision import ufw_and_firewalld
 from flightmode.provision.adopt_obstacles import find_cluster_to_adopt, move_data_aside_command
 from flightmode.provision.automatic_updates import MAIN_APT
@@ -117,7 +116,7 @@ def _list_entry_port_conflicts(config: Config, wanted: DesiredHost, facts: HostF
 
 def _list_what_entry_breaks(config: Config, wanted: DesiredHost, facts: HostFacts) -> Iterator[str]:
     """Report what works today, and would stop with the entry's nginx or its rules."""
-    if facts.entry.has_foreign_nginx and nginx_unit.PACKAGE not in facts.packages:
+    if facts.entry.has_foreign_nginx and nginx.PACKAGE not in facts.packages:
         yield (
             "has an nginx that is not from the package nginx. The web entry needs that package, "
             f"which takes {nginx.DEBIAN_UNIT} and {nginx.PROGRAM}: give yours other names, or "

@@ -1,6 +1,7 @@
 """A host's current state: a read-only script, and the parser of its output.  Pure."""
 
 import base64
+import hashlib
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -8,17 +9,12 @@ from enum import StrEnum
 from functools import partial
 
 from flightmode.config.schema import Postgres
+from flightmode.model.app_paths import JOB_SETTINGS
+from flightmode.model.part_facts import AppFacts, CacheFacts, EntryHostFacts
 from flightmode.model.processes import AGAIN as AGAIN
 from flightmode.model.processes import CURRENT as CURRENT
 from flightmode.model.processes import RELEASES as RELEASES
 from flightmode.model.processes import release_from_path
-from flightmode.parts.app.provision import facts
-from flightmode.parts.app.provision.facts import AppFacts
-from flightmode.parts.cache.provision import facts as cache_facts
-from flightmode.parts.cache.provision.facts import CacheFacts
-from flightmode.parts.entry.provision import host_facts
-from flightmode.parts.entry.provision.host_facts import EntryHostFacts
-from flightmode.parts.jobs.provision.units import SETTINGS as JOBS
 from flightmode.process.landlock import CREATE_RULESET, LEAST_VERSION
 from flightmode.provision import memory_requirements, nat, process_releases, referenced_files_plan, ufw_and_firewalld
 from flightmode.provision.automatic_updates import REBOOT_SCRIPT, REBOOTS
@@ -28,10 +24,12 @@ from flightmode.provision.desired_state import (
     CONGESTION,
     KERNEL,
     TOML,
+    DesiredFile,
     DesiredHost,
     HostRole,
     list_unwanted_files,
 )
+from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.outdated_directory import LAST_CHANGE
 from flightmode.provision.postgres_packages import AptSimulation
 from flightmode.provision.process_releases import HostProcesses
@@ -175,6 +173,11 @@ class HostFacts:
     reboots_by_itself: bool = False
     """Whether apt.conf overrides our file, and lets unattended-upgrades reboot."""
 
+    def lacks_file(self, file: DesiredFile) -> bool:
+        """Whether the file is missing, or has another content, mode or owner."""
+        digest = hashlib.sha256(file.content).hexdigest()
+        return self.held.get(file.path) != FileState(file.owned.mode, file.owned.owner, digest)
+
     def is_unit_active(self, unit: str) -> bool:
         """Whether the unit is active.  Only the units that the script asked about are known."""
         return unit in self.units and self.units[unit].active == "active"
@@ -228,6 +231,7 @@ def render_facts_script(wanted: DesiredHost) -> str:
 
     It leaves nothing behind: the file by which fsync is measured is removed.
     """
+    of_parts = "\n".join(part.render_facts(wanted) for part in load_host_hooks() if part.render_facts)
     return f"""
 {render_probe_functions(wanted.postgres_user or "postgres")}
 . /etc/os-release
@@ -263,9 +267,7 @@ done
 ! systemctl is-active {ADOPTION} 2>/dev/null | grep -q activating || echo changing
 {_render_data_dir_probe(wanted)}
 {_render_config_probe(wanted)}
-{host_facts.build_facts_script(wanted)}
-{cache_facts.render_facts_script(wanted)}
-{facts.SCRIPT}
+{of_parts}
 {memory_requirements.SCRIPT}
 {nat.render_nat_probe(wanted)}
 {ufw_and_firewalld.render_firewall_probe(wanted)}
@@ -300,7 +302,7 @@ def _paths_to_probe(wanted: DesiredHost) -> Iterable[str]:
     files = (file.path for file in (*wanted.files, *wanted.app_files))
     unwanted = (*wanted.unwanted, *list_unwanted_files(wanted), *nat.PATHS)
     named = referenced_files_plan.list_paths_to_probe(wanted)
-    return dict.fromkeys([*wanted.directories, *files, *unwanted, *named, KERNEL, AGENT_S, JOBS])
+    return dict.fromkeys([*wanted.directories, *files, *unwanted, *named, KERNEL, AGENT_S, JOB_SETTINGS])
 
 
 def _render_disk_probe(wanted: DesiredHost) -> str:
@@ -392,7 +394,10 @@ def parse_facts(answer: str) -> HostFacts | None:
     lines = [line.strip() for line in answer.splitlines() if line.strip()]
     if not lines or lines[-1] != "end":
         return None
-    return _build_facts(_group_by_first_word(lines), answer)
+    facts = _build_facts(_group_by_first_word(lines), answer)
+    for part in load_host_hooks():
+        facts = part.parse_facts(facts, answer)
+    return facts
 
 
 def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
@@ -444,9 +449,6 @@ def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
         forwards="forwards" not in found,
         firewall="firewall" in found,
         kernel=dict(rows("kernel", 2)),
-        entry=host_facts.parse_facts(answer),
-        cache=cache_facts.parse_cache_facts(answer),
-        app=facts.parse_app_facts(answer),
         front=ufw_and_firewalld.parse_firewall_probe(answer),
         lacks_universe="nouniverse" in found,
         reboots_by_itself=REBOOTS in found,

@@ -6,8 +6,7 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.entry_site import CERTIFICATE_SECRET, entry_machines
-from flightmode.config.machines import app_machines
+from flightmode.config.entry_site import CERTIFICATE_SECRET
 from flightmode.errors import BundleMissing, CertificateInvalid, shell_quote
 from flightmode.model import status_page
 from flightmode.model.member import NodeKind
@@ -15,15 +14,6 @@ from flightmode.model.plural import format_count
 from flightmode.model.signing_keys import ORDER_KEY
 from flightmode.model.text_file import decode_text_file
 from flightmode.notify.build_channels import HEARTBEAT_SECRET, addresses_secret_name
-from flightmode.parts.app.provision.environment import build_app_environment
-from flightmode.parts.cache.provision.credentials import (
-    cache_machines,
-    cache_secrets,
-    cache_tls_dir,
-    read_cache_credentials,
-)
-from flightmode.parts.entry.provision.operator_files import collect_entry_files, collect_node_secrets, entry_tls_dir
-from flightmode.parts.staging.provision.site_password import describe_staging_site
 from flightmode.pki import (
     SECRETS,
     CertificateValidity,
@@ -40,6 +30,7 @@ from flightmode.pki.service_certificates import read_service_certificates
 from flightmode.pki.signing_keys import read_or_create_order_keys
 from flightmode.provision.app_logins import login_password_files
 from flightmode.provision.desired_state import HostBundle
+from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.node_secrets import OF_THE_ENTRY
 from flightmode.provision.referenced_files import read_named_files
 from flightmode.repository.settings import PASSPHRASE, RENEWALS, all_secret_names
@@ -58,15 +49,12 @@ def load_host_bundle(config: Config, toml: Path, name: str) -> HostBundle:
     own = (
         _load_app_bundle(config, toml, name) if name in config.provision.apps else _load_node_bundle(config, toml, name)
     )
-    if name in app_machines(config):
-        own = replace(own, environment=build_app_environment(config, home))
     if name in config.nodes and config.nodes[name].kind is NodeKind.DATABASE:
         own = replace(own, parts=read_service_certificates(home, name))
-    own = replace(own, cache=read_cache_credentials(config, home, name))
-    own = replace(own, named=read_named_files(config, toml, name))
-    if name in entry_machines(config):
-        own = replace(own, staging=describe_staging_site(config, home))
-    return replace(own, entry=collect_entry_files(config, home, name))
+    for part in load_host_hooks(config):
+        own = part.add_to_bundle(config, home, name, own)
+    page_key = _read_status_page_key(config, home / "secrets") if name in config.nodes else {}
+    return replace(own, files={**own.files, **page_key}, named=read_named_files(config, toml, name))
 
 
 def _load_node_bundle(config: Config, toml: Path, name: str) -> HostBundle:
@@ -93,9 +81,6 @@ def _load_node_bundle(config: Config, toml: Path, name: str) -> HostBundle:
         files |= login_password_files(config, home) | _read_api_token(config, home / "secrets")
         files[f"secrets/{ORDER_KEY}"] = read_or_create_order_keys(home).render_file().encode()
     files |= _read_alert_addresses(config, home / "secrets")
-    files |= collect_node_secrets(config, home, config.nodes[name].kind)
-    files |= cache_secrets(config, home, config.nodes[name].kind)
-    files |= _read_status_page_key(config, home / "secrets")
     return HostBundle(
         {"flightmode.toml": decode_text_file(toml.read_bytes()).encode(), **files},
         frozenset(app for app in config.provision.apps if app_certificates.has_etcd_access(home, app)),
@@ -189,7 +174,7 @@ def list_expiry_warnings(config: Config, toml: Path, names: Iterable[str]) -> li
     Raises CertificateInvalid or FileUnsafe if one is expired, invalid, or for another address than
     the node's, so that no host gets it.
     """
-    told = []
+    told, parts = [], load_host_hooks(config)
     for name in names:
         kind, stem = ("apps", "client") if name in config.provision.apps else ("nodes", "node")
         with add_renewal_hint(toml):
@@ -199,9 +184,7 @@ def list_expiry_warnings(config: Config, toml: Path, names: Iterable[str]) -> li
         if standing.expires_soon:
             days = format_count(standing.days_left, "day")
             told.append(f"the certificate of {name} expires in {days}")
-        parts = {"entry": entry_tls_dir(toml.parent, name)} if name in entry_machines(config) else {}
-        parts |= {"cache": cache_tls_dir(toml.parent, name)} if name in cache_machines(config) else {}
-        for part, tls in parts.items():
+        for part, tls in (pair for each in parts for pair in each.tls_dirs(config, toml.parent, name).items()):
             with add_renewal_hint(toml):
                 standing = check_certificate(tls, "client")
             if standing.expires_soon:

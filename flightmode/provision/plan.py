@@ -1,23 +1,17 @@
 """Turns the difference between a host's actual and desired state into ordered steps. Pure."""
 
-import hashlib
 import os.path
 from collections.abc import Sequence
 from shlex import join, quote
 
 from flightmode.config import Config
 from flightmode.config.derived_values import postgres_parameters
-from flightmode.model import cache, nginx
+from flightmode.model import cache
 from flightmode.model.app_paths import STAGING
 from flightmode.model.app_paths import USER as APP_USER
+from flightmode.model.entry_settings import CONTROLLER
 from flightmode.model.entry_settings import USER as ENTRY_USER
 from flightmode.model.node_users import PROXY_USER
-from flightmode.parts.app.provision import staging_site_plan
-from flightmode.parts.app.provision.plan import find_remaining_work, merge_idle_app_files, plan_app_steps
-from flightmode.parts.cache.provision import plan
-from flightmode.parts.entry.provision import nginx_unit
-from flightmode.parts.entry.provision.units import CONTROLLER, DEBIAN_HAPROXY
-from flightmode.parts.jobs.provision import units
 from flightmode.pki.passwords import HEARTBEAT_KEY
 from flightmode.provision import memory_requirements, nat, symlink_safe_commands, ufw_and_firewalld, user_separation
 from flightmode.provision.adopt_cutover import cutover_steps, start_guard_step
@@ -42,6 +36,7 @@ from flightmode.provision.desired_state import (
     Ownership,
 )
 from flightmode.provision.enforce_signed_orders import keep_refusing_unsigned
+from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.host_checks import POSTGRESQL, has_custom_data_dir, list_host_problems, list_units_to_mask
 from flightmode.provision.host_facts import CLOCKS, CURRENT, HostFacts, ParentDirState
 from flightmode.provision.locales import USUAL_LOCALE
@@ -82,10 +77,11 @@ def plan_host_steps(
     unfit = _list_obstacles(config, wanted, facts, release, now_s, present) + unfit
     if unfit:
         return HostPlan(wanted.name, unfit, ())
-    wanted = plan.keep_server_eviction(config, wanted, facts, release)
     wanted = keep_refusing_unsigned(wanted, facts)
     wanted = memory_requirements.adapt_to_memory(add_file_copies(wanted, present), facts.memory_mb)
-    wanted = merge_idle_app_files(nat.adapt_to_nat(wanted) if facts.behind_nat else wanted, facts)
+    wanted, parts = nat.adapt_to_nat(wanted) if facts.behind_nat else wanted, load_host_hooks()
+    for part in parts:
+        wanted = part.adapt_state(config, wanted, facts, release)
     writes = _plan_file_writes(wanted, facts)
     late = [each for each in writes if _needs_new_release(each, facts, release)]
     steps = [
@@ -101,25 +97,19 @@ def plan_host_steps(
         *_plan_release_install(facts, release),
         *late,
         *_plan_file_removals(wanted, facts, release),
-        *_plan_jobs_removal(wanted, facts),
-        *staging_site_plan.plan_removal(wanted, facts),
-        *plan.plan_removal(wanted, facts),
+        *(step for part in reversed(parts) for step in part.plan_removal(wanted, facts)),
         *ufw_and_firewalld.plan_ufw_rules(wanted, facts.front),
         *_plan_systemd_units(config, wanted, facts, release),
-        *plan_app_steps(wanted, facts),
         *(_plan_fence_restart(config, wanted, facts, release) if fence_too else ()),
         *user_separation.plan_secrets_lockdown(config, wanted, facts),
     ]
-    return HostPlan(
-        wanted.name,
-        (),
-        tuple(steps),
-        role=wanted.role,
-        has_database=facts.serves is not None,
-        firewall=ufw_and_firewalld.describe_suspect_firewalls(facts.front),
-        loses_entry=facts.entry.is_installed and not wanted.has_entry,
-        app=find_remaining_work(wanted, facts, differs=any(_file_differs(e, facts) for e in wanted.app_files)),
+    firewall = ufw_and_firewalld.describe_suspect_firewalls(facts.front)
+    plan = HostPlan(
+        wanted.name, (), tuple(steps), role=wanted.role, has_database=facts.serves is not None, firewall=firewall
     )
+    for part in parts:
+        plan = part.finish_plan(plan, wanted, facts)
+    return plan
 
 
 def _list_obstacles(
@@ -127,7 +117,7 @@ def _list_obstacles(
 ) -> tuple[str, ...]:
     unfit = list_host_problems(config, wanted, facts, now_s)
     unfit += list_unknown_settings(config, facts, release)
-    unfit += tuple(plan.list_host_obstacles(config, wanted, facts, release))
+    unfit += tuple(each for part in load_host_hooks() for each in part.list_obstacles(config, wanted, facts, release))
     unfit += tuple(list_missing_files(wanted, present))
     unfit += nat.list_nat_port_conflicts(wanted, config.proxy.port) if facts.behind_nat else ()
     if not facts.release:  # A machine that serves must not block a run that helps the others.
@@ -155,13 +145,7 @@ def _plan_unit_masks(config: Config, wanted: DesiredHost, facts: HostFacts) -> l
     if find_cluster_to_adopt(wanted, facts) is not None:
         # The old server runs until the new one serves, even across a reboot.
         missing = [name for name in missing if name != POSTGRESQL]
-    if wanted.has_entry and "haproxy" not in facts.packages and not facts.entry.debian_unit:
-        # Only if we bring the package.  An HAProxy that is there already is the user's.
-        missing.append(DEBIAN_HAPROXY)
-    if wanted.has_entry and nginx_unit.PACKAGE not in facts.packages:
-        missing.append(nginx.DEBIAN_UNIT)
-    missing += plan.list_units_to_mask(config, wanted, facts)
-    missing += staging_site_plan.list_units_to_mask(config, wanted, facts)
+    missing += (name for part in load_host_hooks() for name in part.list_units_to_mask(config, wanted, facts))
     steps = []
     if missing:
         names = " ".join(dict.fromkeys(missing))
@@ -228,7 +212,7 @@ def _plan_settings_check(config: Config, wanted: DesiredHost, facts: HostFacts) 
 
 
 def _plan_file_writes(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
-    changed = [file for file in wanted.files if _file_differs(file, facts)]
+    changed = [file for file in wanted.files if facts.lacks_file(file)]
     groups: dict[str, list[DesiredFile]] = {}
     for file in changed:
         groups.setdefault(file.together or file.path, []).append(file)
@@ -253,14 +237,6 @@ def _plan_file_removals(wanted: DesiredHost, facts: HostFacts, release: str) -> 
     return [ProvisionStep(f"remove {_format_paths(there)}", join(["rm", "-f", *there]))] if there else []
 
 
-def _plan_jobs_removal(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
-    """A run that is going on may end by itself, unless the application leaves too."""
-    if units.SETTINGS not in facts.held or units.RUNNER in wanted.units:
-        return []
-    command = units.removal_command(ends_runs=not wanted.app_files)
-    return [ProvisionStep("remove the runner of the jobs", command)]
-
-
 def _format_paths(paths: Sequence[str]) -> str:
     """The first path in full, and the names of the others."""
     return ", ".join((paths[0], *map(os.path.basename, paths[1:])))
@@ -271,7 +247,7 @@ def _plan_certificate_reload(wanted: DesiredHost, facts: HostFacts) -> list[Prov
     wait for a healthy cluster would never succeed."""
     rooms = (f"{ETC}/tls/", f"{user_separation.OF_POSTGRES}/")
     tls = [file for file in wanted.files if file.path.startswith(rooms)]
-    changed = any(_file_differs(file, facts) for file in tls)
+    changed = any(facts.lacks_file(file) for file in tls)
     if not (wanted.data_dir and changed and facts.is_unit_active(FENCE)):
         return []
     return [ProvisionStep("reload PostgreSQL's certificates", render_postgres_reload(wanted))]
@@ -285,12 +261,6 @@ def _write_files_step(files: tuple[DesiredFile, ...]) -> ProvisionStep:
 def _plan_file_validation(files: Sequence[DesiredFile]) -> list[ProvisionStep]:
     """Validate files before writing any: otherwise a bad file would only show at the next boot."""
     return [ProvisionStep(f"check that {file.path} is valid", file.judge, file.content) for file in files if file.judge]
-
-
-def _file_differs(file: DesiredFile, facts: HostFacts) -> bool:
-    held = facts.held.get(file.path)
-    same = hashlib.sha256(file.content).hexdigest()
-    return held is None or (held.digest, held.mode, held.owner) != (same, file.owned.mode, file.owned.owner)
 
 
 def _plan_kernel_settings(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
@@ -315,8 +285,9 @@ def _plan_release_install(facts: HostFacts, release: str) -> list[ProvisionStep]
 
 
 def _plan_systemd_units(config: Config, wanted: DesiredHost, facts: HostFacts, release: str) -> list[ProvisionStep]:
-    changed = {file.path for file in wanted.files if _file_differs(file, facts)}
-    steps = plan.plan_firewall(wanted, facts, changed)
+    changed = {file.path for file in wanted.files if facts.lacks_file(file)}
+    parts = load_host_hooks()
+    steps = [step for part in parts for step in part.plan_before_start(wanted, facts, changed)]
     if facts.unread or any(path.startswith("/etc/systemd/") for path in changed):
         steps.append(ProvisionStep("reload systemd's units", "systemctl daemon-reload"))
     stopped = [
@@ -335,7 +306,7 @@ def _plan_systemd_units(config: Config, wanted: DesiredHost, facts: HostFacts, r
             steps.append(ProvisionStep(f"start {name}", _start_unit_command(name), meets=True))
     steps += [] if old is None else cutover_steps(config, wanted, old)
     steps += [_unit_restart_step(config, wanted, facts, n) for n in restarted if n not in cache.UNITS]
-    steps += plan.plan_restarts(config, wanted, facts, restarted)
+    steps += (step for part in parts for step in part.plan_after_start(config, wanted, facts, restarted))
     return steps
 
 

@@ -8,7 +8,6 @@ from typing import Final
 
 from flightmode.model import app_report
 from flightmode.model.node_users import CLOSED
-from flightmode.parts.app.provision import worker_monitoring
 from flightmode.provision import proxy_files_units, proxy_socket_dir
 from flightmode.provision.desired_state import PROXY, UNITS, DesiredHost, HostRole
 from flightmode.provision.host_facts import HostFacts
@@ -17,7 +16,7 @@ from flightmode.provision.user_separation import OF_POSTGRES
 
 _ADDED: Final = (PROXY_HOME, OF_POSTGRES, *proxy_files_units.PATHS)
 _OF_THE_PROXY: Final = frozenset(
-    (f"{UNITS}/{PROXY}", proxy_socket_dir.SCRIPT, proxy_socket_dir.AT_BOOT, worker_monitoring.AT_BOOT)
+    (f"{UNITS}/{PROXY}", proxy_socket_dir.SCRIPT, proxy_socket_dir.AT_BOOT, app_report.LEASES_AT_BOOT)
 )
 """These files name the proxy's user, so the host keeps those that it has."""
 

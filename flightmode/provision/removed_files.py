@@ -2,8 +2,7 @@
 
 import os.path
 
-from flightmode.model.entry_settings import DIRECTORY
-from flightmode.parts.entry.provision.units import CONTROLLER
+from flightmode.model.entry_settings import CONTROLLER, DIRECTORY
 from flightmode.pki.passwords import API_TOKEN
 from flightmode.provision.desired_state import AGENT, ETC, STEWARD, DesiredHost, HostRole, list_unwanted_files
 from flightmode.provision.host_facts import HostFacts

@@ -4,14 +4,13 @@ systemd only knows that etcd runs, so its members are asked directly, elsewhere.
 """
 
 import shlex
+from dataclasses import replace
 
 from flightmode.config import Config
-from flightmode.model import cache
-from flightmode.model.entry_settings import USER
-from flightmode.parts.cache.provision import units as cache_units
-from flightmode.parts.entry.provision.units import CONTROL, TABLE
+from flightmode.model.entry_settings import HAPROXY
 from flightmode.provision.app_logins import proxy_host
 from flightmode.provision.desired_state import ETC, DesiredHost
+from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.host_facts import RELEASES
 
 PYTHON = f"{RELEASES}/current/bin/python3"
@@ -23,7 +22,7 @@ where = dict(host={host!r}, port={port}, dbname={dbname!r}, user="app", connect_
 with psycopg.connect(password=password, **where) as there:
     there.execute("SELECT 1")
 """
-_KNOCK = """
+KNOCK = """
 import socket
 with socket.create_connection(({host!r}, {port}), 5) as there:
     there.sendall({hello!r})
@@ -47,11 +46,6 @@ except psycopg.Error as wrong:
     said = " ".join(str(wrong).split())
     print({refused!r}) if "password authentication failed" in said else sys.exit(said)
 """
-# `--check` waits for 30 s, and only then says what is wrong.
-_OF_THE_ENTRY = f"""said=$(cd / && timeout 40 runuser -u {USER} -- {CONTROL} --check 2>&1) ||
-    echo "its HAProxy does not have the entry's settings:" $(echo "$said" | tail -n 3)
-nft list table {TABLE} >/dev/null 2>&1 || echo "the rules for the entry's peer port are not loaded"
-""".rstrip()
 
 
 def render_service_check(config: Config, wanted: DesiredHost) -> str:
@@ -69,23 +63,17 @@ def render_service_check(config: Config, wanted: DesiredHost) -> str:
             f"said=$(timeout 10 {PYTHON} -c {shlex.quote(render_proxy_probe(config))} 2>&1) || "
             'echo "its proxy does not serve: $(echo "$said" | tail -n 1)"'
         )
-    if cache.SENTINEL in wanted.units:
-        lines.append(
-            f"said=$({cache_units.daemon_command('check')} 2>&1) || "
-            'echo "its cache does not serve: $(echo "$said" | tail -n 1)"'
-        )
-    if cache.PROXY in wanted.units:
-        knock = _KNOCK.format(host="127.0.0.1", port=config.cache.port, hello=b"PING\r\n")
-        lines.append(
-            f"timeout 10 {PYTHON} -c {shlex.quote(knock)} >/dev/null 2>&1 || "
-            'echo "its CACHE_URL reaches no server: flightmode explain FM780"'
-        )
-    return "\n".join((*lines, *([_OF_THE_ENTRY] if wanted.has_entry else []), "echo end\n"))
+    return "\n".join((*lines, _render_part_checks(config, wanted)))
 
 
-def render_entry_check() -> str:
+def render_entry_check(config: Config, wanted: DesiredHost) -> str:
     """Like `render_service_check`, for the web entry alone."""
-    return f"{_OF_THE_ENTRY}\necho end\n"
+    return _render_part_checks(config, replace(wanted, units=(HAPROXY,)))
+
+
+def _render_part_checks(config: Config, wanted: DesiredHost) -> str:
+    lines = (line for part in reversed(load_host_hooks()) for line in part.check_services(config, wanted))
+    return "\n".join((*lines, "echo end\n"))
 
 
 def render_proxy_probe(config: Config) -> str:
@@ -98,7 +86,7 @@ def render_proxy_probe(config: Config) -> str:
     host = proxy_host(config)
     if proxy.users_file is not None or proxy.hba or proxy.proxy_protocol:
         hello = _FROM_HERE + _TLS if proxy.proxy_protocol else _TLS
-        return _KNOCK.format(host=host, port=proxy.port, hello=hello)
+        return KNOCK.format(host=host, port=proxy.port, hello=hello)
     dbname = next(iter(proxy.databases), "postgres")
     return _QUERY.format(secret=f"{ETC}/secrets/app", host=host, port=proxy.port, dbname=dbname)
 

@@ -5,23 +5,13 @@ Anything that may be a copy of data is kept, including directories that were set
 nobody would expire it any more.
 """
 
+from collections.abc import Collection
 from shlex import quote
 
 from flightmode.machine.updates import STALE
-from flightmode.model import app_paths, cache, entry_settings, nginx
+from flightmode.model import app_paths, cache
 from flightmode.model.drill_fault import ENTRY_RUNNER, NODE_RUNNER
 from flightmode.model.node_users import PROXY_USER
-from flightmode.model.staging_copy import STAGING_USER
-from flightmode.parts.app.provision import firewall, worker_monitoring
-from flightmode.parts.app.provision.commands import STOP_ALL
-from flightmode.parts.app.provision.staging_site_plan import REMOVE_SITE
-from flightmode.parts.app.provision.units import SLICE
-from flightmode.parts.cache.provision.plan import RULES_GONE
-from flightmode.parts.drills.provision import fault_units
-from flightmode.parts.entry.provision import nginx_unit
-from flightmode.parts.entry.provision import units as entry_units
-from flightmode.parts.jobs.provision import units as job_units
-from flightmode.parts.staging.provision.units import STAGING, TABLE
 from flightmode.provision import nat, ufw_and_firewalld
 from flightmode.provision.adopt_cutover import OF_OLD
 from flightmode.provision.automatic_updates import APT, NEEDRESTART
@@ -34,49 +24,34 @@ from flightmode.provision.desired_state import (
     KERNEL,
     LOGROTATE,
     LOGROTATE_TIMES,
-    PROXY,
-    PROXY_SOCKET,
     STAND_IN,
     STATE,
     UNITS,
     DesiredHost,
     HostRole,
 )
+from flightmode.provision.hooks import UninstallStage, load_host_hooks
 from flightmode.provision.host_facts import RELEASES
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.proxy_files_units import FILES_SERVICE
 from flightmode.provision.proxy_socket_dir import AT_BOOT
 from flightmode.provision.symlink_safe_commands import render_in_data_parent, render_probe_functions
-from flightmode.provision.systemd_units import FIREWALL_OFF, PROXY_HOME, PROXY_RUN_DIR
+from flightmode.provision.systemd_units import FIREWALL_OFF, PROXY_RUN_DIR
 
 KEPT = "what is kept"
 """The title of the step that prints the path of everything that stays."""
-_ENTRY_GONE = f"""set -e
-unit={UNITS}/{entry_units.CONTROLLER}
-floating=$(sed -n 's/.*ip address replace \\(.*\\) dev lo$/\\1/p' "$unit" 2>/dev/null) || floating=
-[ -z "$floating" ] || [ -z "$(ip address show dev lo to "$floating")" ] ||
-    ip address del "$floating" dev lo
-! nft list table {entry_units.TABLE} >/dev/null 2>&1 || nft delete table {entry_units.TABLE}
-{ufw_and_firewalld.remove_ufw_rules_command(ufw_and_firewalld.OF_ENTRY)}
-rm -rf {entry_units.RULES} {entry_units.STATE_DIR} {entry_units.RUN_DIR}
-rm -rf {nginx_unit.CONFIG} {nginx.BODIES_DIR}
-! getent passwd {entry_settings.USER} >/dev/null || userdel {entry_settings.USER}
-"""
-
-
 _CACHE_KEPT = f"[ ! -d {cache.STATE_DIR} ] || echo {cache.STATE_DIR}\n"
-_STOP_APP = ProvisionStep("stop the application", STOP_ALL + worker_monitoring.REMOVAL + firewall.REMOVAL, lasts=True)
 _APP_KEPT = f"[ ! -d {app_paths.HOME} ] || rmdir {app_paths.HOME} 2>/dev/null || echo {app_paths.HOME}\n"
 """What the application wrote may be data.  Its user stays too, because it owns these files."""
 
 
-def plan_uninstall(wanted: DesiredHost, *, had_app: bool = False) -> HostPlan:
+def plan_uninstall(wanted: DesiredHost, found: Collection[str] = ()) -> HostPlan:
     """Plan to stop Flightmode, delete its files, and keep PostgreSQL's data under another name.
 
     The packages stay installed and masked.  To use Debian's own service, unmask it.
-    `had_app`: the host has releases of an application that flightmode.toml no longer names.
+    `found`: the parts' directories on the host.  They show a part that flightmode.toml no longer names.
     """
-    has_app = had_app or bool(wanted.app_files)
+    has_app = app_paths.ROOT in found or bool(wanted.app_files)
     data_dir, user = wanted.data_dir, wanted.postgres_user
     units = _order_units_for_stop(wanted.units)
     if wanted.role is not HostRole.APP:
@@ -92,20 +67,16 @@ def plan_uninstall(wanted: DesiredHost, *, had_app: bool = False) -> HostPlan:
     ours += [f"{UNITS}/{name}.d" for name in (FENCE, AGENT)]
     ours += [f"{cache.STATE_DIR}/{cache.SENTINEL_CONF}"] if cache.SENTINEL in units else []
     for runner in (NODE_RUNNER, ENTRY_RUNNER):
-        ours += fault_units.runner_paths_to_delete(runner) if f"{runner}.socket" in units else ()
+        ours += runner_paths_to_delete(runner) if f"{runner}.socket" in units else ()
     ours += [app_paths.ROOT] if has_app else []
     ours += [file.path for file in wanted.files if file.path in (AT_BOOT, FILES_SERVICE)]
     kept = clean_up_leftovers_command(data_dir) + (_APP_KEPT if has_app else "")
-    jobs = ProvisionStep("stop the jobs", job_units.removal_command(ends_runs=True))
     steps = [
-        *([jobs] if job_units.RUNNER in units else []),
-        *([REMOVE_SITE] if has_app else []),
-        *(plan_app_removal(wanted).steps if has_app else ()),
+        *_plan_parts(UninstallStage.FIRST, wanted, found),
+        *_plan_parts(UninstallStage.BEFORE_STOP, wanted, found),
         ProvisionStep("stop everything", stop_units_command(units)),
         *_plan_firewall_removal(wanted),
-        *([ProvisionStep("remove the cache's firewall rules", RULES_GONE)] if wanted.cache_ports else []),
-        *([ProvisionStep("remove the web entry", _ENTRY_GONE)] if wanted.has_entry else []),
-        *([ProvisionStep("remove the staging copy", remove_staging_command(data_dir, user))] if data_dir else []),
+        *_plan_parts(UninstallStage.AFTER_STOP, wanted, found),
         *([ProvisionStep("move the data aside", move_data_aside_command(data_dir, user))] if data_dir else []),
         ProvisionStep(
             "remove Flightmode's programs and settings",
@@ -116,39 +87,14 @@ def plan_uninstall(wanted: DesiredHost, *, had_app: bool = False) -> HostPlan:
     return HostPlan(wanted.name, (), tuple(steps))
 
 
-def plan_entry_removal(wanted: DesiredHost) -> HostPlan:
-    """Plan to remove only the web entry, with its keys, and the proxy that came to a node with it.
-
-    HAProxy finishes the requests under way.  The package stays installed.
-    """
-    units = (f"{ENTRY_RUNNER}.socket", entry_units.CONTROLLER, entry_units.HAPROXY, nginx.UNIT)
-    of_a_node = () if wanted.has_proxy else (PROXY_SOCKET, PROXY)
-    files = " ".join(f"{UNITS}/{name}" for name in (*units, *of_a_node))
-    # The directory goes last: it tells a repeated run that something is left.
-    rest = f"rm -f {files}\nrm -rf {' '.join(fault_units.runner_paths_to_delete(ENTRY_RUNNER))}\n"
-    rest += f"rm -rf {PROXY_HOME}\n" if of_a_node else ""
-    rest += f"systemctl daemon-reload\nrm -rf {entry_settings.DIRECTORY}\n"
-    stop = "stop the web entry" + (" and the proxy" if of_a_node else "")
-    steps = (
-        ProvisionStep(stop, stop_units_command((*units, *of_a_node))),
-        ProvisionStep("remove the web entry", _ENTRY_GONE + rest),
-    )
-    return HostPlan(wanted.name, (), steps)
+def _plan_parts(stage: UninstallStage, wanted: DesiredHost, found: Collection[str]) -> list[ProvisionStep]:
+    plans = (part.plan_uninstall.get(stage) for part in reversed(load_host_hooks()))
+    return [step for plan in plans if plan for step in plan(wanted, found)]
 
 
-def plan_app_removal(wanted: DesiredHost) -> HostPlan:
-    """Plan to remove the application's units and secrets, and the proxy that came with it.
-
-    The releases and the application's own files stay.  The link to the current release and the
-    record go, or a machine that returns months later would start with outdated code.
-    """
-    proxy = () if wanted.has_proxy else (PROXY_SOCKET, PROXY)
-    files = " ".join((app_paths.CURRENT, app_paths.RECORD, *(f"{UNITS}/{name}" for name in (SLICE, *proxy))))
-    own = f"{PROXY_HOME} " if proxy else ""
-    # The directory goes last: it tells a repeated run that something is left.
-    rest = f"rm -f {files} && systemctl daemon-reload && rm -rf {own}{app_paths.DIRECTORY}"
-    stop = [ProvisionStep("stop the proxy", stop_units_command(proxy))] if proxy else []
-    return HostPlan(wanted.name, (), (_STOP_APP, *stop, ProvisionStep("remove the application", rest)))
+def runner_paths_to_delete(runner: str) -> tuple[str, ...]:
+    """The paths to delete with a runner's socket unit.  Stopping that ends a running fault."""
+    return f"{UNITS}/{runner}@.service", f"/var/lib/{runner}"
 
 
 def _order_units_for_stop(units: tuple[str, ...]) -> tuple[str, ...]:
@@ -173,21 +119,6 @@ def _plan_firewall_removal(wanted: DesiredHost) -> list[ProvisionStep]:
         ProvisionStep("remove the firewall rules", f"{in_ufw}\n! {there} || {FIREWALL_OFF}"),
         ProvisionStep("remove the address of a node behind NAT", nat.REMOVAL),
     ]
-
-
-def remove_staging_command(data_dir: str, user: str) -> str:
-    """Return a shell command that removes a staging copy, with its unit, rules and system user.
-
-    A user that flightmode.toml has named is the operator's, and stays.
-    """
-    remove = 'rm -rf "$data.staging" "$data.staging.json" "$data.staging.lock"'
-    return f"""set -e
-systemctl stop {quote(STAGING.replace("@", "@*"))}
-{render_in_data_parent(data_dir, user, remove)}
-rm -f {UNITS}/{STAGING}
-! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}
-! getent passwd {STAGING_USER} >/dev/null || userdel {STAGING_USER}
-"""
 
 
 def stop_units_command(units: tuple[str, ...]) -> str:

@@ -2,8 +2,25 @@
 
 from flightmode.config import Config
 from flightmode.config.derived_values import list_access_settings
-from flightmode.parts.app.provision.plan import list_newer_settings
+from flightmode.model.entry import is_wildcard
 from flightmode.provision.host_facts import HostFacts
+
+_OLDER_KEYS = {"command", "health_path", "workers", "packages", "secrets_file", "database"}
+_OLDER_KEYS |= {"build", "migrate", "lock_timeout_s", "start_s", "stop_s"}
+"""The keys of [app] that a release without [app.staging] knows."""
+
+
+def _list_newer_settings(config: Config) -> list[str]:
+    """Return what a release without [app.staging] refuses, also if it has its default value.
+
+    With such a file, that release's agent would not start again.
+    """
+    keys = [f"app.{each}" for each in sorted(config.app.model_fields_set - _OLDER_KEYS)]
+    pools = (config.proxy, *config.proxy.databases.values(), *config.proxy.users.values())
+    if any(each.model_dump(exclude_unset=True).get("replay") == "strict" for each in pools):
+        keys.append('proxy.replay = "strict"')
+    has_wildcard = any(is_wildcard(each.strip()) for each in config.entry.domains)
+    return [*keys, "wildcard in entry.domains"] if has_wildcard else keys
 
 
 def list_unknown_settings(config: Config, facts: HostFacts, release: str) -> tuple[str, ...]:
@@ -21,7 +38,7 @@ def list_unknown_settings(config: Config, facts: HostFacts, release: str) -> tup
     guards = list_access_settings(config)
     if guards and facts.predates_access and facts.release == release:
         unfit += (f"runs a release that knows no {', '.join(guards)}: run `flightmode upgrade`",)
-    newer = list_newer_settings(config)
+    newer = _list_newer_settings(config)
     if newer and facts.app.predates_staging_site and facts.release == release != "":
         unfit += (f"runs a release that knows no {', '.join(newer)}: run `flightmode upgrade`",)
     return unfit

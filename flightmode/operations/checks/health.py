@@ -125,7 +125,7 @@ async def wait_for_entries(here: ClusterDir, hosts: Sequence[DesiredHost], wait_
         told = []
         async with connect_to_hosts(here, hosts) as remotes:
             for each in hosts:
-                answer = await remotes[each.name].run(render_entry_check(), within_s=_ASK_WITHIN_S)
+                answer = await remotes[each.name].run(render_entry_check(here.config, each), within_s=_ASK_WITHIN_S)
                 told += [f"{each.name}: {words}" for words in parse_service_problems(answer.out)]
         return tuple(told)
 

@@ -12,9 +12,9 @@ from flightmode.config.machines import app_machines, cache_client_machines
 from flightmode.errors import NoEntry, RequestWrong
 from flightmode.model import cache, nginx
 from flightmode.model.app_paths import STAGING
+from flightmode.model.entry_settings import CONTROLLER, HAPROXY
 from flightmode.model.member import NodeKind
 from flightmode.operations.logs import postgres_file
-from flightmode.parts.entry.provision.units import CONTROLLER, HAPROXY
 from flightmode.provision.desired_state import AGENT, ETCD, FENCE, PROXY, STEWARD
 from flightmode.remote.system_python import module_source_argv
 

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
 from flightmode.config.app import Application
@@ -24,7 +24,7 @@ from flightmode.provision.forbidden_config_edits import ANOTHER_S, trusts_only_f
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import FlightmodeRelease
-from flightmode.provision.uninstall import KEPT, plan_entry_removal, plan_uninstall
+from flightmode.provision.uninstall import KEPT, plan_uninstall
 from flightmode.remote.port import RemoteHost
 
 _AUTHORITY_THERE: Final = f"cat {AUTHORITY} 2>/dev/null || true"
@@ -83,11 +83,7 @@ async def destroy_cluster(
 
 async def plan_host_removal(host: DesiredHost, remote: RemoteHost) -> HostPlan:
     """Plan the removal, also of an entry or application that flightmode.toml no longer names."""
-    there = (await remote.run(_PARTS_THERE)).out.split()
-    plan = plan_uninstall(host, had_app=ROOT in there)
-    if host.has_entry or DIRECTORY not in there:
-        return plan
-    return replace(plan, steps=(*plan_entry_removal(host).steps, *plan.steps))
+    return plan_uninstall(host, (await remote.run(_PARTS_THERE)).out.split())
 
 
 async def _check_hosts_trust_our_ca(

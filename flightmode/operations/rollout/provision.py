@@ -11,6 +11,7 @@ from types import MappingProxyType
 from typing import Any
 
 from flightmode.errors import BundleMissing, shell_quote
+from flightmode.model.entry_settings import HAPROXY
 from flightmode.model.member import NodeKind
 from flightmode.model.plural import format_count
 from flightmode.model.processes import FENCE
@@ -41,7 +42,6 @@ from flightmode.operations.rollout.restarts import install_on_standbys_first, re
 from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
 from flightmode.parts.app.operations.settings_update import AppUpdate
 from flightmode.parts.entry.operations.remove_entries import remove_entries
-from flightmode.parts.entry.provision.units import HAPROXY
 from flightmode.provision.apply import Say, plan_all_hosts, run_plans
 from flightmode.provision.desired_state import FENCE as FENCE_UNIT
 from flightmode.provision.desired_state import DesiredFile, DesiredHost, Ownership

@@ -13,13 +13,15 @@ from flightmode.config import Config, parse_config
 from flightmode.config.edit import replace_node
 from flightmode.config.schema import NodeSettings
 from flightmode.model.member import NodeKind
+from flightmode.parts.app.provision.removal import plan_app_removal
+from flightmode.parts.entry.provision.plan import plan_entry_removal
 from flightmode.provision.desired_state import ETC, DesiredFile, DesiredHost, HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_facts import DebianCluster, HostFacts, UnitState
 from flightmode.provision.plan import HostPlan, ProvisionStep, plan_host_steps, summarize_plans
 from flightmode.provision.rollout.etcd_members import build_join_drop_in
 from flightmode.provision.rollout.host_order import order_nodes, split_off_restarts
-from flightmode.provision.uninstall import plan_app_removal, plan_entry_removal, plan_uninstall
+from flightmode.provision.uninstall import plan_uninstall
 from flightmode.store.etcd_members import EtcdMember
 from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, TEXT, done
 

@@ -9,19 +9,18 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.model import app_paths
+from flightmode.model.part_facts import AppFacts, EntryHostFacts, PortHolder
 from flightmode.parts.app.provision import commands
 from flightmode.parts.app.provision import facts as app_facts
-from flightmode.parts.app.provision.facts import AppFacts
 from flightmode.parts.app.provision.plan import list_app_units
 from flightmode.parts.app.provision.units import RUN_SCRIPT, render_sandbox
-from flightmode.parts.entry.provision.host_facts import EntryHostFacts, PortHolder
+from flightmode.parts.entry.provision.plan import plan_entry_removal
 from flightmode.provision import host_facts
 from flightmode.provision.desired_state import PROXY, UNITS, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_facts import HostFacts
 from flightmode.provision.plan import TAKEOVER, HostPlan, plan_host_steps
 from flightmode.provision.step import AppWork
-from flightmode.provision.uninstall import plan_entry_removal
 from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, TEXT, done
 
 PLAIN = f'{TEXT}[entry]\nmachines = ["ams", "web"]\n[app]\ncommand = "serve"\n'

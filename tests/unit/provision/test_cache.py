@@ -10,6 +10,7 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.errors import ConfigInvalid
 from flightmode.model.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER, STATE_DIR, USER
+from flightmode.model.part_facts import CacheFacts, PortHolder
 from flightmode.operations.credentials.certificates import issue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
@@ -21,8 +22,6 @@ from flightmode.parts.app.provision.environment import (
 from flightmode.parts.cache.provision import facts as cache_facts
 from flightmode.parts.cache.provision import units as cache_units
 from flightmode.parts.cache.provision.credentials import account_password, cache_tls_dir
-from flightmode.parts.cache.provision.facts import CacheFacts
-from flightmode.parts.entry.provision.host_facts import PortHolder
 from flightmode.pki import write_private
 from flightmode.pki.certificate_checks import is_signed_by_cluster_ca
 from flightmode.provision import service_check

@@ -8,10 +8,9 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.model.entry_settings import DIRECTORY, EntrySettings
+from flightmode.model.entry_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, EntrySettings
+from flightmode.model.part_facts import EntryHostFacts, PortHolder
 from flightmode.parts.entry.provision import host_facts
-from flightmode.parts.entry.provision.host_facts import EntryHostFacts, PortHolder
-from flightmode.parts.entry.provision.units import CONTROLLER, HAPROXY, RULES
 from flightmode.provision import process_releases, service_check, ufw_and_firewalld
 from flightmode.provision.desired_state import AGENT, PROXY, PROXY_SOCKET, STEWARD, UNITS, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host

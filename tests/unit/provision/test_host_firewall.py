@@ -10,6 +10,7 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.errors import RequestUnfinished
 from flightmode.operations.checks.firewall_hints import add_firewall_hints
+from flightmode.parts.entry.provision.plan import plan_entry_removal
 from flightmode.provision import host_facts
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.ufw_and_firewalld import (
@@ -20,7 +21,7 @@ from flightmode.provision.ufw_and_firewalld import (
     plan_ufw_rules,
     render_firewall_probe,
 )
-from flightmode.provision.uninstall import plan_entry_removal, plan_uninstall
+from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.provision.golden import ENTRY
 from tests.unit.provision.test_plan import BARE, TEXT, done, planned, want
 

@@ -11,7 +11,7 @@ from flightmode.model.staging_site import SECRET, digest_password
 from flightmode.parts.app.operations.staging_install import render_cache_command
 from flightmode.parts.app.provision import facts as app_facts
 from flightmode.parts.app.provision import staging_site_units
-from flightmode.parts.app.provision.staging_site_plan import REMOVE_SITE
+from flightmode.parts.app.provision.removal import REMOVE_SITE
 from flightmode.parts.app.provision.units import render_app_units
 from flightmode.parts.staging.provision.site_password import describe_staging_site
 from flightmode.provision.desired_state import UNITS

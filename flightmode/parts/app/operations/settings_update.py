@@ -22,12 +22,12 @@ from flightmode.parts.app.operations.catch_up import catch_up_machines
 from flightmode.parts.app.operations.restart import restart_drained
 from flightmode.parts.app.provision import commands
 from flightmode.parts.app.provision.commands import BEFORE, NEXT
+from flightmode.parts.app.provision.removal import plan_app_removal
 from flightmode.provision.apply import run_plans
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import AppWork
-from flightmode.provision.uninstall import plan_app_removal
 
 _RESTART = ProvisionStep("restart the application", commands.RESTART, lasts=True)
 _END = ProvisionStep("forget the application's previous settings", commands.END)

@@ -1,11 +1,12 @@
 """Adds the application to the desired state of its machines.  Pure."""
 
 from dataclasses import replace
+from pathlib import Path
 
 from flightmode.config import Config
 from flightmode.config.machines import app_machines
 from flightmode.model import app_paths
-from flightmode.parts.app.provision.environment import render_environment_file
+from flightmode.parts.app.provision.environment import build_app_environment, render_environment_file
 from flightmode.parts.app.provision.units import RUN_SCRIPT, SLICE, render_app_units, render_slice_unit
 from flightmode.provision.desired_state import (
     PROXY,
@@ -19,6 +20,13 @@ from flightmode.provision.desired_state import (
 )
 
 _ROOT_S = Ownership(0o755, "root:root")
+
+
+def add_environment(config: Config, home: Path, machine: str, bundle: HostBundle) -> HostBundle:
+    """Add the application's variables.  Only its machines get them."""
+    return (
+        replace(bundle, environment=build_app_environment(config, home)) if machine in app_machines(config) else bundle
+    )
 
 
 def add_app(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredHost:

@@ -1,10 +1,9 @@
 """The state of a host's application: a read-only script, and the parser of its output.  Pure."""
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import Final
 
 from flightmode.model import app_paths
+from flightmode.model.part_facts import AppFacts
 from flightmode.model.processes import CURRENT
 from flightmode.parts.app.provision.commands import BEFORE, INSTALLED
 
@@ -21,29 +20,6 @@ for name in $({INSTALLED}); do
     ! systemctl is-enabled --quiet "$name" 2>/dev/null || echo "app enabled $name"
 done"""
 """Every host is asked, because flightmode.toml may no longer name its application or a worker."""
-
-
-@dataclass(frozen=True, slots=True)
-class AppFacts:
-    """What a host has of the application."""
-
-    is_installed: bool = False
-    has_release: bool = False
-    is_unfinished: bool = False
-    """Whether a change of its settings was interrupted."""
-    flightmode_predates: bool = False
-    """Whether the installed Flightmode knows no [app]."""
-    has_staging_site: bool = False
-    predates_staging_site: bool = False
-    """Whether the installed Flightmode knows no [app.staging], and none of the keys as new."""
-    units: Mapping[str, str] = field(default_factory=dict)
-    """The state of each installed unit, like `active`."""
-    enabled: frozenset[str] = frozenset()
-
-    @property
-    def is_live(self) -> bool:
-        """Whether it may serve customers, now or after a boot."""
-        return self.has_release and app_paths.WEB_UNIT in self.units
 
 
 def parse_app_facts(answer: str) -> AppFacts:

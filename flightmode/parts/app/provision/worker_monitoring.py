@@ -25,7 +25,6 @@ _SCAN_UNIT: Final = "flightmode-files.service"
 _SCAN_PROGRAM: Final = f"{app_paths.DIRECTORY}/scan-home"
 _DROP_INS: Final = f"{UNITS}/{app_paths.worker_unit('')}.d"
 """systemd applies these to every unit whose name begins with `flightmode-worker-`."""
-AT_BOOT: Final = "/etc/tmpfiles.d/flightmode-leases.conf"
 
 _TIMER: Final = """[Unit]
 Description=Flightmode: looks for files that only this machine has, every ten minutes
@@ -41,7 +40,7 @@ WantedBy=timers.target
 
 REMOVAL: Final = f"""set -e
 [ ! -e {UNITS}/{SCAN_TIMER} ] || systemctl disable --quiet --now {SCAN_TIMER}
-rm -rf {UNITS}/{SCAN_TIMER} {UNITS}/{_SCAN_UNIT} {_DROP_INS} {AT_BOOT}
+rm -rf {UNITS}/{SCAN_TIMER} {UNITS}/{_SCAN_UNIT} {_DROP_INS} {app_report.LEASES_AT_BOOT}
 rm -rf {app_report.LEASES} /run/{app_report.RUNTIME} /run/{app_report.SCAN_RUNTIME}
 """
 """A command that removes all of it, after the workers have stopped."""
@@ -79,7 +78,9 @@ def add_worker_watch(config: Config, host: DesiredHost, _: HostBundle) -> Desire
         DesiredFile(f"{_DROP_INS}/exits.conf", render_exit_hooks(STOP_LINE).encode(), PUBLIC),
         DesiredFile(_SCAN_PROGRAM, inspect.getsource(home_scan).encode(), PUBLIC),
         DesiredFile(f"{UNITS}/{_SCAN_UNIT}", _render_scan_unit(config).encode(), PUBLIC),
-        DesiredFile(AT_BOOT, f"d {app_report.LEASES} 0755 {proxy_user} {proxy_user}\n".encode(), PUBLIC),
+        DesiredFile(
+            app_report.LEASES_AT_BOOT, f"d {app_report.LEASES} 0755 {proxy_user} {proxy_user}\n".encode(), PUBLIC
+        ),
         *unit_files({SCAN_TIMER: _TIMER}),
     )
     leases = Ownership(0o755, f"{proxy_user}:{proxy_user}")

@@ -14,6 +14,7 @@ from flightmode.model.member import NodeKind
 from flightmode.pki import CertificateAuthority, app_certificates, create_missing_secrets, read_secret, write_public
 from flightmode.pki.passwords import BOTH
 from flightmode.pki.private_files import APPS, read_private_text
+from flightmode.provision.desired_state import HostBundle
 
 COMMON_NAME: Final = "flightmode/cache"
 """No machine or person can have a name with a slash, so the nodes' API knows no such caller."""
@@ -74,6 +75,12 @@ def _issue_certificate(home: Path, machine: str) -> None:
     leaf = apps.issue_peer(COMMON_NAME, (PEER_NAME,))
     replace(leaf, authority=cluster.trusted_ca_pem).save(cache_tls_dir(home, machine), "client")
     write_public(cache_tls_dir(home, machine) / APPS, apps.trusted_ca_pem)
+
+
+def add_cache_credentials(config: Config, home: Path, machine: str, bundle: HostBundle) -> HostBundle:
+    """Add the credentials of the machine's cache, and those of a node's steward."""
+    secrets = cache_secrets(config, home, config.nodes[machine].kind) if machine in config.nodes else {}
+    return replace(bundle, files={**bundle.files, **secrets}, cache=read_cache_credentials(config, home, machine))
 
 
 def read_cache_credentials(config: Config, home: Path, machine: str) -> dict[str, bytes]:

@@ -1,32 +1,12 @@
 """The state of a host's cache: a read-only script, and the parser of its output.  Pure."""
 
-from dataclasses import dataclass
-
 from flightmode.model import cache
 from flightmode.model.cache import DIRECTORY, STATE_DIR
+from flightmode.model.part_facts import CacheFacts, PortHolder
 from flightmode.model.processes import CURRENT
 from flightmode.parts.cache.provision.units import TABLE
-from flightmode.parts.entry.provision.host_facts import PortHolder, port_holders_script
+from flightmode.parts.entry.provision.host_facts import port_holders_script
 from flightmode.provision.desired_state import UNITS, DesiredHost
-
-
-@dataclass(frozen=True, slots=True)
-class CacheFacts:
-    """What a host has of the cache, and what is in its way."""
-
-    is_installed: bool = False
-    units: tuple[str, ...] = ()
-    program: str = ""
-    """`redis` or `valkey`, if a node runs one."""
-    peers: tuple[str, ...] = ()
-    """The addresses of the replicas and Sentinels that its Sentinel knows."""
-    lacks_rules: bool = False
-    release_predates: bool = False
-    """Whether the installed release knows no [cache]."""
-    lacks_eviction: bool = False
-    """Whether the installed release would leave a full cache as it is."""
-    memory_mb: int | None = None
-    holders: tuple[PortHolder, ...] = ()
 
 
 def render_facts_script(wanted: DesiredHost) -> str:

@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterator
 from dataclasses import replace
+from shlex import quote
 from typing import Final
 
 from flightmode.config import Config
@@ -12,6 +13,7 @@ from flightmode.parts.cache.provision.conf import NO_EVICTION
 from flightmode.parts.cache.provision.units import LOAD_RULES, RELOAD_PROXY, RELOAD_SERVER, RULES, TABLE, daemon_command
 from flightmode.provision.desired_state import UNITS, DesiredHost
 from flightmode.provision.host_facts import HostFacts
+from flightmode.provision.service_check import KNOCK, PYTHON
 from flightmode.provision.step import ProvisionStep
 
 RULES_GONE: Final = f"! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}"
@@ -71,7 +73,10 @@ def keep_server_eviction(config: Config, wanted: DesiredHost, facts: HostFacts, 
 def list_units_to_mask(config: Config, wanted: DesiredHost, facts: HostFacts) -> list[str]:
     """Return Debian's units of the packages that we bring.  An installed one is the user's."""
     ours = {SENTINEL: f"{config.cache.server}-server", PROXY: "haproxy"}
-    new = (name for unit, name in ours.items() if unit in wanted.units)
+    new = [name for unit, name in ours.items() if unit in wanted.units]
+    # The staging site has a server of its own.
+    if wanted.has_staging_site and config.cache.memory_mb is not None:
+        new.append(ours[SENTINEL])
     return [f"{name}.service" for name in new if name not in facts.packages]
 
 
@@ -119,3 +124,22 @@ def plan_removal(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
     commands += [RULES_GONE, f"rm -rf {DIRECTORY}"] if is_over else []
     title = "remove the cache, and keep its data" if is_over else f"remove {', '.join(gone)}"
     return [ProvisionStep(title, "\n".join(("set -e", *commands)))] if commands else []
+
+
+def plan_rules_removal(wanted: DesiredHost, _found: Collection[str]) -> list[ProvisionStep]:
+    """Remove the firewall rules in an uninstall, after everything has stopped."""
+    return [ProvisionStep("remove the cache's firewall rules", RULES_GONE)] if wanted.cache_ports else []
+
+
+def check_services(config: Config, wanted: DesiredHost) -> Iterator[str]:
+    """Yield the commands that ask the host's Sentinel, and its local address."""
+    if SENTINEL in wanted.units:
+        yield (
+            f'said=$({daemon_command("check")} 2>&1) || echo "its cache does not serve: $(echo "$said" | tail -n 1)"'
+        )
+    if PROXY in wanted.units:
+        knock = KNOCK.format(host="127.0.0.1", port=config.cache.port, hello=b"PING\r\n")
+        yield (
+            f"timeout 10 {PYTHON} -c {quote(knock)} >/dev/null 2>&1 || "
+            'echo "its CACHE_URL reaches no server: flightmode explain FM780"'
+        )

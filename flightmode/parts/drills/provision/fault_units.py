@@ -11,10 +11,10 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.model import entry_settings
 from flightmode.model.drill_fault import ENTRY_RUNNER, LONGEST_S, NODE_RUNNER, DrillFaultKind, fault_runner_socket
+from flightmode.model.entry_settings import CONTROLLER, HAPROXY
 from flightmode.model.node_users import NODE_GROUP
 from flightmode.model.processes import CURRENT
 from flightmode.parts.drills.fault.nftables_rules import REMOVE, render_isolation_rules
-from flightmode.parts.entry.provision.units import CONTROLLER, HAPROXY
 from flightmode.provision.desired_state import (
     AGENT,
     ETC,
@@ -65,11 +65,6 @@ def add_fault_runners(config: Config, host: DesiredHost, _: HostBundle) -> Desir
         units = (*host.units[:at], socket, *host.units[at:])
         host = replace(host, files=(*host.files, *files), units=units)
     return host
-
-
-def runner_paths_to_delete(runner: str) -> tuple[str, ...]:
-    """The paths to delete with a runner's socket unit.  Stopping that ends a running fault."""
-    return f"{UNITS}/{runner}@.service", f"/var/lib/{runner}"
 
 
 def _runners_for_host(host: DesiredHost) -> list[_Runner]:

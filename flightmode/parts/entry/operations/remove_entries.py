@@ -9,20 +9,19 @@ from typing import Final
 from flightmode.config.entry_site import site_of
 from flightmode.errors import EntryUnfinished, NoEntry, RecordUnreadable, shell_quote
 from flightmode.model.entry import EntrySite, concrete_host_name
-from flightmode.model.entry_settings import DIRECTORY, SETTINGS, EntrySettings
+from flightmode.model.entry_settings import DIRECTORY, HAPROXY, SETTINGS, EntrySettings
 from flightmode.operations.clients.requests import operator_client
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
 from flightmode.parts.entry.operations.node_requests import fetch_overview, wait_for_rule
 from flightmode.parts.entry.provision.operator_files import entry_tls_dir
-from flightmode.parts.entry.provision.units import HAPROXY
+from flightmode.parts.entry.provision.plan import plan_entry_removal
 from flightmode.parts.entry.rules.entry_removal import list_removal_waits
 from flightmode.parts.entry.rules.overview import client_cache_time_s
 from flightmode.provision.apply import run_plans
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.release.wheels import NOTHING_NEW
-from flightmode.provision.uninstall import plan_entry_removal
 from flightmode.remote.port import RemoteHost
 from flightmode.store import codec
 

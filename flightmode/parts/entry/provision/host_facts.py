@@ -1,41 +1,13 @@
 """The state of a host's web entry: a read-only script, and the parser of its output.  Pure."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 
 from flightmode.model import nginx
-from flightmode.model.entry_settings import DIRECTORY
+from flightmode.model.entry_settings import DIRECTORY, HAPROXY
+from flightmode.model.part_facts import EntryHostFacts, PortHolder
 from flightmode.model.processes import CURRENT
-from flightmode.parts.entry.provision.units import DEBIAN_HAPROXY, HAPROXY, TABLE
+from flightmode.parts.entry.provision.units import DEBIAN_HAPROXY, TABLE
 from flightmode.provision.desired_state import UNITS, DesiredHost
-
-
-@dataclass(frozen=True, slots=True)
-class PortHolder:
-    """A process that listens on a port."""
-
-    port: int
-    unit: str
-    program: str
-
-
-@dataclass(frozen=True, slots=True)
-class EntryHostFacts:
-    """What a host has of an entry, and what is in its way."""
-
-    is_installed: bool = False
-    """Whether any part of an entry is there."""
-    lacks_rules: bool = False
-    """Whether the rules for the peer port are not loaded."""
-    release_predates: bool = False
-    """Whether the installed release knows no [entry]."""
-    debian_unit: str = ""
-    """`masked`, `used` if it runs or starts at boot, or empty."""
-    holders: tuple[PortHolder, ...] = ()
-    has_foreign_nginx: bool = False
-    """Whether an nginx runs under Debian's unit name, or has its path and no package."""
-    callers: tuple[str, ...] = ()
-    """The other machines that use the application's port, as long as it is open."""
 
 
 def build_facts_script(wanted: DesiredHost) -> str:

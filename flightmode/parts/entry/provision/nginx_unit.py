@@ -5,12 +5,12 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.model import app_paths, entry_settings, nginx
-from flightmode.parts.entry.provision.units import HAPROXY, RUN_DIR
+from flightmode.model.entry_settings import HAPROXY
+from flightmode.parts.entry.provision.units import RUN_DIR
 from flightmode.parts.entry.rules.nginx_config import render_nginx_config
 from flightmode.provision.desired_state import ETC, PUBLIC, DesiredFile, DesiredHost, HostBundle, unit_files
 from flightmode.provision.systemd_units import render_sandbox_options
 
-PACKAGE: Final = "nginx"
 CONFIG: Final = f"{ETC}/nginx.conf"
 
 
@@ -22,7 +22,7 @@ def add_nginx(_config: Config, host: DesiredHost, _bundle: HostBundle) -> Desire
     at = host.units.index(HAPROXY)
     return replace(
         host,
-        packages=(*host.packages, PACKAGE),
+        packages=(*host.packages, nginx.PACKAGE),
         files=(
             *host.files,
             DesiredFile(CONFIG, text.encode(), PUBLIC, (nginx.UNIT,)),

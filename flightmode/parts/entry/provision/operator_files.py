@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -26,6 +27,7 @@ from flightmode.pki.entry_certificates import issue_entry_certificate
 from flightmode.pki.private_files import check_private, make_private_directory, write_private
 from flightmode.pki.site_certificate import validate_and_order_pem
 from flightmode.pki.site_trust import certificate_to_pin, find_distrust_reason, merge_pins
+from flightmode.provision.desired_state import HostBundle
 
 _ROOTS: Final = f"secrets/{CA_SECRET}"
 _PINS: Final = "site-certificates.pem"
@@ -45,6 +47,12 @@ def issue_entry_certificates(config: Config, home: Path) -> None:
 def _issue_certificate(home: Path, machine: str) -> None:
     apps, cluster = (app_certificates.load_or_create_apps_ca(home), CertificateAuthority.load(home / "ca"))
     issue_entry_certificate(apps, cluster, machine, entry_tls_dir(home, machine))
+
+
+def add_entry_files(config: Config, home: Path, machine: str, bundle: HostBundle) -> HostBundle:
+    """Add the files of the machine's entry, and a node's secrets for the entries."""
+    secrets = collect_node_secrets(config, home, config.nodes[machine].kind) if machine in config.nodes else {}
+    return replace(bundle, files={**bundle.files, **secrets}, entry=collect_entry_files(config, home, machine))
 
 
 def collect_entry_files(config: Config, home: Path, machine: str) -> dict[str, bytes]:

@@ -1,24 +1,21 @@
 """Renders the units and the firewall rules of a web entry.  Pure."""
 
-from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_network
 from typing import Final
 
 from flightmode.config import Config
+from flightmode.config.entry_site import list_own_proxies
 from flightmode.model.drill_fault import ENTRY_RUNNER, SOCKET_VARIABLE, fault_runner_socket
 from flightmode.model.entry import EntrySite
-from flightmode.model.entry_settings import DIRECTORY, USER
+from flightmode.model.entry_settings import DIRECTORY, HAPROXY, RULES, USER
 from flightmode.model.floating_address import FloatingSettings
 from flightmode.model.processes import CURRENT
 from flightmode.parts.entry.provision.floating_address import controller_unit_lines, haproxy_unit_lines
 from flightmode.provision.nftables import render_allow_rules
 from flightmode.provision.systemd_units import quote_argument, render_sandbox_options
 
-HAPROXY: Final = "flightmode-haproxy.service"
-CONTROLLER: Final = "flightmode-entry.service"
 DEBIAN_HAPROXY: Final = "haproxy.service"
 STATE_DIR: Final = f"/var/lib/{USER}"
 RUN_DIR: Final = f"/run/{USER}"
-RULES: Final = "/etc/flightmode/entry.nft"
 TABLE: Final = "inet flightmode_entry"
 SOFT_STOP_S: Final = 30
 """How long a stopping HAProxy serves the requests under way.  It refuses new connections."""
@@ -97,20 +94,6 @@ CapabilityBoundingSet=
 [Install]
 WantedBy=multi-user.target
 """
-
-
-def list_own_proxies(config: Config) -> list[IPv4Network | IPv6Network]:
-    """Return the trusted proxies that may reach the application's port, like a load balancer.
-
-    A public network is a CDN's, through which anybody can connect.
-    """
-    networks = (ip_network(each, strict=False) for each in config.entry.trusted_proxies)
-    own = [each for each in networks if each.num_addresses == 1 or not each.is_global]
-    # nftables refuses a set whose networks overlap.
-    return [
-        *collapse_addresses(each for each in own if isinstance(each, IPv4Network)),
-        *collapse_addresses(each for each in own if isinstance(each, IPv6Network)),
-    ]
 
 
 def render_firewall_rules(config: Config, site: EntrySite) -> str:

@@ -1,5 +1,6 @@
 """Adds the runner of [jobs] to the application's machines, and removes it again.  Pure."""
 
+from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
@@ -7,10 +8,13 @@ from flightmode.config import Config
 from flightmode.config.derived_values import jobs_of
 from flightmode.config.machines import app_machines
 from flightmode.model import app_paths
+from flightmode.model.app_paths import JOB_SETTINGS
 from flightmode.model.jobs import GRACE_S, JobRunnerSettings
 from flightmode.model.processes import CURRENT
 from flightmode.parts.app.provision.units import render_sandbox
 from flightmode.provision.desired_state import PROXY, UNITS, DesiredFile, DesiredHost, HostBundle, Ownership, unit_files
+from flightmode.provision.host_facts import HostFacts
+from flightmode.provision.step import ProvisionStep
 from flightmode.provision.systemd_units import quote_argument
 from flightmode.store import codec
 
@@ -18,7 +22,6 @@ RUNNER: Final = "flightmode-jobs.service"
 SOCKET_UNIT: Final = "flightmode-job.socket"
 SUPERVISOR: Final = "flightmode-job@.service"
 SOCKET: Final = "/run/flightmode-job.sock"
-SETTINGS: Final = f"{app_paths.DIRECTORY}/jobs.json"
 
 _PROGRAM: Final = f'exec "$(readlink {CURRENT})/bin/python3" -I -m flightmode.daemon.jobs'
 """It names the release itself: through the link, a process could import from a later release."""
@@ -48,7 +51,7 @@ StartLimitIntervalSec=0
 
 [Service]
 Type=simple
-ExecStart=/bin/sh -c {quote_argument(f"{_PROGRAM} {SETTINGS}")}
+ExecStart=/bin/sh -c {quote_argument(f"{_PROGRAM} {JOB_SETTINGS}")}
 Restart=always
 RestartSec=1
 SyslogIdentifier=flightmode-jobs
@@ -69,7 +72,7 @@ After=network.target {PROXY}
 CollectMode=inactive-or-failed
 
 [Service]
-ExecStart=/bin/sh -c {quote_argument(f"{_PROGRAM} {SETTINGS} --supervise")}
+ExecStart=/bin/sh -c {quote_argument(f"{_PROGRAM} {JOB_SETTINGS} --supervise")}
 StandardInput=socket
 StandardOutput=journal
 StandardError=journal
@@ -88,10 +91,22 @@ def add_job_runner(config: Config, host: DesiredHost, _: HostBundle) -> DesiredH
     )
     units = {SOCKET_UNIT: _SOCKET_UNIT, RUNNER: _render_runner_unit(config)}
     files = (
-        DesiredFile(SETTINGS, codec.dump(settings), Ownership(0o640, f"root:{app_paths.USER}"), (RUNNER,)),
+        DesiredFile(JOB_SETTINGS, codec.dump(settings), Ownership(0o640, f"root:{app_paths.USER}"), (RUNNER,)),
         *unit_files({**units, SUPERVISOR: _render_supervisor_unit(config)}),
     )
     return replace(host, files=(*host.files, *files), units=(*host.units, *units))
+
+
+def plan_removal(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
+    """A run that is going on may end by itself, unless the application leaves too."""
+    if JOB_SETTINGS not in facts.held or RUNNER in wanted.units:
+        return []
+    return [ProvisionStep("remove the runner of the jobs", removal_command(ends_runs=not wanted.app_files))]
+
+
+def plan_stop(wanted: DesiredHost, _found: Collection[str]) -> list[ProvisionStep]:
+    """End all runs, for an uninstall."""
+    return [ProvisionStep("stop the jobs", removal_command(ends_runs=True))] if RUNNER in wanted.units else []
 
 
 def removal_command(*, ends_runs: bool) -> str:
@@ -103,5 +118,5 @@ for unit in {RUNNER} {SOCKET_UNIT}; do
 done
 {runs}rm -f {UNITS}/{RUNNER} {UNITS}/{SOCKET_UNIT} {UNITS}/{SUPERVISOR}
 systemctl daemon-reload
-rm -f {SETTINGS}
+rm -f {JOB_SETTINGS}
 """

@@ -18,6 +18,7 @@ from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon.alert_duties import build_alert_duties
 from flightmode.daemon.steward import build_duties
 from flightmode.errors import ConfigInvalid
+from flightmode.model.app_paths import JOB_SETTINGS
 from flightmode.model.jobs import (
     JobHistory,
     JobRun,
@@ -99,7 +100,7 @@ def test_only_the_application_s_machines_get_a_runner_and_no_run_restarts_with_i
 def test_the_runner_leaves_with_the_last_job(text: str, ends_runs: list[bool]) -> None:
     steps = planned("web", done(want("web", CONFIG)), parse_config(text)).steps
     assert ["job@*" in x.command for x in steps if "runner of the jobs" in x.title] == ends_runs
-    assert units.SETTINGS in render_facts_script(want("web", parse_config(text)))
+    assert JOB_SETTINGS in render_facts_script(want("web", parse_config(text)))
 
 
 def test_a_copy_of_production_runs_jobs_only_on_request(

@@ -1,0 +1,28 @@
+"""What `provision` does for the application and its staging site."""
+
+from dataclasses import replace
+
+from flightmode.parts.app.provision import plan, removal
+from flightmode.parts.app.provision.desired_state import add_app, add_environment
+from flightmode.parts.app.provision.facts import SCRIPT, parse_app_facts
+from flightmode.parts.app.provision.firewall import add_app_firewall
+from flightmode.parts.app.provision.staging_site_state import add_staging_site
+from flightmode.parts.app.provision.worker_monitoring import add_worker_watch
+from flightmode.provision.hooks import HostHooks, StateStage, UninstallStage
+
+HOOKS = HostHooks(
+    level=3,
+    add_to_bundle=add_environment,
+    add_to_state={
+        StateStage.WEB: (add_app, add_worker_watch),
+        StateStage.SERVICES: (add_staging_site,),
+        StateStage.LAST: (add_app_firewall,),
+    },
+    render_facts=lambda _host: SCRIPT,
+    parse_facts=lambda facts, answer: replace(facts, app=parse_app_facts(answer)),
+    adapt_state=plan.merge_idle_app_files,
+    plan_removal=removal.plan_site_removal,
+    plan_after_start=plan.plan_app_steps,
+    finish_plan=lambda made, host, facts: replace(made, app=plan.find_remaining_work(host, facts)),
+    plan_uninstall={UninstallStage.BEFORE_STOP: removal.plan_full_removal},
+)

@@ -1,0 +1,65 @@
+"""Adds the web entry to a host's desired state.  Pure."""
+
+from dataclasses import replace
+
+from flightmode.config import Config
+from flightmode.config.derived_values import api_url
+from flightmode.config.entry_site import entry_machines, site_of
+from flightmode.model import entry_settings
+from flightmode.model.entry_settings import CONTROLLER, HAPROXY, RULES
+from flightmode.model.member import NodeKind
+from flightmode.parts.entry.provision import units as entry_units
+from flightmode.parts.entry.provision import validation
+from flightmode.parts.entry.provision.floating_address import hook_packages
+from flightmode.provision.desired_state import (
+    PROXY,
+    PUBLIC,
+    DesiredFile,
+    DesiredHost,
+    HostBundle,
+    HostRole,
+    Ownership,
+    choose_ownership,
+    unit_files,
+)
+from flightmode.store import codec
+
+
+def add_web_entry(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredHost:
+    """Add the web entry.  Its files restart only the controller, which then reloads HAProxy."""
+    site = site_of(config)
+    if site is None or host.name not in entry_machines(config):
+        return host
+    user, home = entry_settings.USER, entry_settings.DIRECTORY
+    nodes = tuple(api_url(config, each) for each in config.nodes)
+    witnesses = (name for name, each in config.nodes.items() if each.kind is NodeKind.WITNESS)
+    plain = entry_settings.EntrySettings(host.name, site, nodes, staging=bundle.staging)
+    settings = codec.dump(replace(plain, witnesses=tuple(api_url(config, x) for x in witnesses)))
+    path = f"{home}/{entry_settings.SETTINGS}"
+    units = {
+        HAPROXY: entry_units.render_haproxy_unit(site.floating),
+        CONTROLLER: entry_units.render_controller_unit(site.floating),
+    }
+    rules, own = (entry_units.render_firewall_rules(config, site).encode(), Ownership(0o600, f"{user}:{user}"))
+    files = [
+        *unit_files(units),
+        DesiredFile(RULES, rules, PUBLIC, (CONTROLLER,), judge="nft -c -f -"),
+        DesiredFile(path, settings, own, (CONTROLLER,), validation.build_validation_command(path), together="entry"),
+        *(
+            DesiredFile(f"{home}/{name}", content, choose_ownership(name, own), (CONTROLLER,), together="entry")
+            for name, content in bundle.entry.items()
+        ),
+    ]
+    # Root writes into these directories, so the entry's user must not be able to change them.
+    closed = Ownership(0o750, f"root:{user}")
+    for_hook = hook_packages(site.floating)
+    ports = dict.fromkeys((site.http_port, site.https_port, site.peer_port), HAPROXY)
+    return replace(
+        host,
+        packages=tuple(dict.fromkeys((*host.packages, "haproxy", "nftables", *for_hook))),
+        directories={**host.directories, home: closed, f"{home}/tls": closed},
+        files=(*host.files, *files),
+        units=(*host.units, *units),
+        entry_ports=ports if host.role is HostRole.APP else {**ports, config.proxy.port: PROXY},
+        closed_port=site.port if config.app.command else 0,
+    )

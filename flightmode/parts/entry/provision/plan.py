@@ -1,0 +1,71 @@
+"""The web entry's own steps of `provision`: its masks, its check and its removal.  Pure."""
+
+from collections.abc import Collection
+
+from flightmode.config import Config
+from flightmode.model import nginx
+from flightmode.model.drill_fault import ENTRY_RUNNER
+from flightmode.model.entry_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, USER
+from flightmode.parts.entry.provision import nginx_unit
+from flightmode.parts.entry.provision.units import CONTROL, DEBIAN_HAPROXY, RUN_DIR, STATE_DIR, TABLE
+from flightmode.provision import ufw_and_firewalld
+from flightmode.provision.desired_state import PROXY, PROXY_SOCKET, UNITS, DesiredHost
+from flightmode.provision.host_facts import HostFacts
+from flightmode.provision.step import HostPlan, ProvisionStep
+from flightmode.provision.systemd_units import PROXY_HOME
+from flightmode.provision.uninstall import runner_paths_to_delete, stop_units_command
+
+# `--check` waits for 30 s, and only then says what is wrong.
+SERVICE_CHECK = f"""said=$(cd / && timeout 40 runuser -u {USER} -- {CONTROL} --check 2>&1) ||
+    echo "its HAProxy does not have the entry's settings:" $(echo "$said" | tail -n 3)
+nft list table {TABLE} >/dev/null 2>&1 || echo "the rules for the entry's peer port are not loaded"
+""".rstrip()
+_ENTRY_GONE = f"""set -e
+unit={UNITS}/{CONTROLLER}
+floating=$(sed -n 's/.*ip address replace \\(.*\\) dev lo$/\\1/p' "$unit" 2>/dev/null) || floating=
+[ -z "$floating" ] || [ -z "$(ip address show dev lo to "$floating")" ] ||
+    ip address del "$floating" dev lo
+! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}
+{ufw_and_firewalld.remove_ufw_rules_command(ufw_and_firewalld.OF_ENTRY)}
+rm -rf {RULES} {STATE_DIR} {RUN_DIR}
+rm -rf {nginx_unit.CONFIG} {nginx.BODIES_DIR}
+! getent passwd {USER} >/dev/null || userdel {USER}
+"""
+
+
+def list_units_to_mask(_config: Config, wanted: DesiredHost, facts: HostFacts) -> list[str]:
+    """Return Debian's units of the packages that we bring.  An HAProxy that is there already is the user's."""
+    if not wanted.has_entry:
+        return []
+    haproxy = [] if "haproxy" in facts.packages or facts.entry.debian_unit else [DEBIAN_HAPROXY]
+    return haproxy if nginx.PACKAGE in facts.packages else [*haproxy, nginx.DEBIAN_UNIT]
+
+
+def plan_entry_removal(wanted: DesiredHost) -> HostPlan:
+    """Plan to remove only the web entry, with its keys, and the proxy that came to a node with it.
+
+    HAProxy finishes the requests under way.  The package stays installed.
+    """
+    units = (f"{ENTRY_RUNNER}.socket", CONTROLLER, HAPROXY, nginx.UNIT)
+    of_a_node = () if wanted.has_proxy else (PROXY_SOCKET, PROXY)
+    files = " ".join(f"{UNITS}/{name}" for name in (*units, *of_a_node))
+    # The directory goes last: it tells a repeated run that something is left.
+    rest = f"rm -f {files}\nrm -rf {' '.join(runner_paths_to_delete(ENTRY_RUNNER))}\n"
+    rest += f"rm -rf {PROXY_HOME}\n" if of_a_node else ""
+    rest += f"systemctl daemon-reload\nrm -rf {DIRECTORY}\n"
+    stop = "stop the web entry" + (" and the proxy" if of_a_node else "")
+    steps = (
+        ProvisionStep(stop, stop_units_command((*units, *of_a_node))),
+        ProvisionStep("remove the web entry", _ENTRY_GONE + rest),
+    )
+    return HostPlan(wanted.name, (), steps)
+
+
+def plan_dropped_removal(wanted: DesiredHost, found: Collection[str]) -> tuple[ProvisionStep, ...]:
+    """In an uninstall, remove an entry that flightmode.toml no longer names."""
+    return plan_entry_removal(wanted).steps if DIRECTORY in found and not wanted.has_entry else ()
+
+
+def plan_stopped_removal(wanted: DesiredHost, _found: Collection[str]) -> list[ProvisionStep]:
+    """In an uninstall, remove the entry after everything has stopped."""
+    return [ProvisionStep("remove the web entry", _ENTRY_GONE)] if wanted.has_entry else []
