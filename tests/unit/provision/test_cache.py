@@ -11,6 +11,7 @@ from flightmode.config import parse_config
 from flightmode.errors import ConfigInvalid
 from flightmode.model.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER, STATE_DIR, USER
 from flightmode.model.part_facts import CacheFacts, PortHolder
+from flightmode.model.processes import CURRENT
 from flightmode.operations.credentials.certificates import issue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
@@ -224,6 +225,17 @@ def test_a_host_that_keeps_an_older_release_keeps_the_server_s_own_eviction() ->
         steps = plan_host_steps(parse_config(TEXT + TABLE), want("ams"), old, release, NOW_S).steps
         written = b"".join(file.content for step in steps for file in step.files)
         assert b"\nmaxmemory-policy %b\n" % policy in written
+
+
+def test_this_release_passes_for_no_older_one(tmp_path: Path) -> None:
+    """The facts script knows a release by the paths of its modules, so a module that moves must be followed."""
+    packages = tmp_path / "lib/python3.11/site-packages"
+    packages.mkdir(parents=True)
+    lines = (line for line in render_facts_script(want("ams")).splitlines() if "site-packages/flightmode" in line)
+    script = "\n".join(lines).replace(CURRENT, str(tmp_path))
+    assert "cache unevicted" in subprocess.check_output(["sh", "-c", script], text=True)
+    (packages / "flightmode").symlink_to(Path(cache_facts.__file__).parents[3])
+    assert subprocess.check_output(["sh", "-c", script], text=True) == ""
 
 
 def test_an_older_release_never_starts_with_the_settings_of_a_newer_one() -> None:

@@ -17,7 +17,9 @@ for unit in {" ".join(cache.UNITS)}; do [ ! -e {UNITS}/$unit ] || echo "cache un
     if not wanted.cache_ports:
         return of_all
     has = f"[ ! -e {CURRENT} ] || ls {CURRENT}/lib/python3*/site-packages/flightmode"
+    # Earlier releases have eviction.py outside parts/.
     return f"""{of_all}{has}/config/cache.py >/dev/null 2>&1 || echo "cache predates"
+{has}/parts/cache/eviction.py >/dev/null 2>&1 || \
 {has}/cache/eviction.py >/dev/null 2>&1 || echo "cache unevicted"
 nft list table {TABLE} >/dev/null 2>&1 || echo "cache open"
 awk '$1 == "MemTotal:" {{ print "cache memory", int($2 / 1024) }}' /proc/meminfo
