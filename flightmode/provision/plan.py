@@ -52,7 +52,8 @@ from flightmode.provision.restart_commands import (
     restart_agent_command,
     takeover_or_restart_command,
 )
-from flightmode.provision.step import HostPlan, ProvisionStep
+from flightmode.provision.step import HostPlan as HostPlan
+from flightmode.provision.step import ProvisionStep as ProvisionStep
 from flightmode.provision.unknown_settings import list_unknown_settings
 from flightmode.repository.settings import PROGRAM
 
