@@ -21,6 +21,7 @@ from flightmode.config.derived_values import api_url
 from flightmode.errors import AddressWrong, FileMissing, FileUnsafe
 from flightmode.health.preflight import ExpiringToken
 from flightmode.health.preflight_facts import FlightExpectations
+from flightmode.hooks import load_hooks
 from flightmode.model.deputy_certificate import deputy_common_name
 from flightmode.model.member import OPERATOR
 from flightmode.notify.build_channels import HEARTBEAT_SECRET, addresses_secret_name, build_channel
@@ -38,6 +39,7 @@ from flightmode.steward.alerts.evaluate import AlertsDuty
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.steward.alerts.weekly_report import WeeklyReportDuty
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
+from flightmode.steward.hooks import StewardHooks
 from flightmode.steward.monitors import external_services
 from flightmode.steward.monitors.domain_expiry import DomainExpiryCache
 from flightmode.steward.monitors.external_services import DependenciesDuty, MonitoredService
@@ -58,7 +60,7 @@ _LATE_S = 600.0
 
 
 def build_alert_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
-    """Build the duties for alerts, the weekly report, outside services, heartbeat and status."""
+    """Build the duties for alerts, the weekly report, outside services and the heartbeat."""
     places = locations_of(config, node)
     urls = {name: api_url(config, name) for name in config.nodes}
     client = ApiStatusClient(node, urls, fast_client_context(places.tls_dir))
@@ -68,7 +70,8 @@ def build_alert_duties(config: "Config", node: str, store: Store) -> tuple[Duty,
     late_s = None if config.backup.kind is None else _LATE_S + 3 * config.backup.archive_every_s
     nodes, clock = tuple(config.nodes), SystemClock()
     one = AlertsDuty(node, nodes, client, delivery, copy, clock.wall_s, late_s)
-    one.has_jobs = bool(config.jobs)
+    parts = load_hooks(StewardHooks, config)
+    one.sources = [source for each in parts for source in each.build_alert_sources(config, copy.parent)]
     one.counts = build_ack_validator(config, places.secrets_dir)
     duties, ping_url = [], read_heartbeat_url(places.secrets_dir)
     if config.people:
@@ -97,22 +100,17 @@ def build_alert_duties(config: "Config", node: str, store: Store) -> tuple[Duty,
             known = {key: read_alert_addresses(key, places.secrets_dir) for key in config.people}
             return await list_expiring_tokens(config, known)
 
-        judge = WeeklyReportDuty(client, expected, tokens, delivery.zone, clock.wall_s).work
+        readers = [each.read_readiness for each in parts if each.read_readiness is not None]
+        judge = WeeklyReportDuty(client, expected, tokens, delivery.zone, clock.wall_s, readers).work
         duties.append(Duty(weekly_report.NAME, DutyPlacement.ANYWHERE, weekly_report.EVERY_S, judge))
     duties += _build_monitor_duties(config, client, clock.now_s)
     if ping_url is not None:
         speaker, every_s = one if config.people else None, config.alerts.heartbeat_every_s
-        duties.append(outside_heartbeat.build_heartbeat_duty(ping_url, speaker, every_s, client.status, clock.now_s))
-    return (*duties, *_build_status_page_duties(config, node))
-
-
-def _build_status_page_duties(config: "Config", node: str) -> tuple[Duty, ...]:
-    if not config.status_page.bucket:
-        return ()
-    # Imported here, because a cluster without a status page does not need these modules.
-    from flightmode.daemon.status_page_duty import build_status_page_duty
-
-    return (build_status_page_duty(config, node),)
+        sources = [source for each in parts for source in each.build_alert_sources(config, None)]
+        duties.append(
+            outside_heartbeat.build_heartbeat_duty(ping_url, speaker, every_s, client.status, clock.now_s, sources)
+        )
+    return tuple(duties)
 
 
 def _build_monitor_duties(config: "Config", client: ApiStatusClient, now_s: Callable[[], float]) -> Iterator[Duty]:

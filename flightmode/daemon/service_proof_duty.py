@@ -1,24 +1,24 @@
 """Builds the steward's duty `proofs`, with the needs that flightmode.toml gives this node."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
-from flightmode.config.entry_site import site_of
 from flightmode.daemon.alert_duties import build_alert_channels, read_heartbeat_url
 from flightmode.daemon.factories import archive_config
 from flightmode.errors import ArchiveError, FlightmodeError, NotDelivered, StoreError
+from flightmode.hooks import load_hooks
 from flightmode.model.backup_archive import BACKUP_DUTY, BackupReport, RepositoryContents
 from flightmode.model.member import NodeKind
-from flightmode.model.service_proofs import InconclusiveProof
 from flightmode.notify.connection_check import try_connection
 from flightmode.notify.port import NotificationChannel
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.steward.duty import Duty, DutyContext
+from flightmode.steward.hooks import StewardHooks
 from flightmode.steward.loop import StewardClocks
 from flightmode.steward.service_proofs import Prove, RequiredService, ServiceProver
 from flightmode.store.port import Store
@@ -29,8 +29,6 @@ if TYPE_CHECKING:
 EVERY_S: Final = 180.0
 THOROUGH_S: Final = 3600.0
 """A write leaves a version in a bucket, and reading the index takes several requests."""
-PAGE_S: Final = 600.0
-"""Providers bill each try of the status page's bucket as an upload."""
 MAIL_S: Final = 1800.0
 """Mail servers distrust an address that often connects and sends nothing."""
 _STORAGE_S: Final = 18.0
@@ -57,25 +55,15 @@ def list_required_services(config: "Config", node: str, now_s: Callable[[], floa
             f"send alerts to {key}", probe_interval_s(channels), partial(probe_person_addresses, channels)
         )
     if (url := read_heartbeat_url(secrets_dir)) is not None:
-        yield RequiredService("send the outside heartbeat", EVERY_S, _ignore_context(try_connection, url))
-    if config.status_page.bucket:
-        # Imported here, because most clusters need neither these modules nor the next.
-        from flightmode.daemon.status_page_duty import probe_bucket_access
-
-        yield RequiredService("push the status page", PAGE_S, _ignore_context(probe_bucket_access, config, node))
-    if is_database and (site := site_of(config)) is not None:
-        from flightmode.daemon.entry_duties import list_entry_needs
-
-        yield from list_entry_needs(config, site, secrets_dir)
+        yield RequiredService("send the outside heartbeat", EVERY_S, lambda _: try_connection(url))
+    # The web entry is the first part, and its proofs come last.
+    for part in reversed(load_hooks(StewardHooks, config)):
+        yield from part.list_required_services(config, node)
 
 
 def probe_interval_s(channels: Sequence[NotificationChannel]) -> float:
     """Return the time between two tries of a person's addresses."""
     return MAIL_S if any(x.label.lower().startswith("mailto") for x in channels) else EVERY_S
-
-
-def _ignore_context(prove: Callable[..., Awaitable[InconclusiveProof | None]], *arguments: object) -> Prove:
-    return lambda _: prove(*arguments)
 
 
 def _build_storage_proof(config: "Config", node: str, now_s: Callable[[], float]) -> Prove:

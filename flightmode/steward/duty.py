@@ -1,4 +1,4 @@
-"""Defines a duty.  To add one, write a function and list it in daemon/steward.py."""
+"""Defines a duty.  To add one, write a function and list it in daemon/steward.py, or in a part's hooks/steward.py."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -82,3 +82,5 @@ class Duty:
     claim."""
     urgent: Callable[[float], bool] = lambda _: False
     """Whether, at this wall-clock time, it should run each second instead of each `every_s`."""
+    close: Callable[[], Awaitable[None]] | None = None
+    """Stops what it has left running, when the steward ends."""

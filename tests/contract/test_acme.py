@@ -25,11 +25,11 @@ from chaos.knot import Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
 from flightmode.config import parse_config
 from flightmode.config.entry_site import site_of
-from flightmode.daemon.entry_duties import build_entry_duties
 from flightmode.errors import AcmeError, OrderFailed
 from flightmode.model.entry import CertificateSubject, DnsDutyState, DnsRecordSet, EntryMachine, EntrySite, OpenOrder
 from flightmode.parts.entry.acme.child_authority import ChildAuthority
 from flightmode.parts.entry.acme.client import handle_call
+from flightmode.parts.entry.hooks.steward import build_entry_duties
 from flightmode.parts.entry.steward.http_challenge import HttpChallengeCheck
 from flightmode.steward.duty import DutyPlacement
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -215,7 +215,7 @@ async def test_a_cancelled_call_kills_its_process_and_a_late_one_is_an_error() -
 
 
 def test_the_steward_loads_none_of_the_libraries() -> None:
-    program = "import sys, flightmode.daemon.entry_duties; print(*sys.modules)"
+    program = "import sys, flightmode.parts.entry.hooks.steward; print(*sys.modules)"
     loaded = subprocess.check_output((sys.executable, "-c", program), text=True).split()
     assert not {"acme", "cryptography", "requests", "dns.resolver"} & set(loaded)
 

@@ -17,10 +17,10 @@ from ports import free_port
 from chaos.knot import ZONE, Knot, real_knot
 from flightmode.config import parse_config
 from flightmode.config.plain_objects import to_plain_config
-from flightmode.daemon.dns_provider import probe_dns_provider
 from flightmode.errors import DnsChanged, DnsError, DnsRefused
 from flightmode.model.entry import DnsRecordSet
 from flightmode.parts.entry.dns.authoritative_servers import AuthoritativeServers
+from flightmode.parts.entry.dns.build_provider import probe_dns_provider
 from flightmode.parts.entry.dns.checked_provider import CheckedDnsProvider
 from flightmode.parts.entry.dns.credentials import TsigKey, parse_tsig_key
 from flightmode.parts.entry.dns.port import NameServer

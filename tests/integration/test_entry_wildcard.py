@@ -13,10 +13,10 @@ from chaos.knot import ZONE, Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
 from flightmode.config import Config, parse_config
 from flightmode.config.entry_site import CA_SECRET, DNS_SECRET
-from flightmode.daemon import entry_duties as wiring
 from flightmode.errors import DutyLost
 from flightmode.model.entry import EntryRequests
 from flightmode.parts.entry.api.report_cache import EntryReportCache
+from flightmode.parts.entry.hooks import steward as wiring
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki import write_private
 from simulator.memory.store import MemoryCluster, MemoryStore

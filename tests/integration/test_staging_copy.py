@@ -24,7 +24,6 @@ from ports import free_port
 from psycopg.conninfo import make_conninfo
 
 from flightmode.config import parse_config
-from flightmode.daemon.staging_copy import StagingCopyRunner
 from flightmode.errors import MomentUnreachable, PostgresError, RequestWrong
 from flightmode.model.backup_archive import BackupKind
 from flightmode.model.postgres_state import PostgresRole
@@ -35,6 +34,7 @@ from flightmode.parts.staging.operations.copy import StagingCopyManager, Staging
 from flightmode.parts.staging.postgres.copy import ReadyStagingCopy, StagingContentOptions, StagingCopyBuilder
 from flightmode.parts.staging.postgres.credentials import run_psql_script
 from flightmode.parts.staging.proxy.settings import USERS, build_proxy_settings, render_user_list
+from flightmode.parts.staging.steward.copy_runner import StagingCopyRunner
 from flightmode.parts.staging.steward.staging_duty import StagingDuty, StagingRecordFile
 from flightmode.postgres.system import postmaster
 from tests.integration.postgres_server import HOST, SMALL, Machine, Node

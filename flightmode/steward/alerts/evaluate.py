@@ -41,25 +41,22 @@ from flightmode.alert.user_requests import (
 )
 from flightmode.errors import FlightmodeError
 from flightmode.health.machine_load import MachineReadings
-from flightmode.health.major_upgrade_status import hide_upgrade_findings
 from flightmode.health.outside_heartbeat import HEARTBEAT_DUTY, HeartbeatPing
 from flightmode.health.preflight import DependenciesReport
 from flightmode.health.resource_shortages import find_cluster_shortages
 from flightmode.health.weekly_readiness import WeekReadiness
-from flightmode.model.drill import DRILL_DUTY, DrillsRecord
 from flightmode.model.logical_slots import SLOTS_DUTY, SlotsReport
 from flightmode.model.resource_limits import LimitsReport
 from flightmode.model.status import Status, StatusTerm
-from flightmode.model.status_page import STATUS_PAGE_DUTY, StatusPagePush
-from flightmode.parts.drills.rules.alert_suppression import drop_drill_findings, is_drilled_failover
-from flightmode.parts.drills.rules.alerts import drill_signals
-from flightmode.parts.drills.steward.local_copy import DrillCopy
-from flightmode.parts.history.rules.status_page_alerts import status_page_signals
 from flightmode.pki.private_files import make_private_directory
 from flightmode.steward.alerts import backup_reports, weekly_report
 from flightmode.steward.alerts.deliver import AlertDelivery
 from flightmode.steward.alerts.resource_limit_reports import read_limit_reports
 from flightmode.steward.duty import DutyContext
+from flightmode.steward.hooks import (
+    AlertSource,
+    drop_planned_trouble,
+)
 from flightmode.steward.state_file import LocalStateFile
 from flightmode.store import codec
 from flightmode.store.first_aid_files import read_recorded_acts
@@ -93,7 +90,7 @@ class _OtherReports:
     """The reports of the other duties."""
 
     signals: tuple[AlertSignal, ...]
-    """Those about the backups, the jobs, the logical slots, drills and the outside heartbeat."""
+    """Those about the backups, the logical slots, the outside heartbeat and the optional parts."""
     readings: tuple[MachineReadings, ...]
     services: DependenciesReport | None
     week: WeekReadiness | None
@@ -120,12 +117,9 @@ class AlertsDuty:
         self._copy, self._answer = LocalStateFile(copy), LocalStateFile(copy.with_name(ANSWER))
         self._spoken = LocalStateFile(copy.with_name("spoken-alone.json"))
         self._flight = LocalStateFile(copy.with_name("flight.json"))
-        self._drill_copy = DrillCopy(copy.parent)
-        self._drills = DrillsRecord()
-        """What etcd last said of drills."""
         self.counts: Counts = lambda *_: True
         """Whether an acknowledgement counts.  That of a removed person does not."""
-        self.has_jobs = False
+        self.sources: Sequence[AlertSource] = ()
         self._lands_s = 0.0
         """When the owner's flight ends.  0 if there is no flight."""
         self._said: Sequence[OfflineBook] = ()
@@ -155,7 +149,8 @@ class AlertsDuty:
         if test is not None:
             people, marks = self._delivery.plan.people, self._delivery.marks
             book = update_test_alerts(book, test, people, self._wall_s(), marks)
-        self._drills = await context.reports.read_report(DrillsRecord, DRILL_DUTY) or DrillsRecord()
+        for source in self.sources:
+            await source.remember_plans(context.reports)
         await self._evaluate_and_send(book, context.reports.publish, await self._read_duty_reports(context))
 
     def _apply_flight(self, flight: OwnerFlight | None) -> None:
@@ -182,21 +177,12 @@ class AlertsDuty:
         backups = await backup_reports.read_backup_signals(
             context.reports, self._nodes, self._backups_late_s, self._wall_s
         )
-        jobs = await self._read_job_signals(context) if self.has_jobs else ()
         readings = await context.reports.read_readings()
         limits = await read_limit_reports(context.reports, self._nodes)
-        signals = (*backups, *jobs, *slots, *pings, *drill_signals(self._drills, self._wall_s()))
-        push = await context.reports.read_report(StatusPagePush, STATUS_PAGE_DUTY)
-        signals = (*signals, *status_page_signals(push, self._wall_s()))
-        return _OtherReports(signals, readings, services, week, limits)
-
-    async def _read_job_signals(self, context: DutyContext) -> tuple[AlertSignal, ...]:
-        # Imported here, because a cluster without jobs does not need these modules.
-        from flightmode.model.jobs import JOBS_DUTY, JobsReport
-        from flightmode.parts.jobs.rules.alerts import job_signals
-
-        report = await context.reports.read_report(JobsReport, JOBS_DUTY)
-        return tuple(job_signals(report, self._wall_s()))
+        first, last = list[AlertSignal](), list[AlertSignal]()
+        for source in self.sources:
+            (first if source.comes_first else last).extend(await source.read_signals(context.reports, self._wall_s()))
+        return _OtherReports((*backups, *first, *slots, *pings, *last), readings, services, week, limits)
 
     async def work_without_etcd(self) -> None:
         """Run one round without etcd."""
@@ -239,7 +225,8 @@ class AlertsDuty:
         `put` stores a report under the given name.
         """
         self._touch_alive_file()
-        self._drills = await context.reports.read_report(DrillsRecord, DRILL_DUTY) or DrillsRecord()
+        for source in self.sources:
+            await source.remember_plans(context.reports)
         flight = await context.reports.read_request(OwnerFlight, FLIGHT)
         known = None if flight is None else codec.dump(flight)
         if known is None:
@@ -311,8 +298,7 @@ class AlertsDuty:
                 ClusterObservation((no_agent_answers_signal(self._nodes), *reported), ServiceLevel.UNKNOWN),
                 wall_s,
             )
-        drills = self._drill_copy.choose_newer(self._drills)
-        unexplained = drop_drill_findings(hide_upgrade_findings(status), drills, wall_s)
+        unexplained = drop_planned_trouble(status, self.sources, wall_s)
         look = observation_from_status(status, has_reports=reports is not None, unexplained=unexplained)
         found = [*look.signals, *reported]
         if reports is not None:
@@ -325,7 +311,7 @@ class AlertsDuty:
             found += broken_button_signals(book.broken_buttons, self._delivery.names)
         if self._delivery.flies:
             found = [shorten_delays_for_flight(each) for each in found]
-        book = _add_failover_notice(book, status.state, drills, wall_s)
+        book = _add_failover_notice(book, status.state, self.sources, wall_s)
         return apply_observation(book, replace(look, signals=tuple(found)), wall_s)
 
     def _touch_alive_file(self) -> None:
@@ -372,12 +358,14 @@ def _apply_acknowledgements(
     return book
 
 
-def _add_failover_notice(book: AlertBook, state: StatusTerm | None, drills: DrillsRecord, wall_s: float) -> AlertBook:
+def _add_failover_notice(
+    book: AlertBook, state: StatusTerm | None, sources: Sequence[AlertSource], wall_s: float
+) -> AlertBook:
     """Add a notice if there was a failover since the last round.  The first round reports none."""
     if state is None or state.term <= book.term:
         return book
     signal = failover_signal(state.term, state.leader, state.previous, state.reason)
-    is_drilled = is_drilled_failover(drills.windows, state.previous, state.term, wall_s)
-    if book.term and signal is not None and not is_drilled:
+    is_planned = any(each.caused_failover(state.previous, state.term, wall_s) for each in sources)
+    if book.term and signal is not None and not is_planned:
         book = add_digest_event(book, signal, wall_s)
     return book.with_newest_term(state.term)

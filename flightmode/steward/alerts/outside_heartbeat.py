@@ -8,19 +8,20 @@ Source: `hc/api/views.py` of healthchecks/healthchecks, and its "Pinging API".
 """
 
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, Protocol
 
 import aiohttp
 import structlog
 from yarl import URL
 
-from flightmode.health.major_upgrade_status import hide_upgrade_findings
 from flightmode.health.outside_heartbeat import HEARTBEAT_DUTY, HURT, HeartbeatPing, reason_to_withhold_ping
-from flightmode.model.drill import DRILL_DUTY, DrillsRecord
 from flightmode.model.status import Status
-from flightmode.parts.drills.rules.alert_suppression import drop_drill_findings
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
+from flightmode.steward.hooks import (
+    AlertSource,
+    drop_planned_trouble,
+)
 from flightmode.steward.website_probe import FAILURES, describe_request_error
 
 _log = structlog.get_logger("steward.heartbeat")
@@ -54,7 +55,12 @@ class AlertSender(Protocol):
 
 
 def build_heartbeat_duty(
-    url: str, speaker: AlertSender | None, every_s: float, status: ReadStatus, now_s: Callable[[], float]
+    url: str,
+    speaker: AlertSender | None,
+    every_s: float,
+    status: ReadStatus,
+    now_s: Callable[[], float],
+    sources: Sequence[AlertSource] = (),
 ) -> Duty:
     """Build the duty.  With `speaker` None there is nobody to alert, so any node may ping."""
     beat = OutsideHeartbeat(url, every_s, status, now_s)
@@ -64,7 +70,9 @@ def build_heartbeat_duty(
             await beat.ping_if_due()
 
     async def work(context: DutyContext) -> None:
-        outcome = await beat.ping_if_due(await context.reports.read_report(DrillsRecord, DRILL_DUTY), context.wall_s)
+        for source in sources:
+            await source.remember_plans(context.reports)
+        outcome = await beat.ping_if_due(sources, context.wall_s)
         if outcome is not None:
             await context.reports.publish(HeartbeatPing(context.wall_s, every_s, *outcome))
 
@@ -87,16 +95,14 @@ class OutsideHeartbeat:
         """Whether the service has answered as Healthchecks does.  Others may count `/fail` as a
         success."""
 
-    async def ping_if_due(self, drills: DrillsRecord | None = None, wall_s: float = 0.0) -> tuple[str, str] | None:
+    async def ping_if_due(self, sources: Sequence[AlertSource] = (), wall_s: float = 0.0) -> tuple[str, str] | None:
         """Ping if that is due.  Return the `problem` and `withheld` of `HeartbeatPing`, or else None.
 
-        What a drill or a major upgrade explains at `wall_s` is no failure.
+        What one of `sources` or a major upgrade explains at `wall_s` is no failure.
         """
         status = await self._status()
-        withheld, now_s = (
-            reason_to_withhold_ping(status and drop_drill_findings(hide_upgrade_findings(status), drills, wall_s)),
-            self._now_s(),
-        )
+        withheld = reason_to_withhold_ping(status and drop_planned_trouble(status, sources, wall_s))
+        now_s = self._now_s()
         if not withheld:
             self._trouble_s = None
         elif self._trouble_s is None or now_s - self._looked_s > _AGAIN_S:

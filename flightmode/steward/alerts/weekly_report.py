@@ -9,18 +9,12 @@ from dataclasses import replace
 from datetime import datetime, tzinfo
 from typing import Any, Final, Protocol
 
-from flightmode.errors import RecordUnreadable
 from flightmode.health.preflight import DAY_S, ExpiringToken, run_flight_checks
 from flightmode.health.preflight_facts import ASKED, FlightApiAnswers, FlightExpectations, build_flight_facts
 from flightmode.health.weekly_readiness import WeekReadiness, add_check_results, add_drill_results
-from flightmode.model.entry_overview import PATH as ENTRY_PATH
-from flightmode.model.entry_overview import EntryOverview
 from flightmode.model.status import Status
-from flightmode.parts.drills.rules.preflight import build_drill_readiness
-from flightmode.parts.drills.store.preflight_facts import DRILL_PATHS, decode_drill_facts
-from flightmode.parts.entry.rules.preflight import EntryPreflightFacts, build_entry_readiness
 from flightmode.steward.duty import DutyContext
-from flightmode.store import codec
+from flightmode.steward.hooks import ReadReadiness
 from flightmode.store.limit_reports import decode_limit_reports
 
 NAME: Final = "week"
@@ -47,10 +41,11 @@ class WeeklyReportDuty:
         tokens: Callable[[], Awaitable[Sequence[ExpiringToken]]],
         zone: tzinfo,
         wall_s: Callable[[], float],
+        parts: Sequence[ReadReadiness] = (),
     ) -> None:
         """`tokens` looks up when the tokens expire."""
         self._client, self._expected, self._tokens = client, expected, tokens
-        self._zone, self._wall_s = zone, wall_s
+        self._zone, self._wall_s, self._parts = zone, wall_s, parts
 
     async def work(self, context: DutyContext) -> None:
         """Run the checks, and add the result to the week's report.  Raises StoreError, DutyLost."""
@@ -60,11 +55,8 @@ class WeeklyReportDuty:
             return
         alerts, backups, readings, history, limits = await asyncio.gather(*map(self._client.ask, ASKED))
         expected = replace(self._expected, tokens=await self._tokens())
-        entry = await self._collect_entry_facts() if expected.has_entry else None
-        drills = decode_drill_facts(*await asyncio.gather(*map(self._client.ask, DRILL_PATHS)))
+        parts = [await read(self._client.ask, expected) for read in self._parts]
         wall_s = self._wall_s()
-        parts = [build_entry_readiness(entry)] if entry else []
-        parts.append(build_drill_readiness(drills, has_entry=expected.has_entry))
         if any(each.is_disturbing(wall_s) for each in parts):
             return
         reports = decode_limit_reports(limits)
@@ -78,11 +70,3 @@ class WeeklyReportDuty:
 
     def _local_date(self, wall_s: float) -> str:
         return datetime.fromtimestamp(wall_s, self._zone).date().isoformat()
-
-    async def _collect_entry_facts(self) -> EntryPreflightFacts:
-        """Look at the web entry.  It asks for no test record, which would change DNS each hour."""
-        answer = await self._client.ask(ENTRY_PATH)
-        try:
-            return EntryPreflightFacts(None if answer is None else codec.from_data(EntryOverview, answer))
-        except RecordUnreadable as wrong:
-            return EntryPreflightFacts(None, wrong.message)

@@ -7,9 +7,9 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.config.schema import APP
-from flightmode.daemon import alert_duties, drill_duty, drill_writer
+from flightmode.daemon import alert_duties, drill_writer
 from flightmode.model.drill import DRILL_DUTY, DrillKind, DrillsRecord
-from flightmode.parts.drills.steward.local_copy import DrillCopy
+from flightmode.parts.drills.hooks import steward as drill_duty
 from flightmode.pki import write_private
 from flightmode.steward.duty import DutyPlacement
 from tests.unit.daemon.test_duty_wiring import ENTRY, duties
@@ -33,8 +33,9 @@ def test_the_target_saves_its_drill_where_its_alerts_look(
     monkeypatch.setattr(alert_duties, "AlertsDuty", alerting := Mock())
     duties("wit", tmp_path, more=more)
     conductor.call_args.kwargs["before_fault"](running())
-    (book,) = (each for each in alerting.call_args.args if isinstance(each, Path))
-    assert DrillCopy(book.parent).choose_newer(DrillsRecord()) == running()
+    window = running().windows[0]
+    sources = alerting.return_value.sources
+    assert any(each.caused_failover(window.target, window.failover_term or 1, window.from_wall_s) for each in sources)
 
 
 def test_the_steward_gets_the_schedule(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from flightmode.alert.user_requests import FLIGHT, OwnerFlight
 from flightmode.config import parse_config
 from flightmode.config.entry_site import CA_SECRET
 from flightmode.config.plain_objects import to_plain_config
-from flightmode.daemon import alert_duties, first_aid_duty
+from flightmode.daemon import alert_duties, database_duties
 from flightmode.daemon.api import expected_reporters
 from flightmode.daemon.service_proof_duty import list_required_services
 from flightmode.daemon.steward import build_duties
@@ -67,6 +67,7 @@ def test_each_duty_runs_where_it_is_needed_and_the_urgent_ones_without_etcd(node
     }
     with_database = {
         "first-aid": (DutyPlacement.EVERYWHERE, True),
+        "staging": (DutyPlacement.EVERYWHERE, True),
         "limits": (DutyPlacement.LEADER, False),
     }
     with_database["origins"] = with_database["reindex"] = (DutyPlacement.LEADER, False)
@@ -75,7 +76,7 @@ def test_each_duty_runs_where_it_is_needed_and_the_urgent_ones_without_etcd(node
 
 
 async def test_first_aid_gets_its_setting_and_reads_the_flight(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(first_aid_duty, "FirstAidDuty", made := Mock())
+    monkeypatch.setattr(database_duties, "FirstAidDuty", made := Mock())
     store, flight = MemoryStore(MemoryCluster()), OwnerFlight(1.0, 2.0, "operator")
     await store.commit((), (Put(keys.duty_request("shop", FLIGHT), codec.dump(flight)),))
     duties("ams", tmp_path, store)
@@ -97,6 +98,10 @@ def test_the_alerts_ignore_a_stranger_and_the_heartbeat_depends_on_them(
     assert (alerting.counts("Jo", 1.0), alerting.counts("deputy.bo", 1.0)) == (True, False)
     alerting.is_sending.return_value = False
     assert not found["heartbeat"].fit()
+
+
+def test_only_the_staging_duty_leaves_something_to_stop(tmp_path: Path) -> None:
+    assert [name for name, each in duties("ams", tmp_path).items() if each.close] == ["staging"]
 
 
 def test_with_an_entry_every_node_probes_and_a_database_node_writes_dns(tmp_path: Path) -> None:

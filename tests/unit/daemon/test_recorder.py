@@ -8,12 +8,14 @@ import pytest
 
 from flightmode.config import locations_of, parse_config
 from flightmode.config.plain_objects import to_plain_config
-from flightmode.daemon import history_recorder
+from flightmode.daemon.factories import postgres_config
 from flightmode.errors import RecordUnavailable
 from flightmode.model.audit_log import AuditEntry, AuditLogRecord
 from flightmode.model.history_record import FILE, HistoryEvent, HistoryEventKind
+from flightmode.parts.history.hooks import steward as history_recorder
 from flightmode.parts.history.recorder.reader import RecordReader
 from flightmode.pki import CertificateAuthority
+from flightmode.steward.hooks import StewardSetup
 from flightmode.steward.loop import StewardClocks
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
@@ -43,7 +45,8 @@ async def test_a_node_s_facts_reach_its_record(
             return ()
 
     clocks = StewardClocks(lambda: 100.0, lambda: WALL_S)
-    recording = asyncio.create_task(history_recorder.run_recorder(to_plain_config(config), node, store, clocks))
+    setup = StewardSetup(to_plain_config(config), node, store, lambda: postgres_config(config, node))
+    recording = asyncio.create_task(history_recorder.run_recorder(setup, clocks))
     try:
         found = await until(events)
     finally:

@@ -9,9 +9,11 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.config.derived_values import api_url
 from flightmode.config.plain_objects import to_plain_config
-from flightmode.daemon import entry, proxy, status_page_duty, steward
+from flightmode.daemon import entry, proxy, steward
 from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
 from flightmode.model.entry import EntryOrders, EntryReport, EntryRequests
+from flightmode.parts.history.hooks import steward as history
+from flightmode.parts.history.steward import build_status_page as status_page_duty
 from flightmode.pki import CertificateAuthority
 from flightmode.proxy.settings import ProxyPaths
 from flightmode.steward.alerts import status_client
@@ -38,15 +40,17 @@ async def test_the_steward_records_while_its_duties_run_and_stops_before_its_sto
     happened: list[str] = []
     store = Mock(close=AsyncMock(side_effect=lambda: happened.append("store closed")))
     monkeypatch.setattr(asyncio.get_running_loop(), "add_signal_handler", Mock())
+    duty = Mock(close=AsyncMock(side_effect=lambda: happened.append("duty closed")))
     monkeypatch.setattr(steward, "open_store", lambda *_: store)
-    monkeypatch.setattr(steward, "build_duties", lambda *_: ())
+    monkeypatch.setattr(steward, "build_duties", lambda *_: (duty,))
     monkeypatch.setattr(steward, "Steward", lambda *_: Mock(run=run))
-    monkeypatch.setattr(steward, "run_recorder", recorder := Mock(side_effect=record))
+    monkeypatch.setattr(history, "_build_and_run_recorder", recorder := Mock(side_effect=record))
     config = to_plain_config(parse_config(TOML + PLACES, base=tmp_path))
     await steward._run_until_major_upgrade(config, "wit")
-    assert happened == ["records", "duties end", "has stopped", "store closed"]
-    assert recorder.call_args.args[:2] == (config, "wit")
-    assert recorder.call_args.args[2]._store is store
+    assert happened == ["records", "duties end", "has stopped", "duty closed", "store closed"]
+    setup = recorder.call_args.args[0]
+    assert (setup.config, setup.node) == (config, "wit")
+    assert setup.store._store is store
 
 
 async def test_the_entry_makes_and_ends_the_fault_of_its_latest_orders(

@@ -92,7 +92,19 @@ def test_it_begins_with_all_duties_and_little_memory(config: Config) -> None:
     heavy = {"apprise", "cryptography", "pydantic", "rich", "typer"}
     assert heavy & set(found["modules"]) == set(), "which nobody needs for months"
     assert "flightmode.postgres.restore" not in found["modules"], "a witness restores nothing"
+    assert "flightmode.daemon.database_duties" not in found["modules"]
     assert found["mb"] < MOST_MB
+
+
+def test_steward_and_agent_load_no_part_that_the_cluster_does_not_use(config: Config, tmp_path: Path) -> None:
+    for name in of_archive.required_secret_names(BackupStorageKind.S3):
+        write_private(tmp_path / "secrets" / name, "x\n")
+    told = pickle.dumps((to_plain_config(config), "ams"))
+    agent = "import flightmode.cli.commands.daemons, flightmode.config.schema, flightmode.daemon.agent\n"
+    ran = subprocess.run([sys.executable, "-c", agent + BEGINS], input=told, capture_output=True)
+    assert (ran.returncode, ran.stderr) == (0, b"")
+    parts = {each.split(".")[2] for each in json.loads(ran.stdout)["modules"] if each.startswith("flightmode.parts.")}
+    assert parts == {"dashboard", "drills", "history", "staging"}, "every cluster has these"
 
 
 def test_keep_full_reaches_the_plan_of_the_backups(

@@ -15,6 +15,7 @@ from flightmode.model.drill import (
     DrillsRecord,
     DrillVerdict,
 )
+from flightmode.parts.drills.hooks.steward import HOOKS
 from flightmode.parts.drills.rules.preflight import OLD_S, DrillFacts, build_drill_readiness
 from flightmode.steward.alerts.weekly_report import WeeklyReportDuty
 from flightmode.steward.duty import DutyContext
@@ -71,8 +72,11 @@ def test_only_the_failover_of_a_drill_that_did_not_fail_leaves_the_day_calm() ->
 
 
 async def test_the_weekly_report_names_the_drills_and_does_not_judge_during_one() -> None:
+    assert HOOKS.read_readiness is not None
     cluster = Cluster()
-    judge = WeeklyReportDuty(cluster, FlightExpectations({}, ()), no_tokens, UTC, lambda: NOW + 99)
+    judge = WeeklyReportDuty(
+        cluster, FlightExpectations({}, ()), no_tokens, UTC, lambda: NOW + 99, [HOOKS.read_readiness]
+    )
     scene = DutyContext("wit", NOW, STATE, (), cluster)  # type: ignore[arg-type]
     long_ago = result(DrillKind.LINK, ended_wall_s=NOW - 9 * DAY_S)
     cluster.answers["/drills/history"] = codec.to_data(DrillResultHistory((long_ago, result())))

@@ -9,7 +9,9 @@ from flightmode.api.state.health_findings import collect_health_facts, findings_
 from flightmode.decide.client_routing import compute_route
 from flightmode.errors import all_error_classes
 from flightmode.health.collect_findings import summarize_health
+from flightmode.health.customer_evidence import CustomerEvidence, ExpectedReporters
 from flightmode.health.finding import Finding, Level
+from flightmode.health.hooks import CheckStage, HealthCheck, HealthHooks
 from flightmode.model.cluster_state import ClusterPause, CommitMode
 from flightmode.model.lsn import Lsn
 from flightmode.model.member import NO_FENCE, MemberRecord, NodeKind
@@ -322,3 +324,15 @@ def test_alter_system_is_blamed_only_if_it_was_used(name: str, is_altered: bool)
 def test_the_c_library_matters_only_if_it_differs_and_indexes_depend_on_it(fold_case: str, theirs: str) -> None:
     ours = ready("ams", libc="glibc 2.36", fold_case=fold_case)
     assert seen_by(store=told(ours, ready("fra", libc=theirs))) == ()
+
+
+def test_the_findings_of_the_parts_are_ordered_by_stage_and_then_by_part() -> None:
+    def build_part(name: str) -> HealthHooks:
+        def build_check(stage: CheckStage) -> HealthCheck:
+            return lambda _: [Finding(Level.WARNING, f"{stage.name} {name}", "", "")]
+
+        return HealthHooks({stage: [build_check(stage)] for stage in reversed(CheckStage)})
+
+    about, expected = view("wit"), ExpectedReporters(hooks=(build_part("b"), build_part("a")))
+    found = [each.code for each in findings_at(about, about.now_s, CustomerEvidence(expected)) if " " in each.code]
+    assert found == [f"{stage.name} {name}" for stage in CheckStage for name in "ba"]

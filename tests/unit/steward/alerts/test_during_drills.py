@@ -12,6 +12,7 @@ from flightmode.alert.service_periods import ServiceLevel
 from flightmode.health.finding_codes import StatementsFail
 from flightmode.model.drill import DRILL_DUTY, DrillKind, DrillPhase, DrillsRecord, DrillVerdict
 from flightmode.model.status import Status, StatusFinding
+from flightmode.parts.drills.hooks.steward import DrillAlertSource
 from flightmode.parts.drills.rules.alerts import OVERDUE_S, WARNS_FOR_S, drill_signals
 from flightmode.parts.drills.steward.local_copy import DrillCopy
 from flightmode.steward.alerts.outside_heartbeat import build_heartbeat_duty
@@ -126,7 +127,9 @@ async def test_the_heartbeat_goes_on_within_a_drills_limit(cluster: Drilled) -> 
     app.router.add_get("/{rest:.*}", hear)
     cluster.have(running(plan=plan(limit_s=20)))
     async with TestServer(app, host="127.0.0.1") as outside:
-        duty = build_heartbeat_duty(str(outside.make_url("/x")), None, 5.0, hurt, lambda: cluster.wall)
+        duty = build_heartbeat_duty(
+            str(outside.make_url("/x")), None, 5.0, hurt, lambda: cluster.wall, [DrillAlertSource()]
+        )
         for after_s in (1, 20, 20, 20):
             cluster.wall += after_s
             scene = cluster.scene()

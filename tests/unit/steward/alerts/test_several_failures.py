@@ -15,6 +15,7 @@ from flightmode.config import parse_config
 from flightmode.daemon.alert_duties import build_ack_link_maker
 from flightmode.errors import NotDelivered, ReachTested
 from flightmode.notify.port import Notification
+from flightmode.parts.drills.hooks.steward import DrillAlertSource
 from flightmode.pki.private_files import write_private
 from flightmode.steward.alerts.deliver import AlertDelivery
 from flightmode.steward.alerts.evaluate import AlertsDuty
@@ -87,7 +88,9 @@ class Night:
             deputies=frozenset(["anna"]),
         )
         nodes, one = ("ams", "fra", "wit"), self.cluster
-        return AlertsDuty(me, nodes, one, telling, self.room / f"{me}.json", one.wall_s)
+        duty = AlertsDuty(me, nodes, one, telling, self.room / f"{me}.json", one.wall_s)
+        duty.sources = [DrillAlertSource(self.room)]
+        return duty
 
     async def outage(self, one: AlertsDuty) -> None:
         self.cluster.findings = [OUTAGE]

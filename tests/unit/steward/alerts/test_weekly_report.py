@@ -8,6 +8,7 @@ from typing import Any
 from flightmode.health.preflight import ExpiringToken
 from flightmode.health.preflight_facts import FlightExpectations
 from flightmode.health.weekly_readiness import WeekReadiness
+from flightmode.parts.entry.hooks.steward import HOOKS
 from flightmode.steward.alerts.weekly_report import WeeklyReportDuty
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
@@ -75,10 +76,13 @@ async def test_without_a_status_there_is_nothing_to_judge() -> None:
 
 
 async def test_the_web_entry_is_judged_without_a_test_record() -> None:
+    assert HOOKS.read_readiness is not None
     for answers, is_go in (({"/entry": codec.to_data(WELL)}, True), ({}, False)):
         cluster = Cluster()
         cluster.answers |= answers
-        judge = WeeklyReportDuty(cluster, FlightExpectations({}, (), has_entry=True), no_tokens, UTC, lambda: NOW)
+        judge = WeeklyReportDuty(
+            cluster, FlightExpectations({}, (), has_entry=True), no_tokens, UTC, lambda: NOW, [HOOKS.read_readiness]
+        )
         await judge.work(DutyContext("wit", NOW, STATE, (), cluster))  # type: ignore[arg-type]
         assert cluster.week is not None
         reasons = {each.name for each in cluster.week.days[0].reasons}

@@ -6,8 +6,8 @@ from typing import Any, cast
 
 from flightmode.config import parse_config
 from flightmode.config.entry_site import site_of
-from flightmode.daemon.entry_duties import build_entry_duties
 from flightmode.model.entry import AddressProbe, EntryProbes
+from flightmode.parts.entry.hooks.steward import build_entry_duties
 from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.config.test_parsing import changed

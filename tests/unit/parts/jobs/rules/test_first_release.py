@@ -7,9 +7,10 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.daemon import job_duty
 from flightmode.model.jobs import JobHistory, JobRun, JobRunState, JobsSnapshot, ScheduledJob
 from flightmode.parts.jobs.rules.scheduling import needs_first_release
+from flightmode.parts.jobs.steward import build_duty as job_duty
+from flightmode.steward.hooks import StewardSetup
 from tests.unit.parts.jobs.rules.test_wiring import APP, JOBS
 
 JOB = ScheduledJob("mail", "* * * * *", "send")
@@ -50,5 +51,5 @@ async def test_the_duty_asks_its_node_for_the_releases(
     monkeypatch.setattr(job_duty, "JobsDuty", made := Mock())
     monkeypatch.setattr(job_duty, "fast_client_context", Mock())
     monkeypatch.setattr(job_duty.ApiStatusClient, "ask", AsyncMock(return_value=status))  # type: ignore[attr-defined]
-    job_duty.build_job_duty(parse_config(APP + JOBS, base=tmp_path), "ams", Mock())
+    job_duty.build_job_duty(StewardSetup(parse_config(APP + JOBS, base=tmp_path), "ams", Mock(), Mock()))
     assert await made.call_args.args[-1]() is found

@@ -32,6 +32,7 @@ from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.operations.status import fetch_full_status
 from flightmode.parts.app.provision.firewall import GUARD
+from flightmode.parts.jobs.hooks.steward import JobAlertSource
 from flightmode.parts.jobs.provision import units
 from flightmode.parts.jobs.rules.findings import list_job_findings
 from flightmode.parts.jobs.steward.jobs_duty import JobsDuty
@@ -128,7 +129,7 @@ def test_the_leader_s_steward_has_the_duty_and_every_steward_alerts(tmp_path: Pa
         MemoryStore(MemoryCluster()),
     )
     assert [x.where for x in build_duties(config, "ams", store) if x.name == "jobs"] == [DutyPlacement.LEADER]
-    assert cast("Any", build_alert_duties(config, "wit", store)[0].work).__self__.has_jobs
+    assert JobAlertSource in map(type, cast("Any", build_alert_duties(config, "wit", store)[0].work).__self__.sources)
 
 
 class Table(database.Link):
@@ -212,7 +213,7 @@ async def test_a_bad_run_shows_in_status_and_is_an_alert(
     seen = await fetch_full_status(QuickConfig(tmp_path / "toml"), cast("ClusterClient", leader))
     assert (seen["green"], [each["code"] for each in seen["findings"]]) == (False, [code])
     one = night.steward()
-    one.has_jobs = True
+    one.sources = [JobAlertSource()]
     for _ in range(2):
         scene = night.cluster.scene()
         await one.work(replace(scene, reports=cast("DutyReports", Reported(scene.reports, report))))

@@ -13,7 +13,7 @@ _Link = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class StagingCopyRunner:
-    """Implements `steward.staging.Copy`.  See `staging_runner.py` for the other side."""
+    """Implements `StagingCopyPort`.  See `daemon/staging_runner.py` for the other side."""
 
     def __init__(self, room: Path, bin_dir: Path, socket: Path | None) -> None:
         """`socket` is where systemd starts the runner.  None: this process starts it."""

@@ -1,21 +1,23 @@
-"""Builds the steward's recorder."""
+"""The steward's recorder, and its duty for [status_page]."""
 
 import shutil
+from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import structlog
 
 from flightmode.alert.alert_book import AlertBook
+from flightmode.alert.signal import AlertSignal
 from flightmode.alert.user_requests import COPY
 from flightmode.config import locations_of
 from flightmode.config.derived_values import api_url
-from flightmode.daemon.factories import postgres_config
 from flightmode.model.history_record import FILE, HistoryEvent, HistoryEventKind
-from flightmode.model.member import NodeKind
 from flightmode.model.record_news import OWN_KEY
+from flightmode.model.status_page import STATUS_PAGE_DUTY, StatusPagePush
 from flightmode.parts.history.recorder.writer import RecordWriter
+from flightmode.parts.history.rules.status_page_alerts import status_page_signals
 from flightmode.parts.history.steward.collector import CollectorSources, DatabaseSources, RecordCollector
 from flightmode.parts.history.steward.etcd_events import EtcdEventReader
 from flightmode.parts.history.steward.node_client import HttpsRecordClient
@@ -23,9 +25,11 @@ from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.health.commit_count import count_commits_and_clients
 from flightmode.postgres.health.log_errors import LogErrorReader
 from flightmode.process.guarded_path import GuardedPath
+from flightmode.steward.duty import Duty, DutyReports
+from flightmode.steward.hooks import AlertSource, StewardHooks, StewardSetup
 from flightmode.steward.loop import StewardClocks
+from flightmode.steward.service_proofs import RequiredService
 from flightmode.store import codec
-from flightmode.store.port import Store
 
 if TYPE_CHECKING:
     from flightmode.config import Config
@@ -33,20 +37,23 @@ if TYPE_CHECKING:
 _log = structlog.get_logger("daemon")
 
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+_PAGE_PROOF_S: Final = 600.0
+"""Providers bill each try of the status page's bucket as an upload."""
 
 
-async def run_recorder(config: "Config", node: str, store: Store, clocks: StewardClocks) -> None:
+async def run_recorder(setup: StewardSetup, clocks: StewardClocks) -> None:
     """Keep this node's record until cancelled.  A failure is logged, and ends nothing else."""
     try:
-        await _build_and_run_recorder(config, node, store, clocks)
+        await _build_and_run_recorder(setup, clocks)
     except Exception:
         _log.exception("the recorder can't start")
 
 
-async def _build_and_run_recorder(config: "Config", node: str, store: Store, clocks: StewardClocks) -> None:
+async def _build_and_run_recorder(setup: StewardSetup, clocks: StewardClocks) -> None:
+    config, node, store = setup.config, setup.node, setup.store
     places, database = locations_of(config, node), None
-    if config.nodes[node].kind is NodeKind.DATABASE:
-        counts = partial(count_commits_and_clients, postgres_config(config, node))
+    if setup.has_database:
+        counts = partial(count_commits_and_clients, setup.postgres_config())
         database = DatabaseSources(LogErrorReader(places.postgres_log), counts, partial(_disk_usage, places.data_dir))
     urls = {name: api_url(config, name) for name in config.nodes}
     nodes = HttpsRecordClient(urls, fast_client_context(places.tls_dir))
@@ -78,3 +85,28 @@ def _read_alert_book(path: Path) -> AlertBook | None:
         return codec.load_if_readable(AlertBook, path.read_bytes())
     except OSError:
         return None
+
+
+def _build_duties(setup: StewardSetup) -> Iterator[Duty]:
+    if setup.config.status_page.bucket:
+        # Imported here and below, because most clusters have no status page.
+        from flightmode.parts.history.steward.build_status_page import build_status_page_duty
+
+        yield build_status_page_duty(setup.config, setup.node)
+
+
+def _list_required_services(config: "Config", node: str) -> Iterator[RequiredService]:
+    if config.status_page.bucket:
+        from flightmode.parts.history.steward.build_status_page import probe_bucket_access
+
+        yield RequiredService("push the status page", _PAGE_PROOF_S, lambda _: probe_bucket_access(config, node))
+
+
+class StatusPageAlertSource(AlertSource):
+    async def read_signals(self, reports: DutyReports, wall_s: float) -> Iterable[AlertSignal]:
+        return status_page_signals(await reports.read_report(StatusPagePush, STATUS_PAGE_DUTY), wall_s)
+
+
+HOOKS = StewardHooks(
+    _build_duties, _list_required_services, lambda *_: [StatusPageAlertSource()], run_beside_duties=run_recorder
+)

@@ -1,13 +1,11 @@
 """Builds the steward's duty `jobs`."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from flightmode.config import locations_of
 from flightmode.config.derived_values import api_url, jobs_of
-from flightmode.daemon.factories import postgres_config
 from flightmode.model.jobs import JOBS_DUTY
-from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.parts.jobs.postgres.claims import JobsDatabase
 from flightmode.parts.jobs.steward.jobs_duty import EVERY_S, JobsDuty
 from flightmode.pki.tls_contexts import fast_client_context
@@ -15,24 +13,25 @@ from flightmode.postgres.settings import APPLICATION
 from flightmode.process.guarded_path import GuardedPath
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.steward.duty import Duty, DutyPlacement
-from flightmode.store.port import Store
-
-if TYPE_CHECKING:
-    from flightmode.config import Config
+from flightmode.steward.hooks import StewardSetup
 
 
-def build_job_duty(config: "Config", node: str, store: Store) -> Duty:
+def build_job_duty(setup: StewardSetup) -> Duty:
     """Build the duty on a database node of a cluster that has jobs."""
-    records = EntryRecords(store, config.cluster.name)
+    config, node = setup.config, setup.node
 
     async def drained() -> tuple[str, ...]:
         if not config.entry.domains:
             return ()
+        # Imported here, because a cluster without an entry does not need it.
+        from flightmode.parts.entry.store.records import EntryRecords
+
+        records = EntryRecords(setup.store, config.cluster.name)
         return tuple(sorted(each.machine for each in (await records.read()).wishes.value.drains))
 
     declared = config.databases.get(config.app.database)
     role = APPLICATION if declared is None else declared.owner
-    database = JobsDatabase(postgres_config(config, node), role)
+    database = JobsDatabase(setup.postgres_config(), role)
     places = locations_of(config, node)
 
     async def has_release() -> bool | None:

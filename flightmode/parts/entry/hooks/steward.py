@@ -11,15 +11,19 @@ import structlog
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
 from flightmode.config.derived_values import list_database_nodes
-from flightmode.config.entry_site import CA_SECRET, find_dns_zone, normalize_domain
-from flightmode.daemon.dns_provider import build_dns_provider, build_name_server_reader, probe_dns_provider
-from flightmode.errors import FileMissing, FileUnsafe
+from flightmode.config.entry_site import CA_SECRET, find_dns_zone, normalize_domain, site_of
+from flightmode.errors import FileMissing, FileUnsafe, RecordUnreadable
+from flightmode.health.hooks import PartReadiness
+from flightmode.health.preflight_facts import FlightExpectations
 from flightmode.model.entry import EntrySite
+from flightmode.model.entry_overview import PATH, EntryOverview
 from flightmode.model.floating_address import OWN_HOOK, SECRET
 from flightmode.parts.entry.acme.child_authority import ChildAuthority
+from flightmode.parts.entry.dns.build_provider import build_dns_provider, build_name_server_reader, probe_dns_provider
 from flightmode.parts.entry.floating.hook import HookProgram
 from flightmode.parts.entry.rules.certificate_renewal import build_subject, needs_dns_challenge
 from flightmode.parts.entry.rules.overview import IDLE_READ_S
+from flightmode.parts.entry.rules.preflight import EntryPreflightFacts, build_entry_readiness
 from flightmode.parts.entry.steward.certificate_duty import CertificateDuty, Obstacle
 from flightmode.parts.entry.steward.dns_challenge import DnsChallenge
 from flightmode.parts.entry.steward.dns_duty import DnsWriter
@@ -33,8 +37,10 @@ from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki.private_files import read_private_text
 from flightmode.pki.signing_keys import refuses_unsigned
 from flightmode.steward.duty import Duty
+from flightmode.steward.hooks import AskNodes, StewardHooks, StewardSetup
 from flightmode.steward.loop import StewardClocks
 from flightmode.steward.service_proofs import RequiredService
+from flightmode.store import codec
 from flightmode.store.port import Store
 
 if TYPE_CHECKING:
@@ -69,8 +75,11 @@ def build_entry_duties(config: "Config", site: EntrySite, node: str, store: Stor
     return tuple(duties)
 
 
-def list_entry_needs(config: "Config", site: EntrySite, secrets_dir: Path) -> Iterator[RequiredService]:
+def _list_required_services(config: "Config", node: str) -> Iterator[RequiredService]:
     """Yield what a node needs to lead customers away from a dead entry.  The proofs only read."""
+    site, secrets_dir = site_of(config), locations_of(config, node).secrets_dir
+    if site is None or node not in list_database_nodes(config):
+        return
     if site.ttl_s is not None:
         # Some providers allow few requests, so a node asks as seldom as the idle writer.
         yield RequiredService(
@@ -119,3 +128,21 @@ def _read_ca_roots_file(path: Path, _version: tuple[int, int, int]) -> str | Non
         _log.error("the roots for the entry can't be used", path=str(path), why=str(failure))
         return None
     return roots
+
+
+def _build_duties(setup: StewardSetup) -> tuple[Duty, ...]:
+    site = site_of(setup.config)
+    return () if site is None else build_entry_duties(setup.config, site, setup.node, setup.store)
+
+
+async def _read_readiness(ask: AskNodes, _: FlightExpectations) -> PartReadiness:
+    """Look at the web entry.  It asks for no test record, which would change DNS each hour."""
+    answer = await ask(PATH)
+    try:
+        facts = EntryPreflightFacts(None if answer is None else codec.from_data(EntryOverview, answer))
+    except RecordUnreadable as wrong:
+        facts = EntryPreflightFacts(None, wrong.message)
+    return build_entry_readiness(facts)
+
+
+HOOKS = StewardHooks(_build_duties, _list_required_services, read_readiness=_read_readiness)

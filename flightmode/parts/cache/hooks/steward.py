@@ -1,7 +1,6 @@
 """Builds the steward's duty `cache`."""
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from flightmode.config import locations_of
 from flightmode.config.derived_values import cache_of
@@ -12,14 +11,12 @@ from flightmode.pki.passwords import read_secret
 from flightmode.pki.private_files import APPS
 from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.steward.duty import Duty, DutyPlacement
-
-if TYPE_CHECKING:
-    from flightmode.config import Config
+from flightmode.steward.hooks import StewardHooks, StewardSetup
 
 
-def build_cache_duties(config: "Config", node: str) -> tuple[Duty, ...]:
+def _build_duties(setup: StewardSetup) -> tuple[Duty, ...]:
     """Build the duty, if there is a cache.  A missing file fails a round, and not the steward."""
-    cache, places = cache_of(config), locations_of(config, node)
+    cache, places = cache_of(setup.config), locations_of(setup.config, setup.node)
     if cache is None:
         return ()
 
@@ -29,3 +26,6 @@ def build_cache_duties(config: "Config", node: str) -> tuple[Duty, ...]:
         return await CacheAdminClient(cache, tls, read_secret(places.secrets_dir, WATCHER_SECRET)).observe_all()
 
     return (Duty(DUTY, DutyPlacement.ANYWHERE, EVERY_S, partial(watch_cache, look)),)
+
+
+HOOKS = StewardHooks(_build_duties)
