@@ -425,9 +425,9 @@ __all__ = [
 _MORE_MODULES = (
     "flightmode.health.finding_codes",
     "flightmode.health.service_reachability",
-    "flightmode.parts.entry.rules.finding_kinds",
-    "flightmode.parts.app.rules.worker_findings",
-    "flightmode.parts.cache.rules.findings",
+    "flightmode.health.entry_codes",
+    "flightmode.health.worker_codes",
+    "flightmode.health.cache_codes",
     "flightmode.agent.job_runner",
     "flightmode.agent.planned_stop",
     "flightmode.agent.action_executor",
