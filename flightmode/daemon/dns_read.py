@@ -8,13 +8,15 @@ import pickle
 import sys
 
 from flightmode.errors import FlightmodeError
+from flightmode.parts.entry.dns.port import DnsProvider
 from flightmode.signals import reset_signals
 
 
 def main() -> int:
     """Return 0 if the provider has answered."""
+    provider: DnsProvider = pickle.load(sys.stdin.buffer)
     try:
-        asyncio.run(pickle.load(sys.stdin.buffer).read_records(sys.argv[1], "A"))
+        asyncio.run(provider.read_records(sys.argv[1], "A"))
     except FlightmodeError as failure:
         print(failure.message)
         return 1

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
@@ -18,7 +18,6 @@ from flightmode.cli.commands import first_aid as command
 from flightmode.errors import FirstAidFailed, FirstAidUnknown, NotConfirmed
 from flightmode.model.first_aid import RemedyOutcome
 from flightmode.model.postgres_activity import VacuumHorizon
-from flightmode.operations.first_aid import fetch_overview
 from tests.unit.steward.test_first_aid import OLD, World
 
 
@@ -74,9 +73,9 @@ def test_a_vacuum_that_still_runs_is_done_in_part(
     has_plan: bool, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asyncio.run(world.round())
-    seen = asyncio.run(fetch_overview(cast("Any", world)))
+    seen = asyncio.run(world.seen())
     command.first_aid(yes=True)
-    (done,) = asyncio.run(fetch_overview(cast("Any", world))).acts
+    (done,) = asyncio.run(world.seen()).acts
     running = (replace(done, outcome=RemedyOutcome.RUNNING),)
     seen = seen if has_plan else replace(seen, plan=(), acts=running)
     monkeypatch.setattr(command, "fetch_overview", AsyncMock(return_value=seen))

@@ -110,8 +110,12 @@ class World:
             for name, app in self.apps.items()
         ], {}
 
+    @property
+    def client(self) -> ClusterClient:
+        return cast("ClusterClient", SimpleNamespace(get_from_all=self.all))
+
     async def seen(self) -> FirstAidOverview:
-        return await fetch_overview(cast("ClusterClient", SimpleNamespace(get_from_all=self.all)))
+        return await fetch_overview(self.client)
 
     async def press(self, *remedies: str) -> Reply:
         body = {"remedies": remedies}
@@ -183,7 +187,7 @@ async def test_an_act_is_pushed_once_and_also_during_an_outage(tmp_path: Path) -
     }
     assert "`ALTER TABLE orders ADD note text DEFAULT ?`" in pushed["FM989"].cause
     assert list(first_aid_signals(world.acts, WALL_S + 600)) == []
-    cluster = cast("ClusterClient", world)
+    cluster = world.client
     assert [await fetch_actions_since(cluster, WALL_S + s) for s in (0, 1)] == [world.acts, ()]
 
 
@@ -216,7 +220,7 @@ async def test_a_deputy_triggers_only_what_the_rule_chooses_and_only_once(tmp_pa
     await world.round()
     await world.round()
     assert world.signalled == [("cancel", 2)]
-    (act,) = await wait_for_remedies(cast("ClusterClient", world), before, before.plan, 0)
+    (act,) = await wait_for_remedies(world.client, before, before.plan, 0)
     assert (act.by, act.outcome) == ("deputy.anna", RemedyOutcome.FAILED)
     assert act in merge_applied_remedies([act, *(replace(act, id=str(n), by="x", wall_s=2e9) for n in range(300))])
     assert (await world.press(before.plan[0].id)).status == 202
