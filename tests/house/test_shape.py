@@ -131,6 +131,19 @@ def test_rust_modules_need_only_what_is_below_them(sources: Path) -> None:
     TopologicalSorter({name: below for name, below in needs.items() if name not in entries}).prepare()
 
 
+def test_the_files_of_the_relays_replay_need_only_what_is_below_them() -> None:
+    """They use neither each other in a circle, nor what their parent `replay.rs` defines."""
+    paths = tracked("rust/proxy/src/relay/replay/*.rs")
+    needs = {}
+    for path in paths:
+        code = re.sub(r"//.*", "", path.read_text())
+        code = code.replace("flightmode_pooler::replay::", "")
+        needs[path.stem] = set(re.findall(r"\b(?:super|replay)::(\w+|\W)", code))
+    assert needs
+    assert set().union(*needs.values()) <= needs.keys()
+    TopologicalSorter(needs).prepare()
+
+
 def test_no_package_or_module_has_a_name_without_a_meaning() -> None:
     named = [path for path in tracked("flightmode") if VAGUE_NAMES & set(path.with_suffix("").parts)]
     assert named == []

@@ -1,12 +1,16 @@
 //! Connects a relay to its server's `recorder`: adds tokens and checks, and hides their answers.
 //!
-//! - `loss`: hands a unit whose server is lost to `recovery`
+//! Each submodule uses only those before it:
+//!
+//! - `server_task`: builds the task that borrows a client's server
 //! - `lookup`: lends the server to a task that reads the catalog
+//! - `loss`: hands a unit whose server is lost to `recovery`
 //! - `sample`: judges some units for `SHOW REPLAY`
 
 mod lookup;
 mod loss;
 mod sample;
+mod server_task;
 
 use flightmode_pooler::hold::Moment;
 use flightmode_pooler::replay::commit::{is_one_request, Progress, Refusal};
@@ -19,7 +23,8 @@ use super::{Held, Phase, Relay, Right};
 use crate::net::buffers::lend;
 use crate::recorder::{Committed, Mark, Position, Recorder};
 pub use lookup::{looks_up, on_heard, vets_reread, Reread};
-pub use loss::{interrupted, on_hung_up, on_returned, on_server_died, recover, task};
+pub use loss::{interrupted, on_hung_up, on_returned, on_server_died, recover};
+pub use server_task::task;
 
 /// A server that has made temporary objects can't prove a commit. It is replaced at this age.
 const TEMPORARY_FOR_S: f64 = 10.0;

@@ -7,7 +7,7 @@ use flightmode_pooler::replay::reason::Reason;
 use flightmode_pooler::replay::script::Uses;
 use flightmode_pooler::statement::Pin;
 
-use super::loss::task;
+use super::server_task::task;
 use crate::client_event::{Failed, Granted};
 use crate::relay::{Held, Listens, Phase, Relay};
 use crate::replay_state::Fate;

@@ -8,14 +8,15 @@ use flightmode_pooler::replay::commit::Kind;
 use flightmode_pooler::replay::origin::{take_answer, Answer};
 use flightmode_pooler::replay::reason::Reason;
 use flightmode_pooler::replay::script::{unparsed, Script, Source, Sources, Uses};
-use flightmode_pooler::route::{Target, Wish};
+use flightmode_pooler::route::Target;
 use flightmode_pooler::session::Session;
 
 use super::lookup::{catch_up, pin_after_reading, Reread};
+use super::server_task::task;
 use crate::client_event::{Failed, Granted};
 use crate::net::stream::read_now;
 use crate::recorder::Recorder;
-use crate::recovery::{Interrupted, Task};
+use crate::recovery::Interrupted;
 use crate::relay::{Held, Phase, Relay, Right, Terms, Unconfirmed, MOST_RERUNS};
 use crate::replay_state::Fate;
 use crate::server::Server;
@@ -173,21 +174,6 @@ fn may_run_again(relay: &Relay, of: &Recorder) -> bool {
     match of.commit.in_flight() {
         Some((Kind::Commit, _)) => relay.reruns < MOST_RERUNS,
         _ => relay.reruns == 0 || !relay.session.flow().is_running(),
-    }
-}
-
-pub fn task(relay: &Relay, within_s: f64) -> Task {
-    Task {
-        hub: Rc::clone(&relay.hub),
-        pool: Rc::clone(&relay.pool),
-        client: relay.id,
-        wish: Wish {
-            stale_ok: false,
-            ..relay.wish
-        },
-        at: Rc::clone(&relay.at),
-        events: relay.events_in.clone(),
-        deadline_s: relay.hub.now_s() + within_s,
     }
 }
 
