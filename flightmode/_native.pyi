@@ -26,7 +26,7 @@ class Proxy:
 
     def probe(self, login: str, within_s: float) -> str:
         """Log in to the primary as the pool of {"database": …, "user": …} would, and run one
-        statement.  With `null`, only connect.  See `Probed` in rust/proxy/src/probe.rs."""
+        statement.  With `null`, only connect.  See `ProbeResult` in rust/proxy/src/probe.rs."""
 
     def events(self, within_s: float) -> str:
         """Return the events since the last call.  Waits up to `within_s` if there are none."""

@@ -41,7 +41,7 @@ ANYWHERE: Final = {"0.0.0.0": "127.0.0.1", "::": "::1", "*": "127.0.0.1"}
 Login = tuple[str, str]
 """A database and a user."""
 Try = Callable[[Login | None], Awaitable[Mapping[str, Any]]]
-"""Probes the primary with this login.  Returns `IdleProbeResult` of rust/proxy/src/probe.rs."""
+"""Probes the primary with this login.  Returns `ProbeResult` of rust/proxy/src/probe.rs."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ const KEY_MIN: usize = 16;
 
 /// The content of one heartbeat.
 #[derive(Clone, Copy, Debug)]
-pub struct Pulse {
+pub struct HeartbeatPayload {
     pub term: u64,
     pub postgres_alive: bool,
     pub boottime_s: f64,
@@ -58,29 +58,29 @@ impl Heartbeat {
             key,
             started_s,
             sequence: 0,
-            v4: socket((Ipv4Addr::UNSPECIFIED, 0).into()).ok(),
-            v6: socket((Ipv6Addr::UNSPECIFIED, 0).into()).ok(),
+            v4: bind_socket((Ipv4Addr::UNSPECIFIED, 0).into()).ok(),
+            v6: bind_socket((Ipv6Addr::UNSPECIFIED, 0).into()).ok(),
             to: Vec::new(),
             sent: 0,
             failed: 0,
         })
     }
 
-    pub fn send_to(&mut self, to: Vec<SocketAddr>) {
+    pub fn set_receivers(&mut self, to: Vec<SocketAddr>) {
         self.to = to;
     }
 
-    pub fn to(&self) -> &[SocketAddr] {
+    pub fn receivers(&self) -> &[SocketAddr] {
         &self.to
     }
 
     /// Sends a heartbeat to each receiver. One that can't be sent at once is counted and dropped.
-    pub fn beat(&mut self, pulse: Pulse) {
+    pub fn send(&mut self, pulse: HeartbeatPayload) {
         if self.to.is_empty() {
             return;
         }
         self.sequence += 1;
-        let datagram = self.datagram(pulse);
+        let datagram = self.encode_datagram(pulse);
         for to in &self.to {
             let socket = if to.is_ipv4() { &self.v4 } else { &self.v6 };
             let sent = socket.as_ref().is_some_and(|socket| socket.send_to(&datagram, to).is_ok());
@@ -92,7 +92,7 @@ impl Heartbeat {
         }
     }
 
-    fn datagram(&self, pulse: Pulse) -> Vec<u8> {
+    fn encode_datagram(&self, pulse: HeartbeatPayload) -> Vec<u8> {
         let mut text = json!({
             "node": self.node,
             "term": pulse.term,
@@ -104,12 +104,12 @@ impl Heartbeat {
         .to_string();
         let tag = self.key.clone().chain_update(&text).finalize().into_bytes();
         text.push('\n');
-        text.push_str(&hexadecimal(&tag));
+        text.push_str(&encode_hex(&tag));
         text.into_bytes()
     }
 }
 
-fn hexadecimal(bytes: &[u8]) -> String {
+fn encode_hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(2 * bytes.len());
     for byte in bytes {
         // Writing to a String can't fail.
@@ -118,7 +118,7 @@ fn hexadecimal(bytes: &[u8]) -> String {
     text
 }
 
-fn socket(local: SocketAddr) -> io::Result<UdpSocket> {
+fn bind_socket(local: SocketAddr) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind(local)?;
     socket.set_nonblocking(true)?;
     Ok(socket)
@@ -146,8 +146,8 @@ mod tests {
     fn a_heartbeat_arrives_with_its_signature() {
         let receiver = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let mut heartbeat = opened("0123456789abcdef\n", 0o600).unwrap();
-        heartbeat.send_to(vec![receiver.local_addr().unwrap()]);
-        heartbeat.beat(Pulse { term: 7, postgres_alive: true, boottime_s: 2.5 });
+        heartbeat.set_receivers(vec![receiver.local_addr().unwrap()]);
+        heartbeat.send(HeartbeatPayload { term: 7, postgres_alive: true, boottime_s: 2.5 });
 
         let mut buffer = [0_u8; 1024];
         let length = receiver.recv(&mut buffer).unwrap();
@@ -163,7 +163,7 @@ mod tests {
             .chain_update(body)
             .finalize()
             .into_bytes();
-        assert_eq!(tag, hexadecimal(&expected));
+        assert_eq!(tag, encode_hex(&expected));
     }
 
     #[test]

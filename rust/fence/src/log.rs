@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicU64, AtomicU8, Ordering};
 use nix::poll::{poll, PollFd, PollFlags, PollTimeout};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
+pub enum LogLevel {
     Debug,
     Info,
     Warning,
     Error,
 }
 
-impl Level {
+impl LogLevel {
     pub fn parse(word: &str) -> Option<Self> {
         match word {
             "debug" => Some(Self::Debug),
@@ -25,7 +25,7 @@ impl Level {
         }
     }
 
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::Debug => "debug",
             Self::Info => "info",
@@ -35,16 +35,16 @@ impl Level {
     }
 }
 
-static LEAST: AtomicU8 = AtomicU8::new(Level::Info as u8);
+static LEAST: AtomicU8 = AtomicU8::new(LogLevel::Info as u8);
 /// The number of lines dropped since the last one that was written.
 static LOST: AtomicU64 = AtomicU64::new(0);
 
-pub fn set_least(level: Level) {
+pub fn set_min_level(level: LogLevel) {
     LEAST.store(level as u8, Ordering::Relaxed);
 }
 
 /// Writes a line, or drops it if the reader is slow. Logging must never delay the fence.
-pub fn line(level: Level, words: impl Display) {
+pub fn write_line(level: LogLevel, words: impl Display) {
     if (level as u8) < LEAST.load(Ordering::Relaxed) {
         return;
     }
@@ -60,7 +60,7 @@ pub fn line(level: Level, words: impl Display) {
         0 => String::new(),
         count => format!(" ({count} lines before this were lost)"),
     };
-    let text = format!("flightmode-fence {}: {words}{lost}\n", level.word());
+    let text = format!("flightmode-fence {}: {words}{lost}\n", level.as_str());
     // Write at most `PIPE_BUF` bytes, which a writable pipe takes without blocking.
     let end = text.len().min(libc::PIPE_BUF);
     // SAFETY: `text` has at least `end` bytes.
@@ -68,17 +68,17 @@ pub fn line(level: Level, words: impl Display) {
 }
 
 pub fn info(words: impl Display) {
-    line(Level::Info, words);
+    write_line(LogLevel::Info, words);
 }
 
 pub fn warning(words: impl Display) {
-    line(Level::Warning, words);
+    write_line(LogLevel::Warning, words);
 }
 
 pub fn error(words: impl Display) {
-    line(Level::Error, words);
+    write_line(LogLevel::Error, words);
 }
 
 pub fn debug(words: impl Display) {
-    line(Level::Debug, words);
+    write_line(LogLevel::Debug, words);
 }

@@ -6,23 +6,23 @@
 //! its start.
 //!
 //! Reading order: `deadline.rs` (the rule), `supervisor.rs` (the loop), `commands.rs`,
-//! `children.rs`.
+//! `child_processes.rs`.
 
-mod callers;
-mod children;
-mod client;
+mod child_processes;
+mod client_requests;
 mod commands;
+mod control_socket;
 mod deadline;
 mod escalation;
 mod heartbeat;
-mod kernel;
 mod log;
-mod netcut;
 mod options;
+mod port_blocker;
+mod process_tree;
 mod protocol;
 mod spawn;
 mod supervisor;
-mod tree;
+mod syscalls;
 mod watchdog;
 
 use std::ffi::CString;
@@ -31,13 +31,13 @@ use std::process::ExitCode;
 
 use nix::unistd::{geteuid, getgrouplist, Uid};
 
-use crate::client::Listener;
+use crate::control_socket::ControlSocket;
 use crate::heartbeat::Heartbeat;
-use crate::netcut::NetCut;
-use crate::options::{Asked, Options};
-use crate::spawn::User;
-use crate::supervisor::{Fittings, Supervisor};
-use crate::tree::Cgroup;
+use crate::options::{CliAction, Options};
+use crate::port_blocker::PortBlocker;
+use crate::process_tree::Cgroup;
+use crate::spawn::OsUser;
+use crate::supervisor::{Resources, Supervisor};
 use crate::watchdog::Watchdog;
 
 // Exit codes from sysexits.h.
@@ -46,8 +46,8 @@ const CANT_START: u8 = 71;
 
 fn main() -> ExitCode {
     let options = match options::parse(std::env::args_os().skip(1)) {
-        Ok(Asked::Run(options)) => options,
-        Ok(Asked::Print(text)) => {
+        Ok(CliAction::Run(options)) => options,
+        Ok(CliAction::Print(text)) => {
             print!("{text}");
             return ExitCode::SUCCESS;
         }
@@ -56,8 +56,8 @@ fn main() -> ExitCode {
             return ExitCode::from(USAGE_ERROR);
         }
     };
-    log::set_least(options.log_level);
-    match fit(&options).and_then(run) {
+    log::set_min_level(options.log_level);
+    match open_resources(&options).and_then(run_supervisor) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             log::error(error);
@@ -66,23 +66,27 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(fittings: Fittings) -> io::Result<()> {
-    let supervisor = Supervisor::new(fittings)?;
+fn run_supervisor(resources: Resources) -> io::Result<()> {
+    let supervisor = Supervisor::new(resources)?;
     log::info("ready");
     Ok(supervisor.run()?)
 }
 
 /// Sets up everything that needs a disk, another program or a name lookup. This happens only once.
-fn fit(options: &Options) -> io::Result<Fittings> {
-    let user = user(options.postgres_uid)?;
-    let listener = Listener::open(&options.socket, user.uid)
+fn open_resources(options: &Options) -> io::Result<Resources> {
+    let user = look_up_user(options.postgres_uid)?;
+    let listener = ControlSocket::open(&options.socket, user.uid)
         .map_err(|error| io::Error::other(format!("{}: {error}", options.socket.display())))?;
-    let started_s = kernel::now_s();
+    let started_s = syscalls::now_s();
     let mut missing = Vec::new();
     let netcut = options.nft.as_ref();
-    let netcut =
-        wanted(&mut missing, "nft", netcut.map(|(table, port)| NetCut::prepare(table, *port)));
-    let cgroup = wanted(&mut missing, "cgroup", options.cgroup.as_deref().map(Cgroup::open));
+    let netcut = check_optional_feature(
+        &mut missing,
+        "nft",
+        netcut.map(|(table, port)| PortBlocker::create_table(table, *port)),
+    );
+    let cgroup =
+        check_optional_feature(&mut missing, "cgroup", options.cgroup.as_deref().map(Cgroup::open));
     let heartbeat = match &options.heartbeat_key {
         Some(key) => Some(
             Heartbeat::open(&options.node, key, started_s)
@@ -91,14 +95,18 @@ fn fit(options: &Options) -> io::Result<Fittings> {
         None => None,
     };
     nix::sys::prctl::set_child_subreaper(true)?;
-    let protection = kernel::protect();
+    let protection = syscalls::protect_from_overload();
     // Open the watchdog last. If the start failed after that, the machine would be reset.
     let dog = options.watchdog.as_ref();
-    let watchdog = wanted(&mut missing, "watchdog", dog.map(|(path, s)| Watchdog::open(path, *s)));
+    let watchdog = check_optional_feature(
+        &mut missing,
+        "watchdog",
+        dog.map(|(path, s)| Watchdog::open(path, *s)),
+    );
     for words in protection.refused.iter().chain(&missing) {
         log::warning(format_args!("not available: {words}"));
     }
-    Ok(Fittings {
+    Ok(Resources {
         node: options.node.clone(),
         user,
         change_user: geteuid().is_root(),
@@ -115,12 +123,16 @@ fn fit(options: &Options) -> io::Result<Fittings> {
 
 /// Returns an optional feature if it could be set up. A failure is added to `missing`, and is not
 /// fatal.
-fn wanted<T>(missing: &mut Vec<String>, what: &str, tried: Option<io::Result<T>>) -> Option<T> {
+fn check_optional_feature<T>(
+    missing: &mut Vec<String>,
+    what: &str,
+    tried: Option<io::Result<T>>,
+) -> Option<T> {
     tried?.map_err(|error| missing.push(format!("{what}: {error}"))).ok()
 }
 
 /// Looks up the user that Postgres runs as. It must not be root.
-fn user(asked: Option<u32>) -> io::Result<User> {
+fn look_up_user(asked: Option<u32>) -> io::Result<OsUser> {
     let own = geteuid();
     let uid = asked.map_or(own, Uid::from_raw);
     if uid.is_root() {
@@ -134,7 +146,7 @@ fn user(asked: Option<u32>) -> io::Result<User> {
         found.ok_or_else(|| io::Error::other(format!("there is no user with uid {uid}")))?;
     let name = CString::new(found.name)?;
     let groups = getgrouplist(&name, found.gid)?;
-    Ok(User {
+    Ok(OsUser {
         uid: uid.as_raw(),
         gid: found.gid.as_raw(),
         groups: groups.into_iter().map(nix::unistd::Gid::as_raw).collect(),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use lexopt::prelude::*;
 
-use crate::log::Level;
+use crate::log::LogLevel;
 
 pub const USAGE: &str = "\
 flightmode-fence: the parent process of PostgreSQL. It stops PostgreSQL when the permission ends.
@@ -34,16 +34,16 @@ pub struct Options {
     pub nft: Option<(String, u16)>,
     pub watchdog: Option<(PathBuf, u16)>,
     pub heartbeat_key: Option<PathBuf>,
-    pub log_level: Level,
+    pub log_level: LogLevel,
 }
 
-pub enum Asked {
+pub enum CliAction {
     Run(Box<Options>),
     Print(String),
 }
 
 #[derive(Default)]
-struct Given {
+struct PartialOptions {
     socket: Option<PathBuf>,
     node: Option<String>,
     postgres_uid: Option<u32>,
@@ -53,37 +53,41 @@ struct Given {
     watchdog: Option<PathBuf>,
     watchdog_timeout_s: Option<u16>,
     heartbeat_key: Option<PathBuf>,
-    log_level: Option<Level>,
+    log_level: Option<LogLevel>,
 }
 
-pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Asked, lexopt::Error> {
+pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<CliAction, lexopt::Error> {
     let mut parser = lexopt::Parser::from_args(args);
-    let mut given = Given::default();
+    let mut given = PartialOptions::default();
     while let Some(arg) = parser.next()? {
         match arg {
             Long("socket") => given.socket = Some(parser.value()?.into()),
-            Long("node") => given.node = Some(parser.value()?.parse_with(node)?),
+            Long("node") => given.node = Some(parser.value()?.parse_with(parse_node_name)?),
             Long("postgres-uid") => given.postgres_uid = Some(parser.value()?.parse()?),
             Long("cgroup") => given.cgroup = Some(parser.value()?.into()),
-            Long("nft-table") => given.nft_table = Some(parser.value()?.parse_with(word)?),
+            Long("nft-table") => {
+                given.nft_table = Some(parser.value()?.parse_with(parse_table_name)?);
+            }
             Long("nft-port") => given.nft_port = Some(parser.value()?.parse()?),
             Long("watchdog") => given.watchdog = Some(parser.value()?.into()),
             Long("watchdog-timeout") => given.watchdog_timeout_s = Some(parser.value()?.parse()?),
             Long("heartbeat-key") => given.heartbeat_key = Some(parser.value()?.into()),
-            Long("log-level") => given.log_level = Some(parser.value()?.parse_with(level)?),
-            Long("help") => return Ok(Asked::Print(USAGE.into())),
+            Long("log-level") => {
+                given.log_level = Some(parser.value()?.parse_with(parse_log_level)?);
+            }
+            Long("help") => return Ok(CliAction::Print(USAGE.into())),
             Long("version") => {
                 let version = concat!("flightmode-fence ", env!("CARGO_PKG_VERSION"), "\n");
-                return Ok(Asked::Print(version.into()));
+                return Ok(CliAction::Print(version.into()));
             }
             _ => return Err(arg.unexpected()),
         }
     }
-    given.finish().map(|options| Asked::Run(Box::new(options)))
+    given.into_options().map(|options| CliAction::Run(Box::new(options)))
 }
 
-impl Given {
-    fn finish(self) -> Result<Options, lexopt::Error> {
+impl PartialOptions {
+    fn into_options(self) -> Result<Options, lexopt::Error> {
         let nft = match (self.nft_table, self.nft_port) {
             (None, None) => None,
             (Some(table), Some(port)) => Some((table, port)),
@@ -98,22 +102,22 @@ impl Given {
             nft,
             watchdog: self.watchdog.map(|path| (path, timeout_s)),
             heartbeat_key: self.heartbeat_key,
-            log_level: self.log_level.unwrap_or(Level::Info),
+            log_level: self.log_level.unwrap_or(LogLevel::Info),
         })
     }
 }
 
-fn level(text: &str) -> Result<Level, String> {
-    Level::parse(text).ok_or_else(|| "must be debug, info, warning or error".into())
+fn parse_log_level(text: &str) -> Result<LogLevel, String> {
+    LogLevel::parse(text).ok_or_else(|| "must be debug, info, warning or error".into())
 }
 
-fn node(text: &str) -> Result<String, String> {
+fn parse_node_name(text: &str) -> Result<String, String> {
     let fits = (1..=63).contains(&text.len());
     fits.then(|| text.to_owned()).ok_or_else(|| "the name must have 1 to 63 bytes".into())
 }
 
 /// Accepts only a name that needs no quoting in an nftables ruleset.
-fn word(text: &str) -> Result<String, String> {
+fn parse_table_name(text: &str) -> Result<String, String> {
     let letters =
         text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-');
     let fits =
@@ -128,8 +132,8 @@ mod tests {
 
     fn options(line: &str) -> Result<Options, String> {
         match parse(line.split_whitespace().map(OsString::from)) {
-            Ok(Asked::Run(options)) => Ok(*options),
-            Ok(Asked::Print(text)) => Err(text),
+            Ok(CliAction::Run(options)) => Ok(*options),
+            Ok(CliAction::Print(text)) => Err(text),
             Err(error) => Err(error.to_string()),
         }
     }

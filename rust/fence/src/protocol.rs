@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use serde_json::{json, Value};
 
-use crate::deadline::Refusal;
+use crate::deadline::GrantRefusal;
 
 /// The longest packet. A start request with the postmaster's environment is far shorter.
 pub const PACKET_MAX: usize = 64 * 1024;
@@ -95,45 +95,47 @@ impl StopMode {
 
 /// Why a request was refused. `code` is stable, for programs.
 #[derive(Debug)]
-pub struct Refused {
+pub struct RequestError {
     pub code: &'static str,
     pub message: String,
 }
 
-impl Refused {
+impl RequestError {
     pub fn new(code: &'static str, message: impl Into<String>) -> Self {
         let message = message.into();
         Self { code, message }
     }
 }
 
-impl From<Refusal> for Refused {
-    fn from(refusal: Refusal) -> Self {
+impl From<GrantRefusal> for RequestError {
+    fn from(refusal: GrantRefusal) -> Self {
         match refusal {
-            Refusal::OlderTerm { known } => {
+            GrantRefusal::OlderTerm { known } => {
                 Self::new("older_term", format!("the fence is already in term {known}"))
             }
-            Refusal::NotStopped => Self::new(
+            GrantRefusal::NotStopped => Self::new(
                 "not_stopped",
                 "the last permission has ended, but its PostgreSQL has not stopped yet",
             ),
-            Refusal::Past { late_s } => Self::new(
+            GrantRefusal::Past { late_s } => Self::new(
                 "past_deadline",
                 format!("the deadline passed {late_s:.3} s ago, and no other permission is valid"),
             ),
-            Refusal::StoodStill => Self::new(
+            GrantRefusal::StoodStill => Self::new(
                 "stood_still",
                 "this machine may have been frozen since the deadline was computed",
             ),
-            Refusal::NotATime => Self::new("bad_request", "the deadline is not a finite number"),
+            GrantRefusal::NotATime => {
+                Self::new("bad_request", "the deadline is not a finite number")
+            }
         }
     }
 }
 
-pub type Answer = Result<Value, Refused>;
+pub type RequestResult = Result<Value, RequestError>;
 
 /// Parses a packet. The error is the reply to send.
-pub fn parse(packet: &[u8]) -> Result<Request, Value> {
+pub fn parse_request(packet: &[u8]) -> Result<Request, Value> {
     serde_json::from_slice(packet).map_err(|error| {
         let id = serde_json::from_slice::<Value>(packet)
             .ok()
@@ -143,7 +145,7 @@ pub fn parse(packet: &[u8]) -> Result<Request, Value> {
     })
 }
 
-pub fn reply(id: u64, answer: Answer) -> Value {
+pub fn encode_reply(id: u64, answer: RequestResult) -> Value {
     match answer {
         Ok(value) => json!({"id": id, "ok": value}),
         Err(refused) => {
@@ -158,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_request_is_read() {
-        let request = parse(br#"{"id": 7, "cmd": "extend", "term": 3, "deadline_s": 1.5}"#);
+        let request = parse_request(br#"{"id": 7, "cmd": "extend", "term": 3, "deadline_s": 1.5}"#);
         let Ok(Request {
             id: 7,
             command: Command::Extend { term: 3, deadline_s, counted_s: None },
@@ -171,19 +173,20 @@ mod tests {
 
     #[test]
     fn what_is_no_request_is_answered_with_its_id() {
-        let reply = parse(br#"{"id": 7, "cmd": "explode"}"#).unwrap_err();
+        let reply = parse_request(br#"{"id": 7, "cmd": "explode"}"#).unwrap_err();
         assert_eq!(reply["id"], 7);
         assert_eq!(reply["error"]["code"], "bad_request");
     }
 
     #[test]
     fn garbage_is_answered_too() {
-        assert_eq!(parse(b"\xff").unwrap_err()["error"]["code"], "bad_request");
+        assert_eq!(parse_request(b"\xff").unwrap_err()["error"]["code"], "bad_request");
     }
 
     #[test]
     fn heartbeats_go_to_numeric_addresses_only() {
-        assert!(parse(br#"{"id":1,"cmd":"heartbeat","to":["10.0.0.2:8009","[::1]:1"]}"#).is_ok());
-        assert!(parse(br#"{"id":1,"cmd":"heartbeat","to":["fra.example:8009"]}"#).is_err());
+        assert!(parse_request(br#"{"id":1,"cmd":"heartbeat","to":["10.0.0.2:8009","[::1]:1"]}"#)
+            .is_ok());
+        assert!(parse_request(br#"{"id":1,"cmd":"heartbeat","to":["fra.example:8009"]}"#).is_err());
     }
 }

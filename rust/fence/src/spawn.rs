@@ -18,7 +18,7 @@ use crate::protocol::Start;
 
 /// The user that the postmaster runs as.
 #[derive(Clone, Debug)]
-pub struct User {
+pub struct OsUser {
     pub uid: libc::uid_t,
     pub gid: libc::gid_t,
     /// All its groups, including the primary one.
@@ -26,7 +26,7 @@ pub struct User {
 }
 
 /// A child that is about to be the postmaster.
-pub struct Spawned {
+pub struct ForkedChild {
     pub pid: Pid,
     /// A pipe that closes empty if exec succeeds. Otherwise it carries the failure.
     pub outcome: OwnedFd,
@@ -46,7 +46,7 @@ const STEPS: [&str; 9] = [
 ];
 
 /// Formats the child's report of a failure.
-pub fn failure(report: &[u8]) -> String {
+pub fn describe_failure(report: &[u8]) -> String {
     let [step, rest @ ..] = report else {
         return "the child process exited without a report".into();
     };
@@ -56,27 +56,27 @@ pub fn failure(report: &[u8]) -> String {
 }
 
 /// Everything the child needs, allocated before the fork.
-struct Plan {
+struct ExecPlan {
     argv: Vec<CString>,
     env: Vec<CString>,
     directory: CString,
     log: CString,
-    user: Option<User>,
+    user: Option<OsUser>,
     cgroup_procs: Option<CString>,
     parent: libc::pid_t,
 }
 
-impl Plan {
+impl ExecPlan {
     fn new(
         start: &Start,
-        user: Option<&User>,
+        user: Option<&OsUser>,
         cgroup_procs: Option<&CString>,
     ) -> Result<Self, NulError> {
         let env: Vec<String> =
             start.env.iter().map(|(key, value)| format!("{key}={value}")).collect();
         Ok(Self {
-            argv: texts(&start.argv)?,
-            env: texts(&env)?,
+            argv: to_c_strings(&start.argv)?,
+            env: to_c_strings(&env)?,
             directory: CString::new(start.directory.as_os_str().as_bytes())?,
             log: CString::new(start.log.as_os_str().as_bytes())?,
             user: user.cloned(),
@@ -86,33 +86,33 @@ impl Plan {
     }
 }
 
-fn texts(list: &[String]) -> Result<Vec<CString>, NulError> {
+fn to_c_strings(list: &[String]) -> Result<Vec<CString>, NulError> {
     list.iter().map(|text| CString::new(text.as_str())).collect()
 }
 
 /// Forks the child, and returns before its exec. Without a `user`, it keeps the fence's own.
-pub fn spawn(
+pub fn fork_postmaster(
     start: &Start,
-    user: Option<&User>,
+    user: Option<&OsUser>,
     cgroup_procs: Option<&CString>,
-) -> Result<Spawned, String> {
-    let plan = Plan::new(start, user, cgroup_procs).map_err(|error| error.to_string())?;
-    let argv = pointers(&plan.argv);
-    let env = pointers(&plan.env);
+) -> Result<ForkedChild, String> {
+    let plan = ExecPlan::new(start, user, cgroup_procs).map_err(|error| error.to_string())?;
+    let argv = to_pointer_array(&plan.argv);
+    let env = to_pointer_array(&plan.env);
     let (read, write) = pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK).map_err(|e| e.to_string())?;
     // SAFETY: the process has one thread, and the child calls only async-signal-safe functions, on
     // memory that was prepared above.
     match unsafe { fork() } {
         Err(errno) => Err(errno.to_string()),
-        Ok(ForkResult::Parent { child }) => Ok(Spawned { pid: child, outcome: read }),
+        Ok(ForkResult::Parent { child }) => Ok(ForkedChild { pid: child, outcome: read }),
         Ok(ForkResult::Child) => {
             // SAFETY: as above; it never returns.
-            unsafe { become_postmaster(&plan, &argv, &env, write.as_raw_fd()) }
+            unsafe { exec_postmaster(&plan, &argv, &env, write.as_raw_fd()) }
         }
     }
 }
 
-fn pointers(texts: &[CString]) -> Vec<*const libc::c_char> {
+fn to_pointer_array(texts: &[CString]) -> Vec<*const libc::c_char> {
     let ends = std::iter::once(std::ptr::null());
     texts.iter().map(|text| text.as_ptr()).chain(ends).collect()
 }
@@ -121,38 +121,41 @@ fn pointers(texts: &[CString]) -> Vec<*const libc::c_char> {
 ///
 /// # Safety
 /// Call it only in a freshly forked child of a single-threaded process.
-unsafe fn become_postmaster(
-    plan: &Plan,
+unsafe fn exec_postmaster(
+    plan: &ExecPlan,
     argv: &[*const libc::c_char],
     env: &[*const libc::c_char],
     report: RawFd,
 ) -> ! {
     // SAFETY: all calls are async-signal-safe. All pointers point into `plan`, which outlives them.
     unsafe {
-        must(report, 0, libc::setsid());
-        must(report, 1, join_cgroup(plan.cgroup_procs.as_ref()));
-        forget_privileges();
+        exit_on_error(report, 0, libc::setsid());
+        exit_on_error(report, 1, join_cgroup(plan.cgroup_procs.as_ref()));
+        reset_signals_and_oom();
         if let Some(user) = &plan.user {
-            must(report, 2, libc::setgroups(user.groups.len(), user.groups.as_ptr()));
-            must(report, 2, libc::setresgid(user.gid, user.gid, user.gid));
-            must(report, 2, libc::setresuid(user.uid, user.uid, user.uid));
+            exit_on_error(report, 2, libc::setgroups(user.groups.len(), user.groups.as_ptr()));
+            exit_on_error(report, 2, libc::setresgid(user.gid, user.gid, user.gid));
+            exit_on_error(report, 2, libc::setresuid(user.uid, user.uid, user.uid));
         }
-        must(report, 3, libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGQUIT));
+        exit_on_error(report, 3, libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGQUIT));
         if libc::getppid() != plan.parent {
-            give_up(report, 4, libc::ESRCH);
+            exit_with_errno(report, 4, libc::ESRCH);
         }
         libc::umask(0o077);
-        must(report, 5, libc::chdir(plan.directory.as_ptr()));
+        exit_on_error(report, 5, libc::chdir(plan.directory.as_ptr()));
         let flags =
             libc::O_WRONLY | libc::O_APPEND | libc::O_CREAT | libc::O_CLOEXEC | libc::O_NOFOLLOW;
-        let log = must(report, 6, libc::open(plan.log.as_ptr(), flags, 0o600));
-        let null =
-            must(report, 6, libc::open(c"/dev/null".as_ptr(), libc::O_RDONLY | libc::O_CLOEXEC));
-        must(report, 7, libc::dup2(null, 0));
-        must(report, 7, libc::dup2(log, 1));
-        must(report, 7, libc::dup2(log, 2));
+        let log = exit_on_error(report, 6, libc::open(plan.log.as_ptr(), flags, 0o600));
+        let null = exit_on_error(
+            report,
+            6,
+            libc::open(c"/dev/null".as_ptr(), libc::O_RDONLY | libc::O_CLOEXEC),
+        );
+        exit_on_error(report, 7, libc::dup2(null, 0));
+        exit_on_error(report, 7, libc::dup2(log, 1));
+        exit_on_error(report, 7, libc::dup2(log, 2));
         libc::execve(argv[0], argv.as_ptr(), env.as_ptr());
-        give_up(report, 8, *libc::__errno_location())
+        exit_with_errno(report, 8, *libc::__errno_location())
     }
 }
 
@@ -177,7 +180,7 @@ unsafe fn join_cgroup(procs: Option<&CString>) -> c_int {
 
 /// Resets the signal handlers, the signal mask and the OOM score. Only the fence needs its
 /// protections.
-unsafe fn forget_privileges() {
+unsafe fn reset_signals_and_oom() {
     // SAFETY: signal sets are initialised before use; failures of these are harmless.
     unsafe {
         for signal in 1..=64 {
@@ -194,15 +197,15 @@ unsafe fn forget_privileges() {
     }
 }
 
-unsafe fn must(report: RawFd, step: u8, outcome: c_int) -> c_int {
+unsafe fn exit_on_error(report: RawFd, step: u8, outcome: c_int) -> c_int {
     if outcome < 0 {
         // SAFETY: errno belongs to this thread.
-        unsafe { give_up(report, step, *libc::__errno_location()) }
+        unsafe { exit_with_errno(report, step, *libc::__errno_location()) }
     }
     outcome
 }
 
-unsafe fn give_up(report: RawFd, step: u8, errno: c_int) -> ! {
+unsafe fn exit_with_errno(report: RawFd, step: u8, errno: c_int) -> ! {
     let [a, b, c, d] = errno.to_ne_bytes();
     let words = [step, a, b, c, d];
     // SAFETY: the pointer and length are those of `words`. `_exit` runs none of the parent's
@@ -215,17 +218,17 @@ unsafe fn give_up(report: RawFd, step: u8, errno: c_int) -> ! {
 
 #[cfg(test)]
 mod tests {
-    use super::failure;
+    use super::describe_failure;
 
     #[test]
     fn a_failed_step_is_told_in_words() {
         let [a, b, c, d] = libc::ENOENT.to_ne_bytes();
-        let words = failure(&[8, a, b, c, d]);
+        let words = describe_failure(&[8, a, b, c, d]);
         assert!(words.starts_with("could not execute the program: No such file"), "{words}");
     }
 
     #[test]
     fn a_silent_end_is_told_too() {
-        assert_eq!(failure(&[]), "the child process exited without a report");
+        assert_eq!(describe_failure(&[]), "the child process exited without a report");
     }
 }

@@ -14,16 +14,16 @@ use nix::sys::timerfd::TimerFd;
 use nix::unistd::Pid;
 use serde_json::json;
 
-use crate::client::{Client, Listener};
-use crate::deadline::{Permission, Verdict, Why};
-use crate::escalation::{Escalation, Step};
-use crate::heartbeat::{Heartbeat, Pulse};
-use crate::kernel::{self, Alarm, Protection};
+use crate::control_socket::{ControlClient, ControlSocket};
+use crate::deadline::{ClockVerdict, EndReason, Permission};
+use crate::escalation::{Escalation, StopStep};
+use crate::heartbeat::{Heartbeat, HeartbeatPayload};
 use crate::log;
-use crate::netcut::NetCut;
+use crate::port_blocker::PortBlocker;
+use crate::process_tree::Cgroup;
 use crate::protocol::Role;
-use crate::spawn::User;
-use crate::tree::Cgroup;
+use crate::spawn::OsUser;
+use crate::syscalls::{self, Alarm, OverloadProtection};
 use crate::watchdog::Watchdog;
 
 /// The interval of heartbeats, clock checks, and checks for exited processes.
@@ -38,22 +38,22 @@ const PULSES: u64 = 2;
 const CLOCK_SET: u64 = 3;
 const DOOR: u64 = 4;
 const EXEC: u64 = 5;
-const FIRST_CLIENT: Token = 16;
+const FIRST_CLIENT: ClientToken = 16;
 
 /// Identifies a client. Unlike a descriptor, it is never reused.
-pub type Token = u64;
+pub type ClientToken = u64;
 
 /// The resources that are set up once, at the start.
-pub struct Fittings {
+pub struct Resources {
     pub node: String,
-    pub user: User,
+    pub user: OsUser,
     /// The fence runs as root, so Postgres must change to `user`.
     pub change_user: bool,
     pub started_s: f64,
-    pub protection: Protection,
-    pub listener: Listener,
+    pub protection: OverloadProtection,
+    pub listener: ControlSocket,
     pub cgroup: Option<Cgroup>,
-    pub netcut: Option<NetCut>,
+    pub netcut: Option<PortBlocker>,
     pub watchdog: Option<Watchdog>,
     pub heartbeat: Option<Heartbeat>,
     /// A message for each requested feature that is not available.
@@ -67,20 +67,20 @@ pub struct Postmaster {
     pub start_ticks: Option<u64>,
     pub started_s: f64,
     pub role: Role,
-    pub starting: Option<Starting>,
+    pub starting: Option<PendingStart>,
     /// The child failed before it became Postgres.
     pub failed: bool,
 }
 
 /// A start request that waits for the outcome of exec.
-pub struct Starting {
+pub struct PendingStart {
     pub outcome: OwnedFd,
-    pub client: Token,
+    pub client: ClientToken,
     pub id: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Exit {
+pub struct PostmasterExit {
     pub pid: Pid,
     pub code: Option<i32>,
     pub signal: Option<i32>,
@@ -88,7 +88,7 @@ pub struct Exit {
 }
 
 pub struct Supervisor {
-    pub fittings: Fittings,
+    pub resources: Resources,
     pub permission: Permission,
     pub postmaster: Option<Postmaster>,
     /// The role of a postmaster that has exited, while some of its processes may be alive.
@@ -98,9 +98,9 @@ pub struct Supervisor {
     pub escalation: Option<Escalation>,
     pub killing: bool,
     pub leaving: bool,
-    pub last_exit: Option<Exit>,
-    pub clients: BTreeMap<Token, Client>,
-    pub next_client: Token,
+    pub last_exit: Option<PostmasterExit>,
+    pub clients: BTreeMap<ClientToken, ControlClient>,
+    pub next_client: ClientToken,
     epoll: Epoll,
     pub signals: SignalFd,
     alarm: Alarm,
@@ -110,7 +110,7 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    pub fn new(fittings: Fittings) -> nix::Result<Self> {
+    pub fn new(resources: Resources) -> nix::Result<Self> {
         let mut set = SigSet::empty();
         for signal in [Signal::SIGCHLD, Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
             set.add(signal);
@@ -121,7 +121,7 @@ impl Supervisor {
         unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
         let flags = SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK;
         let supervisor = Self {
-            fittings,
+            resources,
             permission: Permission::new(),
             postmaster: None,
             remnants: None,
@@ -136,21 +136,21 @@ impl Supervisor {
             signals: SignalFd::with_flags(&set, flags)?,
             alarm: Alarm::new()?,
             pulses: Alarm::new()?,
-            clock_set: kernel::clock_set_watch()?,
+            clock_set: syscalls::open_clock_set_timer()?,
             pulse_count: 0,
         };
-        supervisor.pulses.every(PULSE)?;
-        supervisor.watch(&supervisor.signals, SIGNALS)?;
-        supervisor.watch(supervisor.alarm.fd(), ALARM)?;
-        supervisor.watch(supervisor.pulses.fd(), PULSES)?;
-        supervisor.watch(&supervisor.clock_set, CLOCK_SET)?;
-        supervisor.watch(&supervisor.fittings.listener.fd, DOOR)?;
+        supervisor.pulses.fire_every(PULSE)?;
+        supervisor.watch_fd(&supervisor.signals, SIGNALS)?;
+        supervisor.watch_fd(supervisor.alarm.fd(), ALARM)?;
+        supervisor.watch_fd(supervisor.pulses.fd(), PULSES)?;
+        supervisor.watch_fd(&supervisor.clock_set, CLOCK_SET)?;
+        supervisor.watch_fd(&supervisor.resources.listener.fd, DOOR)?;
         Ok(supervisor)
     }
 
     /// Runs until the fence is asked to exit and Postgres has stopped.
     pub fn run(mut self) -> nix::Result<()> {
-        self.inherit();
+        self.kill_orphans();
         let mut events = [EpollEvent::empty(); 32];
         loop {
             let count = match self.epoll.wait(&mut events, EpollTimeout::NONE) {
@@ -158,46 +158,46 @@ impl Supervisor {
                 Err(nix::Error::EINTR) => 0,
                 Err(errno) => return Err(errno),
             };
-            self.look();
+            self.enforce_deadline();
             for event in &events[..count] {
-                self.serve(event.data(), event.events());
+                self.on_epoll_event(event.data(), event.events());
                 // A request may have moved the deadline, even into the past.
-                self.look();
+                self.enforce_deadline();
             }
-            if self.leaving && self.tree_empty() {
-                self.close();
+            if self.leaving && self.is_tree_empty() {
+                self.release_resources();
                 return Ok(());
             }
-            self.rearm()?;
+            self.rearm_alarm()?;
         }
     }
 
-    pub fn serve(&mut self, token: u64, flags: EpollFlags) {
+    pub fn on_epoll_event(&mut self, token: u64, flags: EpollFlags) {
         match token {
-            SIGNALS => self.signalled(),
-            ALARM => self.alarm.clear(),
-            PULSES => self.pulse(),
+            SIGNALS => self.on_signals(),
+            ALARM => self.alarm.acknowledge(),
+            PULSES => self.on_heartbeat_timer(),
             CLOCK_SET => {
-                if let Err(errno) = kernel::watch_clock_set(&self.clock_set) {
+                if let Err(errno) = syscalls::arm_clock_set_timer(&self.clock_set) {
                     log::warning(format_args!("can no longer watch the wall clock: {errno}"));
                 }
             }
-            DOOR => self.admit(),
-            EXEC => self.started(),
+            DOOR => self.accept_clients(),
+            EXEC => self.on_exec_result(),
             // Skip the requests of a client that has hung up. Carried out late, one might undo a
             // newer request.
             client if flags.contains(EpollFlags::EPOLLHUP) => {
-                self.forget(client);
+                self.remove_client(client);
             }
-            client => self.hear(client),
+            client => self.read_requests(client),
         }
     }
 
-    pub fn watch(&self, fd: impl AsFd, token: u64) -> nix::Result<()> {
+    pub fn watch_fd(&self, fd: impl AsFd, token: u64) -> nix::Result<()> {
         self.epoll.add(fd, EpollEvent::new(EpollFlags::EPOLLIN, token))
     }
 
-    pub fn unwatch(&self, fd: impl AsFd) {
+    pub fn unwatch_fd(&self, fd: impl AsFd) {
         if let Err(errno) = self.epoll.delete(fd) {
             log::warning(format_args!("epoll: {errno}"));
         }
@@ -205,110 +205,112 @@ impl Supervisor {
 
     /// Watches the pipe that reports the outcome of exec.
     pub fn watch_exec(&self, outcome: &OwnedFd) -> nix::Result<()> {
-        self.watch(outcome, EXEC)
+        self.watch_fd(outcome, EXEC)
     }
 
     /// Sets the alarm to the deadline or the next escalation step, whichever is first.
-    fn rearm(&self) -> nix::Result<()> {
+    fn rearm_alarm(&self) -> nix::Result<()> {
         let deadline_s = self.permission.deadline_s();
-        let step_s = self.escalation.as_ref().and_then(Escalation::next_s);
+        let step_s = self.escalation.as_ref().and_then(Escalation::next_step_at_s);
         let next_s = match (deadline_s, step_s) {
             (Some(deadline_s), Some(step_s)) => Some(deadline_s.min(step_s)),
             (one, other) => one.or(other),
         };
-        self.alarm.set(next_s)
+        self.alarm.fire_at(next_s)
     }
 
     // ------------------------------------------------------------------ time
 
     /// Checks the permission against the clocks, and takes the escalation steps that are due.
-    pub fn look(&mut self) {
-        let at = kernel::look();
-        let primary = self.role() == Some(Role::Primary);
-        if let Verdict::Ended(why) = self.permission.look(at, primary) {
-            self.ended(why, primary);
+    pub fn enforce_deadline(&mut self) {
+        let at = syscalls::read_clocks();
+        let primary = self.postgres_role() == Some(Role::Primary);
+        if let ClockVerdict::Ended(why) = self.permission.check_clocks(at, primary) {
+            self.on_permission_ended(why, primary);
         }
-        while let Some(step) = self.escalation.as_mut().and_then(|steps| steps.due(at.boottime_s)) {
-            self.take(step);
+        while let Some(step) =
+            self.escalation.as_mut().and_then(|steps| steps.take_due_step(at.boottime_s))
+        {
+            self.run_stop_step(step);
         }
     }
 
     /// Reports that the permission has ended, and stops Postgres if `stop` is set. A standby may
     /// keep running, because it acknowledges no commits to clients.
-    pub fn ended(&mut self, why: Why, stop: bool) {
+    pub fn on_permission_ended(&mut self, why: EndReason, stop: bool) {
         let term = self.permission.term();
-        let words = why.words();
+        let words = why.as_str();
         log::warning(format_args!("the permission of term {term} has ended: {words}"));
-        self.tell(&json!({"event": "fenced", "term": term, "why": words}));
-        if stop && !self.tree_empty() && !self.fencing() {
-            self.escalation = Some(Escalation::fencing(kernel::now_s()));
+        self.broadcast_event(&json!({"event": "fenced", "term": term, "why": words}));
+        if stop && !self.is_tree_empty() && !self.is_fencing() {
+            self.escalation = Some(Escalation::for_fencing(syscalls::now_s()));
         }
     }
 
     /// Whether Postgres is being stopped for lack of a permission. A second stop must not give it
     /// more time.
-    pub fn fencing(&self) -> bool {
+    pub fn is_fencing(&self) -> bool {
         self.escalation.as_ref().is_some_and(Escalation::is_fencing)
     }
 
-    fn take(&mut self, step: Step) {
+    fn run_stop_step(&mut self, step: StopStep) {
         match step {
-            Step::Fast => self.signal_postmaster(libc::SIGINT),
-            Step::Quit if self.postmaster.is_some() => self.signal_postmaster(libc::SIGQUIT),
+            StopStep::Fast => self.signal_postmaster(libc::SIGINT),
+            StopStep::Quit if self.postmaster.is_some() => self.signal_postmaster(libc::SIGQUIT),
             // Without a postmaster, nothing would pass SIGQUIT on to its children.
-            Step::Quit | Step::Kill => self.kill_tree(),
-            Step::Cut => self.cut(),
+            StopStep::Quit | StopStep::Kill => self.kill_tree(),
+            StopStep::Cut => self.block_port(),
         }
     }
 
-    fn cut(&mut self) {
-        let Some(netcut) = &mut self.fittings.netcut else {
+    fn block_port(&mut self) {
+        let Some(netcut) = &mut self.resources.netcut else {
             return;
         };
-        match netcut.cut() {
+        match netcut.block_port() {
             Ok(()) => log::error("PostgreSQL survived SIGKILL: its port is now blocked"),
             Err(error) => log::error(format_args!("could not block the port: {error}")),
         }
     }
 
-    fn pulse(&mut self) {
-        self.pulses.clear();
+    fn on_heartbeat_timer(&mut self) {
+        self.pulses.acknowledge();
         self.pulse_count += 1;
         if self.remnants.is_some() || self.killing {
-            self.reap();
+            self.reap_children();
         }
-        let pulse = Pulse {
+        let pulse = HeartbeatPayload {
             term: self.permission.term(),
             postgres_alive: self.postmaster.is_some(),
-            boottime_s: kernel::now_s(),
+            boottime_s: syscalls::now_s(),
         };
-        if let Some(heartbeat) = &mut self.fittings.heartbeat {
-            heartbeat.beat(pulse);
+        if let Some(heartbeat) = &mut self.resources.heartbeat {
+            heartbeat.send(pulse);
         }
         if self.pulse_count % PET_EVERY == 0 {
-            self.pet();
+            self.pet_watchdog();
         }
     }
 
     /// Pets the watchdog, unless a fenced Postgres is still alive.
-    fn pet(&mut self) {
-        if self.fencing() && !self.tree_empty() {
+    fn pet_watchdog(&mut self) {
+        if self.is_fencing() && !self.is_tree_empty() {
             return;
         }
-        if let Some(Err(error)) = self.fittings.watchdog.as_mut().map(Watchdog::pet) {
+        if let Some(Err(error)) = self.resources.watchdog.as_mut().map(Watchdog::pet) {
             log::warning(format_args!("could not pet the watchdog: {error}"));
         }
     }
 
-    fn close(&mut self) {
-        self.fittings.listener.remove();
-        if let Some(cgroup) = &self.fittings.cgroup {
+    fn release_resources(&mut self) {
+        self.resources.listener.remove_file();
+        if let Some(cgroup) = &self.resources.cgroup {
             cgroup.remove();
         }
-        if let Some(Err(error)) = self.fittings.netcut.as_mut().map(NetCut::remove) {
+        if let Some(Err(error)) = self.resources.netcut.as_mut().map(PortBlocker::delete_table) {
             log::warning(format_args!("could not remove the nftables table: {error}"));
         }
-        if let Some(Err(error)) = self.fittings.watchdog.take().map(Watchdog::disarm) {
+        if let Some(Err(error)) = self.resources.watchdog.take().map(Watchdog::disarm) {
             log::error(format_args!("the watchdog is still armed: {error}"));
         }
         log::info("ended");

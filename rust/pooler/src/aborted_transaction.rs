@@ -18,43 +18,43 @@
 
 use std::collections::HashMap;
 
-use flightmode_wire::client::{FromClient, Object};
-use flightmode_wire::report::Report;
+use flightmode_wire::client::{FromClient, StatementOrPortal};
+use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::{FromServer, TxStatus};
 
-use crate::hold::Failure;
-use crate::statement::{read, Said, Statement};
+use crate::hold::ProxyError;
+use crate::statement::{classify_statements, Statement, StatementKind};
 
 /// How a statement leaves a failed transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exit {
+pub enum ExitCommand {
     Commit,
     Rollback,
 }
 
 /// The emulated failed transaction.
 #[derive(Debug)]
-pub struct Aftermath {
+pub struct AbortedTransaction {
     /// The error that the client has not received yet.
-    untold: Option<Failure>,
+    unsent_error: Option<ProxyError>,
     /// The error for a transaction that had failed before. Only a ROLLBACK TO gets it.
-    pub for_savepoint: Option<Failure>,
+    pub for_savepoint: Option<ProxyError>,
     /// The prepared statements and portals that end the transaction, by name.
-    statements: HashMap<Vec<u8>, Exit>,
-    portals: HashMap<Vec<u8>, Exit>,
+    statements: HashMap<Vec<u8>, ExitCommand>,
+    portals: HashMap<Vec<u8>, ExitCommand>,
     skipping: bool,
     over: bool,
     /// This is the rest of a group outside a transaction. It ends with the first `ReadyForQuery`.
     is_group: bool,
 }
 
-impl Aftermath {
-    /// `untold` is the error, if the client was not waiting for a reply that could carry it.
+impl AbortedTransaction {
+    /// `unsent_error` is the error, if the client was not waiting for a reply that could carry it.
     /// `skipping` means that the error was sent in a group whose Sync has not come yet. `status` is
     /// the client's transaction status: `Idle` for a group outside a transaction.
-    pub fn new(untold: Option<Failure>, skipping: bool, status: TxStatus) -> Self {
+    pub fn new(unsent_error: Option<ProxyError>, skipping: bool, status: TxStatus) -> Self {
         Self {
-            untold,
+            unsent_error,
             for_savepoint: None,
             statements: HashMap::new(),
             portals: HashMap::new(),
@@ -65,7 +65,7 @@ impl Aftermath {
     }
 
     /// Registers an earlier prepared statement that ends a transaction.
-    pub fn knows(&mut self, name: &[u8], exit: Exit) {
+    pub fn register_statement(&mut self, name: &[u8], exit: ExitCommand) {
         self.statements.insert(name.to_vec(), exit);
     }
 
@@ -75,7 +75,7 @@ impl Aftermath {
     }
 
     /// Whether a query may end the state now. It may not inside a group.
-    pub fn may_go_on(&self) -> bool {
+    pub fn can_end_now(&self) -> bool {
         !self.skipping && !self.is_group && !self.over
     }
 
@@ -88,21 +88,21 @@ impl Aftermath {
             self.on_rest_of_group(message, out);
             return false;
         }
-        self.answer(message, out);
+        self.write_reply(message, out);
         matches!(message, FromClient::Parse(_) | FromClient::Close(_)) && !self.skipping
     }
 
-    fn answer(&mut self, message: &FromClient, out: &mut Vec<u8>) {
-        if self.for_savepoint.is_some() && returns_to_savepoint(message) {
-            self.untold = self.for_savepoint.take();
+    fn write_reply(&mut self, message: &FromClient, out: &mut Vec<u8>) {
+        if self.for_savepoint.is_some() && is_rollback_to_savepoint(message) {
+            self.unsent_error = self.for_savepoint.take();
         }
         match *message {
             FromClient::Query(sql) => self.on_query(sql, out),
             FromClient::FunctionCall(_) => {
-                self.refuse(out);
-                self.ready(out);
+                self.write_error(out);
+                self.write_ready(out);
             }
-            FromClient::Parse(parse) => match exit_of(parse.sql) {
+            FromClient::Parse(parse) => match parse_exit_command(parse.sql) {
                 Some(exit) => {
                     self.statements.insert(parse.name.to_vec(), exit);
                     FromServer::ParseComplete.write(out);
@@ -118,19 +118,19 @@ impl Aftermath {
             },
             FromClient::Describe(object) => self.on_describe(object, out),
             FromClient::Execute { portal, .. } => match self.portals.get(portal).copied() {
-                Some(exit) if !self.over => self.leave(exit, out),
+                Some(exit) if !self.over => self.end_transaction(exit, out),
                 _ => self.fail_group(out),
             },
             FromClient::Close(object) => {
                 match object {
-                    Object::Statement(name) => self.statements.remove(name),
-                    Object::Portal(name) => self.portals.remove(name),
+                    StatementOrPortal::Statement(name) => self.statements.remove(name),
+                    StatementOrPortal::Portal(name) => self.portals.remove(name),
                 };
                 FromServer::CloseComplete.write(out);
             }
             FromClient::Sync => {
                 self.skipping = false;
-                self.ready(out);
+                self.write_ready(out);
             }
             FromClient::Flush
             | FromClient::CopyData(_)
@@ -145,11 +145,11 @@ impl Aftermath {
             FromClient::Sync | FromClient::Query(_) | FromClient::FunctionCall(_) => {
                 // The group has not committed, so its Sync must not look like a success.
                 if !self.skipping {
-                    self.refuse(out);
+                    self.write_error(out);
                 }
                 self.skipping = false;
                 self.over = true;
-                self.ready(out);
+                self.write_ready(out);
             }
             FromClient::Flush
             | FromClient::CopyData(_)
@@ -165,34 +165,36 @@ impl Aftermath {
     }
 
     fn on_query(&mut self, sql: &[u8], out: &mut Vec<u8>) {
-        if matches!(read(sql, true).as_deref(), Ok([])) {
+        if matches!(classify_statements(sql, true).as_deref(), Ok([])) {
             FromServer::EmptyQueryResponse.write(out);
-        } else if let Some(exit) = exit_of(sql) {
-            self.leave(exit, out);
+        } else if let Some(exit) = parse_exit_command(sql) {
+            self.end_transaction(exit, out);
             // An error in a simple query does not skip the messages after it.
             self.skipping = false;
         } else {
-            self.refuse(out);
+            self.write_error(out);
         }
-        self.ready(out);
+        self.write_ready(out);
     }
 
-    fn on_describe(&mut self, object: Object, out: &mut Vec<u8>) {
+    fn on_describe(&mut self, object: StatementOrPortal, out: &mut Vec<u8>) {
         let is_known = match object {
-            Object::Statement(name) => self.statements.contains_key(name),
-            Object::Portal(name) => self.portals.contains_key(name),
+            StatementOrPortal::Statement(name) => self.statements.contains_key(name),
+            StatementOrPortal::Portal(name) => self.portals.contains_key(name),
         };
         match (is_known, object) {
             (false, _) => return self.fail_group(out),
-            (true, Object::Statement(_)) => FromServer::ParameterDescription(&[0, 0]).write(out),
-            (true, Object::Portal(_)) => (),
+            (true, StatementOrPortal::Statement(_)) => {
+                FromServer::ParameterDescription(&[0, 0]).write(out);
+            }
+            (true, StatementOrPortal::Portal(_)) => (),
         }
         FromServer::NoData.write(out);
     }
 
-    fn leave(&mut self, exit: Exit, out: &mut Vec<u8>) {
+    fn end_transaction(&mut self, exit: ExitCommand, out: &mut Vec<u8>) {
         self.over = true;
-        if exit == Exit::Commit && self.untold.is_some() {
+        if exit == ExitCommand::Commit && self.unsent_error.is_some() {
             self.fail_group(out);
         } else {
             FromServer::CommandComplete(b"ROLLBACK").write(out);
@@ -201,13 +203,13 @@ impl Aftermath {
 
     fn fail_group(&mut self, out: &mut Vec<u8>) {
         self.skipping = true;
-        self.refuse(out);
+        self.write_error(out);
     }
 
-    fn refuse(&mut self, out: &mut Vec<u8>) {
-        match self.untold.take() {
-            Some(failure) => failure.report().write_error(out),
-            None => Report::new(
+    fn write_error(&mut self, out: &mut Vec<u8>) {
+        match self.unsent_error.take() {
+            Some(failure) => failure.to_report().write_error(out),
+            None => ErrorFields::new(
                 "ERROR",
                 "25P02",
                 "current transaction is aborted, commands ignored until end of transaction block",
@@ -216,7 +218,7 @@ impl Aftermath {
         }
     }
 
-    fn ready(&self, out: &mut Vec<u8>) {
+    fn write_ready(&self, out: &mut Vec<u8>) {
         let status = if self.over {
             TxStatus::Idle
         } else {
@@ -226,34 +228,34 @@ impl Aftermath {
     }
 }
 
-fn returns_to_savepoint(message: &FromClient) -> bool {
+fn is_rollback_to_savepoint(message: &FromClient) -> bool {
     let sql = match message {
         FromClient::Query(sql) => sql,
         FromClient::Parse(parse) => parse.sql,
         _ => return false,
     };
-    let all = read(sql, true);
-    matches!(all.as_deref(), Ok([first, ..]) if matches!(first.said, Said::RollbackTo(_)))
+    let all = classify_statements(sql, true);
+    matches!(all.as_deref(), Ok([first, ..]) if matches!(first.said, StatementKind::RollbackTo(_)))
 }
 
 /// How this SQL ends a failed transaction, if it is a single COMMIT or ROLLBACK.
-pub fn exit_of(sql: &[u8]) -> Option<Exit> {
-    exit_by(&read(sql, true).ok()?)
+pub fn parse_exit_command(sql: &[u8]) -> Option<ExitCommand> {
+    find_exit_command(&classify_statements(sql, true).ok()?)
 }
 
 /// Whether this SQL is a ROLLBACK followed by more statements.
-pub fn says_more(sql: &[u8]) -> bool {
-    let all = read(sql, true);
-    matches!(all.as_deref(), Ok([first, _, ..]) if first.said == Said::Rollback && !first.chains)
+pub fn has_more_after_rollback(sql: &[u8]) -> bool {
+    let all = classify_statements(sql, true);
+    matches!(all.as_deref(), Ok([first, _, ..]) if first.said == StatementKind::Rollback && !first.chains)
 }
 
-/// Like `exit_of`, for statements that are already classified.
-pub fn exit_by(statements: &[Statement]) -> Option<Exit> {
+/// Like `parse_exit_command`, for statements that are already classified.
+pub fn find_exit_command(statements: &[Statement]) -> Option<ExitCommand> {
     match statements {
         // `AND CHAIN` begins a new transaction, which needs a server.
         [only] if only.chains => None,
-        [only] if only.said == Said::Commit => Some(Exit::Commit),
-        [only] if only.said == Said::Rollback => Some(Exit::Rollback),
+        [only] if only.said == StatementKind::Commit => Some(ExitCommand::Commit),
+        [only] if only.said == StatementKind::Rollback => Some(ExitCommand::Rollback),
         _ => None,
     }
 }
@@ -261,26 +263,26 @@ pub fn exit_by(statements: &[Statement]) -> Option<Exit> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hold::{on_server_lost, Moment, Verdict};
+    use crate::hold::{on_server_lost, ClientActivity, LossVerdict};
     use flightmode_wire::client::{Bind, Parse};
-    use flightmode_wire::{Rules, Stage, Talker};
+    use flightmode_wire::{ConnectionStage, FrameRules, Peer};
 
-    fn failure() -> Failure {
-        match on_server_lost(Moment::Transaction) {
-            Verdict::Tell(failure) => failure,
+    fn failure() -> ProxyError {
+        match on_server_lost(ClientActivity::Transaction) {
+            LossVerdict::Tell(failure) => failure,
             other => panic!("{other:?}"),
         }
     }
 
     /// Summarises the replies to these messages.
-    fn answers(aftermath: &mut Aftermath, messages: &[FromClient]) -> Vec<String> {
+    fn answers(aborted: &mut AbortedTransaction, messages: &[FromClient]) -> Vec<String> {
         let mut out = Vec::new();
         for message in messages {
-            aftermath.on_message(message, &mut out);
+            aborted.on_message(message, &mut out);
         }
-        let rules = Rules::new(Talker::Server, Stage::Session);
+        let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
         let (mut rest, mut words) = (&out[..], Vec::new());
-        while let Some(frame) = rules.peek(rest).unwrap() {
+        while let Some(frame) = rules.peek_header(rest).unwrap() {
             let body = frame.body(rest).unwrap();
             words.push(match FromServer::read(frame.tag, body).unwrap() {
                 FromServer::Error(report) => report.sqlstate().unwrap().to_owned(),
@@ -309,7 +311,7 @@ mod tests {
                 statement: b"",
                 values: &[0; 6],
             }),
-            FromClient::Describe(Object::Portal(b"")),
+            FromClient::Describe(StatementOrPortal::Portal(b"")),
             FromClient::Execute {
                 portal: b"",
                 max_rows: 0,
@@ -320,38 +322,41 @@ mod tests {
 
     #[test]
     fn the_first_statement_hears_of_the_failover_and_the_others_wait_for_the_end() {
-        let mut aftermath = Aftermath::new(Some(failure()), false, TxStatus::Failed);
-        let seen = answers(&mut aftermath, &[query("select 1"), query("select 2")]);
+        let mut aborted = AbortedTransaction::new(Some(failure()), false, TxStatus::Failed);
+        let seen = answers(&mut aborted, &[query("select 1"), query("select 2")]);
         assert_eq!(seen, ["40001", "Failed", "25P02", "Failed"]);
-        assert!(!aftermath.is_over());
+        assert!(!aborted.is_over());
         assert_eq!(
-            answers(&mut aftermath, &[query("ROLLBACK")]),
+            answers(&mut aborted, &[query("ROLLBACK")]),
             ["ROLLBACK", "Idle"]
         );
-        assert!(aftermath.is_over());
+        assert!(aborted.is_over());
     }
 
     #[test]
     fn a_commit_is_never_taken_for_success() {
-        let mut untold = Aftermath::new(Some(failure()), false, TxStatus::Failed);
-        assert_eq!(answers(&mut untold, &[query("commit")]), ["40001", "Idle"]);
-        assert!(untold.is_over());
-        let mut told = Aftermath::new(None, false, TxStatus::Failed);
+        let mut unsent_error = AbortedTransaction::new(Some(failure()), false, TxStatus::Failed);
+        assert_eq!(
+            answers(&mut unsent_error, &[query("commit")]),
+            ["40001", "Idle"]
+        );
+        assert!(unsent_error.is_over());
+        let mut told = AbortedTransaction::new(None, false, TxStatus::Failed);
         assert_eq!(answers(&mut told, &[query("end")]), ["ROLLBACK", "Idle"]);
-        let mut untold = Aftermath::new(Some(failure()), false, TxStatus::Failed);
-        let seen = answers(&mut untold, &extended("commit"));
+        let mut unsent_error = AbortedTransaction::new(Some(failure()), false, TxStatus::Failed);
+        let seen = answers(&mut unsent_error, &extended("commit"));
         let spoken: Vec<_> = seen.iter().map(String::as_str).collect();
         assert_eq!(
             spoken,
             ["ParseComplete", "BindComplete", "NoData", "40001", "Idle"]
         );
-        assert!(untold.is_over());
+        assert!(unsent_error.is_over());
     }
 
     #[test]
     fn a_rollback_by_the_extended_protocol_ends_it_too() {
-        let mut aftermath = Aftermath::new(Some(failure()), false, TxStatus::Failed);
-        let seen = answers(&mut aftermath, &extended("rollback"));
+        let mut aborted = AbortedTransaction::new(Some(failure()), false, TxStatus::Failed);
+        let seen = answers(&mut aborted, &extended("rollback"));
         let spoken: Vec<_> = seen.iter().map(String::as_str).collect();
         assert_eq!(
             spoken,
@@ -363,16 +368,16 @@ mod tests {
                 "Idle"
             ]
         );
-        assert!(aftermath.is_over());
+        assert!(aborted.is_over());
     }
 
     #[test]
     fn pitfall_17_an_error_of_ours_drops_the_rest_of_its_group_and_no_more() {
-        let mut aftermath = Aftermath::new(Some(failure()), false, TxStatus::Failed);
+        let mut aborted = AbortedTransaction::new(Some(failure()), false, TxStatus::Failed);
         let group = extended("insert into t values (1)");
-        assert_eq!(answers(&mut aftermath, &group), ["40001", "Failed"]);
-        assert_eq!(answers(&mut aftermath, &group), ["25P02", "Failed"]);
-        let mut in_group = Aftermath::new(None, true, TxStatus::Failed);
+        assert_eq!(answers(&mut aborted, &group), ["40001", "Failed"]);
+        assert_eq!(answers(&mut aborted, &group), ["25P02", "Failed"]);
+        let mut in_group = AbortedTransaction::new(None, true, TxStatus::Failed);
         let rest = [query("rollback"), FromClient::Sync, query("rollback")];
         assert_eq!(
             answers(&mut in_group, &rest),
@@ -382,13 +387,13 @@ mod tests {
 
     #[test]
     fn a_savepoint_cannot_be_gone_back_to_and_a_chain_of_statements_does_not_end_it() {
-        let mut aftermath = Aftermath::new(None, false, TxStatus::Failed);
+        let mut aborted = AbortedTransaction::new(None, false, TxStatus::Failed);
         let tries = [
             query("rollback to s"),
             query("rollback; select 1"),
             query(""),
         ];
-        let seen = answers(&mut aftermath, &tries);
+        let seen = answers(&mut aborted, &tries);
         assert_eq!(
             seen,
             [
@@ -404,17 +409,17 @@ mod tests {
 
     #[test]
     fn an_end_that_begins_another_transaction_is_refused_for_there_is_no_server_to_begin_it() {
-        let mut aftermath = Aftermath::new(None, false, TxStatus::Failed);
+        let mut aborted = AbortedTransaction::new(None, false, TxStatus::Failed);
         let chained = [query("rollback and chain"), query("commit and chain")];
-        let seen = answers(&mut aftermath, &chained);
+        let seen = answers(&mut aborted, &chained);
         assert_eq!(seen, ["25P02", "Failed", "25P02", "Failed"]);
         let plain = [query("rollback and no chain")];
-        assert_eq!(answers(&mut aftermath, &plain), ["ROLLBACK", "Idle"]);
+        assert_eq!(answers(&mut aborted, &plain), ["ROLLBACK", "Idle"]);
     }
 
     #[test]
     fn the_rest_of_a_group_hears_of_it_once_and_is_over_with_its_sync() {
-        let idle = || Aftermath::new(Some(failure()), false, TxStatus::Idle);
+        let idle = || AbortedTransaction::new(Some(failure()), false, TxStatus::Idle);
         let mut group = idle();
         assert_eq!(answers(&mut group, &[FromClient::Flush]), [""; 0]);
         let seen = answers(&mut group, &extended("commit"));
@@ -430,10 +435,10 @@ mod tests {
 
     #[test]
     fn a_rollback_that_was_prepared_before_ends_it() {
-        let mut aftermath = Aftermath::new(None, false, TxStatus::Failed);
-        aftermath.knows(b"r", Exit::Rollback);
+        let mut aborted = AbortedTransaction::new(None, false, TxStatus::Failed);
+        aborted.register_statement(b"r", ExitCommand::Rollback);
         let seen = answers(
-            &mut aftermath,
+            &mut aborted,
             &[
                 FromClient::Bind(Bind {
                     portal: b"",

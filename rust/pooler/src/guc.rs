@@ -8,7 +8,7 @@
 //! - SET LOCAL is recorded separately, because it ends with its transaction.
 //! - A server that rejects the client's settings is not used for that client.
 //! - RESET restores the client's startup value. The server does not know that value, and restores
-//!   its own default. Such a setting is a *stray* until the proxy has set it again.
+//!   its own default. Such a setting is in `to_reapply` until the proxy has set it again.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -29,24 +29,24 @@ pub const OF_CONSTANTS: [&str; 10] = [
 
 /// Settings by lower-case name, with values as `set_config` takes them. A missing setting has its
 /// default.
-pub type Values = BTreeMap<Vec<u8>, Vec<u8>>;
+pub type SettingValues = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// A setting to apply to a server. `None` means RESET.
-pub type Change = (Vec<u8>, Option<Vec<u8>>);
+pub type SettingChange = (Vec<u8>, Option<Vec<u8>>);
 
 /// The settings of one session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// The current values. Clients with the same startup packet share them.
-    now: Rc<Values>,
+    now: Rc<SettingValues>,
     /// The values of the startup packet.
-    start: Rc<Values>,
+    start: Rc<SettingValues>,
     /// The startup settings that the server has reset to its own default.
-    strays: Vec<Vec<u8>>,
+    to_reapply: Vec<Vec<u8>>,
     /// The earlier values that a ROLLBACK restores, in reverse order.
-    undo: Vec<Change>,
+    undo: Vec<SettingChange>,
     /// The values that hold until the transaction ends. The last entry of a name wins.
-    local: Vec<Change>,
+    local: Vec<SettingChange>,
     /// Whether the transaction has local settings that only the server knows.
     has_unseen: bool,
     /// Each savepoint's name, with the lengths of `undo` and `local` at that point.
@@ -74,7 +74,7 @@ const WITHOUT_MEANING: [&[u8]; 8] = [
 
 impl Settings {
     /// Begins with the values of the startup packet.
-    pub fn new(start: impl Into<Rc<Values>>) -> Self {
+    pub fn new(start: impl Into<Rc<SettingValues>>) -> Self {
         let start = start.into();
         Self {
             now: Rc::clone(&start),
@@ -84,7 +84,7 @@ impl Settings {
     }
 
     /// Restores the settings of a client after a takeover.
-    pub fn carried(start: Values, now: Values) -> Self {
+    pub fn from_takeover(start: SettingValues, now: SettingValues) -> Self {
         let is_same = start == now;
         let start = Rc::new(start);
         Self {
@@ -99,32 +99,35 @@ impl Settings {
     }
 
     /// The values that RESET restores.
-    pub fn start(&self) -> &Values {
+    pub fn startup_values(&self) -> &SettingValues {
         &self.start
     }
 
-    /// The stray settings that must be applied again, in the order of `changes_from`.
-    pub fn strays(&self) -> Vec<Change> {
+    /// The startup settings that must be applied again, in the order of `changes_from`.
+    pub fn to_reapply(&self) -> Vec<SettingChange> {
         let value = |name: &Vec<u8>| self.get(name).map(<[u8]>::to_vec);
-        let all = self.strays.iter().map(|name| (name.clone(), value(name)));
-        in_order(all.collect())
+        let all = self
+            .to_reapply
+            .iter()
+            .map(|name| (name.clone(), value(name)));
+        sort_changes(all.collect())
     }
 
-    pub fn has_strays(&self) -> bool {
-        !self.strays.is_empty()
+    pub fn needs_reapply(&self) -> bool {
+        !self.to_reapply.is_empty()
     }
 
-    /// Forgets the strays, after they were applied again or the client got another server.
-    pub fn on_put_back(&mut self) {
-        self.strays.clear();
+    /// Empties `to_reapply`, after it was applied or the client got another server.
+    pub fn on_reapplied(&mut self) {
+        self.to_reapply.clear();
     }
 
-    pub fn values(&self) -> &Values {
+    pub fn values(&self) -> &SettingValues {
         &self.now
     }
 
     /// Like `values`, for a caller that keeps a reference.
-    pub fn shared(&self) -> &Rc<Values> {
+    pub fn shared_values(&self) -> &Rc<SettingValues> {
         &self.now
     }
 
@@ -133,12 +136,12 @@ impl Settings {
     }
 
     /// The memory that changed settings use, counting the session's copy and the server's.
-    pub fn bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.bytes
     }
 
     /// Recomputes `bytes`. Changes are rare, so this may be slow.
-    fn count(&mut self) {
+    fn recount_bytes(&mut self) {
         const AROUND: usize = 128;
         let taken_by =
             |(name, value): (&Vec<u8>, &Vec<u8>)| 2 * (name.len() + value.len() + AROUND);
@@ -150,7 +153,7 @@ impl Settings {
     }
 
     /// The value in effect now, from SET or SET LOCAL.
-    pub fn holding(&self, name: &[u8]) -> Option<&[u8]> {
+    pub fn effective_value(&self, name: &[u8]) -> Option<&[u8]> {
         let local = self.local.iter().rev().find(|(found, _)| found == name);
         local.map_or_else(|| self.get(name), |(_, value)| value.as_deref())
     }
@@ -176,10 +179,10 @@ impl Settings {
 
     fn set_one(&mut self, name: &[u8], value: Option<&[u8]>) {
         let start = self.start.get(name).cloned();
-        let is_stray = self.strays.iter().any(|stray| stray == name);
-        // A stray stays in the list when it is set again, because ROLLBACK TO may undo that.
-        if value.is_none() && start.is_some() && !is_stray {
-            self.strays.push(name.to_vec());
+        let is_listed = self.to_reapply.iter().any(|listed| listed == name);
+        // A name stays in the list when it is set again, because ROLLBACK TO may undo that.
+        if value.is_none() && start.is_some() && !is_listed {
+            self.to_reapply.push(name.to_vec());
         }
         let value = value.or(start.as_deref());
         let now = Rc::make_mut(&mut self.now);
@@ -192,7 +195,7 @@ impl Settings {
         if !self.undo[since..].iter().any(|(found, _)| found == name) {
             self.undo.push((name.to_vec(), before));
         }
-        self.count();
+        self.recount_bytes();
         if !self.local.is_empty() {
             // A SET also overrides an earlier SET LOCAL.
             self.set_one_local(name, value);
@@ -211,12 +214,12 @@ impl Settings {
     }
 
     /// Records a local setting whose name or value the proxy has not read.
-    pub fn set_local_unseen(&mut self) {
+    pub fn set_unknown_local(&mut self) {
         self.has_unseen = true;
     }
 
     /// Whether the transaction has local settings that only the server knows.
-    pub fn has_unseen(&self) -> bool {
+    pub fn has_unknown_locals(&self) -> bool {
         self.has_unseen
     }
 
@@ -228,7 +231,7 @@ impl Settings {
     }
 
     /// Whether the end of the transaction may change the values in effect.
-    pub fn is_touched(&self) -> bool {
+    pub fn has_uncommitted(&self) -> bool {
         !self.undo.is_empty() || !self.local.is_empty() || self.has_unseen
     }
 
@@ -237,14 +240,14 @@ impl Settings {
     ///
     /// Custom settings (`app.tenant`) are left out: the parser reads none of them, and they can
     /// have one value for each tenant.
-    pub fn meaning(&self) -> Vec<u8> {
+    pub fn parser_settings(&self) -> Vec<u8> {
         let of_local = |name: &[u8]| self.local.iter().rev().find(|(found, _)| found == name);
         let not_local = self.now.iter().filter(|(name, _)| of_local(name).is_none());
-        let mut holding: Values = not_local
-            .filter(|(name, _)| has_meaning(name))
+        let mut holding: SettingValues = not_local
+            .filter(|(name, _)| affects_parsing(name))
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect();
-        for (name, _) in self.local.iter().filter(|(name, _)| has_meaning(name)) {
+        for (name, _) in self.local.iter().filter(|(name, _)| affects_parsing(name)) {
             if let Some((_, Some(value))) = of_local(name) {
                 holding.insert(name.clone(), value.clone());
             }
@@ -274,12 +277,12 @@ impl Settings {
     /// Records DISCARD ALL, which can't run inside a transaction.
     pub fn discard_all(&mut self) {
         self.now = Rc::clone(&self.start);
-        self.strays = self.start.keys().cloned().collect();
-        self.count();
+        self.to_reapply = self.start.keys().cloned().collect();
+        self.recount_bytes();
         self.commit();
     }
 
-    pub fn savepoint(&mut self, name: &[u8]) {
+    pub fn add_savepoint(&mut self, name: &[u8]) {
         let lengths = (self.undo.len(), self.local.len());
         self.savepoints.push((name.to_vec(), lengths.0, lengths.1));
     }
@@ -290,7 +293,7 @@ impl Settings {
 
     /// Undoes the changes since the savepoint. Keeps the savepoint, and drops later ones.
     pub fn rollback_to(&mut self, name: &[u8]) {
-        if let Some(at) = self.find(name) {
+        if let Some(at) = self.find_savepoint(name) {
             let (undo, local) = (self.savepoints[at].1, self.savepoints[at].2);
             self.undo_to(undo);
             self.local.truncate(local);
@@ -299,8 +302,8 @@ impl Settings {
     }
 
     /// Drops the savepoint and later ones, and keeps the changes.
-    pub fn release(&mut self, name: &[u8]) {
-        if let Some(at) = self.find(name) {
+    pub fn release_savepoint(&mut self, name: &[u8]) {
+        if let Some(at) = self.find_savepoint(name) {
             self.savepoints.truncate(at);
         }
     }
@@ -323,13 +326,13 @@ impl Settings {
 
     /// The changes that turn the settings `server` into these. The role comes last, because the
     /// other settings may need the session user's privileges.
-    pub fn changes_from(&self, server: &Values) -> Vec<Change> {
+    pub fn changes_from(&self, server: &SettingValues) -> Vec<SettingChange> {
         // Usually the server last served this client, or one with the same startup packet.
         if std::ptr::eq(server, Rc::as_ptr(&self.now)) || *server == *self.now {
             return Vec::new();
         }
         let gone = server.keys().filter(|name| !self.now.contains_key(*name));
-        let mut changes: Vec<Change> = gone.map(|name| (name.clone(), None)).collect();
+        let mut changes: Vec<SettingChange> = gone.map(|name| (name.clone(), None)).collect();
         // The same bytes are another text in another encoding, unless they are ASCII.
         let is_recoded = server.get(ENCODING) != self.now.get(ENCODING);
         for (name, value) in &*self.now {
@@ -343,10 +346,10 @@ impl Settings {
             let role = self.now.get(ROLE).cloned();
             changes.extend(role.map(|role| (ROLE.to_vec(), Some(role))));
         }
-        in_order(changes)
+        sort_changes(changes)
     }
 
-    fn find(&self, name: &[u8]) -> Option<usize> {
+    fn find_savepoint(&self, name: &[u8]) -> Option<usize> {
         self.savepoints
             .iter()
             .rposition(|(found, ..)| found == name)
@@ -363,21 +366,21 @@ impl Settings {
                 None => now.remove(&name),
             };
         }
-        self.count();
+        self.recount_bytes();
     }
 }
 
-fn has_meaning(name: &[u8]) -> bool {
+fn affects_parsing(name: &[u8]) -> bool {
     !WITHOUT_MEANING.contains(&name) && !name.contains(&b'.')
 }
 
-fn in_order(mut changes: Vec<Change>) -> Vec<Change> {
-    changes.sort_by_key(|(name, value)| rank(name, value.is_some()));
+fn sort_changes(mut changes: Vec<SettingChange>) -> Vec<SettingChange> {
+    changes.sort_by_key(|(name, value)| apply_order(name, value.is_some()));
     changes
 }
 
 /// Orders the changes: a role is reset first and set last.
-fn rank(name: &[u8], is_set: bool) -> u8 {
+fn apply_order(name: &[u8], is_set: bool) -> u8 {
     match (name, is_set) {
         (b"role", false) => 0,
         (b"session_authorization", false) => 1,
@@ -389,18 +392,18 @@ fn rank(name: &[u8], is_set: bool) -> u8 {
 
 /// The reported settings (`ParameterStatus`) that a client has received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reported {
-    told: Rc<Values>,
+pub struct ReportedParameters {
+    told: Rc<SettingValues>,
 }
 
-impl Reported {
+impl ReportedParameters {
     /// Restores what a client had received before a takeover.
-    pub fn new(told: Values) -> Self {
+    pub fn new(told: SettingValues) -> Self {
         let told = Rc::new(told);
         Self { told }
     }
 
-    pub fn told(&self) -> &Values {
+    pub fn client_values(&self) -> &SettingValues {
         &self.told
     }
 
@@ -412,7 +415,7 @@ impl Reported {
     /// Returns the parameters in which this server differs from what the client has received.
     ///
     /// Most clients have received the same values, and share one copy.
-    pub fn news_from(&mut self, server: &Rc<Values>) -> Vec<(Vec<u8>, Vec<u8>)> {
+    pub fn diff_with_server(&mut self, server: &Rc<SettingValues>) -> Vec<(Vec<u8>, Vec<u8>)> {
         let differs = |(name, value): &(&Vec<u8>, &Vec<u8>)| self.told.get(*name) != Some(*value);
         let news: Vec<_> = server
             .iter()
@@ -442,18 +445,18 @@ mod tests {
             settings.set(b"a", Some(number.to_string().as_bytes()));
             settings.set_local(b"b", Some(number.to_string().as_bytes()));
         }
-        settings.savepoint(b"s");
+        settings.add_savepoint(b"s");
         settings.set(b"a", Some(b"behind it"));
         settings.set_local(b"b", Some(b"behind it"));
         assert!(settings.undo.len() <= 2 && settings.local.len() <= 4);
         settings.rollback_to(b"s");
         assert_eq!(settings.get(b"a"), Some(&b"999"[..]));
-        assert_eq!(settings.holding(b"b"), Some(&b"999"[..]));
-        settings.savepoint(b"s");
+        assert_eq!(settings.effective_value(b"b"), Some(&b"999"[..]));
+        settings.add_savepoint(b"s");
         settings.set_local(b"b", Some(b"of it"));
-        settings.release(b"s");
+        settings.release_savepoint(b"s");
         settings.set_local(b"b", Some(b"after it"));
-        assert_eq!(settings.holding(b"b"), Some(&b"after it"[..]));
+        assert_eq!(settings.effective_value(b"b"), Some(&b"after it"[..]));
         settings.rollback();
         assert_eq!(settings.get(b"a"), Some(&b"first"[..]));
     }
@@ -463,7 +466,7 @@ mod tests {
         let mut settings = Settings::default();
         settings.set(b"role", Some(b"tenant_a"));
         settings.commit();
-        let of_a = Values::clone(settings.values());
+        let of_a = SettingValues::clone(settings.values());
         settings.set(b"session_authorization", Some(b"ada"));
         assert_eq!(settings.get(b"role"), Some(&b"none"[..]));
         settings.rollback();
@@ -477,7 +480,7 @@ mod tests {
 
     #[test]
     fn pitfall_02_a_server_that_gets_another_user_is_given_the_role_once_more() {
-        let both = |user: &str| -> Values {
+        let both = |user: &str| -> SettingValues {
             let user = (b"session_authorization".to_vec(), user.into());
             [user, (b"role".to_vec(), b"tenant".to_vec())].into()
         };

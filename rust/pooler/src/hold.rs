@@ -21,12 +21,12 @@
 
 use std::borrow::Cow;
 
-use flightmode_wire::report::Report;
+use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::TxStatus;
 
 /// What the client was doing when its server was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Moment {
+pub enum ClientActivity {
     /// Logged in or logging in, with nothing sent to a server.
     Between,
     /// A statement outside a transaction that can't have changed anything.
@@ -43,18 +43,18 @@ pub enum Moment {
 
 /// What happens to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum LossVerdict {
     /// Wait for a server, without telling the client.
     Hold,
     /// Wait for a server and send the statement once more.
     RunAgain,
     /// Send the client an error, and keep its connection open.
-    Tell(Failure),
+    Tell(ProxyError),
 }
 
 /// An error that the proxy generates.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct ProxyError {
     pub sqlstate: &'static str,
     pub message: Cow<'static, str>,
     pub hint: &'static str,
@@ -62,50 +62,55 @@ pub struct Failure {
     pub after: TxStatus,
 }
 
-impl Failure {
+impl ProxyError {
     /// The error as it goes to the client.
-    pub fn report(&self) -> Report<'_> {
-        Report::new("ERROR", self.sqlstate, &self.message).with(b'H', self.hint)
+    pub fn to_report(&self) -> ErrorFields<'_> {
+        ErrorFields::new("ERROR", self.sqlstate, &self.message).with_field(b'H', self.hint)
     }
 }
 
 /// Applies the table above to a lost server: killed, cut off, fenced, or of an old term.
-pub fn on_server_lost(moment: Moment) -> Verdict {
+pub fn on_server_lost(moment: ClientActivity) -> LossVerdict {
     match moment {
-        Moment::Between => Verdict::Hold,
-        Moment::Read { seen: false } => Verdict::RunAgain,
+        ClientActivity::Between => LossVerdict::Hold,
+        ClientActivity::Read { seen: false } => LossVerdict::RunAgain,
         // `Session` overrides this if it knows that nothing was committed.
-        Moment::Read { seen: true } => Verdict::Tell(half_read()),
-        Moment::HarmlessEnd => Verdict::Tell(rolled_back(TxStatus::Idle)),
-        Moment::Transaction => Verdict::Tell(rolled_back(TxStatus::Failed)),
-        Moment::Write => Verdict::Tell(unknown("the statement")),
-        Moment::Commit => Verdict::Tell(unknown("COMMIT")),
+        ClientActivity::Read { seen: true } => LossVerdict::Tell(partial_result_error()),
+        ClientActivity::HarmlessEnd => LossVerdict::Tell(rollback_error(TxStatus::Idle)),
+        ClientActivity::Transaction => LossVerdict::Tell(rollback_error(TxStatus::Failed)),
+        ClientActivity::Write => LossVerdict::Tell(unknown_outcome_error("the statement")),
+        ClientActivity::Commit => LossVerdict::Tell(unknown_outcome_error("COMMIT")),
     }
 }
 
 /// The verdict when a running server ends the session of an idle client, because of a timeout or on
 /// request.
-pub fn on_ended_idle(moment: Moment) -> Verdict {
+pub fn on_idle_terminated(moment: ClientActivity) -> LossVerdict {
     match on_server_lost(moment) {
-        Verdict::Tell(failure) if failure.sqlstate == "40001" => Verdict::Tell(Failure {
-            message: "rolled back: the server ended the session while it was idle in a transaction"
-                .into(),
-            ..failure
-        }),
+        LossVerdict::Tell(failure) if failure.sqlstate == "40001" => {
+            LossVerdict::Tell(ProxyError {
+                message:
+                    "rolled back: the server ended the session while it was idle in a transaction"
+                        .into(),
+                ..failure
+            })
+        }
         verdict => verdict,
     }
 }
 
-/// The verdict when `transaction_timeout` ends the session of an idle client. A retry would time out
-/// again, so the code is Postgres' own and not 40001.
-pub fn on_timed_out(moment: Moment) -> Verdict {
+/// The verdict when `transaction_timeout` ends the session of an idle client. A retry would time
+/// out again, so the code is Postgres' own and not 40001.
+pub fn on_transaction_timeout(moment: ClientActivity) -> LossVerdict {
     match on_server_lost(moment) {
-        Verdict::Tell(failure) if failure.sqlstate == "40001" => Verdict::Tell(Failure {
-            sqlstate: "25P04",
-            message: "rolled back: the transaction took longer than transaction_timeout".into(),
-            hint: "Shorten the transaction, or raise transaction_timeout.",
-            ..failure
-        }),
+        LossVerdict::Tell(failure) if failure.sqlstate == "40001" => {
+            LossVerdict::Tell(ProxyError {
+                sqlstate: "25P04",
+                message: "rolled back: the transaction took longer than transaction_timeout".into(),
+                hint: "Shorten the transaction, or raise transaction_timeout.",
+                ..failure
+            })
+        }
         verdict => verdict,
     }
 }
@@ -113,56 +118,60 @@ pub fn on_timed_out(moment: Moment) -> Verdict {
 /// The verdict when a server in recovery refuses a write (25006). It refuses before it changes
 /// anything, so a standalone statement had no effect, and a following COMMIT committed nothing. On
 /// a primary, the same code comes from a read-only transaction and is the client's own error.
-pub fn on_write_refused(moment: Moment) -> Verdict {
+pub fn on_write_refused(moment: ClientActivity) -> LossVerdict {
     match moment {
-        Moment::Write | Moment::Read { seen: false } => Verdict::RunAgain,
-        Moment::Read { seen: true } | Moment::Commit => Verdict::Tell(rolled_back(TxStatus::Idle)),
+        ClientActivity::Write | ClientActivity::Read { seen: false } => LossVerdict::RunAgain,
+        ClientActivity::Read { seen: true } | ClientActivity::Commit => {
+            LossVerdict::Tell(rollback_error(TxStatus::Idle))
+        }
         other => on_server_lost(other),
     }
 }
 
 /// The verdict when a statement was rerun read-only and then tried to write. The lost server may
 /// have carried out that write.
-pub fn on_write_found(moment: Moment) -> Verdict {
+pub fn on_rerun_wrote(moment: ClientActivity) -> LossVerdict {
     match moment {
-        Moment::Read { .. } => on_server_lost(Moment::Write),
+        ClientActivity::Read { .. } => on_server_lost(ClientActivity::Write),
         other => on_server_lost(other),
     }
 }
 
 /// The verdict when the new primary proves that the commit in flight has not happened.
-pub fn on_not_committed(moment: Moment) -> Verdict {
+pub fn on_not_committed(moment: ClientActivity) -> LossVerdict {
     match moment {
-        Moment::Write | Moment::Commit => Verdict::Tell(rolled_back(TxStatus::Idle)),
+        ClientActivity::Write | ClientActivity::Commit => {
+            LossVerdict::Tell(rollback_error(TxStatus::Idle))
+        }
         other => on_server_lost(other),
     }
 }
 
 /// The verdict when a running server refuses the token of a commit, which then does not run.
-pub fn on_token_refused(_: Moment) -> Verdict {
-    Verdict::Tell(Failure {
+pub fn on_token_refused(_: ClientActivity) -> LossVerdict {
+    LossVerdict::Tell(ProxyError {
         message: "rolled back: the server refused the proxy's mark on the commit, \
                   because of a cancel request, a new logical slot or a missing right"
             .into(),
-        ..rolled_back(TxStatus::Idle)
+        ..rollback_error(TxStatus::Idle)
     })
 }
 
 /// The verdict when the new primary has the commit, and a part of the statement's answer is lost.
 /// No code says that, so it gets the one that no driver retries.
-pub fn on_committed_unanswered(_: Moment) -> Verdict {
-    Verdict::Tell(Failure {
+pub fn on_committed_unanswered(_: ClientActivity) -> LossVerdict {
+    LossVerdict::Tell(ProxyError {
         message: "the statement has committed, but the server was lost before it answered".into(),
         hint: "Do not run it again.",
-        ..unknown("the statement")
+        ..unknown_outcome_error("the statement")
     })
 }
 
 /// The error for a client that was held for its whole budget. `asked` is true if its statement had
 /// already been sent to a server once, and was waiting to be rerun.
-pub fn on_budget_over(asked: bool, held_s: f64) -> Failure {
+pub fn hold_timeout_error(asked: bool, held_s: f64) -> ProxyError {
     let message = format!("no primary has accepted writes for {held_s:.0} s");
-    Failure {
+    ProxyError {
         sqlstate: if asked { "08006" } else { "57P03" },
         message: message.into(),
         hint: "Try again; run `flightmode status` to see what the cluster is waiting for.",
@@ -170,8 +179,8 @@ pub fn on_budget_over(asked: bool, held_s: f64) -> Failure {
     }
 }
 
-fn rolled_back(after: TxStatus) -> Failure {
-    Failure {
+fn rollback_error(after: TxStatus) -> ProxyError {
+    ProxyError {
         sqlstate: "40001",
         message: "rolled back by a failover".into(),
         hint: "It is safe to retry.",
@@ -180,16 +189,16 @@ fn rolled_back(after: TxStatus) -> Failure {
 }
 
 /// The outcome is unknown: a server sends rows before it commits the statement that returns them.
-fn half_read() -> Failure {
-    Failure {
+fn partial_result_error() -> ProxyError {
+    ProxyError {
         message: "the server was lost in the middle of the answer".into(),
         hint: "Retry if the statement only reads; else first check whether the change was applied.",
-        ..unknown("the statement")
+        ..unknown_outcome_error("the statement")
     }
 }
 
-fn unknown(what: &str) -> Failure {
-    Failure {
+fn unknown_outcome_error(what: &str) -> ProxyError {
+    ProxyError {
         sqlstate: "08007",
         message: format!(
             "the server was lost before it answered {what}: it may or may not have committed"
@@ -202,12 +211,12 @@ fn unknown(what: &str) -> Failure {
 
 /// How long a client is held: from when, and for how many seconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Budget {
+pub struct HoldBudget {
     since_s: f64,
     hold_for_s: f64,
 }
 
-impl Budget {
+impl HoldBudget {
     /// The budget starts when the client first has to wait. A second fault during the wait does not
     /// renew it, so a flapping cluster can't hold a client forever.
     pub fn new(now_s: f64, hold_for_s: f64) -> Self {
@@ -221,7 +230,7 @@ impl Budget {
         self.since_s + self.hold_for_s
     }
 
-    pub fn is_over(&self, now_s: f64) -> bool {
+    pub fn is_expired(&self, now_s: f64) -> bool {
         now_s >= self.deadline_s()
     }
 
@@ -234,41 +243,41 @@ impl Budget {
 mod tests {
     use super::*;
 
-    const MOMENTS: [Moment; 7] = [
-        Moment::Between,
-        Moment::Read { seen: false },
-        Moment::Read { seen: true },
-        Moment::Transaction,
-        Moment::Write,
-        Moment::Commit,
-        Moment::HarmlessEnd,
+    const MOMENTS: [ClientActivity; 7] = [
+        ClientActivity::Between,
+        ClientActivity::Read { seen: false },
+        ClientActivity::Read { seen: true },
+        ClientActivity::Transaction,
+        ClientActivity::Write,
+        ClientActivity::Commit,
+        ClientActivity::HarmlessEnd,
     ];
 
-    fn told(verdict: &Verdict) -> Option<(&'static str, TxStatus)> {
+    fn told(verdict: &LossVerdict) -> Option<(&'static str, TxStatus)> {
         match verdict {
-            Verdict::Tell(failure) => Some((failure.sqlstate, failure.after)),
-            Verdict::Hold | Verdict::RunAgain => None,
+            LossVerdict::Tell(failure) => Some((failure.sqlstate, failure.after)),
+            LossVerdict::Hold | LossVerdict::RunAgain => None,
         }
     }
 
     #[test]
     fn who_has_nothing_at_stake_is_held() {
-        assert_eq!(on_server_lost(Moment::Between), Verdict::Hold);
+        assert_eq!(on_server_lost(ClientActivity::Between), LossVerdict::Hold);
         assert_eq!(
-            on_server_lost(Moment::Read { seen: false }),
-            Verdict::RunAgain
+            on_server_lost(ClientActivity::Read { seen: false }),
+            LossVerdict::RunAgain
         );
     }
 
     #[test]
     fn a_transaction_fails_and_stays_failed_until_its_end() {
-        let verdict = on_server_lost(Moment::Transaction);
+        let verdict = on_server_lost(ClientActivity::Transaction);
         assert_eq!(told(&verdict), Some(("40001", TxStatus::Failed)));
     }
 
     #[test]
     fn what_may_have_committed_is_never_called_safe() {
-        for moment in [Moment::Write, Moment::Commit] {
+        for moment in [ClientActivity::Write, ClientActivity::Commit] {
             assert_eq!(
                 told(&on_server_lost(moment)),
                 Some(("08007", TxStatus::Idle))
@@ -278,18 +287,21 @@ mod tests {
 
     #[test]
     fn pitfall_52_a_refused_write_of_its_own_runs_again_and_one_in_a_transaction_does_not() {
-        assert_eq!(on_write_refused(Moment::Write), Verdict::RunAgain);
-        let verdict = on_write_refused(Moment::Transaction);
+        assert_eq!(
+            on_write_refused(ClientActivity::Write),
+            LossVerdict::RunAgain
+        );
+        let verdict = on_write_refused(ClientActivity::Transaction);
         assert_eq!(told(&verdict), Some(("40001", TxStatus::Failed)));
-        let verdict = on_write_refused(Moment::Commit);
+        let verdict = on_write_refused(ClientActivity::Commit);
         assert_eq!(told(&verdict), Some(("40001", TxStatus::Idle)));
     }
 
     #[test]
     fn pitfall_53_no_part_of_a_transaction_ever_runs_again_by_itself() {
-        for moment in [Moment::Transaction, Moment::Commit] {
-            assert_ne!(on_server_lost(moment), Verdict::RunAgain);
-            assert_ne!(on_write_refused(moment), Verdict::RunAgain);
+        for moment in [ClientActivity::Transaction, ClientActivity::Commit] {
+            assert_ne!(on_server_lost(moment), LossVerdict::RunAgain);
+            assert_ne!(on_write_refused(moment), LossVerdict::RunAgain);
         }
     }
 
@@ -300,14 +312,14 @@ mod tests {
         for (code, _) in lost.iter().chain(&refused).filter_map(told) {
             assert!(["40001", "08007"].contains(&code), "{code}");
         }
-        assert_eq!(on_budget_over(false, 30.0).sqlstate, "57P03");
-        assert_eq!(on_budget_over(true, 30.0).sqlstate, "08006");
+        assert_eq!(hold_timeout_error(false, 30.0).sqlstate, "57P03");
+        assert_eq!(hold_timeout_error(true, 30.0).sqlstate, "08006");
     }
 
     #[test]
     fn an_error_of_ours_never_ends_the_session() {
-        let failure = on_budget_over(false, 30.4);
-        let report = failure.report();
+        let failure = hold_timeout_error(false, 30.4);
+        let report = failure.to_report();
         assert!(!report.is_fatal());
         assert_eq!(report.sqlstate(), Some("57P03"));
         let message = report.field(b'M').unwrap();
@@ -316,9 +328,9 @@ mod tests {
 
     #[test]
     fn a_budget_is_over_at_its_deadline_and_not_renewed() {
-        let budget = Budget::new(100.0, 30.0);
-        assert!(!budget.is_over(129.9));
-        assert!(budget.is_over(130.0));
+        let budget = HoldBudget::new(100.0, 30.0);
+        assert!(!budget.is_expired(129.9));
+        assert!(budget.is_expired(130.0));
         assert!((budget.held_s(112.5) - 12.5).abs() < 1e-9);
     }
 }

@@ -7,13 +7,13 @@ use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
 /// A map from the id of a client, server or statement.
-pub type ByNumber<K, V> = HashMap<K, V, BuildHasherDefault<Spread>>;
+pub type IdMap<K, V> = HashMap<K, V, BuildHasherDefault<IdHasher>>;
 
 /// The multiplicative hasher.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Spread(u64);
+pub struct IdHasher(u64);
 
-impl Hasher for Spread {
+impl Hasher for IdHasher {
     fn finish(&self) -> u64 {
         // The map uses both the high and the low bits, but only a product's high bits are well
         // mixed.
@@ -39,7 +39,7 @@ mod tests {
     #[test]
     fn neighbours_are_spread_in_the_high_and_in_the_low_bits() {
         let hash = |number: u64| {
-            let mut spread = Spread::default();
+            let mut spread = IdHasher::default();
             spread.write_u64(number);
             spread.finish()
         };

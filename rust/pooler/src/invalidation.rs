@@ -7,7 +7,7 @@ use crate::lexer::Token;
 
 /// What a statement invalidates.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Touch {
+pub enum Invalidation {
     /// Tables or types have changed. A statement that is prepared from now on needs a new plan.
     Plans,
     /// Like `Plans`, and a function may do more than before (see `routines`).
@@ -20,7 +20,7 @@ pub enum Touch {
 
 /// The invalidations that the caller has not collected yet.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Touched {
+pub struct Invalidations {
     pub plans: bool,
     pub routines: bool,
     pub settings: bool,
@@ -28,13 +28,13 @@ pub struct Touched {
     pub databases: Vec<Vec<u8>>,
 }
 
-impl Touched {
-    pub fn add(&mut self, touch: &Touch) {
+impl Invalidations {
+    pub fn add(&mut self, touch: &Invalidation) {
         match touch {
-            Touch::Plans => self.plans = true,
-            Touch::Routines => (self.plans, self.routines) = (true, true),
-            Touch::Settings => self.settings = true,
-            Touch::Database(name) => self.databases.push(name.clone()),
+            Invalidation::Plans => self.plans = true,
+            Invalidation::Routines => (self.plans, self.routines) = (true, true),
+            Invalidation::Settings => self.settings = true,
+            Invalidation::Database(name) => self.databases.push(name.clone()),
         }
     }
 }
@@ -43,85 +43,99 @@ impl Touched {
 const ROUTINES: [&str; 5] = ["constraint", "function", "or", "procedure", "trigger"];
 
 /// Returns what this statement invalidates.
-pub fn touch(words: &[Token]) -> Option<Touch> {
+pub fn find_invalidation(words: &[Token]) -> Option<Invalidation> {
     let [first, second, rest @ ..] = words else {
         return None;
     };
-    let has = |word: &str| rest.iter().any(|token| token.is(word));
-    if first.is("alter") && second.is_any(&["role", "user", "database"]) {
+    let has = |word: &str| rest.iter().any(|token| token.is_keyword(word));
+    if first.is_keyword("alter") && second.is_any_keyword(&["role", "user", "database"]) {
         let moves = has("rename") || has("tablespace");
-        return if second.is("database") && moves {
-            name(rest)
+        return if second.is_keyword("database") && moves {
+            parse_database_name(rest)
         } else {
-            (has("set") || has("reset")).then_some(Touch::Settings)
+            (has("set") || has("reset")).then_some(Invalidation::Settings)
         };
     }
     match second {
-        database if first.is("drop") && database.is("database") => name(rest),
-        database if first.is("create") && database.is("database") => Some(template(rest)),
-        kind if first.is("create") && kind.is_any(&ROUTINES) => Some(Touch::Routines),
-        kind if kind.is_any(&["system", "role", "user"]) => None,
-        kind if first.is("alter") && !kind.is_any(&["table", "index", "sequence"]) => {
-            Some(Touch::Routines)
+        database if first.is_keyword("drop") && database.is_keyword("database") => {
+            parse_database_name(rest)
         }
-        _ if first.is_any(&["alter", "drop"]) => Some(Touch::Plans),
+        database if first.is_keyword("create") && database.is_keyword("database") => {
+            Some(parse_template(rest))
+        }
+        kind if first.is_keyword("create") && kind.is_any_keyword(&ROUTINES) => {
+            Some(Invalidation::Routines)
+        }
+        kind if kind.is_any_keyword(&["system", "role", "user"]) => None,
+        kind if first.is_keyword("alter")
+            && !kind.is_any_keyword(&["table", "index", "sequence"]) =>
+        {
+            Some(Invalidation::Routines)
+        }
+        _ if first.is_any_keyword(&["alter", "drop"]) => Some(Invalidation::Plans),
         _ => None,
     }
 }
 
 /// Reads the database name at the start of `rest`.
-fn name(rest: &[Token]) -> Option<Touch> {
+fn parse_database_name(rest: &[Token]) -> Option<Invalidation> {
     let rest = match rest {
-        [if_, exists, rest @ ..] if if_.is("if") && exists.is("exists") => rest,
+        [if_, exists, rest @ ..] if if_.is_keyword("if") && exists.is_keyword("exists") => rest,
         rest => rest,
     };
-    rest.first()?.name().map(Touch::Database)
+    rest.first()?.name().map(Invalidation::Database)
 }
 
 /// The template of a CREATE DATABASE.
-fn template(rest: &[Token]) -> Touch {
-    let at = rest.iter().position(|token| token.is("template"));
+fn parse_template(rest: &[Token]) -> Invalidation {
+    let at = rest.iter().position(|token| token.is_keyword("template"));
     let mut behind = rest[at.map_or(rest.len(), |at| at + 1)..].iter();
     let named = behind.find(|token| **token != Token::Sign(b'='));
     let name = named.and_then(|token| match token {
         Token::Text(name) => Some(name.clone()),
-        token if token.is("default") => None,
+        token if token.is_keyword("default") => None,
         token => token.name(),
     });
-    Touch::Database(name.unwrap_or_else(|| b"template1".to_vec()))
+    Invalidation::Database(name.unwrap_or_else(|| b"template1".to_vec()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lexer::tokens;
+    use crate::lexer::tokenize;
 
     #[test]
     fn what_others_have_to_know_of_is_found() {
-        let database = |name: &str| Some(Touch::Database(name.into()));
+        let database = |name: &str| Some(Invalidation::Database(name.into()));
         for (sql, found) in [
-            ("ALTER TABLE t ALTER n TYPE text", Some(Touch::Plans)),
-            ("DROP VIEW v", Some(Touch::Plans)),
-            ("CREATE TRIGGER t AFTER INSERT ON u", Some(Touch::Routines)),
+            ("ALTER TABLE t ALTER n TYPE text", Some(Invalidation::Plans)),
+            ("DROP VIEW v", Some(Invalidation::Plans)),
+            (
+                "CREATE TRIGGER t AFTER INSERT ON u",
+                Some(Invalidation::Routines),
+            ),
             (
                 "CREATE OR REPLACE VIEW v AS SELECT 1",
-                Some(Touch::Routines),
+                Some(Invalidation::Routines),
             ),
             (
                 "CREATE FUNCTION f() RETURNS int AS ''",
-                Some(Touch::Routines),
+                Some(Invalidation::Routines),
             ),
-            ("ALTER FUNCTION f RENAME TO g", Some(Touch::Routines)),
-            ("DROP TABLE t CASCADE", Some(Touch::Plans)),
+            ("ALTER FUNCTION f RENAME TO g", Some(Invalidation::Routines)),
+            ("DROP TABLE t CASCADE", Some(Invalidation::Plans)),
             ("CREATE TABLE t ()", None),
-            ("ALTER ROLE app SET search_path TO x", Some(Touch::Settings)),
+            (
+                "ALTER ROLE app SET search_path TO x",
+                Some(Invalidation::Settings),
+            ),
             (
                 "ALTER ROLE ALL IN DATABASE d RESET ALL",
-                Some(Touch::Settings),
+                Some(Invalidation::Settings),
             ),
             (
                 "ALTER DATABASE d SET work_mem = '1MB'",
-                Some(Touch::Settings),
+                Some(Invalidation::Settings),
             ),
             ("ALTER ROLE app PASSWORD 'x'", None),
             ("ALTER DATABASE Old RENAME TO new", database("old")),
@@ -134,7 +148,7 @@ mod tests {
             ("SELECT 1", None),
         ] {
             assert_eq!(
-                touch(&tokens(sql.as_bytes(), true).unwrap()),
+                find_invalidation(&tokenize(sql.as_bytes(), true).unwrap()),
                 found,
                 "{sql}"
             );

@@ -30,18 +30,18 @@ pub enum Token<'a> {
 impl Token<'_> {
     /// Whether it is this key word.
     #[inline]
-    pub fn is(&self, word: &str) -> bool {
+    pub fn is_keyword(&self, word: &str) -> bool {
         matches!(self, Self::Word(found) if found.eq_ignore_ascii_case(word.as_bytes()))
     }
 
     /// Whether it is one of these key words.
     #[inline]
-    pub fn is_any(&self, words: &[&str]) -> bool {
-        words.iter().any(|word| self.is(word))
+    pub fn is_any_keyword(&self, words: &[&str]) -> bool {
+        words.iter().any(|word| self.is_keyword(word))
     }
 
     /// Whether this is an identifier that starts with `front`, which is in lower case.
-    pub fn name_begins(&self, front: &str) -> bool {
+    pub fn has_name_prefix(&self, front: &str) -> bool {
         let front = front.as_bytes();
         match self {
             Self::Word(word) => word
@@ -55,7 +55,7 @@ impl Token<'_> {
     /// Whether this is the identifier `name`, which is in lower case.
     pub fn is_name(&self, name: &str) -> bool {
         match self {
-            Self::Word(_) => self.is(name),
+            Self::Word(_) => self.is_keyword(name),
             Self::Quoted(found) => found == name.as_bytes(),
             _ => false,
         }
@@ -80,11 +80,11 @@ const MOST: usize = 1 << 20;
 /// The SQL ends inside a constant or comment, uses unsupported syntax (`U&''`), or has too many
 /// tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unreadable;
+pub struct LexError;
 
 /// Splits `sql` into tokens. `standard_strings` is the server's `standard_conforming_strings`: if
 /// true, a backslash in `''` is no escape.
-pub fn tokens(sql: &[u8], standard_strings: bool) -> Result<Vec<Token<'_>>, Unreadable> {
+pub fn tokenize(sql: &[u8], standard_strings: bool) -> Result<Vec<Token<'_>>, LexError> {
     let mut lexer = Lexer {
         rest: sql,
         standard_strings,
@@ -96,28 +96,28 @@ pub fn tokens(sql: &[u8], standard_strings: bool) -> Result<Vec<Token<'_>>, Unre
         if lexer.rest.is_empty() {
             return Ok(found);
         }
-        let token = lexer.token()?;
+        let token = lexer.read_token()?;
         if found.len() < EXACT {
             found.push(token);
         } else if found.len() < MOST {
-            push_short(&mut found, token);
+            push_compacted(&mut found, token);
         } else {
-            return Err(Unreadable);
+            return Err(LexError);
         }
     }
 }
 
 /// Appends a token of a long statement. Merges adjacent constants into one token.
-fn push_short<'a>(found: &mut Vec<Token<'a>>, token: Token<'a>) {
+fn push_compacted<'a>(found: &mut Vec<Token<'a>>, token: Token<'a>) {
     let is_value = match &token {
-        Token::Word(_) => token.is_any(&["null", "default", "true", "false"]),
+        Token::Word(_) => token.is_any_keyword(&["null", "default", "true", "false"]),
         Token::Quoted(_) => false,
         Token::Sign(sign) => !matches!(sign, b'(' | b')' | b';' | b'.'),
         _ => true,
     };
     if !is_value {
         if token == Token::Sign(b')') {
-            forget_like_the_last(found);
+            drop_repeated_row(found);
         }
         found.push(token);
     } else if found.last() != Some(&Token::Values) {
@@ -126,7 +126,7 @@ fn push_short<'a>(found: &mut Vec<Token<'a>>, token: Token<'a>) {
 }
 
 /// Before a row's closing parenthesis, drops the row if it has the same tokens as the previous one.
-fn forget_like_the_last(found: &mut Vec<Token>) {
+fn drop_repeated_row(found: &mut Vec<Token>) {
     /// How many tokens to search backwards for the opening parenthesis.
     const WIDEST: usize = 256;
     let recent = found.len().saturating_sub(WIDEST);
@@ -153,8 +153,8 @@ pub struct Span<'a> {
     pub to: usize,
 }
 
-/// Like [`tokens`], with byte ranges.
-pub fn spans(sql: &[u8], standard_strings: bool) -> Result<Vec<Span<'_>>, Unreadable> {
+/// Like [`tokenize`], with byte ranges.
+pub fn tokenize_with_spans(sql: &[u8], standard_strings: bool) -> Result<Vec<Span<'_>>, LexError> {
     let mut lexer = Lexer {
         rest: sql,
         standard_strings,
@@ -166,10 +166,10 @@ pub fn spans(sql: &[u8], standard_strings: bool) -> Result<Vec<Span<'_>>, Unread
             return Ok(found);
         }
         let from = sql.len() - lexer.rest.len();
-        let token = lexer.token()?;
+        let token = lexer.read_token()?;
         let to = sql.len() - lexer.rest.len();
         if found.len() == MOST {
-            return Err(Unreadable);
+            return Err(LexError);
         }
         found.push(Span { token, from, to });
     }
@@ -181,7 +181,7 @@ struct Lexer<'a> {
 }
 
 impl<'a> Lexer<'a> {
-    fn take(&mut self, count: usize) -> &'a [u8] {
+    fn take_bytes(&mut self, count: usize) -> &'a [u8] {
         let (taken, rest) = self.rest.split_at(count.min(self.rest.len()));
         self.rest = rest;
         taken
@@ -189,10 +189,10 @@ impl<'a> Lexer<'a> {
 
     fn take_while(&mut self, is_part: impl Fn(u8) -> bool) -> &'a [u8] {
         let end = self.rest.iter().position(|byte| !is_part(*byte));
-        self.take(end.unwrap_or(self.rest.len()))
+        self.take_bytes(end.unwrap_or(self.rest.len()))
     }
 
-    fn skip_blank(&mut self) -> Result<(), Unreadable> {
+    fn skip_blank(&mut self) -> Result<(), LexError> {
         loop {
             self.take_while(|byte| matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c));
             if self.rest.starts_with(b"--") {
@@ -206,32 +206,32 @@ impl<'a> Lexer<'a> {
     }
 
     /// Skips a block comment, which may be nested.
-    fn skip_comment(&mut self) -> Result<(), Unreadable> {
+    fn skip_comment(&mut self) -> Result<(), LexError> {
         let mut depth = 0usize;
         loop {
             if self.rest.starts_with(b"/*") {
                 depth += 1;
-                self.take(2);
+                self.take_bytes(2);
             } else if self.rest.starts_with(b"*/") {
                 depth -= 1;
-                self.take(2);
+                self.take_bytes(2);
                 if depth == 0 {
                     return Ok(());
                 }
-            } else if self.take(1).is_empty() {
-                return Err(Unreadable);
+            } else if self.take_bytes(1).is_empty() {
+                return Err(LexError);
             }
         }
     }
 
-    fn token(&mut self) -> Result<Token<'a>, Unreadable> {
+    fn read_token(&mut self) -> Result<Token<'a>, LexError> {
         let first = self.rest[0];
         let second = self.rest.get(1).copied().unwrap_or(0);
         match (first, second) {
-            (b'\'', _) => self.text(!self.standard_strings),
+            (b'\'', _) => self.read_string(!self.standard_strings),
             (b'e' | b'E', b'\'') => {
-                self.take(1);
-                let mut text = self.text(true)?;
+                self.take_bytes(1);
+                let mut text = self.read_string(true)?;
                 loop {
                     // A string may continue on the next line, and escapes apply there too.
                     let mut ahead = Lexer { ..*self };
@@ -239,99 +239,97 @@ impl<'a> Lexer<'a> {
                     if ahead.rest.first() != Some(&b'\'') {
                         return Ok(text);
                     }
-                    ahead.text(true)?;
+                    ahead.read_string(true)?;
                     (*self, text) = (ahead, Token::Escaped);
                 }
             }
             // Bit strings and `N''`: the server converts them, so their text is not their value.
             (b'b' | b'B' | b'x' | b'X' | b'n' | b'N', b'\'') => {
-                self.take(1);
-                self.text(first.eq_ignore_ascii_case(&b'n') && !self.standard_strings)?;
+                self.take_bytes(1);
+                self.read_string(first.eq_ignore_ascii_case(&b'n') && !self.standard_strings)?;
                 Ok(Token::Escaped)
             }
-            (b'u' | b'U', b'&') if matches!(self.rest.get(2), Some(b'\'' | b'"')) => {
-                Err(Unreadable)
-            }
-            (b'"', _) => self.quoted(),
+            (b'u' | b'U', b'&') if matches!(self.rest.get(2), Some(b'\'' | b'"')) => Err(LexError),
+            (b'"', _) => self.read_quoted_name(),
             (b'$', b'0'..=b'9') => {
-                self.take(1);
+                self.take_bytes(1);
                 let digits = self.take_while(|byte| byte.is_ascii_digit());
                 let number = std::str::from_utf8(digits).ok();
                 let number = number.and_then(|digits| digits.parse().ok());
                 Ok(Token::Parameter(number.unwrap_or(0)))
             }
-            (b'$', _) => self.dollar_text(),
-            (b'0'..=b'9', _) | (b'.', b'0'..=b'9') => Ok(Token::Number(self.number())),
-            (byte, _) if starts_word(byte) => Ok(Token::Word(self.take_while(is_in_word))),
+            (b'$', _) => self.read_dollar_string(),
+            (b'0'..=b'9', _) | (b'.', b'0'..=b'9') => Ok(Token::Number(self.read_number())),
+            (byte, _) if starts_word(byte) => Ok(Token::Word(self.take_while(is_word_byte))),
             (byte, _) => {
-                self.take(1);
+                self.take_bytes(1);
                 Ok(Token::Sign(byte))
             }
         }
     }
 
-    fn text(&mut self, backslashes: bool) -> Result<Token<'a>, Unreadable> {
-        self.take(1);
+    fn read_string(&mut self, backslashes: bool) -> Result<Token<'a>, LexError> {
+        self.take_bytes(1);
         let (mut value, mut is_known) = (Vec::new(), true);
         loop {
-            let plain = memchr::memchr2(b'\'', b'\\', self.rest).ok_or(Unreadable)?;
-            value.extend_from_slice(self.take(plain));
-            match self.take(1) {
-                b"'" if self.rest.first() == Some(&b'\'') => value.extend(self.take(1)),
+            let plain = memchr::memchr2(b'\'', b'\\', self.rest).ok_or(LexError)?;
+            value.extend_from_slice(self.take_bytes(plain));
+            match self.take_bytes(1) {
+                b"'" if self.rest.first() == Some(&b'\'') => value.extend(self.take_bytes(1)),
                 b"'" if is_known => return Ok(Token::Text(value)),
                 b"'" => return Ok(Token::Escaped),
-                b"\\" if backslashes => match self.take(1) {
+                b"\\" if backslashes => match self.take_bytes(1) {
                     b"'" => value.push(b'\''),
                     b"\\" => value.push(b'\\'),
-                    [] => return Err(Unreadable),
+                    [] => return Err(LexError),
                     _ => is_known = false,
                 },
-                [] => return Err(Unreadable),
+                [] => return Err(LexError),
                 byte => value.extend(byte),
             }
         }
     }
 
-    fn quoted(&mut self) -> Result<Token<'a>, Unreadable> {
-        self.take(1);
+    fn read_quoted_name(&mut self) -> Result<Token<'a>, LexError> {
+        self.take_bytes(1);
         let mut name = Vec::new();
         loop {
-            match self.take(1) {
-                b"\"" if self.rest.first() == Some(&b'"') => name.extend(self.take(1)),
+            match self.take_bytes(1) {
+                b"\"" if self.rest.first() == Some(&b'"') => name.extend(self.take_bytes(1)),
                 b"\"" => return Ok(Token::Quoted(name)),
-                [] => return Err(Unreadable),
+                [] => return Err(LexError),
                 byte => name.extend(byte),
             }
         }
     }
 
-    fn dollar_text(&mut self) -> Result<Token<'a>, Unreadable> {
+    fn read_dollar_string(&mut self) -> Result<Token<'a>, LexError> {
         let whole = self.rest;
-        self.take(1);
+        self.take_bytes(1);
         if self.rest.first().is_some_and(|byte| starts_word(*byte)) {
-            self.take_while(|byte| is_in_word(byte) && byte != b'$');
+            self.take_while(|byte| is_word_byte(byte) && byte != b'$');
         }
         if self.rest.first() != Some(&b'$') {
             self.rest = &whole[1..];
             return Ok(Token::Sign(b'$'));
         }
-        self.take(1);
+        self.take_bytes(1);
         let mark = &whole[..whole.len() - self.rest.len()];
         let end = self
             .rest
             .windows(mark.len())
             .position(|window| window == mark);
-        let value = self.take(end.ok_or(Unreadable)?).to_vec();
-        self.take(mark.len());
+        let value = self.take_bytes(end.ok_or(LexError)?).to_vec();
+        self.take_bytes(mark.len());
         Ok(Token::Text(value))
     }
 
     /// Reads digits, a point and an exponent. A word may follow without a space (`1into t`, up to
     /// Postgres 14).
-    fn number(&mut self) -> &'a [u8] {
+    fn read_number(&mut self) -> &'a [u8] {
         let whole = self.rest;
         if let [b'0', b'x' | b'X', ..] = whole {
-            self.take(2);
+            self.take_bytes(2);
             self.take_while(|byte| byte.is_ascii_hexdigit() || byte == b'_');
         } else {
             self.take_while(|byte| byte.is_ascii_digit() || matches!(byte, b'.' | b'_'));
@@ -341,7 +339,7 @@ impl<'a> Lexer<'a> {
                 _ => 0,
             };
             if exponent > 0 {
-                self.take(exponent);
+                self.take_bytes(exponent);
                 self.take_while(|byte| byte.is_ascii_digit() || byte == b'_');
             }
         }
@@ -353,7 +351,7 @@ fn starts_word(byte: u8) -> bool {
     byte.is_ascii_alphabetic() || byte == b'_' || byte >= 0x80
 }
 
-pub fn is_in_word(byte: u8) -> bool {
+pub fn is_word_byte(byte: u8) -> bool {
     starts_word(byte) || byte.is_ascii_digit() || byte == b'$'
 }
 
@@ -363,7 +361,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn cut(sql: &str) -> Vec<Token<'_>> {
-        tokens(sql.as_bytes(), true).unwrap()
+        tokenize(sql.as_bytes(), true).unwrap()
     }
 
     fn text(value: &str) -> Token<'static> {
@@ -393,10 +391,10 @@ mod tests {
     fn pitfall_03_a_backslash_ends_a_text_or_not_as_the_server_says() {
         let sql = br"'a\' ; set x to y --'";
         assert!(
-            tokens(sql, true).unwrap().len() > 3,
+            tokenize(sql, true).unwrap().len() > 3,
             "the text ends at the backslash"
         );
-        assert_eq!(tokens(sql, false), Ok(vec![text("a' ; set x to y --")]));
+        assert_eq!(tokenize(sql, false), Ok(vec![text("a' ; set x to y --")]));
         assert_eq!(cut(r"E'\'x'"), [text("'x")]);
     }
 
@@ -431,8 +429,8 @@ mod tests {
         let sql = format!("insert into t values {rows}(f(1)); select set_config('a', 'b', false)");
         let found = cut(&sql);
         assert!(found.len() < 2 * EXACT, "{}", found.len());
-        assert!(found.iter().any(|token| token.is("f")));
-        assert!(found.iter().any(|token| token.is("set_config")));
+        assert!(found.iter().any(|token| token.is_keyword("f")));
+        assert!(found.iter().any(|token| token.is_keyword("set_config")));
         let check = "check (((lower((a)::text) = (a)::text) and ((a)::text = 'b'))); ";
         let dump = format!("{}; set x to 1", check.repeat(1000));
         let depth = cut(&dump).iter().fold(0, |depth, token| match token {
@@ -441,14 +439,14 @@ mod tests {
             _ => depth,
         });
         assert_eq!(depth, 0, "or no statement behind it would be seen");
-        assert_eq!(tokens("a;".repeat(MOST).as_bytes(), true), Err(Unreadable));
-        assert!(tokens(")".repeat(MOST).as_bytes(), true).is_ok());
+        assert_eq!(tokenize("a;".repeat(MOST).as_bytes(), true), Err(LexError));
+        assert!(tokenize(")".repeat(MOST).as_bytes(), true).is_ok());
     }
 
     #[test]
     fn what_does_not_end_is_unreadable() {
         for sql in ["'a", "\"a", "/* /* */", "$a$ $b$", "E'\\", "U&'x'"] {
-            assert_eq!(tokens(sql.as_bytes(), true), Err(Unreadable), "{sql}");
+            assert_eq!(tokenize(sql.as_bytes(), true), Err(LexError), "{sql}");
         }
     }
 
@@ -461,13 +459,13 @@ mod tests {
             ),
             standard: bool,
         ) {
-            let _ = tokens(&sql, standard);
+            let _ = tokenize(&sql, standard);
         }
 
         #[test]
         fn any_text_comes_back_from_its_quotes(value in ".*") {
             let sql = format!("'{}'", value.replace('\'', "''"));
-            prop_assert_eq!(tokens(sql.as_bytes(), true), Ok(vec![text(&value)]));
+            prop_assert_eq!(tokenize(sql.as_bytes(), true), Ok(vec![text(&value)]));
         }
     }
 }

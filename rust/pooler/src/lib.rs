@@ -21,14 +21,14 @@
 //! - [`lexer`], [`statement`]: classify SQL by its effect on the session
 //! - [`statement_cache`]: caches those classifications
 //! - [`listen_client`], [`listen_pool`]: the LISTEN channels of a client and of a pool
-//! - [`notices`]: keeps the warnings coming that the proxy needs
+//! - [`keep_warnings`]: keeps the warnings coming that the proxy needs
 //! - [`sequences`]: detects `lastval()` and `currval()`
 //! - [`invalidation`]: detects statements that make other sessions stale
 //! - [`row_access`]: tells from SQL whether it locks, reads or stores rows
 //! - [`guc`]: a session's settings, which follow its transactions
 //! - [`startup_parameters`]: the parameters that a client is sent at login
 //! - [`prepared`]: maps clients' prepared statements to shared names
-//! - [`description`]: tells a statement from the same SQL after a migration
+//! - [`statement_description`]: tells a statement from the same SQL after a migration
 //! - [`pending_replies`]: tracks the outstanding replies
 //! - [`aborted_transaction`]: answers a client whose transaction a failover has aborted
 //! - [`transaction`]: what a client would lose with its server
@@ -39,15 +39,14 @@
 #![forbid(unsafe_code)]
 
 pub mod aborted_transaction;
-pub mod description;
 pub mod guc;
 pub mod hold;
 pub mod id_map;
 pub mod invalidation;
+pub mod keep_warnings;
 pub mod lexer;
 pub mod listen_client;
 pub mod listen_pool;
-pub mod notices;
 pub mod pending_replies;
 pub mod pool;
 pub mod prepared;
@@ -60,5 +59,6 @@ pub mod session;
 pub mod startup_parameters;
 pub mod statement;
 pub mod statement_cache;
+pub mod statement_description;
 pub mod topology;
 pub mod transaction;

@@ -23,32 +23,32 @@ const LONGEST_NAME: usize = 63;
 
 /// Reads the channel after LISTEN. `None` for invalid syntax, and for a name that is not ASCII if
 /// the server would fold or truncate it.
-pub fn named(rest: &[Token]) -> Option<Channel> {
+pub fn parse_listen(rest: &[Token]) -> Option<Channel> {
     match rest {
-        [Token::Word(word)] if word.is_ascii() => Some(cut(word.to_ascii_lowercase())),
+        [Token::Word(word)] if word.is_ascii() => Some(truncate_name(word.to_ascii_lowercase())),
         [Token::Quoted(name)] if name.is_ascii() || name.len() <= LONGEST_NAME => {
-            Some(cut(name.clone()))
+            Some(truncate_name(name.clone()))
         }
         _ => None,
     }
 }
 
 /// Reads the channel after UNLISTEN. `Some(None)` means all channels.
-pub fn given_up(rest: &[Token]) -> Option<Option<Channel>> {
+pub fn parse_unlisten(rest: &[Token]) -> Option<Option<Channel>> {
     match rest {
         [Token::Sign(b'*')] => Some(None),
-        [name] => Some(Some(cut(name.name()?))),
+        [name] => Some(Some(truncate_name(name.name()?))),
         _ => None,
     }
 }
 
-fn cut(mut name: Channel) -> Channel {
+fn truncate_name(mut name: Channel) -> Channel {
     name.truncate(LONGEST_NAME);
     name
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Change {
+enum ListenChange {
     Listen(Channel),
     Unlisten(Channel),
     UnlistenAll,
@@ -56,10 +56,10 @@ enum Change {
 
 /// One client's channels, and its uncommitted changes to them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Listening {
+pub struct ListenState {
     channels: BTreeSet<Channel>,
     /// The transaction's changes, in order.
-    changes: Vec<Change>,
+    changes: Vec<ListenChange>,
     /// Each savepoint's name, with the length of `changes` at that point. A savepoint that is
     /// missing here is older than the first change.
     savepoints: Vec<(Vec<u8>, usize)>,
@@ -70,28 +70,28 @@ pub struct Listening {
     commits: bool,
 }
 
-impl Listening {
+impl ListenState {
     /// Whether the client listens on this channel.
-    pub fn hears(&self, channel: &[u8]) -> bool {
+    pub fn listens_on(&self, channel: &[u8]) -> bool {
         self.channels.contains(channel)
     }
 
     /// Whether the client has no channel and no pending change. Call it while nothing is in flight.
-    pub fn is_over(&self) -> bool {
+    pub fn is_unused(&self) -> bool {
         self.channels.is_empty() && self.changes.is_empty() && self.asked.is_empty()
     }
 
     /// Whether the transaction has uncommitted changes to the channels.
-    pub fn is_changing(&self) -> bool {
+    pub fn has_uncommitted(&self) -> bool {
         !self.changes.is_empty()
     }
 
     /// Records that a LISTEN was sent.
-    pub fn on_sent(&mut self, channel: Channel) {
+    pub fn on_listen_sent(&mut self, channel: Channel) {
         self.asked.push(channel);
     }
 
-    pub fn take_asked(&mut self) -> Vec<Channel> {
+    pub fn take_new_channels(&mut self) -> Vec<Channel> {
         std::mem::take(&mut self.asked)
     }
 
@@ -100,55 +100,55 @@ impl Listening {
         self.notifies = true;
     }
 
-    pub fn take_notifies(&mut self) -> bool {
+    pub fn take_notify_sent(&mut self) -> bool {
         std::mem::take(&mut self.notifies)
     }
 
     /// Records that a COMMIT was sent.
     pub fn on_commit_sent(&mut self) {
-        self.commits = self.is_changing();
+        self.commits = self.has_uncommitted();
     }
 
-    pub fn take_commits(&mut self) -> bool {
+    pub fn take_commit_sent(&mut self) -> bool {
         std::mem::take(&mut self.commits)
     }
 
     pub fn listen(&mut self, channel: Channel) {
-        self.changes.push(Change::Listen(channel));
+        self.changes.push(ListenChange::Listen(channel));
     }
 
     pub fn unlisten(&mut self, channel: Channel) {
-        self.changes.push(Change::Unlisten(channel));
+        self.changes.push(ListenChange::Unlisten(channel));
     }
 
     /// Records `UNLISTEN *` or DISCARD ALL.
     pub fn unlisten_all(&mut self) {
-        self.changes.push(Change::UnlistenAll);
+        self.changes.push(ListenChange::UnlistenAll);
     }
 
-    pub fn savepoint(&mut self, name: &[u8]) {
+    pub fn add_savepoint(&mut self, name: &[u8]) {
         self.savepoints.push((name.to_vec(), self.changes.len()));
     }
 
     /// Undoes the changes since the savepoint. Keeps the savepoint, and drops later ones.
     pub fn rollback_to(&mut self, name: &[u8]) {
-        let at = self.find(name);
+        let at = self.find_savepoint(name);
         let length = at.map_or(0, |at| self.savepoints[at].1);
         self.changes.truncate(length);
         self.savepoints.truncate(at.map_or(0, |at| at + 1));
     }
 
-    pub fn release(&mut self, name: &[u8]) {
-        let at = self.find(name).unwrap_or(0);
+    pub fn release_savepoint(&mut self, name: &[u8]) {
+        let at = self.find_savepoint(name).unwrap_or(0);
         self.savepoints.truncate(at);
     }
 
     pub fn commit(&mut self) {
         for change in self.changes.drain(..) {
             match change {
-                Change::Listen(channel) => drop(self.channels.insert(channel)),
-                Change::Unlisten(channel) => drop(self.channels.remove(&channel)),
-                Change::UnlistenAll => self.channels.clear(),
+                ListenChange::Listen(channel) => drop(self.channels.insert(channel)),
+                ListenChange::Unlisten(channel) => drop(self.channels.remove(&channel)),
+                ListenChange::UnlistenAll => self.channels.clear(),
             }
         }
         self.savepoints.clear();
@@ -159,7 +159,7 @@ impl Listening {
         self.savepoints.clear();
     }
 
-    fn find(&self, name: &[u8]) -> Option<usize> {
+    fn find_savepoint(&self, name: &[u8]) -> Option<usize> {
         self.savepoints.iter().rposition(|(found, _)| found == name)
     }
 }
@@ -168,8 +168,8 @@ impl Listening {
 mod tests {
     use super::*;
 
-    fn listening(channels: &[&str]) -> Listening {
-        let mut listening = Listening::default();
+    fn listening(channels: &[&str]) -> ListenState {
+        let mut listening = ListenState::default();
         for channel in channels {
             listening.listen(channel.as_bytes().to_vec());
         }
@@ -177,7 +177,7 @@ mod tests {
         listening
     }
 
-    fn heard(listening: &Listening) -> Vec<&str> {
+    fn heard(listening: &ListenState) -> Vec<&str> {
         let names = listening.channels.iter();
         names
             .map(|name| std::str::from_utf8(name).unwrap())
@@ -209,25 +209,25 @@ mod tests {
         assert_eq!(heard(&client), ["c"]);
         client.unlisten_all();
         client.commit();
-        assert!(client.is_over());
+        assert!(client.is_unused());
     }
 
     #[test]
     fn pitfall_07_a_rollback_to_a_savepoint_takes_back_what_came_after_it() {
         let mut client = listening(&[]);
         client.listen(b"a".to_vec());
-        client.savepoint(b"s");
+        client.add_savepoint(b"s");
         client.listen(b"b".to_vec());
-        client.savepoint(b"s");
+        client.add_savepoint(b"s");
         client.listen(b"c".to_vec());
         client.rollback_to(b"s");
-        client.release(b"s");
+        client.release_savepoint(b"s");
         client.listen(b"d".to_vec());
         client.commit();
         assert_eq!(heard(&client), ["a", "b", "d"]);
-        client.savepoint(b"s");
+        client.add_savepoint(b"s");
         client.unlisten_all();
-        client.savepoint(b"t");
+        client.add_savepoint(b"t");
         client.rollback_to(b"s");
         client.commit();
         assert_eq!(heard(&client), ["a", "b", "d"]);
@@ -235,11 +235,11 @@ mod tests {
 
     #[test]
     fn pitfall_07_a_savepoint_from_before_the_first_listen_is_before_all_of_it() {
-        let mut client = Listening::default();
+        let mut client = ListenState::default();
         client.listen(b"a".to_vec());
-        client.savepoint(b"inner");
+        client.add_savepoint(b"inner");
         client.rollback_to(b"outer");
         client.commit();
-        assert!(client.is_over());
+        assert!(client.is_unused());
     }
 }

@@ -22,7 +22,7 @@ const MOST_OF_POOL: usize = 10_000;
 
 /// Whether the listener has a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Has {
+pub enum ChannelStatus {
     Yes,
     /// The LISTEN is not answered yet.
     NotYet,
@@ -32,7 +32,7 @@ pub enum Has {
 
 /// A command for the listener's connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
+pub enum ListenerCommand {
     Listen(Channel),
     Unlisten(Channel),
     /// Does nothing. Its answer arrives after all earlier notifications.
@@ -40,7 +40,7 @@ pub enum Command {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum ListenProgress {
     New,
     Asked(u64),
     There,
@@ -48,43 +48,43 @@ enum State {
 }
 
 #[derive(Debug)]
-struct Wanted {
+struct Subscription {
     by: BTreeSet<ClientId>,
-    state: State,
+    state: ListenProgress,
 }
 
 /// A command that is not answered yet.
 #[derive(Debug)]
-enum Asked {
+enum PendingCommand {
     Listen(Channel, u64),
     Unlisten,
-    /// A `Command::Nothing` for this client. `None` if the client has gone.
+    /// A `ListenerCommand::Nothing` for this client. `None` if the client has gone.
     Fence(Option<ClientId>),
 }
 
 /// The clients that an answer concerns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answered {
+pub struct AffectedClients {
     /// The clients that waited for the channel, whether it was accepted or refused.
     pub woken: Vec<ClientId>,
-    /// This client has received all notifications from before its `fence` call.
+    /// This client has received all notifications from before its `request_barrier` call.
     pub fenced: Option<ClientId>,
 }
 
 /// The channels of one pool.
 #[derive(Debug, Default)]
-pub struct Channels {
-    wanted: BTreeMap<Channel, Wanted>,
+pub struct PoolChannels {
+    wanted: BTreeMap<Channel, Subscription>,
     /// The number of channels of each client.
     counts: BTreeMap<ClientId, usize>,
     /// The channels whose change has not been sent to the server.
     changed: BTreeSet<Channel>,
     fences: Vec<Option<ClientId>>,
-    asked: VecDeque<Asked>,
+    asked: VecDeque<PendingCommand>,
     number: u64,
 }
 
-impl Channels {
+impl PoolChannels {
     pub fn is_empty(&self) -> bool {
         self.counts.is_empty()
     }
@@ -96,31 +96,31 @@ impl Channels {
     }
 
     /// Subscribes a client to a channel. Repeating the call changes nothing.
-    pub fn add(&mut self, client: ClientId, channel: &[u8]) -> Has {
-        let has = self.has(channel);
-        if self.is_by(client, channel) {
+    pub fn subscribe(&mut self, client: ClientId, channel: &[u8]) -> ChannelStatus {
+        let has = self.status_of(channel);
+        if self.is_subscribed(client, channel) {
             return has;
         }
         let count = self.counts.get(&client).copied().unwrap_or(0);
         let is_new = !self.wanted.contains_key(channel);
         let is_full = count >= MOST_OF_CLIENT || (is_new && self.wanted.len() >= MOST_OF_POOL);
-        if is_full || (!is_new && has == Has::Never) {
-            return Has::Never;
+        if is_full || (!is_new && has == ChannelStatus::Never) {
+            return ChannelStatus::Never;
         }
         *self.counts.entry(client).or_default() += 1;
-        let wanted = self.wanted.entry(channel.to_vec()).or_insert(Wanted {
+        let wanted = self.wanted.entry(channel.to_vec()).or_insert(Subscription {
             by: BTreeSet::new(),
-            state: State::New,
+            state: ListenProgress::New,
         });
         wanted.by.insert(client);
         if is_new {
             self.changed.insert(channel.to_vec());
         }
-        self.has(channel)
+        self.status_of(channel)
     }
 
     /// Unsubscribes a client from a channel.
-    pub fn remove(&mut self, client: ClientId, channel: &[u8]) {
+    pub fn unsubscribe(&mut self, client: ClientId, channel: &[u8]) {
         let Some(wanted) = self.wanted.get_mut(channel) else {
             return;
         };
@@ -138,31 +138,31 @@ impl Channels {
         }
     }
 
-    pub fn has(&self, channel: &[u8]) -> Has {
+    pub fn status_of(&self, channel: &[u8]) -> ChannelStatus {
         match self.wanted.get(channel).map(|wanted| wanted.state) {
-            Some(State::There) => Has::Yes,
-            Some(State::New | State::Asked(_)) => Has::NotYet,
-            Some(State::Refused) | None => Has::Never,
+            Some(ListenProgress::There) => ChannelStatus::Yes,
+            Some(ListenProgress::New | ListenProgress::Asked(_)) => ChannelStatus::NotYet,
+            Some(ListenProgress::Refused) | None => ChannelStatus::Never,
         }
     }
 
     /// The clients that listen on a channel.
-    pub fn by(&self, channel: &[u8]) -> impl Iterator<Item = ClientId> + '_ {
+    pub fn subscribers(&self, channel: &[u8]) -> impl Iterator<Item = ClientId> + '_ {
         let wanted = self.wanted.get(channel).into_iter();
         wanted.flat_map(|wanted| wanted.by.iter().copied())
     }
 
     /// Asks to wake the client when all notifications up to now have arrived.
-    pub fn fence(&mut self, client: ClientId) {
+    pub fn request_barrier(&mut self, client: ClientId) {
         self.fences.push(Some(client));
     }
 
     /// Cancels the client's fences, so that they can't be mistaken for later ones if it listens
     /// again.
-    pub fn forget_fences(&mut self, client: ClientId) {
+    pub fn cancel_barriers(&mut self, client: ClientId) {
         let asked = self.asked.iter_mut().filter_map(|asked| match asked {
-            Asked::Fence(of) => Some(of),
-            Asked::Listen(..) | Asked::Unlisten => None,
+            PendingCommand::Fence(of) => Some(of),
+            PendingCommand::Listen(..) | PendingCommand::Unlisten => None,
         });
         for of in self.fences.iter_mut().chain(asked) {
             *of = of.filter(|known| *known != client);
@@ -170,97 +170,100 @@ impl Channels {
     }
 
     /// Returns the commands to send now. The server answers each of them, in this order.
-    pub fn to_say(&mut self) -> Vec<Command> {
+    pub fn take_commands(&mut self) -> Vec<ListenerCommand> {
         let mut commands = Vec::new();
         for channel in std::mem::take(&mut self.changed) {
             let Some(wanted) = self.wanted.get_mut(&channel) else {
                 continue;
             };
-            let is_told = !matches!(wanted.state, State::New | State::Refused);
+            let is_told = !matches!(wanted.state, ListenProgress::New | ListenProgress::Refused);
             match (wanted.by.is_empty(), is_told) {
                 (true, _) => {
                     self.wanted.remove(&channel);
                     if is_told {
-                        self.asked.push_back(Asked::Unlisten);
-                        commands.push(Command::Unlisten(channel));
+                        self.asked.push_back(PendingCommand::Unlisten);
+                        commands.push(ListenerCommand::Unlisten(channel));
                     }
                 }
                 (false, false) => {
                     self.number += 1;
-                    wanted.state = State::Asked(self.number);
+                    wanted.state = ListenProgress::Asked(self.number);
                     self.asked
-                        .push_back(Asked::Listen(channel.clone(), self.number));
-                    commands.push(Command::Listen(channel));
+                        .push_back(PendingCommand::Listen(channel.clone(), self.number));
+                    commands.push(ListenerCommand::Listen(channel));
                 }
                 (false, true) => (),
             }
         }
         for client in self.fences.drain(..) {
-            self.asked.push_back(Asked::Fence(client));
-            commands.push(Command::Nothing);
+            self.asked.push_back(PendingCommand::Fence(client));
+            commands.push(ListenerCommand::Nothing);
         }
         commands
     }
 
     /// Whether an answer is outstanding.
-    pub fn is_asked(&self) -> bool {
+    pub fn awaits_answer(&self) -> bool {
         !self.asked.is_empty()
     }
 
     /// Handles the answer to the oldest command. `refused` means that it was an error.
-    pub fn on_answer(&mut self, refused: bool) -> Answered {
+    pub fn on_answer(&mut self, refused: bool) -> AffectedClients {
         match self.asked.pop_front() {
-            Some(Asked::Listen(channel, number)) => {
+            Some(PendingCommand::Listen(channel, number)) => {
                 // The channel may have been dropped and requested again since then.
                 let wanted = self.wanted.get_mut(&channel);
-                let Some(wanted) = wanted.filter(|found| found.state == State::Asked(number))
+                let Some(wanted) =
+                    wanted.filter(|found| found.state == ListenProgress::Asked(number))
                 else {
-                    return Answered::default();
+                    return AffectedClients::default();
                 };
                 wanted.state = if refused {
-                    State::Refused
+                    ListenProgress::Refused
                 } else {
-                    State::There
+                    ListenProgress::There
                 };
-                Answered {
+                AffectedClients {
                     woken: wanted.by.iter().copied().collect(),
                     fenced: None,
                 }
             }
-            Some(Asked::Fence(client)) => Answered {
+            Some(PendingCommand::Fence(client)) => AffectedClients {
                 woken: Vec::new(),
                 fenced: client,
             },
-            Some(Asked::Unlisten) | None => Answered::default(),
+            Some(PendingCommand::Unlisten) | None => AffectedClients::default(),
         }
     }
 
     /// Handles a lost connection: every channel must be requested again. Returns the clients that
     /// have a gap.
-    pub fn on_lost(&mut self) -> BTreeSet<ClientId> {
+    pub fn on_connection_lost(&mut self) -> BTreeSet<ClientId> {
         let mut gaps = BTreeSet::new();
         self.asked.clear();
         self.fences.clear();
         self.changed.clear();
         self.wanted.retain(|_, wanted| !wanted.by.is_empty());
         for (channel, wanted) in &mut self.wanted {
-            if wanted.state == State::There {
+            if wanted.state == ListenProgress::There {
                 gaps.extend(&wanted.by);
             }
-            wanted.state = State::New;
+            wanted.state = ListenProgress::New;
             self.changed.insert(channel.clone());
         }
         gaps
     }
 
     /// The clients that wait for a channel to become active.
-    pub fn waiting(&self) -> BTreeSet<ClientId> {
-        let waits = |wanted: &&Wanted| matches!(wanted.state, State::New | State::Asked(_));
+    pub fn waiting_clients(&self) -> BTreeSet<ClientId> {
+        let waits = |wanted: &&Subscription| {
+            matches!(wanted.state, ListenProgress::New | ListenProgress::Asked(_))
+        };
         let all = self.wanted.values().filter(waits);
         all.flat_map(|wanted| wanted.by.iter().copied()).collect()
     }
 
-    fn is_by(&self, client: ClientId, channel: &[u8]) -> bool {
+    fn is_subscribed(&self, client: ClientId, channel: &[u8]) -> bool {
         let wanted = self.wanted.get(channel);
         wanted.is_some_and(|wanted| wanted.by.contains(&client))
     }
@@ -273,134 +276,144 @@ mod tests {
     const ONE: ClientId = ClientId(1);
     const TWO: ClientId = ClientId(2);
 
-    fn listen(name: &str) -> Command {
-        Command::Listen(name.as_bytes().to_vec())
+    fn listen(name: &str) -> ListenerCommand {
+        ListenerCommand::Listen(name.as_bytes().to_vec())
     }
 
-    fn unlisten(name: &str) -> Command {
-        Command::Unlisten(name.as_bytes().to_vec())
+    fn unlisten(name: &str) -> ListenerCommand {
+        ListenerCommand::Unlisten(name.as_bytes().to_vec())
     }
 
     #[test]
     fn pitfall_07_a_channel_is_asked_for_once_and_there_when_that_is_answered() {
-        let mut channels = Channels::default();
-        assert_eq!(channels.add(ONE, b"a"), Has::NotYet);
-        assert_eq!(channels.add(TWO, b"a"), Has::NotYet);
-        assert_eq!(channels.to_say(), [listen("a")]);
-        assert_eq!(channels.to_say(), []);
-        assert_eq!(channels.has(b"a"), Has::NotYet);
+        let mut channels = PoolChannels::default();
+        assert_eq!(channels.subscribe(ONE, b"a"), ChannelStatus::NotYet);
+        assert_eq!(channels.subscribe(TWO, b"a"), ChannelStatus::NotYet);
+        assert_eq!(channels.take_commands(), [listen("a")]);
+        assert_eq!(channels.take_commands(), []);
+        assert_eq!(channels.status_of(b"a"), ChannelStatus::NotYet);
         assert_eq!(channels.on_answer(false).woken, [ONE, TWO]);
-        assert_eq!(channels.add(ONE, b"a"), Has::Yes);
-        assert_eq!(channels.by(b"a").collect::<Vec<_>>(), [ONE, TWO]);
+        assert_eq!(channels.subscribe(ONE, b"a"), ChannelStatus::Yes);
+        assert_eq!(channels.subscribers(b"a").collect::<Vec<_>>(), [ONE, TWO]);
     }
 
     #[test]
     fn pitfall_07_a_channel_is_given_up_with_the_last_who_listens() {
-        let mut channels = Channels::default();
-        channels.add(ONE, b"a");
-        channels.add(TWO, b"a");
-        channels.to_say();
-        channels.remove(ONE, b"a");
-        channels.remove(ONE, b"a");
-        assert_eq!(channels.to_say(), []);
-        channels.remove(TWO, b"a");
-        assert_eq!(channels.to_say(), [unlisten("a")]);
+        let mut channels = PoolChannels::default();
+        channels.subscribe(ONE, b"a");
+        channels.subscribe(TWO, b"a");
+        channels.take_commands();
+        channels.unsubscribe(ONE, b"a");
+        channels.unsubscribe(ONE, b"a");
+        assert_eq!(channels.take_commands(), []);
+        channels.unsubscribe(TWO, b"a");
+        assert_eq!(channels.take_commands(), [unlisten("a")]);
         assert!(channels.is_empty());
         assert_eq!(channels.counts(), (0, 0));
     }
 
     #[test]
     fn pitfall_07_what_is_given_up_and_wanted_again_is_not_there_by_the_first_answer() {
-        let mut channels = Channels::default();
-        channels.add(ONE, b"a");
-        channels.to_say();
-        channels.remove(ONE, b"a");
-        assert_eq!(channels.to_say(), [unlisten("a")]);
-        assert_eq!(channels.add(TWO, b"a"), Has::NotYet);
-        assert_eq!(channels.to_say(), [listen("a")]);
-        assert_eq!(channels.on_answer(false), Answered::default());
-        assert_eq!(channels.on_answer(false), Answered::default());
-        assert_eq!(channels.has(b"a"), Has::NotYet);
+        let mut channels = PoolChannels::default();
+        channels.subscribe(ONE, b"a");
+        channels.take_commands();
+        channels.unsubscribe(ONE, b"a");
+        assert_eq!(channels.take_commands(), [unlisten("a")]);
+        assert_eq!(channels.subscribe(TWO, b"a"), ChannelStatus::NotYet);
+        assert_eq!(channels.take_commands(), [listen("a")]);
+        assert_eq!(channels.on_answer(false), AffectedClients::default());
+        assert_eq!(channels.on_answer(false), AffectedClients::default());
+        assert_eq!(channels.status_of(b"a"), ChannelStatus::NotYet);
         assert_eq!(channels.on_answer(false).woken, [TWO]);
-        assert_eq!(channels.has(b"a"), Has::Yes);
+        assert_eq!(channels.status_of(b"a"), ChannelStatus::Yes);
     }
 
     #[test]
     fn pitfall_07_who_changes_its_mind_in_time_is_not_heard_of() {
-        let mut channels = Channels::default();
-        channels.add(ONE, b"a");
-        channels.remove(ONE, b"a");
-        assert_eq!(channels.to_say(), []);
-        channels.add(ONE, b"a");
-        channels.to_say();
+        let mut channels = PoolChannels::default();
+        channels.subscribe(ONE, b"a");
+        channels.unsubscribe(ONE, b"a");
+        assert_eq!(channels.take_commands(), []);
+        channels.subscribe(ONE, b"a");
+        channels.take_commands();
         channels.on_answer(false);
-        channels.remove(ONE, b"a");
-        assert_eq!(channels.add(TWO, b"a"), Has::Yes);
-        assert_eq!(channels.to_say(), []);
+        channels.unsubscribe(ONE, b"a");
+        assert_eq!(channels.subscribe(TWO, b"a"), ChannelStatus::Yes);
+        assert_eq!(channels.take_commands(), []);
     }
 
     #[test]
     fn pitfall_07_a_lost_connection_is_a_gap_for_those_who_had_something_and_not_for_who_waits() {
-        let mut channels = Channels::default();
-        channels.add(ONE, b"a");
-        channels.to_say();
+        let mut channels = PoolChannels::default();
+        channels.subscribe(ONE, b"a");
+        channels.take_commands();
         channels.on_answer(false);
-        channels.add(TWO, b"b");
-        channels.to_say();
-        channels.remove(TWO, b"c");
-        assert_eq!(channels.on_lost(), [ONE].into());
-        assert_eq!(channels.waiting(), [ONE, TWO].into());
-        assert_eq!(channels.to_say(), [listen("a"), listen("b")]);
-        assert_eq!(channels.on_lost(), [].into(), "they have heard of it");
+        channels.subscribe(TWO, b"b");
+        channels.take_commands();
+        channels.unsubscribe(TWO, b"c");
+        assert_eq!(channels.on_connection_lost(), [ONE].into());
+        assert_eq!(channels.waiting_clients(), [ONE, TWO].into());
+        assert_eq!(channels.take_commands(), [listen("a"), listen("b")]);
+        assert_eq!(
+            channels.on_connection_lost(),
+            [].into(),
+            "they have heard of it"
+        );
     }
 
     #[test]
     fn a_channel_that_the_server_refuses_is_never_there() {
-        let mut channels = Channels::default();
-        channels.add(ONE, b"a");
-        channels.to_say();
+        let mut channels = PoolChannels::default();
+        channels.subscribe(ONE, b"a");
+        channels.take_commands();
         assert_eq!(channels.on_answer(true).woken, [ONE]);
-        assert_eq!(channels.has(b"a"), Has::Never);
-        assert_eq!(channels.add(TWO, b"a"), Has::Never);
-        channels.remove(ONE, b"a");
-        assert_eq!(channels.to_say(), []);
-        assert_eq!(channels.add(TWO, b"a"), Has::NotYet);
+        assert_eq!(channels.status_of(b"a"), ChannelStatus::Never);
+        assert_eq!(channels.subscribe(TWO, b"a"), ChannelStatus::Never);
+        channels.unsubscribe(ONE, b"a");
+        assert_eq!(channels.take_commands(), []);
+        assert_eq!(channels.subscribe(TWO, b"a"), ChannelStatus::NotYet);
     }
 
     #[test]
     fn a_fence_of_who_has_gone_is_nobodys() {
-        let mut channels = Channels::default();
-        channels.add(ONE, b"a");
-        channels.fence(TWO);
-        channels.to_say();
-        channels.fence(TWO);
-        channels.forget_fences(TWO);
-        channels.to_say();
-        channels.fence(TWO);
-        channels.to_say();
+        let mut channels = PoolChannels::default();
+        channels.subscribe(ONE, b"a");
+        channels.request_barrier(TWO);
+        channels.take_commands();
+        channels.request_barrier(TWO);
+        channels.cancel_barriers(TWO);
+        channels.take_commands();
+        channels.request_barrier(TWO);
+        channels.take_commands();
         let fenced: Vec<_> = (0..4).map(|_| channels.on_answer(false).fenced).collect();
         assert_eq!(fenced, [None, None, None, Some(TWO)]);
     }
 
     #[test]
     fn a_fence_is_passed_when_what_was_asked_before_it_is_answered() {
-        let mut channels = Channels::default();
-        channels.add(ONE, b"a");
-        channels.fence(TWO);
-        assert_eq!(channels.to_say(), [listen("a"), Command::Nothing]);
+        let mut channels = PoolChannels::default();
+        channels.subscribe(ONE, b"a");
+        channels.request_barrier(TWO);
+        assert_eq!(
+            channels.take_commands(),
+            [listen("a"), ListenerCommand::Nothing]
+        );
         assert_eq!(channels.on_answer(false).fenced, None);
         assert_eq!(channels.on_answer(false).fenced, Some(TWO));
-        assert!(!channels.is_asked());
+        assert!(!channels.awaits_answer());
     }
 
     #[test]
     fn a_client_shares_so_many_channels_and_no_more() {
-        let mut channels = Channels::default();
+        let mut channels = PoolChannels::default();
         for number in 0..MOST_OF_CLIENT {
             let name = number.to_string();
-            assert_eq!(channels.add(ONE, name.as_bytes()), Has::NotYet);
+            assert_eq!(
+                channels.subscribe(ONE, name.as_bytes()),
+                ChannelStatus::NotYet
+            );
         }
-        assert_eq!(channels.add(ONE, b"more"), Has::Never);
-        assert_eq!(channels.add(TWO, b"more"), Has::NotYet);
+        assert_eq!(channels.subscribe(ONE, b"more"), ChannelStatus::Never);
+        assert_eq!(channels.subscribe(TWO, b"more"), ChannelStatus::NotYet);
     }
 }

@@ -19,7 +19,7 @@ use flightmode_wire::server::TxStatus;
 
 /// A message that will be answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum RequestKind {
     Parse,
     Bind,
     DescribeStatement,
@@ -33,7 +33,7 @@ pub enum Step {
     CopyEnd,
 }
 
-impl Step {
+impl RequestKind {
     fn ends_with_ready(self) -> bool {
         matches!(self, Self::Sync | Self::Query | Self::FunctionCall)
     }
@@ -41,7 +41,7 @@ impl Step {
 
 /// The sender of a message, and the side that answers it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whose {
+pub enum Requester {
     /// The client sent it, and the server answers.
     Clients,
     /// The proxy sent it, and the server answers. The client sees nothing of it.
@@ -52,7 +52,7 @@ pub enum Whose {
 
 /// What to do with a client's message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sent {
+pub enum SendAction {
     /// Forward it to the server.
     Forward,
     /// Answer it in the proxy, now.
@@ -65,24 +65,24 @@ pub enum Sent {
 
 /// What to do with a server's message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reply {
+pub struct ReplyAction {
     /// Whether the client gets it.
     pub forward: bool,
     /// The step that this message completes.
-    pub done: Option<Step>,
+    pub done: Option<RequestKind>,
     /// The steps that the proxy must answer itself, right after this message.
-    pub then: Vec<Step>,
+    pub then: Vec<RequestKind>,
     /// Set for an error in a group. Boxed, because errors are rare.
-    pub failed: Option<Box<Failed>>,
+    pub failed: Option<Box<SkippedSteps>>,
 }
 
 /// The steps that an error in a group skips.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Failed {
+pub struct SkippedSteps {
     /// These steps of the client will never be answered.
-    pub dropped: Vec<Step>,
+    pub dropped: Vec<RequestKind>,
     /// The proxy's own steps that will never be answered.
-    pub dropped_ours: Vec<Step>,
+    pub dropped_ours: Vec<RequestKind>,
     /// A COPY has failed after a Sync was sent. The server either ignored that Sync among the rows,
     /// or will answer it. The proxy can't tell which, so the server MUST NOT serve another client.
     pub in_doubt: bool,
@@ -90,7 +90,7 @@ pub struct Failed {
 
 /// What a client gets instead of the replies of a lost server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Instead {
+pub enum SubstituteReply {
     /// The error of the table in `hold`.
     Error,
     /// `ReadyForQuery`.
@@ -99,12 +99,12 @@ pub enum Instead {
 
 /// An unexpected reply. The server can't be used any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unasked {
+pub struct UnexpectedReply {
     pub tag: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Copy {
+enum CopyState {
     None,
     /// The client sends rows. `synced`: it has sent a Sync among them.
     In {
@@ -121,10 +121,10 @@ enum Copy {
     clippy::struct_excessive_bools,
     reason = "each is a fact of its own about the wire"
 )]
-pub struct Flow {
-    owed: VecDeque<(Step, Whose)>,
+pub struct PendingReplies {
+    owed: VecDeque<(RequestKind, Requester)>,
     status: TxStatus,
-    copy: Copy,
+    copy: CopyState,
     /// An error skips the rest of a group whose Sync has not been sent yet.
     skipping: bool,
     /// The client has begun a group, and has not sent its Sync.
@@ -135,12 +135,12 @@ pub struct Flow {
     may_be_ready: bool,
 }
 
-impl Flow {
+impl PendingReplies {
     pub fn new() -> Self {
         Self {
             owed: VecDeque::new(),
             status: TxStatus::Idle,
-            copy: Copy::None,
+            copy: CopyState::None,
             skipping: false,
             open_group: false,
             failed: false,
@@ -149,30 +149,31 @@ impl Flow {
     }
 
     /// The transaction status of the last `ReadyForQuery`.
-    pub fn status(&self) -> TxStatus {
+    pub fn tx_status(&self) -> TxStatus {
         self.status
     }
 
     /// The number of unanswered messages, including the proxy's own.
-    pub fn owed(&self) -> usize {
+    pub fn pending_count(&self) -> usize {
         self.owed.len()
     }
 
     /// How many `ReadyForQuery` the server owes.
-    pub fn ready_owed(&self) -> usize {
-        let is_ready =
-            |(step, whose): &&(Step, Whose)| step.ends_with_ready() && *whose != Whose::Local;
+    pub fn pending_ready_count(&self) -> usize {
+        let is_ready = |(step, whose): &&(RequestKind, Requester)| {
+            step.ends_with_ready() && *whose != Requester::Local
+        };
         self.owed.iter().filter(is_ready).count()
     }
 
     /// Whether the server may serve another client.
-    pub fn is_free(&self) -> bool {
-        self.status == TxStatus::Idle && self.is_at_rest()
+    pub fn can_release_server(&self) -> bool {
+        self.status == TxStatus::Idle && self.is_idle()
     }
 
     /// Whether nothing is in flight. A transaction may be open.
-    pub fn is_at_rest(&self) -> bool {
-        self.owed.is_empty() && self.copy == Copy::None && !self.skipping && !self.open_group
+    pub fn is_idle(&self) -> bool {
+        self.owed.is_empty() && self.copy == CopyState::None && !self.skipping && !self.open_group
     }
 
     /// Whether the rest of a group is dropped until its Sync.
@@ -182,7 +183,7 @@ impl Flow {
 
     /// Whether the client is in a group, and all its messages so far were answered without an
     /// error.
-    pub fn is_quiet_in_group(&self) -> bool {
+    pub fn is_idle_in_group(&self) -> bool {
         self.open_group && !self.is_running() && !self.skipping
     }
 
@@ -193,98 +194,108 @@ impl Flow {
 
     /// Whether the server is running a simple query.
     pub fn is_in_query(&self) -> bool {
-        matches!(self.owed.front(), Some((Step::Query, _)))
+        matches!(self.owed.front(), Some((RequestKind::Query, _)))
     }
 
     /// Whether the server is answering the proxy's own Describe of a statement.
     pub fn is_describing(&self) -> bool {
-        self.owed.front() == Some(&(Step::DescribeStatement, Whose::Ours))
+        self.owed.front() == Some(&(RequestKind::DescribeStatement, Requester::Ours))
     }
 
     /// Whether a reply is outstanding or a COPY runs. Query timeouts count only then.
     pub fn is_running(&self) -> bool {
-        !self.owed.is_empty() || self.copy != Copy::None
+        !self.owed.is_empty() || self.copy != CopyState::None
     }
 
     /// Whether the server takes the rows of a COPY from the client.
-    pub fn takes_rows(&self) -> bool {
-        matches!(self.copy, Copy::In { .. } | Copy::Both)
+    pub fn is_in_copy_in(&self) -> bool {
+        matches!(self.copy, CopyState::In { .. } | CopyState::Both)
     }
 
     /// Queues a message that will be answered, and says what to do with it.
-    pub fn on_sent(&mut self, step: Step, whose: Whose) -> Sent {
-        if let (Copy::In { synced }, Step::Sync, Whose::Clients) = (&mut self.copy, step, whose) {
-            if self.owed.front() == Some(&(Step::Query, whose)) {
-                return Sent::Drop;
+    pub fn on_sent(&mut self, step: RequestKind, whose: Requester) -> SendAction {
+        if let (CopyState::In { synced }, RequestKind::Sync, Requester::Clients) =
+            (&mut self.copy, step, whose)
+        {
+            if self.owed.front() == Some(&(RequestKind::Query, whose)) {
+                return SendAction::Drop;
             }
             *synced = true;
-            return Sent::Forward;
+            return SendAction::Forward;
         }
-        if self.skipping && whose != Whose::Ours {
-            if step != Step::Sync {
-                return Sent::Drop;
+        if self.skipping && whose != Requester::Ours {
+            if step != RequestKind::Sync {
+                return SendAction::Drop;
             }
             self.skipping = false;
         }
-        if whose != Whose::Ours {
+        if whose != Requester::Ours {
             self.open_group = !step.ends_with_ready();
         }
-        if whose != Whose::Local {
+        if whose != Requester::Local {
             self.owed.push_back((step, whose));
-            return Sent::Forward;
+            return SendAction::Forward;
         }
         if self.owed.is_empty() {
-            return Sent::Answer;
+            return SendAction::Answer;
         }
         self.owed.push_back((step, whose));
-        Sent::Later
+        SendAction::Later
     }
 
     /// Handles `CopyDone` or `CopyFail`. `CopyData` needs no call.
-    pub fn on_copy_end_sent(&mut self) -> Sent {
-        if let Copy::In { .. } = self.copy {
-            self.copy = Copy::None;
+    pub fn on_copy_end_sent(&mut self) -> SendAction {
+        if let CopyState::In { .. } = self.copy {
+            self.copy = CopyState::None;
         } else if self.skipping || self.owed.is_empty() {
-            return Sent::Drop;
+            return SendAction::Drop;
         } else {
-            self.owed.push_back((Step::CopyEnd, Whose::Clients));
+            self.owed
+                .push_back((RequestKind::CopyEnd, Requester::Clients));
         }
-        Sent::Forward
+        SendAction::Forward
     }
 
     /// Handles the common server messages, which complete no step other than a Bind or Describe.
     /// Returns whether to forward the message. `None`: nothing has changed, call `on_reply`.
-    pub fn on_passing(&mut self, tag: u8) -> Option<bool> {
+    pub fn on_passthrough(&mut self, tag: u8) -> Option<bool> {
         let &(step, whose) = self.owed.front()?;
         match (tag, step) {
-            (b'T' | b'D', Step::Query)
-            | (b'D', Step::Execute)
-            | (b't', Step::DescribeStatement) => {}
-            (b'2', Step::Bind) | (b'T' | b'n', Step::DescribePortal | Step::DescribeStatement)
-                if self.is_next_of_server() =>
+            (b'T' | b'D', RequestKind::Query)
+            | (b'D', RequestKind::Execute)
+            | (b't', RequestKind::DescribeStatement) => {}
+            (b'2', RequestKind::Bind)
+            | (b'T' | b'n', RequestKind::DescribePortal | RequestKind::DescribeStatement)
+                if self.is_next_from_server() =>
             {
                 self.owed.pop_front();
             }
             _ => return None,
         }
-        Some(whose == Whose::Clients)
+        Some(whose == Requester::Clients)
     }
 
     /// Whether the server answers the second step of the queue, so that no local answer becomes
     /// due.
-    fn is_next_of_server(&self) -> bool {
+    fn is_next_from_server(&self) -> bool {
         let next = self.owed.get(1);
-        next.is_some_and(|(step, whose)| *whose != Whose::Local && *step != Step::CopyEnd)
+        next.is_some_and(|(step, whose)| {
+            *whose != Requester::Local && *step != RequestKind::CopyEnd
+        })
     }
 
     /// Handles a server's message. `status` is set for a `ReadyForQuery`.
     ///
     /// A FATAL error MUST NOT be passed here: it means that the server is lost.
-    pub fn on_reply(&mut self, tag: u8, status: Option<TxStatus>) -> Result<Reply, Unasked> {
-        let unasked = Unasked { tag };
+    pub fn on_reply(
+        &mut self,
+        tag: u8,
+        status: Option<TxStatus>,
+    ) -> Result<ReplyAction, UnexpectedReply> {
+        let unasked = UnexpectedReply { tag };
         // Notices, parameters and notifications can come at any time, and answer nothing.
         if matches!(tag, b'N' | b'S' | b'A') {
-            return Ok(reply(Whose::Clients, None));
+            return Ok(build_action(Requester::Clients, None));
         }
         if self.is_late_ready(tag) {
             // The COPY failed before it read any rows, so the server did handle the Sync after it.
@@ -292,7 +303,8 @@ impl Flow {
                 self.skipping = false;
                 self.open_group = false;
             }
-            self.owed.push_front((Step::Sync, Whose::Clients));
+            self.owed
+                .push_front((RequestKind::Sync, Requester::Clients));
         }
         let &(step, whose) = self.owed.front().ok_or(unasked)?;
         match tag {
@@ -301,15 +313,15 @@ impl Flow {
                     return Err(unasked);
                 }
                 self.status = status.ok_or(unasked)?;
-                self.copy = Copy::None;
+                self.copy = CopyState::None;
                 self.failed = false;
-                Ok(self.finish(step, whose))
+                Ok(self.finish_step(step, whose))
             }
             b'E' => Ok(self.on_error(step, whose)),
-            _ if ends(step, tag) => Ok(self.finish(step, whose)),
-            _ if belongs(step, tag) => {
+            _ if is_last_of_reply(step, tag) => Ok(self.finish_step(step, whose)),
+            _ if is_part_of_reply(step, tag) => {
                 self.on_copy_reply(step, tag);
-                Ok(reply(whose, None))
+                Ok(build_action(whose, None))
             }
             _ => Err(unasked),
         }
@@ -325,26 +337,26 @@ impl Flow {
         let may_be_ready = std::mem::take(&mut self.may_be_ready);
         // Any step other than a Sync sends another reply before its `ReadyForQuery`.
         let next = self.owed.front();
-        may_be_ready && tag == b'Z' && next.is_none_or(|(step, _)| *step != Step::Sync)
+        may_be_ready && tag == b'Z' && next.is_none_or(|(step, _)| *step != RequestKind::Sync)
     }
 
     /// Gives up all outstanding replies, because the server is lost. Each waiting group gets one
     /// error and its `ReadyForQuery`. If a group has no Sync yet, its remaining messages are
     /// dropped.
-    pub fn abandon(&mut self) -> Vec<Instead> {
+    pub fn abandon_all(&mut self) -> Vec<SubstituteReply> {
         let mut instead = Vec::new();
         // Even a lone Sync gets an error: it would have committed the statements before it.
         let mut told = self.failed;
         for (step, whose) in self.owed.drain(..) {
-            if whose == Whose::Ours || step == Step::CopyEnd {
+            if whose == Requester::Ours || step == RequestKind::CopyEnd {
                 continue;
             }
             if !told {
-                instead.push(Instead::Error);
+                instead.push(SubstituteReply::Error);
             }
             told = !step.ends_with_ready();
             if !told {
-                instead.push(Instead::Ready);
+                instead.push(SubstituteReply::Ready);
             }
         }
         // If nothing is outstanding in the open group, a driver would not expect an error now. The
@@ -352,7 +364,7 @@ impl Flow {
         self.skipping |= self.open_group && told;
         self.failed = false;
         self.may_be_ready = false;
-        self.copy = Copy::None;
+        self.copy = CopyState::None;
         instead
     }
 
@@ -361,21 +373,21 @@ impl Flow {
         self.status = status;
     }
 
-    fn finish(&mut self, step: Step, whose: Whose) -> Reply {
+    fn finish_step(&mut self, step: RequestKind, whose: Requester) -> ReplyAction {
         self.owed.pop_front();
-        let mut reply = reply(whose, Some(step));
-        reply.then = self.local_turn();
+        let mut reply = build_action(whose, Some(step));
+        reply.then = self.take_local_steps();
         reply
     }
 
     /// Removes and returns the local steps at the front of the queue.
-    fn local_turn(&mut self) -> Vec<Step> {
+    fn take_local_steps(&mut self) -> Vec<RequestKind> {
         let mut turn = Vec::new();
         while let Some((step, whose)) = self.owed.front().copied() {
             match (step, whose) {
                 // There was no COPY; the server ignores it too.
-                (Step::CopyEnd, _) => (),
-                (_, Whose::Local) => turn.push(step),
+                (RequestKind::CopyEnd, _) => (),
+                (_, Requester::Local) => turn.push(step),
                 _ => break,
             }
             self.owed.pop_front();
@@ -383,32 +395,32 @@ impl Flow {
         turn
     }
 
-    fn on_error(&mut self, step: Step, whose: Whose) -> Reply {
-        let mut reply = reply(whose, None);
+    fn on_error(&mut self, step: RequestKind, whose: Requester) -> ReplyAction {
+        let mut reply = build_action(whose, None);
         // If the proxy's own message fails inside a client's group, that group fails.
-        reply.forward = whose != Whose::Ours || !step.ends_with_ready();
+        reply.forward = whose != Requester::Ours || !step.ends_with_ready();
         self.failed = reply.forward;
-        let copy = std::mem::replace(&mut self.copy, Copy::None);
+        let copy = std::mem::replace(&mut self.copy, CopyState::None);
         if step.ends_with_ready() {
             reply.failed = self.may_be_ready.then(|| {
-                Box::new(Failed {
+                Box::new(SkippedSteps {
                     in_doubt: true,
-                    ..Failed::default()
+                    ..SkippedSteps::default()
                 })
             });
             return reply;
         }
-        let mut failed = Failed::default();
+        let mut failed = SkippedSteps::default();
         loop {
             match self.owed.front().copied() {
-                Some((Step::Sync, _)) => break,
-                Some((Step::CopyEnd, _)) => (),
-                Some((next, Whose::Ours)) => failed.dropped_ours.push(next),
+                Some((RequestKind::Sync, _)) => break,
+                Some((RequestKind::CopyEnd, _)) => (),
+                Some((next, Requester::Ours)) => failed.dropped_ours.push(next),
                 Some((next, _)) => failed.dropped.push(next),
                 None => {
                     // A Sync among the rows of a COPY does not end the group. The next Sync does.
                     self.skipping = true;
-                    self.may_be_ready = copy == (Copy::In { synced: true });
+                    self.may_be_ready = copy == (CopyState::In { synced: true });
                     failed.in_doubt = self.may_be_ready;
                     break;
                 }
@@ -421,82 +433,85 @@ impl Flow {
 
     /// Handles `CopyInResponse`. The server reads the messages after the statement as part of the
     /// COPY.
-    fn on_copy_in(&mut self, step: Step) {
-        while let Some((next, Whose::Clients)) = self.owed.get(1).copied() {
+    fn on_copy_in(&mut self, step: RequestKind) {
+        while let Some((next, Requester::Clients)) = self.owed.get(1).copied() {
             match next {
-                Step::CopyEnd => self.copy = Copy::None,
+                RequestKind::CopyEnd => self.copy = CopyState::None,
                 // Ignored among the rows of a COPY (`copyfromparse.c`).
-                Step::Sync if step == Step::Execute => {
-                    self.copy = Copy::In { synced: true };
+                RequestKind::Sync if step == RequestKind::Execute => {
+                    self.copy = CopyState::In { synced: true };
                     // The group stays open, unless later messages have already decided that.
                     let mut behind = self.owed.iter().skip(2);
-                    self.open_group |= behind.all(|(step, _)| *step == Step::CopyEnd);
+                    self.open_group |= behind.all(|(step, _)| *step == RequestKind::CopyEnd);
                 }
                 // The server ignores it here too, and the simple query has its own `ReadyForQuery`.
-                Step::Sync => self.may_be_ready = true,
+                RequestKind::Sync => self.may_be_ready = true,
                 _ => return,
             }
             self.owed.remove(1);
-            if next == Step::CopyEnd {
+            if next == RequestKind::CopyEnd {
                 return;
             }
         }
     }
 
-    fn on_copy_reply(&mut self, step: Step, tag: u8) {
+    fn on_copy_reply(&mut self, step: RequestKind, tag: u8) {
         match tag {
             b'G' => {
-                self.copy = Copy::In { synced: false };
+                self.copy = CopyState::In { synced: false };
                 self.on_copy_in(step);
             }
-            b'H' => self.copy = Copy::Out,
-            b'W' => self.copy = Copy::Both,
-            b'c' if self.copy == Copy::Out => self.copy = Copy::None,
+            b'H' => self.copy = CopyState::Out,
+            b'W' => self.copy = CopyState::Both,
+            b'c' if self.copy == CopyState::Out => self.copy = CopyState::None,
             _ => (),
         }
     }
 }
 
-impl Default for Flow {
+impl Default for PendingReplies {
     fn default() -> Self {
         Self::new()
     }
 }
 
 /// Whether a message is the last of a step's reply.
-fn ends(step: Step, tag: u8) -> bool {
+fn is_last_of_reply(step: RequestKind, tag: u8) -> bool {
     match step {
-        Step::Parse => tag == b'1',
-        Step::Bind => tag == b'2',
-        Step::Close => tag == b'3',
-        Step::DescribeStatement | Step::DescribePortal => matches!(tag, b'T' | b'n'),
-        Step::Execute => matches!(tag, b'C' | b'I' | b's'),
-        Step::Sync | Step::Query | Step::FunctionCall | Step::CopyEnd => false,
+        RequestKind::Parse => tag == b'1',
+        RequestKind::Bind => tag == b'2',
+        RequestKind::Close => tag == b'3',
+        RequestKind::DescribeStatement | RequestKind::DescribePortal => matches!(tag, b'T' | b'n'),
+        RequestKind::Execute => matches!(tag, b'C' | b'I' | b's'),
+        RequestKind::Sync
+        | RequestKind::Query
+        | RequestKind::FunctionCall
+        | RequestKind::CopyEnd => false,
     }
 }
 
 /// Whether a message can occur within a step's reply.
-fn belongs(step: Step, tag: u8) -> bool {
+fn is_part_of_reply(step: RequestKind, tag: u8) -> bool {
     match step {
-        Step::DescribeStatement => tag == b't',
-        Step::Execute => matches!(tag, b'D' | b'G' | b'H' | b'W' | b'd' | b'c'),
-        Step::Query => matches!(
+        RequestKind::DescribeStatement => tag == b't',
+        RequestKind::Execute => matches!(tag, b'D' | b'G' | b'H' | b'W' | b'd' | b'c'),
+        RequestKind::Query => matches!(
             tag,
             b'C' | b'I' | b'T' | b'D' | b'G' | b'H' | b'W' | b'd' | b'c'
         ),
-        Step::FunctionCall => tag == b'V',
-        Step::Parse
-        | Step::Bind
-        | Step::Close
-        | Step::DescribePortal
-        | Step::Sync
-        | Step::CopyEnd => false,
+        RequestKind::FunctionCall => tag == b'V',
+        RequestKind::Parse
+        | RequestKind::Bind
+        | RequestKind::Close
+        | RequestKind::DescribePortal
+        | RequestKind::Sync
+        | RequestKind::CopyEnd => false,
     }
 }
 
-fn reply(whose: Whose, done: Option<Step>) -> Reply {
-    Reply {
-        forward: whose == Whose::Clients,
+fn build_action(whose: Requester, done: Option<RequestKind>) -> ReplyAction {
+    ReplyAction {
+        forward: whose == Requester::Clients,
         done,
         then: Vec::new(),
         failed: None,

@@ -11,20 +11,20 @@
 //! - A server that was opened to a primary is closed when that primary's term ends. A server that
 //!   was opened to a standby survives its promotion, and is then the first to serve writers.
 //! - After each event, no client waits that an idle server could serve. The exception is a client
-//!   whose servers keep dying (see `early_deaths`).
+//!   whose servers keep dying (see `login_backoff`).
 //! - No client gets an error because an idle server died.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::id_map::ByNumber;
-use crate::route::{route, Route, Wish};
-use crate::topology::{Change, NodeId, Topology};
-use early_deaths::Suspect;
-use outage_time::Absence;
+use crate::id_map::IdMap;
+use crate::route::{choose_route, Route, RouteOptions};
+use crate::topology::{NodeId, Topology, TopologyChange};
+use login_backoff::BackoffClient;
+use outage_time::OutageTime;
 
 pub mod admin;
 mod connect;
-mod early_deaths;
+mod login_backoff;
 mod outage_time;
 mod servers;
 mod unreachable_standbys;
@@ -37,7 +37,7 @@ pub struct ServerId(pub u64);
 
 /// The limits of a pool.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Limits {
+pub struct PoolLimits {
     /// The maximum number of servers for each node.
     pub size: usize,
     /// Servers for each node that stay open while the pool is in use, and for `idle_s` afterwards.
@@ -62,7 +62,7 @@ pub struct Limits {
     pub idle_s: f64,
 }
 
-impl Default for Limits {
+impl Default for PoolLimits {
     fn default() -> Self {
         Self {
             size: 20,
@@ -86,7 +86,7 @@ const DENIED_RETRY_S: f64 = 1.0;
 
 /// An action that the caller must carry out.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Act {
+pub enum PoolAction {
     /// Give the server to the client. `stale_s` is the lag, if the data are older than the client
     /// asked for.
     Grant {
@@ -94,7 +94,7 @@ pub enum Act {
         server: ServerId,
         stale_s: Option<f64>,
     },
-    /// Log in to the node, then call `connected` or `closed`.
+    /// Log in to the node, then call `on_connected` or `on_closed`.
     Connect { server: ServerId, node: NodeId },
     /// Close the socket at once.  The pool has forgotten the server.
     Close { server: ServerId },
@@ -109,7 +109,7 @@ pub enum Act {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum ServerState {
     Connecting,
     Idle,
     Busy(ClientId),
@@ -118,9 +118,9 @@ enum State {
 }
 
 #[derive(Debug)]
-struct Server {
+struct PooledServer {
     node: NodeId,
-    state: State,
+    state: ServerState,
     /// The term in which the node was the primary for this server. `None` on a standby.
     primary_in: Option<u64>,
     cancels: u32,
@@ -131,7 +131,7 @@ struct Server {
 #[derive(Debug)]
 struct Waiter {
     client: ClientId,
-    wish: Wish,
+    routing: RouteOptions,
     since_s: f64,
     /// How long the client may wait while no node serves it. `deadline_s` is the end of that time.
     hold_s: f64,
@@ -143,7 +143,7 @@ struct Waiter {
 impl Waiter {
     /// Updates the client's timers, and returns whether its wait has expired. `queues`: its node
     /// has servers, and they are busy.
-    fn is_over(&mut self, queues: bool, full_s: f64, now_s: f64) -> bool {
+    fn check_expired(&mut self, queues: bool, full_s: f64, now_s: f64) -> bool {
         let full_at_s = self.since_s + full_s;
         if queues {
             self.deadline_s = now_s + self.hold_s.max(SHORTEST_HOLD_S);
@@ -159,9 +159,9 @@ impl Waiter {
 /// The pool's state machine.
 #[derive(Debug)]
 pub struct Pool {
-    limits: Limits,
+    limits: PoolLimits,
     topology: Topology,
-    servers: ByNumber<ServerId, Server>,
+    servers: IdMap<ServerId, PooledServer>,
     /// The number of servers for each node. Cached, because it is needed for each client that
     /// waits.
     counts: BTreeMap<NodeId, usize>,
@@ -171,12 +171,12 @@ pub struct Pool {
     retry_at_s: BTreeMap<NodeId, f64>,
     /// Standbys where the last login failed (see `unreachable_standbys`).
     cut_off: BTreeSet<NodeId>,
-    /// Nodes where this pool gave up a server for another pool (see `give_up`).
+    /// Nodes where this pool gave up a server for another pool (see `evict_server`).
     gave_way: BTreeSet<NodeId>,
-    /// The primary refuses this pool's user or database (see `denied`).
+    /// The primary refuses this pool's user or database (see `on_login_denied`).
     unwelcome: bool,
-    absence: Absence,
-    suspect: Option<Suspect>,
+    absence: OutageTime,
+    suspect: Option<BackoffClient>,
     paused: bool,
     /// When a client last had a server or waited for one. `None` for a new pool.
     used_at_s: Option<f64>,
@@ -185,11 +185,11 @@ pub struct Pool {
 }
 
 impl Pool {
-    pub fn new(limits: Limits, topology: Topology) -> Self {
+    pub fn new(limits: PoolLimits, topology: Topology) -> Self {
         Self {
             limits,
             topology,
-            servers: ByNumber::default(),
+            servers: IdMap::default(),
             counts: BTreeMap::new(),
             idle: BTreeMap::new(),
             queue: VecDeque::new(),
@@ -197,7 +197,7 @@ impl Pool {
             cut_off: BTreeSet::new(),
             gave_way: BTreeSet::new(),
             unwelcome: false,
-            absence: Absence::default(),
+            absence: OutageTime::default(),
             suspect: None,
             paused: false,
             used_at_s: None,
@@ -207,36 +207,42 @@ impl Pool {
     }
 
     /// Grants the client a server, or queues it. It waits until `deadline_s` if no server exists,
-    /// and for up to `full_s` if all are busy.
+    /// and for up to `full_pool_wait_s` if all are busy.
     pub fn checkout(
         &mut self,
         client: ClientId,
-        wish: Wish,
+        routing: RouteOptions,
         now_s: f64,
         deadline_s: f64,
-    ) -> Vec<Act> {
-        match self.grant(client, &wish) {
+    ) -> Vec<PoolAction> {
+        match self.grant_server(client, &routing) {
             Some(act) => vec![act],
-            None => self.wait(client, wish, now_s, deadline_s),
+            None => self.enqueue_client(client, routing, now_s, deadline_s),
         }
     }
 
-    /// Queues a client for which `grant` has found no server.
-    pub fn wait(&mut self, client: ClientId, wish: Wish, now_s: f64, deadline_s: f64) -> Vec<Act> {
+    /// Queues a client for which `grant_server` has found no server.
+    pub fn enqueue_client(
+        &mut self,
+        client: ClientId,
+        routing: RouteOptions,
+        now_s: f64,
+        deadline_s: f64,
+    ) -> Vec<PoolAction> {
         let mut acts = Vec::new();
         self.used_at_s = Some(now_s);
         self.gave_way.clear();
         if self.queue.len() >= self.limits.waiting {
-            acts.push(Act::Refuse { client });
+            acts.push(PoolAction::Refuse { client });
             return acts;
         }
-        let may_open = self.may_open_for(&wish);
+        let may_open = self.may_open_for(&routing);
         // Even a client with a hold time of zero waits for a login to finish.
-        let is_known = self.route(&wish, 0).node().is_some();
+        let is_known = self.choose_route(&routing, 0).node().is_some();
         let patience_s = if is_known { self.limits.login_s } else { 0.0 };
         self.queue.push_back(Waiter {
             client,
-            wish,
+            routing,
             since_s: now_s,
             hold_s: deadline_s - now_s,
             deadline_s: deadline_s.max(now_s + patience_s),
@@ -245,60 +251,60 @@ impl Pool {
         });
         // If the nodes are full, the clients ahead have already caused every possible login.
         if may_open {
-            self.open(now_s, &mut acts);
+            self.open_needed_servers(now_s, &mut acts);
         }
         acts
     }
 
     /// Removes a client from the queue.
-    pub fn leave(&mut self, client: ClientId) {
+    pub fn dequeue_client(&mut self, client: ClientId) {
         self.queue.retain(|waiter| waiter.client != client);
     }
 
     /// Takes a server back. It must have no outstanding reply, no open transaction and no pin.
-    pub fn checkin(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
+    pub fn checkin(&mut self, server: ServerId, now_s: f64) -> Vec<PoolAction> {
         let mut acts = Vec::new();
         let Some(found) = self.servers.get_mut(&server) else {
             return acts;
         };
-        if !matches!(found.state, State::Busy(_)) {
+        if !matches!(found.state, ServerState::Busy(_)) {
             return acts;
         }
-        found.state = State::Shielded;
+        found.state = ServerState::Shielded;
         self.used_at_s = Some(now_s);
         self.gave_way.clear();
-        self.rest(server, now_s, &mut acts);
+        self.make_idle(server, now_s, &mut acts);
         acts
     }
 
     /// Handles a successful login.
-    pub fn connected(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
+    pub fn on_connected(&mut self, server: ServerId, now_s: f64) -> Vec<PoolAction> {
         let mut acts = Vec::new();
         let Some(found) = self.servers.get(&server) else {
             return acts;
         };
-        if found.state != State::Connecting {
+        if found.state != ServerState::Connecting {
             return acts;
         }
         self.unwelcome = false;
         self.cut_off.remove(&found.node);
-        self.rest(server, now_s, &mut acts);
-        self.open(now_s, &mut acts);
+        self.make_idle(server, now_s, &mut acts);
+        self.open_needed_servers(now_s, &mut acts);
         acts
     }
 
     /// Handles a failed login, or a socket that the server or the network has closed.
-    pub fn closed(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
+    pub fn on_closed(&mut self, server: ServerId, now_s: f64) -> Vec<PoolAction> {
         let mut acts = Vec::new();
-        let Some(gone) = self.forget(server) else {
+        let Some(gone) = self.remove_server(server) else {
             return acts;
         };
         match gone.state {
-            State::Busy(client) => acts.push(Act::Lost { client, server }),
-            State::Connecting => self.on_login_failed(gone.node, now_s, &mut acts),
-            State::Idle | State::Shielded => (),
+            ServerState::Busy(client) => acts.push(PoolAction::Lost { client, server }),
+            ServerState::Connecting => self.on_login_failed(gone.node, now_s, &mut acts),
+            ServerState::Idle | ServerState::Shielded => (),
         }
-        self.open(now_s, &mut acts);
+        self.open_needed_servers(now_s, &mut acts);
         acts
     }
 
@@ -307,13 +313,13 @@ impl Pool {
     /// From then on, the pool logs in to the primary only for a waiting client, and keeps no server
     /// warm. Each failure costs Postgres a process and a log line. A standby may merely lag behind
     /// the primary, so it is tried again, at a low rate.
-    pub fn denied(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
+    pub fn on_login_denied(&mut self, server: ServerId, now_s: f64) -> Vec<PoolAction> {
         let Some(node) = self.servers.get(&server).map(|found| found.node) else {
             return Vec::new();
         };
-        let is_primarys = self.topology.writable() == Some(node);
+        let is_primarys = self.topology.writable_node() == Some(node);
         self.unwelcome |= is_primarys;
-        let acts = self.closed(server, now_s);
+        let acts = self.on_closed(server, now_s);
         if !is_primarys {
             self.retry_at_s.insert(node, now_s + DENIED_RETRY_S);
         }
@@ -321,37 +327,39 @@ impl Pool {
     }
 
     /// Whether the primary has denied the last login.
-    pub fn is_unwelcome(&self) -> bool {
+    pub fn is_login_denied(&self) -> bool {
         self.unwelcome
     }
 
     /// Whether a client's wait is hopeless: it needs the primary, the primary refuses its user, and
     /// the pool has no older server there.
-    pub fn waits_in_vain(&self, client: ClientId) -> bool {
+    pub fn is_wait_hopeless(&self, client: ClientId) -> bool {
         let is_it = |waiter: &&Waiter| waiter.client == client;
         let waiter = self.queue.iter().find(is_it);
-        let needs_primary = waiter.is_some_and(|waiter| !waiter.wish.may_read_elsewhere());
-        let primary = self.topology.writable();
-        let serves = |server: &Server| {
-            Some(server.node) == primary && server.state != State::Connecting && !server.closing
+        let needs_primary = waiter.is_some_and(|waiter| !waiter.routing.may_use_standby());
+        let primary = self.topology.writable_node();
+        let serves = |server: &PooledServer| {
+            Some(server.node) == primary
+                && server.state != ServerState::Connecting
+                && !server.closing
         };
         self.unwelcome && needs_primary && !self.servers.values().any(serves)
     }
 
     /// Applies a topology update. The caller MUST carry out the `Close` actions first, because a
     /// server of an old term may still answer.
-    pub fn on_topology(&mut self, news: Topology, now_s: f64) -> (Change, Vec<Act>) {
-        let change = self.topology.accept(news);
+    pub fn on_topology(&mut self, news: Topology, now_s: f64) -> (TopologyChange, Vec<PoolAction>) {
+        let change = self.topology.apply_update(news);
         let mut acts = Vec::new();
-        if change != Change::Ignored {
+        if change != TopologyChange::Ignored {
             self.retry_at_s.clear();
             self.suspect = None;
             // Another primary may know the user and the database.
-            self.unwelcome &= change != Change::NewTerm;
+            self.unwelcome &= change != TopologyChange::NewTerm;
             self.cut_off.retain(|node| self.topology.is_standby(*node));
-            self.close_void(&mut acts);
-            self.serve(&mut acts);
-            self.open(now_s, &mut acts);
+            self.close_wrong_role(&mut acts);
+            self.serve_waiters(&mut acts);
+            self.open_needed_servers(now_s, &mut acts);
         }
         (change, acts)
     }
@@ -364,13 +372,13 @@ impl Pool {
     /// update, and the server is closed at its checkin.
     pub fn on_found_in_recovery(&mut self, server: ServerId) -> bool {
         match self.servers.get_mut(&server) {
-            Some(Server {
+            Some(PooledServer {
                 primary_in: Some(term),
                 closing,
                 ..
             }) => {
                 *closing = true;
-                self.topology.doubt(*term)
+                self.topology.mark_primary_unusable(*term)
             }
             _ => false,
         }
@@ -378,9 +386,9 @@ impl Pool {
 
     /// Notes that a cancel request for this server is about to be sent. Returns `false` if the
     /// server no longer belongs to that client: then the request must not be sent.
-    pub fn cancel_begins(&mut self, server: ServerId, of: ClientId) -> bool {
+    pub fn on_cancel_begin(&mut self, server: ServerId, of: ClientId) -> bool {
         match self.servers.get_mut(&server) {
-            Some(found) if found.state == State::Busy(of) => {
+            Some(found) if found.state == ServerState::Busy(of) => {
                 found.cancels += 1;
                 true
             }
@@ -390,22 +398,22 @@ impl Pool {
 
     /// Notes that Postgres has closed the cancel request's connection. The request can have no
     /// further effect.
-    pub fn cancel_ends(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
+    pub fn on_cancel_end(&mut self, server: ServerId, now_s: f64) -> Vec<PoolAction> {
         let mut acts = Vec::new();
         let Some(found) = self.servers.get_mut(&server) else {
             return acts;
         };
         found.cancels = found.cancels.saturating_sub(1);
-        if found.state == State::Shielded {
-            self.rest(server, now_s, &mut acts);
-            self.open(now_s, &mut acts);
+        if found.state == ServerState::Shielded {
+            self.make_idle(server, now_s, &mut acts);
+            self.open_needed_servers(now_s, &mut acts);
         }
         acts
     }
 
     /// Closes the server at its checkin instead of reusing it. Use it if a cancel request may still
-    /// arrive (call it before `cancel_ends`), or if the server has leaked prepared statements.
-    pub fn close_after(&mut self, server: ServerId) {
+    /// arrive (call it before `on_cancel_end`), or if the server has leaked prepared statements.
+    pub fn close_at_checkin(&mut self, server: ServerId) {
         if let Some(found) = self.servers.get_mut(&server) {
             found.closing = true;
         }
@@ -416,44 +424,44 @@ impl Pool {
         self.paused = true;
     }
 
-    pub fn resume(&mut self, now_s: f64) -> Vec<Act> {
+    pub fn resume(&mut self, now_s: f64) -> Vec<PoolAction> {
         self.paused = false;
         let mut acts = Vec::new();
-        self.serve(&mut acts);
-        self.open(now_s, &mut acts);
+        self.serve_waiters(&mut acts);
+        self.open_needed_servers(now_s, &mut acts);
         acts
     }
 
     /// Closes every server: idle ones at once, and busy ones at their checkin.
-    pub fn reconnect(&mut self, now_s: f64) -> Vec<Act> {
+    pub fn reconnect(&mut self, now_s: f64) -> Vec<PoolAction> {
         let mut acts = Vec::new();
-        for server in self.sorted(|found| !matches!(found.state, State::Busy(_))) {
+        for server in self.find_servers(|found| !matches!(found.state, ServerState::Busy(_))) {
             self.drop_server(server, &mut acts);
         }
         self.servers
             .values_mut()
             .for_each(|found| found.closing = true);
-        self.open(now_s, &mut acts);
+        self.open_needed_servers(now_s, &mut acts);
         acts
     }
 
     /// Handles the timers: expired waits, notices, unused servers and login retries.
-    pub fn tick(&mut self, now_s: f64) -> Vec<Act> {
+    pub fn tick(&mut self, now_s: f64) -> Vec<PoolAction> {
         let mut acts = Vec::new();
         let (topology, cut_off) = (&self.topology, &self.cut_off);
         let (turn, full_s) = (self.turn, self.limits.full_s);
         let open: BTreeSet<NodeId> = self
             .servers
             .values()
-            .filter(|server| server.state != State::Connecting)
+            .filter(|server| server.state != ServerState::Connecting)
             .map(|server| server.node)
             .collect();
         self.queue.retain_mut(|waiter| {
-            let node = route(topology, &waiter.wish, cut_off, turn).node();
+            let node = choose_route(topology, &waiter.routing, cut_off, turn).node();
             let queues = node.is_some_and(|node| open.contains(&node));
-            let is_over = waiter.is_over(queues, full_s, now_s);
+            let is_over = waiter.check_expired(queues, full_s, now_s);
             if is_over {
-                acts.push(Act::Expired {
+                acts.push(PoolAction::Expired {
                     client: waiter.client,
                 });
             }
@@ -462,15 +470,15 @@ impl Pool {
         for (ahead, waiter) in self.queue.iter_mut().enumerate() {
             if !waiter.noticed && now_s >= waiter.since_s + self.limits.notice_after_s {
                 waiter.noticed = true;
-                acts.push(Act::Notice {
+                acts.push(PoolAction::Notice {
                     client: waiter.client,
                     ahead,
                 });
             }
         }
-        self.end_rest(now_s, &mut acts);
+        self.end_backoff(now_s, &mut acts);
         self.close_unused(now_s, &mut acts);
-        self.open(now_s, &mut acts);
+        self.open_needed_servers(now_s, &mut acts);
         acts
     }
 
@@ -485,11 +493,14 @@ impl Pool {
                 waiter.look_at_s.min(notice_s)
             }
         });
-        let unused = self.idle.keys().filter_map(|node| self.unused_at_s(*node));
+        let unused = self
+            .idle
+            .keys()
+            .filter_map(|node| self.idle_timeout_at_s(*node));
         waits
             .chain(self.retry_at_s.values().copied())
             .chain(unused)
-            .chain(self.rests_until_s())
+            .chain(self.backoff_until_s())
             .reduce(f64::min)
     }
 
@@ -498,43 +509,43 @@ impl Pool {
     }
 
     /// The number of waiting clients.
-    pub fn waiting(&self) -> usize {
+    pub fn waiting_count(&self) -> usize {
         self.queue.len()
     }
 
     /// Makes a free server idle, and offers it to the waiting clients.
-    fn rest(&mut self, server: ServerId, now_s: f64, acts: &mut Vec<Act>) {
+    fn make_idle(&mut self, server: ServerId, now_s: f64, acts: &mut Vec<PoolAction>) {
         let Some(found) = self.servers.get_mut(&server) else {
             return;
         };
         found.idle_since_s = now_s;
         if found.cancels > 0 {
-            found.state = State::Shielded;
+            found.state = ServerState::Shielded;
             return;
         }
         if found.closing {
             self.drop_server(server, acts);
-            self.open(now_s, acts);
+            self.open_needed_servers(now_s, acts);
             return;
         }
-        found.state = State::Idle;
+        found.state = ServerState::Idle;
         self.idle.entry(found.node).or_default().push(server);
         // The other idle servers suit no waiting client, so at most one grant is possible.
-        self.serve_some(1, acts);
+        self.serve_some_waiters(1, acts);
     }
 
     /// Grants idle servers to waiting clients, in queue order.
-    fn serve(&mut self, acts: &mut Vec<Act>) {
-        self.serve_some(usize::MAX, acts);
+    fn serve_waiters(&mut self, acts: &mut Vec<PoolAction>) {
+        self.serve_some_waiters(usize::MAX, acts);
     }
 
     /// Grants at most `most` servers. Clients that stay are not moved in the queue: thousands may
     /// be held while a standby's server is idle and useless to them.
-    fn serve_some(&mut self, mut most: usize, acts: &mut Vec<Act>) {
+    fn serve_some_waiters(&mut self, mut most: usize, acts: &mut Vec<PoolAction>) {
         let mut at = 0;
         while at < self.queue.len() && most > 0 && self.idle.values().any(|idle| !idle.is_empty()) {
-            let (client, wish) = (self.queue[at].client, self.queue[at].wish);
-            if let Some(act) = self.grant(client, &wish) {
+            let (client, routing) = (self.queue[at].client, self.queue[at].routing);
+            if let Some(act) = self.grant_server(client, &routing) {
                 self.queue.remove(at);
                 acts.push(act);
                 most -= 1;
@@ -546,8 +557,8 @@ impl Pool {
 
     /// Grants an idle server, if one fits. No waiting client could use it, so this overtakes
     /// nobody.
-    pub fn grant(&mut self, client: ClientId, wish: &Wish) -> Option<Act> {
-        if self.paused || self.rests(client) {
+    pub fn grant_server(&mut self, client: ClientId, routing: &RouteOptions) -> Option<PoolAction> {
+        if self.paused || self.is_backing_off(client) {
             return None;
         }
         // A reader tries each standby in turn, until one has an idle server.
@@ -561,16 +572,16 @@ impl Pool {
         let (chosen, server) = ways.into_iter().find_map(|cut_off| {
             (0..turns).find_map(|step| {
                 let turn = self.turn.wrapping_add(step);
-                idle_at(route(&self.topology, wish, cut_off, turn))
+                idle_at(choose_route(&self.topology, routing, cut_off, turn))
             })
         })?;
         self.turn = self.turn.wrapping_add(1);
-        self.servers.get_mut(&server)?.state = State::Busy(client);
+        self.servers.get_mut(&server)?.state = ServerState::Busy(client);
         let stale_s = match chosen {
             Route::ServeStale { lag_s, .. } => Some(lag_s),
             Route::Serve(_) | Route::Hold => None,
         };
-        Some(Act::Grant {
+        Some(PoolAction::Grant {
             client,
             server,
             stale_s,

@@ -10,7 +10,7 @@
 //! - After a plan has gone stale ("cached plan must not change result type"), a client that parses
 //!   the SQL again gets a new plan on every server. A client that relies on an earlier description
 //!   keeps the old plan.
-//! - If the server infers parameter types, the content includes its `description`.
+//! - If the server infers parameter types, the content includes its description.
 //! - A name counts from its `ParseComplete`. A failed Parse leaves nothing behind.
 //! - A full server drops its least recently used statement. Clients never notice.
 //! - The proxy never reuses a name on a server that may still have it.
@@ -19,27 +19,27 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::description::{infers_types, Description};
-use crate::guc::{Values, OF_CONSTANTS};
-use crate::id_map::ByNumber;
-use crate::pending_replies::{Failed, Step};
-use crate::sequences::names_value;
+use crate::guc::{SettingValues, OF_CONSTANTS};
+use crate::id_map::IdMap;
+use crate::pending_replies::{RequestKind, SkippedSteps};
+use crate::sequences::mentions_lastval_or_currval;
+use crate::statement_description::{infers_types, Description};
 
 /// The identity of a prepared statement.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Content {
+pub struct StatementKey {
     pub sql: Vec<u8>,
     /// As in `Parse`: four bytes each.
     pub types: Vec<u8>,
-    pub under: Under,
+    pub under: ParseSettings,
     /// How often plans had gone stale in the pool before this statement was parsed.
     pub stale_before: u64,
     pub description: Description,
 }
 
-impl Content {
+impl StatementKey {
     /// Estimates the memory use, including the map entries.
-    pub fn bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         const AROUND: usize = 256;
         AROUND + self.sql.len() + self.types.len()
     }
@@ -47,17 +47,17 @@ impl Content {
 
 /// The settings at the time of a Parse.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Under {
-    /// The result of `Settings::meaning`.
+pub enum ParseSettings {
+    /// The result of `Settings::parser_settings`.
     Known(Vec<u8>),
     /// The settings are unknown. The unique number keeps the statement from being shared.
     Unknown(u64),
 }
 
-impl Under {
+impl ParseSettings {
     /// Whether these settings give a constant another meaning. False if ours are unknown.
-    pub fn reads_constants_unlike(&self, now: &Values) -> bool {
-        let Some(meaning) = self.known() else {
+    pub fn parses_constants_unlike(&self, now: &SettingValues) -> bool {
+        let Some(meaning) = self.as_known() else {
             return false;
         };
         let then: Vec<_> = meaning.split(|byte| *byte == 0).collect();
@@ -68,7 +68,7 @@ impl Under {
         })
     }
 
-    pub fn known(&self) -> Option<&[u8]> {
+    pub fn as_known(&self) -> Option<&[u8]> {
         match self {
             Self::Known(meaning) => Some(meaning),
             Self::Unknown(_) => None,
@@ -76,13 +76,13 @@ impl Under {
     }
 }
 
-/// The id of a `Content` in this shard.
+/// The id of a `StatementKey` in this shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct StatementId(u64);
 
 #[derive(Debug)]
-struct Kept {
-    content: Arc<Content>,
+struct RegistryEntry {
+    content: Arc<StatementKey>,
     asks_value: bool,
     /// How many client names refer to it.
     users: usize,
@@ -90,23 +90,23 @@ struct Kept {
 
 /// All statements that at least one client has a name for.
 #[derive(Debug, Default)]
-pub struct Catalog {
-    ids: HashMap<Arc<Content>, StatementId>,
-    contents: ByNumber<StatementId, Kept>,
+pub struct StatementRegistry {
+    ids: HashMap<Arc<StatementKey>, StatementId>,
+    contents: IdMap<StatementId, RegistryEntry>,
     next: u64,
     unknown: u64,
     bytes: usize,
 }
 
-impl Catalog {
-    /// Converts the result of `Session::meaning`. Each unknown one gets a new number.
-    pub fn under(&mut self, meaning: Option<Vec<u8>>) -> Under {
+impl StatementRegistry {
+    /// Converts the result of `Session::parser_settings`. Each unknown one gets a new number.
+    pub fn intern_settings(&mut self, meaning: Option<Vec<u8>>) -> ParseSettings {
         meaning.map_or_else(
             || {
                 self.unknown += 1;
-                Under::Unknown(self.unknown)
+                ParseSettings::Unknown(self.unknown)
             },
-            Under::Known,
+            ParseSettings::Known,
         )
     }
 
@@ -119,29 +119,29 @@ impl Catalog {
         Description::Awaited(self.unknown)
     }
 
-    /// Like `keep`, for the statement `id` with the description that it has awaited.
-    pub fn keep_described(
+    /// Like `acquire`, for the statement `id` with the description that it has awaited.
+    pub fn acquire_described(
         &mut self,
         id: StatementId,
         description: Description,
     ) -> Option<StatementId> {
-        let content = Content::clone(self.content(id)?);
-        Some(self.keep(Content {
+        let content = StatementKey::clone(self.key_of(id)?);
+        Some(self.acquire(StatementKey {
             description,
             ..content
         }))
     }
 
     /// Adds a reference to a statement, and returns its id. Each call needs a matching `release`.
-    pub fn keep(&mut self, content: Content) -> StatementId {
+    pub fn acquire(&mut self, content: StatementKey) -> StatementId {
         let content = Arc::new(content);
         let id = *self.ids.entry(Arc::clone(&content)).or_insert_with(|| {
             self.next += 1;
-            self.bytes += content.bytes();
+            self.bytes += content.memory_bytes();
             StatementId(self.next)
         });
-        let kept = self.contents.entry(id).or_insert_with(|| Kept {
-            asks_value: names_value(&content.sql),
+        let kept = self.contents.entry(id).or_insert_with(|| RegistryEntry {
+            asks_value: mentions_lastval_or_currval(&content.sql),
             content,
             users: 0,
         });
@@ -155,24 +155,24 @@ impl Catalog {
             kept.users -= 1;
             if kept.users == 0 {
                 self.ids.remove(&kept.content);
-                self.bytes -= kept.content.bytes();
+                self.bytes -= kept.content.memory_bytes();
                 self.contents.remove(&id);
             }
         }
     }
 
     /// The statement's content, for a Parse.
-    pub fn content(&self, id: StatementId) -> Option<&Arc<Content>> {
+    pub fn key_of(&self, id: StatementId) -> Option<&Arc<StatementKey>> {
         self.contents.get(&id).map(|kept| &kept.content)
     }
 
     /// Whether the statement may call `lastval()` or `currval()` (see `sequences`).
-    pub fn asks_value(&self, id: StatementId) -> bool {
+    pub fn may_read_sequence(&self, id: StatementId) -> bool {
         self.contents.get(&id).is_some_and(|kept| kept.asks_value)
     }
 
     /// The estimated memory use of all statements.
-    pub fn bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.bytes
     }
 
@@ -188,25 +188,25 @@ impl Catalog {
 
 /// One client's names of prepared statements.
 #[derive(Debug, Default)]
-pub struct Names {
+pub struct ClientNames {
     named: BTreeMap<Vec<u8>, StatementId>,
     bytes: usize,
 }
 
 /// Estimates a name's memory use, here and in the client's session.
-fn taken_by(name: &[u8]) -> usize {
+fn name_memory_bytes(name: &[u8]) -> usize {
     const AROUND: usize = 128;
     2 * (name.len() + AROUND)
 }
 
-impl Names {
+impl ClientNames {
     /// Looks up a name. The unnamed statement has the empty name.
     pub fn get(&self, name: &[u8]) -> Option<StatementId> {
         self.named.get(name).copied()
     }
 
     /// The memory use of the names, without their statements.
-    pub fn bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.bytes
     }
 
@@ -221,26 +221,26 @@ impl Names {
     }
 
     /// Records a name after its `ParseComplete`.
-    pub fn on_parsed(&mut self, name: &[u8], id: StatementId, catalog: &mut Catalog) {
+    pub fn on_parsed(&mut self, name: &[u8], id: StatementId, catalog: &mut StatementRegistry) {
         match self.named.insert(name.to_vec(), id) {
             Some(before) => catalog.release(before),
-            None => self.bytes += taken_by(name),
+            None => self.bytes += name_memory_bytes(name),
         }
     }
 
     /// Removes a name, for Close or DEALLOCATE. Returns whether it existed: the protocol allows
     /// closing an unknown name.
-    pub fn close(&mut self, name: &[u8], catalog: &mut Catalog) -> bool {
+    pub fn close(&mut self, name: &[u8], catalog: &mut StatementRegistry) -> bool {
         let found = self.named.remove(name);
         if let Some(id) = found {
-            self.bytes -= taken_by(name);
+            self.bytes -= name_memory_bytes(name);
             catalog.release(id);
         }
         found.is_some()
     }
 
     /// Removes all names, for DEALLOCATE ALL, DISCARD ALL or a disconnect.
-    pub fn close_all(&mut self, catalog: &mut Catalog) {
+    pub fn close_all(&mut self, catalog: &mut StatementRegistry) {
         self.bytes = 0;
         for (_, id) in std::mem::take(&mut self.named) {
             catalog.release(id);
@@ -261,16 +261,16 @@ pub struct Preparation {
 
 /// Which of the proxy's own statements a server has (see `replay`).
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Own {
+pub struct OwnStatements {
     pub has_token: bool,
     pub has_watch: bool,
 }
 
 /// The prepared statements on one server.
 #[derive(Debug)]
-pub struct Prepared {
+pub struct ServerStatements {
     /// Each statement's name, and when it was last used.
-    known: ByNumber<StatementId, (Rc<str>, u64)>,
+    known: IdMap<StatementId, (Rc<str>, u64)>,
     by_use: BTreeMap<u64, StatementId>,
     /// The names of second copies. Each is closed to make room for the next Parse.
     spare: Vec<Rc<str>>,
@@ -279,29 +279,29 @@ pub struct Prepared {
     most: usize,
     /// How many statements have leaked on the server, because an error skipped their Close.
     left_open: usize,
-    pub own: Own,
+    pub own: OwnStatements,
     /// A statement under a client's own name was sent, and its DEALLOCATE has not completed.
     pub has_stand_in: bool,
 }
 
-impl Prepared {
+impl ServerStatements {
     /// Starts empty. The server will hold at most `most` statements.
     pub fn new(most: usize) -> Self {
         Self {
-            known: ByNumber::default(),
+            known: IdMap::default(),
             by_use: BTreeMap::new(),
             spare: Vec::new(),
             uses: 0,
             rounds: 0,
             most: most.max(1),
             left_open: 0,
-            own: Own::default(),
+            own: OwnStatements::default(),
             has_stand_in: false,
         }
     }
 
     /// Whether the server has this statement.
-    pub fn has(&self, id: StatementId) -> bool {
+    pub fn contains(&self, id: StatementId) -> bool {
         self.known.contains_key(&id)
     }
 
@@ -325,7 +325,7 @@ impl Prepared {
         }
         let is_full = self.known.len() >= self.most;
         let close = match self.spare.pop() {
-            None if is_full => self.evict(),
+            None if is_full => self.evict_oldest(),
             spare => spare,
         };
         self.rounds += 1;
@@ -343,8 +343,8 @@ impl Prepared {
     /// Records that the statement `own` has turned out to be the statement `shared`. If the server
     /// has both, the older one stays, because it has its plan.
     pub fn on_described(&mut self, own: StatementId, shared: StatementId) {
-        if self.has(shared) {
-            let second = self.forget(own);
+        if self.contains(shared) {
+            let second = self.remove(own);
             self.spare.extend(second);
         } else if let Some((name, used)) = self.known.remove(&own) {
             self.known.insert(shared, (name, used));
@@ -353,22 +353,22 @@ impl Prepared {
     }
 
     /// Forgets a statement whose Parse failed or was skipped after an error.
-    pub fn on_failed(&mut self, id: StatementId) {
-        self.forget(id);
+    pub fn on_parse_failed(&mut self, id: StatementId) {
+        self.remove(id);
     }
 
     /// Counts a skipped Close. Returns true once `most` statements have leaked: then the server
     /// should be closed.
-    pub fn on_left_open(&mut self) -> bool {
+    pub fn on_close_skipped(&mut self) -> bool {
         self.left_open += 1;
         self.left_open >= self.most
     }
 
     /// Whether this error may have come between a stand-in and its DEALLOCATE. The server must then
     /// be closed, or another client could find the name.
-    pub fn keeps_stand_in(&mut self, failed: &Failed) -> bool {
+    pub fn may_keep_placeholder(&mut self, failed: &SkippedSteps) -> bool {
         // No Parse is sent between the two, so a skipped one includes the stand-in's.
-        std::mem::take(&mut self.has_stand_in) && !failed.dropped_ours.contains(&Step::Parse)
+        std::mem::take(&mut self.has_stand_in) && !failed.dropped_ours.contains(&RequestKind::Parse)
     }
 
     /// Forgets all statements, after DEALLOCATE ALL or DISCARD ALL on this server.
@@ -376,7 +376,7 @@ impl Prepared {
         self.known.clear();
         self.by_use.clear();
         self.spare.clear();
-        self.own = Own::default();
+        self.own = OwnStatements::default();
     }
 
     /// Lists the statements with their names on the server.
@@ -388,16 +388,16 @@ impl Prepared {
     pub fn retain(&mut self, has: impl Fn(&[u8]) -> bool) {
         self.known.retain(|_, (name, _)| has(name.as_bytes()));
         self.by_use.retain(|_, id| self.known.contains_key(id));
-        self.own = Own::default();
+        self.own = OwnStatements::default();
     }
 
-    fn evict(&mut self) -> Option<Rc<str>> {
+    fn evict_oldest(&mut self) -> Option<Rc<str>> {
         let (_, oldest) = self.by_use.pop_first()?;
         Some(self.known.remove(&oldest)?.0)
     }
 
     /// Forgets a statement. Returns its name, if the server had it.
-    pub fn forget(&mut self, id: StatementId) -> Option<Rc<str>> {
+    pub fn remove(&mut self, id: StatementId) -> Option<Rc<str>> {
         let (name, used) = self.known.remove(&id)?;
         self.by_use.remove(&used);
         Some(name)
@@ -408,11 +408,11 @@ impl Prepared {
 mod tests {
     use super::*;
 
-    fn content(sql: &str, settings: &str) -> Content {
-        Content {
+    fn content(sql: &str, settings: &str) -> StatementKey {
+        StatementKey {
             sql: sql.as_bytes().to_vec(),
             types: Vec::new(),
-            under: Under::Known(settings.as_bytes().to_vec()),
+            under: ParseSettings::Known(settings.as_bytes().to_vec()),
             stale_before: 0,
             description: Description::Unasked,
         }
@@ -420,43 +420,43 @@ mod tests {
 
     #[test]
     fn pitfall_09_one_name_of_two_clients_is_two_statements_and_one_content_is_one() {
-        let mut catalog = Catalog::default();
-        let (mut ada, mut bob) = (Names::default(), Names::default());
+        let mut catalog = StatementRegistry::default();
+        let (mut ada, mut bob) = (ClientNames::default(), ClientNames::default());
         let (one, two) = (
-            catalog.keep(content("1", "")),
-            catalog.keep(content("2", "")),
+            catalog.acquire(content("1", "")),
+            catalog.acquire(content("2", "")),
         );
         ada.on_parsed(b"s", one, &mut catalog);
         bob.on_parsed(b"s", two, &mut catalog);
         assert_ne!(ada.get(b"s"), bob.get(b"s"));
-        assert_eq!(catalog.keep(content("1", "")), one);
+        assert_eq!(catalog.acquire(content("1", "")), one);
     }
 
     #[test]
     fn pitfall_11_the_same_text_under_other_settings_or_types_is_another() {
-        let mut catalog = Catalog::default();
+        let mut catalog = StatementRegistry::default();
         let same = content("select * from t", "a");
         let others = [
-            Content {
-                under: Under::Known(b"b".to_vec()),
+            StatementKey {
+                under: ParseSettings::Known(b"b".to_vec()),
                 ..same.clone()
             },
-            Content {
+            StatementKey {
                 types: vec![0, 0, 0, 23],
                 ..same.clone()
             },
-            Content {
-                under: catalog.under(None),
+            StatementKey {
+                under: catalog.intern_settings(None),
                 ..same.clone()
             },
-            Content {
-                under: catalog.under(None),
+            StatementKey {
+                under: catalog.intern_settings(None),
                 ..same.clone()
             },
         ];
-        let first = catalog.keep(same);
+        let first = catalog.acquire(same);
         for other in others {
-            assert_ne!(catalog.keep(other), first);
+            assert_ne!(catalog.acquire(other), first);
         }
         assert_eq!(
             catalog.len(),
@@ -467,10 +467,10 @@ mod tests {
 
     #[test]
     fn pitfall_10_close_and_deallocate_all_leave_nothing_behind() {
-        let mut catalog = Catalog::default();
-        let mut names = Names::default();
+        let mut catalog = StatementRegistry::default();
+        let mut names = ClientNames::default();
         for name in [&b"a"[..], b"b", b""] {
-            let id = catalog.keep(content("x", ""));
+            let id = catalog.acquire(content("x", ""));
             names.on_parsed(name, id, &mut catalog);
         }
         assert!(names.close(b"a", &mut catalog));
@@ -482,27 +482,27 @@ mod tests {
 
     #[test]
     fn pitfall_14_the_unnamed_statement_is_replaced_and_others_are_not() {
-        let mut catalog = Catalog::default();
-        let mut names = Names::default();
+        let mut catalog = StatementRegistry::default();
+        let mut names = ClientNames::default();
         for sql in ["1", "2"] {
             assert!(!names.is_taken(b""));
-            let id = catalog.keep(content(sql, ""));
+            let id = catalog.acquire(content(sql, ""));
             names.on_parsed(b"", id, &mut catalog);
         }
         assert_eq!(catalog.len(), 1);
         let id = names.get(b"").unwrap();
-        assert_eq!(catalog.content(id).unwrap().sql, b"2");
-        names.on_parsed(b"s", catalog.keep(content("3", "")), &mut catalog);
+        assert_eq!(catalog.key_of(id).unwrap().sql, b"2");
+        names.on_parsed(b"s", catalog.acquire(content("3", "")), &mut catalog);
         assert!(names.is_taken(b"s"));
     }
 
     #[test]
     fn a_server_parses_a_statement_once_and_forgets_the_one_unused_for_longest() {
-        let mut catalog = Catalog::default();
+        let mut catalog = StatementRegistry::default();
         let ids: Vec<_> = ["1", "2", "3"]
-            .map(|sql| catalog.keep(content(sql, "")))
+            .map(|sql| catalog.acquire(content(sql, "")))
             .into();
-        let mut server = Prepared::new(2);
+        let mut server = ServerStatements::new(2);
         let first = server.prepare(ids[0]);
         let second = server.prepare(ids[1]);
         assert!(first.parse && second.parse);
@@ -513,16 +513,16 @@ mod tests {
 
     #[test]
     fn pitfall_12_a_server_keeps_one_statement_for_each_description() {
-        let (mut catalog, mut server) = (Catalog::default(), Prepared::new(9));
+        let (mut catalog, mut server) = (StatementRegistry::default(), ServerStatements::new(9));
         let [first, same, other] = [1, 1, 2].map(|hash| {
-            let own = Content {
+            let own = StatementKey {
                 description: catalog.description(b"$1", &[]),
                 ..content("$1", "")
             };
-            let own = catalog.keep(own);
+            let own = catalog.acquire(own);
             let sent = server.prepare(own);
             assert!(sent.parse);
-            let shared = catalog.keep_described(own, Description::Known(hash));
+            let shared = catalog.acquire_described(own, Description::Known(hash));
             server.on_described(own, shared.unwrap());
             (shared.unwrap(), sent)
         });
@@ -533,11 +533,11 @@ mod tests {
 
     #[test]
     fn pitfall_13_a_parse_that_failed_is_sent_again_next_time() {
-        let mut catalog = Catalog::default();
-        let id = catalog.keep(content("selct", ""));
-        let mut server = Prepared::new(2);
+        let mut catalog = StatementRegistry::default();
+        let id = catalog.acquire(content("selct", ""));
+        let mut server = ServerStatements::new(2);
         let failed = server.prepare(id);
-        server.on_failed(id);
+        server.on_parse_failed(id);
         let again = server.prepare(id);
         assert!(again.parse);
         assert_ne!(again.name, failed.name);
@@ -545,17 +545,17 @@ mod tests {
 
     #[test]
     fn pitfall_12_a_stale_plan_is_parsed_anew_under_another_name() {
-        let mut catalog = Catalog::default();
+        let mut catalog = StatementRegistry::default();
         let before = content("select * from t", "");
-        let after = Content {
+        let after = StatementKey {
             stale_before: 1,
             ..before.clone()
         };
-        let (before, after) = (catalog.keep(before), catalog.keep(after));
-        let mut server = Prepared::new(2);
+        let (before, after) = (catalog.acquire(before), catalog.acquire(after));
+        let mut server = ServerStatements::new(2);
         let old = server.prepare(before);
         let new = server.prepare(after);
         assert!(new.parse && new.name != old.name);
-        assert!(server.has(before), "for who goes by its description");
+        assert!(server.contains(before), "for who goes by its description");
     }
 }

@@ -13,23 +13,23 @@ use crate::topology::{Lsn, NodeId, Standby, Topology};
 
 /// A client's requirements for its node.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Wish {
-    pub target: Target,
+pub struct RouteOptions {
+    pub target: TargetRole,
     /// The WAL position that the client has already seen.
     pub seen: Lsn,
     /// The client accepts stale data while there is no primary.
     pub stale_ok: bool,
 }
 
-impl Wish {
+impl RouteOptions {
     /// Whether a node other than the primary can ever serve this client.
-    pub fn may_read_elsewhere(&self) -> bool {
-        self.target != Target::Primary || self.stale_ok
+    pub fn may_use_standby(&self) -> bool {
+        self.target != TargetRole::Primary || self.stale_ok
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Target {
+pub enum TargetRole {
     Primary,
     /// A node whose data are at most this many seconds old.
     Standby {
@@ -60,28 +60,35 @@ impl Route {
 
 /// Chooses a node. `turn` spreads readers over the suitable standbys. `cut_off` has the standbys
 /// that the topology lists but this proxy can't reach.
-pub fn route(topology: &Topology, wish: &Wish, cut_off: &BTreeSet<NodeId>, turn: usize) -> Route {
-    let fit = match wish.target {
-        Target::Primary => None,
-        Target::Standby { max_lag_s } => standby(topology, wish, max_lag_s, cut_off, turn),
+pub fn choose_route(
+    topology: &Topology,
+    routing: &RouteOptions,
+    cut_off: &BTreeSet<NodeId>,
+    turn: usize,
+) -> Route {
+    let fit = match routing.target {
+        TargetRole::Primary => None,
+        TargetRole::Standby { max_lag_s } => {
+            choose_standby(topology, routing, max_lag_s, cut_off, turn)
+        }
     };
-    match fit.or(topology.serving()) {
+    match fit.or(topology.serving_primary()) {
         Some(node) => Route::Serve(node),
-        None if wish.stale_ok => freshest(topology, cut_off),
+        None if routing.stale_ok => choose_freshest_standby(topology, cut_off),
         None => Route::Hold,
     }
 }
 
-fn standby(
+fn choose_standby(
     topology: &Topology,
-    wish: &Wish,
+    routing: &RouteOptions,
     max_lag_s: f64,
     cut_off: &BTreeSet<NodeId>,
     turn: usize,
 ) -> Option<NodeId> {
     let fits = |standby: &&Standby| {
         standby.lag_s <= max_lag_s
-            && standby.replayed >= wish.seen
+            && standby.replayed >= routing.seen
             && !cut_off.contains(&standby.node)
     };
     let count = topology.standbys.iter().filter(fits).count();
@@ -94,7 +101,7 @@ fn standby(
         .map(|standby| standby.node)
 }
 
-fn freshest(topology: &Topology, cut_off: &BTreeSet<NodeId>) -> Route {
+fn choose_freshest_standby(topology: &Topology, cut_off: &BTreeSet<NodeId>) -> Route {
     topology
         .standbys
         .iter()
@@ -111,12 +118,12 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn route(topology: &Topology, wish: &Wish, turn: usize) -> Route {
-        super::route(topology, wish, &BTreeSet::new(), turn)
+    fn route(topology: &Topology, routing: &RouteOptions, turn: usize) -> Route {
+        super::choose_route(topology, routing, &BTreeSet::new(), turn)
     }
 
-    const WRITER: Wish = Wish {
-        target: Target::Primary,
+    const WRITER: RouteOptions = RouteOptions {
+        target: TargetRole::Primary,
         seen: Lsn(0),
         stale_ok: false,
     };
@@ -138,9 +145,9 @@ mod tests {
         }
     }
 
-    fn reader(max_lag_s: f64, seen: u64) -> Wish {
-        Wish {
-            target: Target::Standby { max_lag_s },
+    fn reader(max_lag_s: f64, seen: u64) -> RouteOptions {
+        RouteOptions {
+            target: TargetRole::Standby { max_lag_s },
             seen: Lsn(seen),
             ..WRITER
         }
@@ -179,13 +186,13 @@ mod tests {
     #[test]
     fn a_standby_that_only_we_do_not_reach_serves_nobody_of_ours() {
         let standbys = [standby_of(2, 0.1, 9), standby_of(3, 5.0, 9)];
-        let served = |primary, wish: &Wish, cut_off: &[u32]| {
+        let served = |primary, routing: &RouteOptions, cut_off: &[u32]| {
             let cut_off = cut_off.iter().copied().map(NodeId).collect();
-            super::route(&topology(primary, &standbys), wish, &cut_off, 0).node()
+            super::choose_route(&topology(primary, &standbys), routing, &cut_off, 0).node()
         };
         assert_eq!(served(Some(1), &reader(9.0, 0), &[2]), Some(NodeId(3)));
         assert_eq!(served(Some(1), &reader(9.0, 0), &[2, 3]), Some(NodeId(1)));
-        let patient = Wish {
+        let patient = RouteOptions {
             stale_ok: true,
             ..WRITER
         };
@@ -203,7 +210,7 @@ mod tests {
     fn old_data_go_only_to_who_said_that_they_will_do_and_are_named_so() {
         let known = topology(None, &[standby_of(2, 8.0, 9), standby_of(3, 5.0, 9)]);
         assert_eq!(route(&known, &reader(1.0, 0), 0), Route::Hold);
-        let patient = Wish {
+        let patient = RouteOptions {
             stale_ok: true,
             ..reader(1.0, 0)
         };
@@ -243,18 +250,18 @@ mod tests {
             let standbys: Vec<_> =
                 lags.iter().map(|(node, lag_s, at)| standby_of(*node, *lag_s, *at)).collect();
             let known = topology(primary, &standbys);
-            let wish = Wish { stale_ok, ..reader(max_lag_s, seen) };
-            match route(&known, &wish, turn) {
+            let routing = RouteOptions { stale_ok, ..reader(max_lag_s, seen) };
+            match route(&known, &routing, turn) {
                 Route::Serve(node) => prop_assert!(
-                    Some(node) == known.writable()
+                    Some(node) == known.writable_node()
                         || standbys.iter().any(|standby| standby.node == node
                             && standby.lag_s <= max_lag_s
                             && standby.replayed >= Lsn(seen))
                 ),
                 Route::ServeStale { .. } => {
-                    prop_assert!(stale_ok && known.writable().is_none());
+                    prop_assert!(stale_ok && known.writable_node().is_none());
                 }
-                Route::Hold => prop_assert!(known.writable().is_none()),
+                Route::Hold => prop_assert!(known.writable_node().is_none()),
             }
         }
     }

@@ -10,12 +10,12 @@
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
-use crate::lexer::{tokens, Token};
-use crate::notices::may_deafen;
+use crate::keep_warnings::may_mute_warnings;
+use crate::lexer::{tokenize, Token};
 use crate::row_access::{opens_cursor, reads_tables, stores_values, takes_locks};
 use crate::statement::table_locks::body_locks_table;
-use crate::statement::{state_in_body, Pin};
-use crate::statement_cache::Text;
+use crate::statement::{find_pins_in_body, Pin};
+use crate::statement_cache::ClassifiedSql;
 use crate::transaction::Effect;
 
 /// The setting by which a session or a transaction opts out of replays.
@@ -33,7 +33,7 @@ const PINS: [Pin; 4] = [
     Pin::Function,
 ];
 const EFFECT: u16 = 1 << PINS.len();
-/// The bits of [`Access`].
+/// The bits of [`RowAccess`].
 const HOLDS: u16 = EFFECT << 1;
 const READS: u16 = EFFECT << 2;
 const STORES: u16 = EFFECT << 3;
@@ -41,20 +41,20 @@ const OUTLASTS: u16 = HOLDS - 1;
 /// A body names a statement that locks a table, has dynamic SQL, or may turn warnings off.
 const LOCKS_TABLE: u16 = EFFECT << 4;
 const DYNAMIC: u16 = EFFECT << 5;
-const DEAFENS: u16 = EFFECT << 6;
+const MUTES: u16 = EFFECT << 6;
 /// The name leads to another table, which has keys.
 const HIDES_KEYS: u16 = EFFECT << 7;
 
-/// The statements that may leave a table's keys alone (see `replay::keys`).
+/// The statements that may leave a table's keys alone (see `replay::key_locks`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Write {
+pub enum WriteKind {
     Insert,
     Update,
 }
 
 /// What the functions, triggers, rules and views behind a name may do with rows (see `row_access`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Access {
+pub struct RowAccess {
     /// They take a lock, or open a cursor.
     pub holds: bool,
     pub reads: bool,
@@ -70,7 +70,7 @@ pub struct Routines {
     /// What a table or a view can do, so that no call in a statement shows it.
     unseen: u16,
     /// The columns whose value takes a key, for each table with keys. An empty name stands for any.
-    keys: HashMap<Vec<u8>, HashSet<(Write, Vec<u8>)>>,
+    keys: HashMap<Vec<u8>, HashSet<(WriteKind, Vec<u8>)>>,
 }
 
 impl Routines {
@@ -79,42 +79,48 @@ impl Routines {
         let mut users: HashMap<Vec<u8>, Vec<Vec<u8>>> = HashMap::new();
         let (mut this, mut found, mut owners) = (Self::default(), Vec::new(), Vec::new());
         for [kind, name, text] in rows {
-            let name = key(name);
+            let name = normalize_name(name);
             match kind {
                 b"u" => {
                     // A view or a default can call a built-in function that locks or notifies.
-                    let deafens = u16::from(text == b"set_config") * DEAFENS;
-                    let own = access_of(&[Token::Quoted(text.to_vec())]) | deafens;
+                    let mutes = u16::from(text == b"set_config") * MUTES;
+                    let own = row_access_flags(&[Token::Quoted(text.to_vec())]) | mutes;
                     found.push((name.clone(), own));
                     owners.push(name.clone());
-                    users.entry(key(text)).or_default().push(name);
+                    users.entry(normalize_name(text)).or_default().push(name);
                 }
-                b"t" => found.push((name, access_of(&tokens(text, true).unwrap_or_default()))),
+                b"t" => found.push((
+                    name,
+                    row_access_flags(&tokenize(text, true).unwrap_or_default()),
+                )),
                 b"b" => {
-                    let words = tokens(text, true);
-                    let own = words.as_deref().map_or(EFFECT | DYNAMIC, traits_of);
+                    let words = tokenize(text, true);
+                    let own = words.as_deref().map_or(EFFECT | DYNAMIC, body_flags);
                     for used in words.iter().flatten().filter_map(Token::name) {
-                        users.entry(key(&used)).or_default().push(name.clone());
+                        users
+                            .entry(normalize_name(&used))
+                            .or_default()
+                            .push(name.clone());
                     }
                     this.has_any_effects |= own & EFFECT != 0;
-                    found.push((name, own | (u16::from(may_deafen(text)) * DEAFENS)));
+                    found.push((name, own | (u16::from(may_mute_warnings(text)) * MUTES)));
                 }
                 b"d" => this.has_deferred_triggers = true,
                 b"i" | b"c" => {
                     let write = if kind == b"i" {
-                        Write::Insert
+                        WriteKind::Insert
                     } else {
-                        Write::Update
+                        WriteKind::Update
                     };
                     this.keys
                         .entry(name)
                         .or_default()
-                        .insert((write, key(text)));
+                        .insert((write, normalize_name(text)));
                 }
                 _ => {
                     this.has_any_effects |= kind == b"o";
                     // Only the bodies of SQL-standard functions name these without a text.
-                    let own = traits_of(&[Token::Word(&name), Token::Sign(b'(')]);
+                    let own = body_flags(&[Token::Word(&name), Token::Sign(b'(')]);
                     found.push((name, own | EFFECT));
                 }
             }
@@ -128,20 +134,22 @@ impl Routines {
                 *this.traits.entry(name).or_default() |= more;
             }
         }
-        this.unseen = owners.iter().fold(0, |all, name| all | this.of(name));
+        this.unseen = owners.iter().fold(0, |all, name| all | this.flags_of(name));
         this
     }
 
     /// Whether a statement with this name in it may have an effect that no rollback undoes.
     pub fn has_effects(&self, name: &[u8]) -> bool {
-        (self.of(EVERYTHING) | self.of(name)) & OUTLASTS != 0
+        (self.flags_of(EVERYTHING) | self.flags_of(name)) & OUTLASTS != 0
     }
 
     /// What a statement with these words may do with rows, without saying so.
-    pub fn find_access(&self, words: &[Token]) -> Access {
+    pub fn find_access(&self, words: &[Token]) -> RowAccess {
         let names = words.iter().filter_map(Token::name);
-        let all = names.fold(self.of(EVERYTHING), |all, name| all | self.of(&name));
-        Access {
+        let all = names.fold(self.flags_of(EVERYTHING), |all, name| {
+            all | self.flags_of(&name)
+        });
+        RowAccess {
             holds: all & HOLDS != 0,
             reads: all & READS != 0,
             stores: all & STORES != 0,
@@ -154,8 +162,8 @@ impl Routines {
     }
 
     /// Whether this SQL may lock a table against others, by itself, in a function or in a trigger.
-    pub fn locks_table(&self, text: &Text) -> bool {
-        let locks = |name: &Rc<[u8]>| self.of(name) & (LOCKS_TABLE | DYNAMIC) != 0;
+    pub fn locks_table(&self, text: &ClassifiedSql) -> bool {
+        let locks = |name: &Rc<[u8]>| self.flags_of(name) & (LOCKS_TABLE | DYNAMIC) != 0;
         text.locks_table
             || text.calls.iter().any(locks)
             || (self.unseen & LOCKS_TABLE != 0 && text.effect() == Effect::MayWrite)
@@ -163,17 +171,17 @@ impl Routines {
 
     /// Whether a function or trigger behind this name may lock a table against others.
     pub fn hides_table_lock(&self, name: &[u8]) -> bool {
-        self.of(name) & LOCKS_TABLE != 0
+        self.flags_of(name) & LOCKS_TABLE != 0
     }
 
     /// Whether a call of this function may turn the server's warnings off.
-    pub fn deafens(&self, function: &[u8]) -> bool {
-        self.of(function) & DEAFENS != 0
+    pub fn mutes_warnings(&self, function: &[u8]) -> bool {
+        self.flags_of(function) & MUTES != 0
     }
 
     /// Whether a trigger, a view or a default may do that.
-    pub fn deafens_unseen(&self) -> bool {
-        self.unseen & DEAFENS != 0
+    pub fn may_mute_implicitly(&self) -> bool {
+        self.unseen & MUTES != 0
     }
 
     pub fn has_deferred_triggers(&self) -> bool {
@@ -181,36 +189,38 @@ impl Routines {
     }
 
     pub fn has_keys(&self, table: &[u8]) -> bool {
-        self.keys.contains_key(&key(table))
+        self.keys.contains_key(&normalize_name(table))
     }
 
     /// Whether a function, trigger, view or partition behind this name reaches a table with keys.
     pub fn hides_keys(&self, name: &[u8]) -> bool {
-        (self.of(EVERYTHING) | self.of(name)) & HIDES_KEYS != 0
+        (self.flags_of(EVERYTHING) | self.flags_of(name)) & HIDES_KEYS != 0
     }
 
     /// Whether a write takes a key if it gives this column a value. Ask for the empty name too.
-    pub fn takes_key(&self, write: Write, table: &[u8], column: &[u8]) -> bool {
-        (self.keys.get(&key(table))).is_some_and(|all| all.contains(&(write, key(column))))
+    pub fn takes_key(&self, write: WriteKind, table: &[u8], column: &[u8]) -> bool {
+        (self.keys.get(&normalize_name(table)))
+            .is_some_and(|all| all.contains(&(write, normalize_name(column))))
     }
 
     /// The pins that a call of this function needs.
-    pub fn pins(&self, function: &[u8]) -> impl Iterator<Item = Pin> {
-        let traits = self.of(function);
-        PINS.into_iter().filter(move |pin| traits & bit(*pin) != 0)
+    pub fn pins_for_call(&self, function: &[u8]) -> impl Iterator<Item = Pin> {
+        let traits = self.flags_of(function);
+        PINS.into_iter()
+            .filter(move |pin| traits & pin_flag(*pin) != 0)
     }
 
     /// Whether a call of any of these functions needs a pin.
-    pub fn pins_any(&self, functions: &[Rc<[u8]>]) -> bool {
+    pub fn any_needs_pin(&self, functions: &[Rc<[u8]>]) -> bool {
         functions
             .iter()
-            .any(|name| self.pins(name).next().is_some())
+            .any(|name| self.pins_for_call(name).next().is_some())
     }
 
-    fn of(&self, name: &[u8]) -> u16 {
+    fn flags_of(&self, name: &[u8]) -> u16 {
         let found = match name {
             name if name.is_ascii() => self.traits.get(&name[..name.len().min(63)]),
-            name => self.traits.get(&key(name)),
+            name => self.traits.get(&normalize_name(name)),
         };
         found.copied().unwrap_or(0)
     }
@@ -218,7 +228,7 @@ impl Routines {
 
 /// A name as the server stores it. Names that are not ASCII count as one, because the client's
 /// encoding decides about their bytes.
-fn key(name: &[u8]) -> Vec<u8> {
+fn normalize_name(name: &[u8]) -> Vec<u8> {
     if name.is_ascii() {
         name[..name.len().min(63)].to_vec()
     } else {
@@ -226,13 +236,13 @@ fn key(name: &[u8]) -> Vec<u8> {
     }
 }
 
-fn bit(pin: Pin) -> u16 {
+fn pin_flag(pin: Pin) -> u16 {
     let at = PINS.iter().position(|known| *known == pin);
     at.map_or(0, |at| 1 << at)
 }
 
 /// Whether SQL has the name of [`SETTING`], however it is quoted.
-pub fn names_setting(words: &[Token]) -> bool {
+pub fn mentions_replay_setting(words: &[Token]) -> bool {
     let is_it = |token: &Token| match token {
         Token::Text(text) => text.eq_ignore_ascii_case(SETTING.as_bytes()),
         token => token.is_name(SETTING),
@@ -243,27 +253,30 @@ pub fn names_setting(words: &[Token]) -> bool {
 
 /// Whether SQL may truncate tables that it does not name, and so fire their triggers.
 pub fn truncates_unnamed(words: &[Token]) -> bool {
-    let has = |wanted| words.iter().any(|word| word.is(wanted));
+    let has = |wanted| words.iter().any(|word| word.is_keyword(wanted));
     has("truncate") && has("cascade")
 }
 
 /// What a body does by itself. Dynamic SQL could do anything, and a body may opt out.
-fn traits_of(words: &[Token]) -> u16 {
+fn body_flags(words: &[Token]) -> u16 {
     let is_block = |pair: &[Token]| {
-        pair[0].is("do") && (matches!(pair[1], Token::Text(_)) || pair[1].is("language"))
+        pair[0].is_keyword("do")
+            && (matches!(pair[1], Token::Text(_)) || pair[1].is_keyword("language"))
     };
-    let is_unknown = words.iter().any(|word| word.is_any(&["execute", "copy"]))
+    let is_unknown = words
+        .iter()
+        .any(|word| word.is_any_keyword(&["execute", "copy"]))
         || words.windows(2).any(is_block)
         || truncates_unnamed(words)
-        || names_setting(words);
-    let pins = state_in_body(words).into_iter().map(bit);
-    let own = access_of(words)
+        || mentions_replay_setting(words);
+    let pins = find_pins_in_body(words).into_iter().map(pin_flag);
+    let own = row_access_flags(words)
         | (u16::from(is_unknown) * (EFFECT | DYNAMIC))
         | (u16::from(body_locks_table(words)) * LOCKS_TABLE);
     pins.fold(own, |all, one| all | one)
 }
 
-fn access_of(words: &[Token]) -> u16 {
+fn row_access_flags(words: &[Token]) -> u16 {
     (u16::from(takes_locks(words) || opens_cursor(words)) * HOLDS)
         | (u16::from(reads_tables(words)) * READS)
         | (u16::from(stores_values(words)) * STORES)

@@ -7,14 +7,15 @@ use crate::lexer::Token;
 /// Whether it may take a lock that makes others wait, by asking for it or by changing old rows.
 pub fn takes_locks(words: &[Token]) -> bool {
     const WORDS: [&str; 6] = ["lock", "share", "update", "delete", "merge", "truncate"];
-    let is_advisory =
-        |word: &Token| word.name_begins("pg_advisory_") || word.name_begins("pg_try_advisory_");
-    (words.iter()).any(|word| word.is_any(&WORDS) || is_advisory(word))
+    let is_advisory = |word: &Token| {
+        word.has_name_prefix("pg_advisory_") || word.has_name_prefix("pg_try_advisory_")
+    };
+    (words.iter()).any(|word| word.is_any_keyword(&WORDS) || is_advisory(word))
 }
 
 /// Whether it may open a cursor, which keeps its snapshot for later statements.
 pub fn opens_cursor(words: &[Token]) -> bool {
-    (words.iter()).any(|word| word.is_any(&["cursor", "refcursor", "open"]))
+    (words.iter()).any(|word| word.is_any_keyword(&["cursor", "refcursor", "open"]))
 }
 
 /// Whether it may put a value where no answer shows it: into a row, a notification or a setting.
@@ -26,20 +27,20 @@ pub fn stores_values(words: &[Token]) -> bool {
 /// Whether it may read the rows of a table.
 pub fn reads_tables(words: &[Token]) -> bool {
     let compares = |at: usize| match &words[..at] {
-        [.., before, last] => before.is_any(&["is", "not"]) && last.is("distinct"),
+        [.., before, last] => before.is_any_keyword(&["is", "not"]) && last.is_keyword("distinct"),
         _ => false,
     };
     words.iter().enumerate().any(|(at, word)| {
-        word.is_any(&["table", "using"])
-            || (word.is("from") && !compares(at) && !lists_rows(&words[at + 1..]))
+        word.is_any_keyword(&["table", "using"])
+            || (word.is_keyword("from") && !compares(at) && !is_literal_row_list(&words[at + 1..]))
     })
 }
 
 /// Whether a FROM clause is only `unnest(…)` or `(VALUES …)`, as in the bulk inserts of ORMs.
-fn lists_rows(clause: &[Token]) -> bool {
+fn is_literal_row_list(clause: &[Token]) -> bool {
     let begins = match clause {
-        [name, Token::Sign(b'('), ..] if name.is("unnest") => true,
-        [Token::Sign(b'('), word, ..] => word.is("values"),
+        [name, Token::Sign(b'('), ..] if name.is_keyword("unnest") => true,
+        [Token::Sign(b'('), word, ..] => word.is_keyword("values"),
         _ => false,
     };
     if !begins {
@@ -53,8 +54,8 @@ fn lists_rows(clause: &[Token]) -> bool {
             _ if depth > 0 => (),
             Token::Sign(b',') | Token::Values => return false,
             Token::Sign(b')' | b';') => break,
-            word if word.is("join") => return false,
-            word if word.is_any(&["where", "order", "on", "returning"]) => break,
+            word if word.is_keyword("join") => return false,
+            word if word.is_any_keyword(&["where", "order", "on", "returning"]) => break,
             _ => (),
         }
     }

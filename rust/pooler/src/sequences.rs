@@ -1,7 +1,7 @@
 //! Detects SQL that reads the session's last sequence value: `lastval()` and `currval()`.
 
 /// Whether the SQL contains one of the two names. A false match only costs one more query.
-pub fn names_value(text: &[u8]) -> bool {
+pub fn mentions_lastval_or_currval(text: &[u8]) -> bool {
     memchr::memchr2_iter(b'v', b'V', text).any(|at| {
         let name = at.checked_sub(4).and_then(|from| text.get(from..at + 3));
         name.is_some_and(|name| {
@@ -21,7 +21,7 @@ mod tests {
             "SELECT LASTVAL()",
             "select pg_catalog.\"currval\"($1)",
         ] {
-            assert!(names_value(text.as_bytes()), "{text}");
+            assert!(mentions_lastval_or_currval(text.as_bytes()), "{text}");
         }
         for text in [
             "",
@@ -30,7 +30,7 @@ mod tests {
             "select last, val",
             "lastv",
         ] {
-            assert!(!names_value(text.as_bytes()), "{text}");
+            assert!(!mentions_lastval_or_currval(text.as_bytes()), "{text}");
         }
     }
 }

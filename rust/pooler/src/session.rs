@@ -13,16 +13,16 @@
 //!   it still has its lock or temporary table.
 
 mod bound_set_config;
-mod calls;
 mod client_messages;
 mod command_complete;
+mod commit_outcome;
 mod errors;
 mod fast_path;
+mod function_calls;
 mod listen;
 mod lost_read;
 mod message_kinds;
 mod name_map;
-mod outcome;
 mod pins;
 mod recheck_pins;
 mod refused_settings;
@@ -35,22 +35,24 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use flightmode_wire::client::{FromClient, Object};
+use flightmode_wire::client::{FromClient, StatementOrPortal};
 use flightmode_wire::server::{FromServer, TxStatus};
 
-use crate::aborted_transaction::{says_more, Aftermath};
-use crate::guc::{Reported, Settings, Values, ENCODING};
-use crate::invalidation::{Touch, Touched};
-use crate::listen_client::Listening;
-use crate::notices::{is_deaf, with_warnings};
-use crate::pending_replies::{Flow, Reply, Sent, Step, Unasked, Whose};
-use crate::statement::{Pin, Said, Statement};
-use crate::statement_cache::{prepared, queried, Text};
-use crate::transaction::{Effect, Ledger, Unit};
+use crate::aborted_transaction::{has_more_after_rollback, AbortedTransaction};
+use crate::guc::{ReportedParameters, SettingValues, Settings, ENCODING};
+use crate::invalidation::{Invalidation, Invalidations};
+use crate::keep_warnings::{mutes_warnings, rewrite_to_keep_warnings};
+use crate::listen_client::ListenState;
+use crate::pending_replies::{
+    PendingReplies, ReplyAction, RequestKind, Requester, SendAction, UnexpectedReply,
+};
+use crate::statement::{Pin, Statement, StatementKind};
+use crate::statement_cache::{classify_parse, classify_query, ClassifiedSql};
+use crate::transaction::{Effect, RerunBudget, WorkUnit};
 
 /// When a client gives its server back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub enum ReleaseMode {
     /// After each transaction.
     Transaction,
     /// When it leaves.
@@ -59,20 +61,20 @@ pub enum Mode {
 
 /// The result of handling a server's message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heard {
-    pub reply: Reply,
+pub struct ReplyOutcome {
+    pub reply: ReplyAction,
     /// The client's prepared statements that the message has removed.
     pub deallocated: Option<Deallocated>,
 }
 
-use client_messages::Reading;
-pub use fast_path::Plain;
-use message_kinds::{names, step_of, tag_of};
-use name_map::Named;
-use pins::Pins;
-pub use refused_settings::Blame;
-pub use takeover::Carried;
-pub use wait_timeout::Waits;
+use client_messages::LexerSettings;
+pub use fast_path::FastRequest;
+use message_kinds::{is_parse_or_close, step_of, tag_of};
+use name_map::NameMap;
+use pins::PinSet;
+pub use refused_settings::SetErrorCause;
+pub use takeover::SavedSession;
+pub use wait_timeout::AwaitsError;
 
 /// The prepared statements that a DEALLOCATE or DISCARD has removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,7 +85,7 @@ pub enum Deallocated {
 
 /// What to do with a client whose server is lost.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Lost {
+pub enum LossAction {
     /// Nothing. The client gets another server when it needs one.
     Nothing,
     /// Process these messages again on the next server, as if the client had just sent them.
@@ -98,21 +100,21 @@ pub enum Lost {
 
 /// A Query, Execute or function call in flight.
 #[derive(Debug)]
-struct Running {
+struct RunningRequest {
     /// The kind of message that started it.
-    step: Step,
-    text: Rc<Text>,
+    step: RequestKind,
+    text: Rc<ClassifiedSql>,
     /// How many of its statements have completed.
     done: usize,
     /// The pins that this message has added.
-    pins: Pins,
+    pins: PinSet,
     /// The server's row, if the current statement is a `set_config`.
     row: Option<Box<[u8]>>,
 }
 
-impl Running {
+impl RunningRequest {
     /// The statements that have not completed.
-    fn left(&self) -> &[Statement] {
+    fn remaining(&self) -> &[Statement] {
         self.text.statements.get(self.done..).unwrap_or_default()
     }
 
@@ -126,8 +128,8 @@ impl Running {
 /// A Parse or Close in flight. It changes the name only when it is answered, because an earlier
 /// error may skip it.
 #[derive(Debug)]
-enum Naming {
-    Parse(Box<[u8]>, Rc<Text>),
+enum PendingParseOrClose {
+    Parse(Box<[u8]>, Rc<ClassifiedSql>),
     Close(Box<[u8]>),
     /// The Close of a portal. It takes effect when it is sent, like a Bind, but it keeps its place
     /// in the queue.
@@ -138,30 +140,30 @@ enum Naming {
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Session {
-    mode: Mode,
-    flow: Flow,
+    mode: ReleaseMode,
+    replies: PendingReplies,
     settings: Settings,
-    reported: Rc<Values>,
+    reported: Rc<SettingValues>,
     /// How to read the client's SQL. Derived from `reported`.
-    reading: Reading,
-    told: Reported,
+    reading: LexerSettings,
+    told: ReportedParameters,
     /// Whether the client has changed its encoding since its login.
     has_changed_encoding: bool,
-    pins: Pins,
+    pins: PinSet,
     /// The pins that end when the transaction commits.
-    unpinned: Pins,
+    unpinned: PinSet,
     /// The pins that may have ended, and those that the server is being asked about (see
     /// `recheck_pins`).
-    doubted: Pins,
-    asked: Pins,
-    unit: Unit,
+    doubted: PinSet,
+    asked: PinSet,
+    unit: WorkUnit,
     /// The prepared statements, by the client's names. A Parse or Close in flight waits in
     /// `naming`.
-    statements: Named<Rc<Text>>,
-    naming: VecDeque<Naming>,
-    portals: Named<Rc<Text>>,
+    statements: NameMap<Rc<ClassifiedSql>>,
+    naming: VecDeque<PendingParseOrClose>,
+    portals: NameMap<Rc<ClassifiedSql>>,
     /// Each Query and Execute in flight.
-    running: VecDeque<Running>,
+    running: VecDeque<RunningRequest>,
     failed: bool,
     /// Whether a completed BEGIN, COMMIT or ROLLBACK has left a transaction open. Valid until the
     /// next `ReadyForQuery`.
@@ -172,40 +174,40 @@ pub struct Session {
     /// Whether the messages that got no server contain a BEGIN (see `wait_timeout`).
     begins_unserved: bool,
     /// Set after a failover has aborted the transaction. Boxed, because few clients need it.
-    aftermath: Option<Box<Aftermath>>,
+    aborted: Option<Box<AbortedTransaction>>,
     /// Set while the client uses the pool's shared listener.
-    listening: Option<Box<Listening>>,
+    listening: Option<Box<ListenState>>,
     /// What the client's statements have invalidated for other sessions.
-    touched: Option<Box<Touched>>,
-    called: Option<Box<calls::Called>>,
-    restoring: Option<Box<refused_settings::Restoring>>,
+    touched: Option<Box<Invalidations>>,
+    called: Option<Box<function_calls::CalledFunctions>>,
+    restoring: Option<Box<refused_settings::SettingsRestore>>,
 }
 
 impl Session {
     /// Creates the session of a client that has just logged in, with its startup settings.
-    pub fn new(mode: Mode, start: impl Into<Rc<Values>>) -> Self {
+    pub fn new(mode: ReleaseMode, start: impl Into<Rc<SettingValues>>) -> Self {
         Self {
             mode,
-            flow: Flow::new(),
+            replies: PendingReplies::new(),
             settings: Settings::new(start),
             reported: Rc::default(),
-            reading: Reading::default(),
-            told: Reported::default(),
+            reading: LexerSettings::default(),
+            told: ReportedParameters::default(),
             has_changed_encoding: false,
-            pins: Pins::default(),
-            unpinned: Pins::default(),
-            doubted: Pins::default(),
-            asked: Pins::default(),
-            unit: Unit::new(),
-            statements: Named::default(),
+            pins: PinSet::default(),
+            unpinned: PinSet::default(),
+            doubted: PinSet::default(),
+            asked: PinSet::default(),
+            unit: WorkUnit::new(),
+            statements: NameMap::default(),
             naming: VecDeque::new(),
-            portals: Named::default(),
+            portals: NameMap::default(),
             running: VecDeque::new(),
             failed: false,
             opened: None,
             has_ended: false,
             begins_unserved: false,
-            aftermath: None,
+            aborted: None,
             listening: None,
             touched: None,
             called: None,
@@ -214,23 +216,25 @@ impl Session {
     }
 
     /// Takes the invalidations since the last call.
-    pub fn take_touched(&mut self) -> Option<Box<Touched>> {
+    pub fn take_invalidations(&mut self) -> Option<Box<Invalidations>> {
         self.touched.take()
     }
 
     /// Takes only the databases that must have no sessions.
-    pub fn take_databases(&mut self) -> Vec<Vec<u8>> {
+    pub fn take_databases_to_vacate(&mut self) -> Vec<Vec<u8>> {
         let touched = self.touched.as_mut();
         touched.map_or_else(Vec::new, |touched| std::mem::take(&mut touched.databases))
     }
 
-    pub fn has_touched(&self) -> bool {
+    pub fn has_invalidations(&self) -> bool {
         self.touched.is_some()
     }
 
     /// Whether the server may go to another client.
-    pub fn may_release(&self) -> bool {
-        self.mode == Mode::Transaction && self.pins.is_empty() && self.flow.is_free()
+    pub fn may_release_server(&self) -> bool {
+        self.mode == ReleaseMode::Transaction
+            && self.pins.is_empty()
+            && self.replies.can_release_server()
     }
 
     /// The reasons why the client keeps its server between transactions.
@@ -243,130 +247,138 @@ impl Session {
     }
 
     /// The statements in flight, in order.
-    fn left(&self) -> impl Iterator<Item = &Statement> {
-        self.running.iter().flat_map(Running::left)
+    fn statements_in_flight(&self) -> impl Iterator<Item = &Statement> {
+        self.running.iter().flat_map(RunningRequest::remaining)
     }
 
-    /// The settings under which SQL sent now will be parsed (see [`Settings::meaning`]). `None` if
-    /// a change is in flight, or was made in a way that the proxy can't follow.
-    pub fn meaning(&self) -> Option<Vec<u8>> {
+    /// The settings under which SQL sent now will be parsed (see [`Settings::parser_settings`]).
+    /// `None` if a change is in flight, or was made in a way that the proxy can't follow.
+    pub fn parser_settings(&self) -> Option<Vec<u8>> {
         let is_unknown = |pin| matches!(pin, Pin::Setting | Pin::Unreadable);
-        let mut left = self.left();
-        let is_touched = self.settings.is_touched();
+        let mut left = self.statements_in_flight();
+        let is_touched = self.settings.has_uncommitted();
         let changes = left.any(|statement| match statement.said {
-            Said::Set { .. }
-            | Said::SetLocal { .. }
-            | Said::Sets(_)
-            | Said::SetConfig(_)
-            | Said::SetLocalUnseen
-            | Said::ResetAll
-            | Said::DiscardAll => true,
-            Said::Commit | Said::Rollback | Said::PrepareTransaction | Said::RollbackTo(_) => {
-                is_touched
-            }
+            StatementKind::Set { .. }
+            | StatementKind::SetLocal { .. }
+            | StatementKind::Sets(_)
+            | StatementKind::SetConfig(_)
+            | StatementKind::SetLocalUnseen
+            | StatementKind::ResetAll
+            | StatementKind::DiscardAll => true,
+            StatementKind::Commit
+            | StatementKind::Rollback
+            | StatementKind::PrepareTransaction
+            | StatementKind::RollbackTo(_) => is_touched,
             _ => false,
         });
-        let is_away = self.settings.has_strays() || self.settings.has_unseen();
+        let is_away = self.settings.needs_reapply() || self.settings.has_unknown_locals();
         let is_known = !changes && !is_away && !self.pins.iter().any(is_unknown);
-        is_known.then(|| self.settings.meaning())
+        is_known.then(|| self.settings.parser_settings())
     }
 
-    pub fn flow(&self) -> &Flow {
-        &self.flow
+    pub fn replies(&self) -> &PendingReplies {
+        &self.replies
     }
 
-    /// Rewrites SQL that would turn the server's warnings off (see `notices`).
-    pub fn with_warnings(&self, sql: &[u8]) -> Option<Vec<u8>> {
-        let louder = with_warnings(sql, self.reading.standard_strings)?;
-        self.reading.reads(sql).then_some(louder)
+    /// Rewrites SQL that would turn the server's warnings off (see `keep_warnings`).
+    pub fn rewrite_to_keep_warnings(&self, sql: &[u8]) -> Option<Vec<u8>> {
+        let louder = rewrite_to_keep_warnings(sql, self.reading.standard_strings)?;
+        self.reading.can_tokenize(sql).then_some(louder)
     }
 
     /// Whether the client wants no notices at all, not even warnings.
-    pub fn is_deaf(&self, by_default: bool) -> bool {
-        let level = self.settings.holding(b"client_min_messages");
-        level.map_or(by_default, is_deaf)
+    pub fn mutes_warnings(&self, by_default: bool) -> bool {
+        let level = self.settings.effective_value(b"client_min_messages");
+        level.map_or(by_default, mutes_warnings)
     }
 
     /// Finishes the login, and returns the parameters to send to the client. `reported` are the
     /// servers' parameters. `told` are the same with the client's startup settings applied.
     pub fn on_login(
         &mut self,
-        reported: &Rc<Values>,
-        told: &Rc<Values>,
+        reported: &Rc<SettingValues>,
+        told: &Rc<SettingValues>,
     ) -> Vec<(Vec<u8>, Vec<u8>)> {
         self.reported = Rc::clone(reported);
-        self.reading = Reading::of(reported);
-        self.told.news_from(told)
+        self.reading = LexerSettings::from_reported(reported);
+        self.told.diff_with_server(told)
     }
 
     /// Notes that the client has a new server, whose parameters are `reported`. Returns those that
     /// the client must be sent.
-    pub fn on_server(&mut self, reported: &Rc<Values>) -> Vec<(Vec<u8>, Vec<u8>)> {
+    pub fn on_server_assigned(&mut self, reported: &Rc<SettingValues>) -> Vec<(Vec<u8>, Vec<u8>)> {
         if Rc::ptr_eq(&self.reported, reported) {
             // The previous server had the same parameters, so the client knows them.
             return Vec::new();
         }
         let is_same = self.reported == *reported;
         self.reported = Rc::clone(reported);
-        self.reading = Reading::of(reported);
+        self.reading = LexerSettings::from_reported(reported);
         if is_same {
             return Vec::new();
         }
-        self.told.news_from(reported)
+        self.told.diff_with_server(reported)
     }
 
-    /// Handles a client's message, whose bytes are `raw`. Do not call it while `is_in_aftermath`.
+    /// Handles a client's message, whose bytes are `raw`. Do not call it while `is_aborted`.
     ///
     /// `whose` is `Local` for a Parse or Close that the server does not need, and for the Sync of a
     /// group that reached no server, including a skipped one (see `pending_replies`).
-    pub fn on_message(
+    pub fn on_client_message(
         &mut self,
         message: &FromClient,
         raw: &[u8],
-        whose: Whose,
-        ledger: &mut Ledger,
-    ) -> Sent {
+        whose: Requester,
+        budget: &mut RerunBudget,
+    ) -> SendAction {
         let Some(step) = step_of(message) else {
-            return self.on_unanswered(message, raw, ledger);
+            return self.on_unanswered(message, raw, budget);
         };
         if self.has_only_prepared() {
             // The replies so far are valid on any server, so a rerun can start here.
-            std::mem::take(&mut self.unit).end(ledger);
+            std::mem::take(&mut self.unit).end(budget);
         }
-        let sent = self.flow.on_sent(step, whose);
+        let sent = self.replies.on_sent(step, whose);
         match sent {
-            Sent::Drop => return sent,
+            SendAction::Drop => return sent,
             // A rerun would answer this message a second time.
-            Sent::Answer if step != Step::Sync => self.unit.on_seen(),
+            SendAction::Answer if step != RequestKind::Sync => self.unit.on_answer_forwarded(),
             _ => (),
         }
-        if whose == Whose::Ours {
+        if whose == Requester::Ours {
             return sent;
         }
-        let effect = self.note(message);
-        self.unit.on_sent(raw, effect, ledger);
-        if (sent, step, self.flow.status()) == (Sent::Answer, Step::Sync, TxStatus::Idle) {
-            self.on_ready(TxStatus::Idle, ledger);
+        let effect = self.track_message(message);
+        self.unit.on_sent(raw, effect, budget);
+        if (sent, step, self.replies.tx_status())
+            == (SendAction::Answer, RequestKind::Sync, TxStatus::Idle)
+        {
+            self.on_ready(TxStatus::Idle, budget);
         }
         sent
     }
 
-    fn on_unanswered(&mut self, message: &FromClient, raw: &[u8], ledger: &mut Ledger) -> Sent {
+    fn on_unanswered(
+        &mut self,
+        message: &FromClient,
+        raw: &[u8],
+        budget: &mut RerunBudget,
+    ) -> SendAction {
         let sent = match message {
-            FromClient::CopyDone | FromClient::CopyFail(_) => self.flow.on_copy_end_sent(),
+            FromClient::CopyDone | FromClient::CopyFail(_) => self.replies.on_copy_end_sent(),
             // The rest of a COPY whose server is gone.
-            FromClient::CopyData(_) if !self.flow.is_running() => Sent::Drop,
-            _ => Sent::Forward,
+            FromClient::CopyData(_) if !self.replies.is_running() => SendAction::Drop,
+            _ => SendAction::Forward,
         };
-        if sent == Sent::Forward {
+        if sent == SendAction::Forward {
             let effect = match message {
                 FromClient::CopyData(_) => Effect::MayWrite,
                 _ => Effect::ReadOnly,
             };
-            self.unit.on_sent(raw, effect, ledger);
+            self.unit.on_sent(raw, effect, budget);
             if raw.is_empty() && effect == Effect::MayWrite {
                 // A long row is forwarded in parts and not kept, so this COPY must not be rerun.
-                self.unit.on_enough(ledger);
+                self.unit.forbid_rerun(budget);
             }
         }
         sent
@@ -374,13 +386,13 @@ impl Session {
 
     /// Handles a server's message that is only forwarded or dropped, and returns whether to forward
     /// it. `None`: nothing has changed, call `on_reply`.
-    pub fn on_passing(&mut self, tag: u8) -> Option<bool> {
+    pub fn on_passthrough(&mut self, tag: u8) -> Option<bool> {
         if tag == b'D' && self.awaits_row() {
             return None;
         }
-        let forward = self.flow.on_passing(tag)?;
+        let forward = self.replies.on_passthrough(tag)?;
         if forward {
-            self.unit.on_seen();
+            self.unit.on_answer_forwarded();
         }
         Some(forward)
     }
@@ -389,14 +401,14 @@ impl Session {
     pub fn on_reply(
         &mut self,
         message: &FromServer,
-        ledger: &mut Ledger,
-    ) -> Result<Heard, Unasked> {
+        budget: &mut RerunBudget,
+    ) -> Result<ReplyOutcome, UnexpectedReply> {
         let (tag, status) = tag_of(message);
-        let reply = self.flow.on_reply(tag, status)?;
+        let reply = self.replies.on_reply(tag, status)?;
         let mut deallocated = None;
         // Asynchronous messages are not part of an answer.
         if reply.forward && !matches!(tag, b'N' | b'S' | b'A') {
-            self.unit.on_seen();
+            self.unit.on_answer_forwarded();
         }
         match message {
             FromServer::ParameterStatus { name, value } => {
@@ -404,16 +416,20 @@ impl Session {
                     self.on_encoding(value);
                 }
                 Rc::make_mut(&mut self.reported).insert(name.to_vec(), value.to_vec());
-                self.reading = Reading::of(&self.reported);
+                self.reading = LexerSettings::from_reported(&self.reported);
                 self.told.on_status(name, value);
             }
             FromServer::DataRow(row) if reply.forward => self.on_row(row),
-            FromServer::CommandComplete(tag) if reply.forward => deallocated = self.on_tag(tag),
-            FromServer::CommandComplete(tag) if self.is_asking() => self.on_told_what_is_left(tag),
-            FromServer::CommandComplete(tag) => self.on_restored(tag),
-            FromServer::ReadyForQuery(_) => self.on_answer_over(),
+            FromServer::CommandComplete(tag) if reply.forward => {
+                deallocated = self.on_command_tag(tag);
+            }
+            FromServer::CommandComplete(tag) if self.is_checking_pins() => {
+                self.on_pin_check_result(tag);
+            }
+            FromServer::CommandComplete(tag) => self.on_restore_done(tag),
+            FromServer::ReadyForQuery(_) => self.end_pin_check(),
             // A `set_config` is complete after its one row, even if the portal is not.
-            FromServer::PortalSuspended if reply.forward => deallocated = self.on_tag(b""),
+            FromServer::PortalSuspended if reply.forward => deallocated = self.on_command_tag(b""),
             FromServer::Error(report) if reply.forward => {
                 self.on_error(report, reply.failed.as_deref());
             }
@@ -421,22 +437,22 @@ impl Session {
         }
         self.on_step_done(&reply);
         if let Some(status) = status.filter(|_| reply.forward) {
-            self.on_ready(status, ledger);
+            self.on_ready(status, budget);
         }
-        Ok(Heard { reply, deallocated })
+        Ok(ReplyOutcome { reply, deallocated })
     }
 
-    fn on_step_done(&mut self, reply: &Reply) {
+    fn on_step_done(&mut self, reply: &ReplyAction) {
         let here = reply.done.filter(|_| reply.forward);
         for step in here.iter().chain(&reply.then) {
-            if names(*step) {
-                self.on_named();
+            if is_parse_or_close(*step) {
+                self.on_parse_or_close_done();
             }
         }
         if reply.forward
             && matches!(
                 reply.done,
-                Some(Step::Execute | Step::Query | Step::FunctionCall)
+                Some(RequestKind::Execute | RequestKind::Query | RequestKind::FunctionCall)
             )
         {
             self.running.pop_front();
@@ -444,26 +460,26 @@ impl Session {
     }
 
     /// Completes the oldest Parse or Close in flight. The caller must call it for a `Local` one
-    /// that it has answered at once (`Sent::Answer`).
-    pub fn on_named(&mut self) {
+    /// that it has answered at once (`SendAction::Answer`).
+    pub fn on_parse_or_close_done(&mut self) {
         match self.naming.pop_front() {
-            Some(Naming::Parse(name, text)) => self.statements.insert(&name, text),
-            Some(Naming::Close(name)) => drop(self.statements.remove(&name)),
-            Some(Naming::OfPortal) | None => (),
+            Some(PendingParseOrClose::Parse(name, text)) => self.statements.insert(&name, text),
+            Some(PendingParseOrClose::Close(name)) => drop(self.statements.remove(&name)),
+            Some(PendingParseOrClose::OfPortal) | None => (),
         }
     }
 
-    fn on_ready(&mut self, status: TxStatus, ledger: &mut Ledger) {
+    fn on_ready(&mut self, status: TxStatus, budget: &mut RerunBudget) {
         self.opened = None;
         self.has_ended = false;
         if status != TxStatus::Idle {
-            self.unit.on_open();
+            self.unit.on_transaction_open();
             // Pipelined statements may end the transaction, and continue after it.
-            for statement in self.running.iter().flat_map(Running::left) {
-                self.unit.on_behind(statement.effect);
+            for statement in self.running.iter().flat_map(RunningRequest::remaining) {
+                self.unit.on_sent_after_rollback(statement.effect);
                 match &statement.said {
-                    Said::Rollback => self.unit.on_rollback_sent(),
-                    said if commits(said) => self.unit.on_commit_sent(),
+                    StatementKind::Rollback => self.unit.on_rollback_sent(),
+                    said if is_commit(said) => self.unit.on_commit_sent(),
                     _ => (),
                 }
             }
@@ -474,51 +490,52 @@ impl Session {
         } else {
             self.on_committed();
         }
-        let next = if self.flow.is_running() {
-            Unit::sent_ahead(self.unit.effect())
+        let next = if self.replies.is_running() {
+            WorkUnit::begin_pipelined(self.unit.effect())
         } else {
             self.portals.clear();
-            self.listening = self.listening.take().filter(|one| !one.is_over());
-            Unit::new()
+            self.listening = self.listening.take().filter(|one| !one.is_unused());
+            WorkUnit::new()
         };
-        std::mem::replace(&mut self.unit, next).end(ledger);
+        std::mem::replace(&mut self.unit, next).end(budget);
     }
 
     /// Whether a failover has aborted the client's transaction. Its messages then go to
-    /// `on_aftermath`, and it needs no server.
-    pub fn is_in_aftermath(&self) -> bool {
-        self.aftermath.is_some()
+    /// `answer_while_aborted`, and it needs no server.
+    pub fn is_aborted(&self) -> bool {
+        self.aborted.is_some()
     }
 
     /// Leaves the aborted transaction if this SQL is a ROLLBACK followed by more statements, as
     /// some drivers' pools send it. Returns whether it did: then the SQL goes to a server as usual.
-    pub fn goes_on(&mut self, sql: &[u8]) -> bool {
-        let goes_on = |aftermath: &Aftermath| aftermath.may_go_on() && says_more(sql);
-        if !self.aftermath.as_deref().is_some_and(goes_on) {
+    pub fn try_leave_aborted(&mut self, sql: &[u8]) -> bool {
+        let goes_on =
+            |aborted: &AbortedTransaction| aborted.can_end_now() && has_more_after_rollback(sql);
+        if !self.aborted.as_deref().is_some_and(goes_on) {
             return false;
         }
-        self.aftermath = None;
-        self.flow = Flow::new();
+        self.aborted = None;
+        self.replies = PendingReplies::new();
         true
     }
 
     /// Appends the reply to a message in an aborted transaction. Returns whether it was a
     /// successful Parse or Close, which then applies on every server.
-    pub fn on_aftermath(&mut self, message: &FromClient, out: &mut Vec<u8>) -> bool {
-        let Some(aftermath) = &mut self.aftermath else {
+    pub fn answer_while_aborted(&mut self, message: &FromClient, out: &mut Vec<u8>) -> bool {
+        let Some(aborted) = &mut self.aborted else {
             return false;
         };
-        let is_accepted = aftermath.on_message(message, out);
-        if aftermath.is_over() {
-            self.aftermath = None;
-            self.flow = Flow::new();
+        let is_accepted = aborted.on_message(message, out);
+        if aborted.is_over() {
+            self.aborted = None;
+            self.replies = PendingReplies::new();
         }
         match *message {
             FromClient::Parse(parse) if is_accepted => {
-                let text = self.read_prepared(parse.sql, parse.types);
+                let text = self.classify_parse(parse.sql, parse.types);
                 self.statements.insert(parse.name, text);
             }
-            FromClient::Close(Object::Statement(name)) if is_accepted => {
+            FromClient::Close(StatementOrPortal::Statement(name)) if is_accepted => {
                 self.statements.remove(name);
             }
             _ => (),
@@ -527,6 +544,9 @@ impl Session {
     }
 }
 
-fn commits(said: &Said) -> bool {
-    matches!(said, Said::Commit | Said::PrepareTransaction)
+fn is_commit(said: &StatementKind) -> bool {
+    matches!(
+        said,
+        StatementKind::Commit | StatementKind::PrepareTransaction
+    )
 }

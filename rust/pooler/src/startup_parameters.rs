@@ -5,7 +5,7 @@
 //! Postgres normalises each value. If the proxy can't predict that with certainty, the server
 //! reports the value with the first statement instead.
 
-use crate::guc::Values;
+use crate::guc::SettingValues;
 
 /// The server truncates `application_name` to this many bytes.
 const LONGEST_NAME: usize = 63;
@@ -13,10 +13,10 @@ const LONGEST_NAME: usize = 63;
 pub const DATE_STYLE: &[u8] = b"datestyle";
 
 /// The `reported` parameters with the client's `own` settings applied. `None` if none changes.
-pub fn as_started(reported: &Values, own: &Values) -> Option<Values> {
+pub fn predict_parameters(reported: &SettingValues, own: &SettingValues) -> Option<SettingValues> {
     let news = reported.iter().filter_map(|(name, said)| {
         let given = own.get(&name.to_ascii_lowercase())?;
-        let told = in_words_of_server(name, given, said)?;
+        let told = predict_reported_value(name, given, said)?;
         (told != *said).then(|| (name.clone(), told))
     });
     let news: Vec<_> = news.collect();
@@ -29,24 +29,24 @@ pub fn as_started(reported: &Values, own: &Values) -> Option<Values> {
 }
 
 /// Whether the setting is among the `reported` parameters, and certainly has the value `given`.
-pub fn is_as(reported: &Values, name: &[u8], given: &[u8]) -> bool {
+pub fn is_reported_as(reported: &SettingValues, name: &[u8], given: &[u8]) -> bool {
     let is_it = |said: &[u8], told: Option<Vec<u8>>| told.is_some_and(|told| told == said);
     reported.iter().any(|(found, said)| {
-        found.eq_ignore_ascii_case(name) && is_it(said, in_words_of_server(found, given, said))
+        found.eq_ignore_ascii_case(name) && is_it(said, predict_reported_value(found, given, said))
     })
 }
 
 /// Predicts what the server reports after setting `given`, if it reported `said` before. `None` if
 /// that is not certain.
-pub fn in_words_of_server(name: &[u8], given: &[u8], said: &[u8]) -> Option<Vec<u8>> {
+pub fn predict_reported_value(name: &[u8], given: &[u8], said: &[u8]) -> Option<Vec<u8>> {
     let text = std::str::from_utf8(given).ok()?;
     let told = match name.to_ascii_lowercase().as_slice() {
-        b"client_encoding" => encoding(text)?.to_owned(),
+        b"client_encoding" => canonical_encoding(text)?.to_owned(),
         b"application_name" => {
             let is_plain = text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
             (is_plain && text.len() <= LONGEST_NAME).then(|| text.to_owned())?
         }
-        DATE_STYLE => date_style(text, std::str::from_utf8(said).ok()?)?,
+        DATE_STYLE => apply_date_style(text, std::str::from_utf8(said).ok()?)?,
         b"timezone" => {
             let is_name = text.starts_with(|first: char| first.is_ascii_uppercase());
             is_name.then(|| text.to_owned())?
@@ -69,7 +69,7 @@ pub fn in_words_of_server(name: &[u8], given: &[u8], said: &[u8]) -> Option<Vec<
 }
 
 /// The canonical name of an encoding. Postgres ignores case and punctuation (`encnames.c`).
-fn encoding(given: &str) -> Option<&'static str> {
+fn canonical_encoding(given: &str) -> Option<&'static str> {
     let plain: String = given
         .chars()
         .filter(char::is_ascii_alphanumeric)
@@ -130,7 +130,7 @@ const ENCODINGS: [(&str, &[&str]); 42] = [
 ];
 
 /// Applies a style, an order or both to the reported value `said`.
-fn date_style(given: &str, said: &str) -> Option<String> {
+fn apply_date_style(given: &str, said: &str) -> Option<String> {
     let (mut style, mut order) = said.split_once(", ")?;
     for word in given.split([',', ' ']).filter(|word| !word.is_empty()) {
         let is = |known: &&&str| known.eq_ignore_ascii_case(word);
@@ -151,7 +151,7 @@ fn date_style(given: &str, said: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn values(pairs: &[(&str, &str)]) -> Values {
+    fn values(pairs: &[(&str, &str)]) -> SettingValues {
         let bytes = |text: &str| text.as_bytes().to_vec();
         pairs
             .iter()
@@ -159,7 +159,7 @@ mod tests {
             .collect()
     }
 
-    fn told(own: &[(&str, &str)]) -> Option<Values> {
+    fn told(own: &[(&str, &str)]) -> Option<SettingValues> {
         let reported = [
             ("DateStyle", "ISO, MDY"),
             ("TimeZone", "UTC"),
@@ -167,7 +167,7 @@ mod tests {
             ("client_encoding", "UTF8"),
             ("server_version", "15.2"),
         ];
-        as_started(&values(&reported), &values(own))
+        predict_parameters(&values(&reported), &values(own))
     }
 
     fn one(name: &str, given: &str) -> String {

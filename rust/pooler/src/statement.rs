@@ -5,7 +5,7 @@
 //! the session, and an unusual statement may write. A mistake in that direction costs a server. A
 //! mistake in the other direction costs data.
 
-mod calls;
+mod function_calls;
 mod read_only;
 mod set;
 pub mod set_config;
@@ -14,17 +14,17 @@ mod transaction_modes;
 
 use std::rc::Rc;
 
-use crate::invalidation::{touch, Touch};
-use crate::lexer::{tokens, Token, Unreadable};
-use crate::listen_client::{given_up, named, Channel};
+use crate::invalidation::{find_invalidation, Invalidation};
+use crate::lexer::{tokenize, LexError, Token};
+use crate::listen_client::{parse_listen, parse_unlisten, Channel};
 use crate::transaction::Effect;
-pub use calls::state_in_body;
-use calls::{add_calls, DATA};
-use read_only::{effect, effect_of_setting};
-use set::{reset, set, sets_until_the_end};
-use set_config::Calls;
+pub use function_calls::find_pins_in_body;
+use function_calls::{add_calls, DATA};
+use read_only::{classify_effect, effect_of_set_config};
+use set::{parse_reset, parse_set, sets_only_locally};
+use set_config::SetConfigCalls;
 use table_locks::{allows_query_before, locks_table};
-use transaction_modes::modes;
+use transaction_modes::parse_modes;
 
 /// The first words of the other statements that may write rows.
 const WRITERS: [&str; 7] = ["alter", "call", "copy", "create", "do", "drop", "truncate"];
@@ -62,7 +62,7 @@ pub enum Pin {
 
 /// The class of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum StatementKind {
     Begin,
     Commit,
     Rollback,
@@ -82,9 +82,9 @@ pub enum Said {
         value: Option<Vec<u8>>,
     },
     /// One statement that changes several settings.
-    Sets(Vec<Said>),
+    Sets(Vec<StatementKind>),
     /// `SELECT set_config(…)`. The server's row has the values.
-    SetConfig(Calls),
+    SetConfig(SetConfigCalls),
     /// `set_config(…, true)` with a name or value that the proxy does not read.
     SetLocalUnseen,
     /// Changes a mode of the current transaction only.
@@ -103,11 +103,11 @@ pub enum Said {
     /// May end a pin. Only the server knows whether this was the last object of its kind.
     MayUnpin(Pin),
     /// Invalidates other sessions.
-    Touches(Touch),
+    Touches(Invalidation),
     Other,
 }
 
-impl Said {
+impl StatementKind {
     /// The parts of a `Sets`, or else the statement itself.
     pub fn parts(&self) -> &[Self] {
         match self {
@@ -120,7 +120,7 @@ impl Said {
 /// A statement and what it can do to the database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Statement {
-    pub said: Said,
+    pub said: StatementKind,
     pub effect: Effect,
     /// `AND CHAIN`: it ends a transaction and begins the next.
     pub chains: bool,
@@ -129,13 +129,13 @@ pub struct Statement {
 impl Statement {
     /// Whether it may write, or sets a mode of its transaction.
     pub fn is_write_or_mode(&self) -> bool {
-        self.effect == Effect::MayWrite || self.said == Said::SetTransaction
+        self.effect == Effect::MayWrite || self.said == StatementKind::SetTransaction
     }
 }
 
 /// Classified SQL.
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
-pub struct Read {
+pub struct ParsedSql {
     pub statements: Vec<Statement>,
     /// The functions that it calls, except for the harmless built-in ones.
     pub calls: Vec<Rc<[u8]>>,
@@ -152,33 +152,38 @@ pub struct Read {
 }
 
 /// Classifies each statement of the SQL, in order. Empty SQL has none.
-pub fn read(sql: &[u8], standard_strings: bool) -> Result<Vec<Statement>, Unreadable> {
-    Ok(read_all(sql, standard_strings)?.statements)
+pub fn classify_statements(sql: &[u8], standard_strings: bool) -> Result<Vec<Statement>, LexError> {
+    Ok(classify_sql(sql, standard_strings)?.statements)
 }
 
-/// Like `read`, with what is known about the SQL as a whole.
-pub fn read_all(sql: &[u8], standard_strings: bool) -> Result<Read, Unreadable> {
-    let all = tokens(sql, standard_strings)?;
+/// Like `classify_statements`, with what is known about the SQL as a whole.
+pub fn classify_sql(sql: &[u8], standard_strings: bool) -> Result<ParsedSql, LexError> {
+    let all = tokenize(sql, standard_strings)?;
     let (mut statements, mut calls, mut is_data) = (Vec::new(), Vec::new(), false);
     let (mut writes_at_once, mut locks) = (None, false);
     if has_sql_body(&all) {
         // The lexer can't tell where the body ends, so the statements can't be separated.
         statements.push(Statement {
-            said: Said::Pins(Pin::Unreadable),
+            said: StatementKind::Pins(Pin::Unreadable),
             effect: Effect::MayWrite,
             chains: false,
         });
     } else {
-        for words in pieces(&all) {
-            let one = read_one(words);
+        for words in split_statements(&all) {
+            let one = classify_statement(words);
             if one.effect == Effect::MayWrite {
                 add_calls(words, &mut calls);
             }
             if one.is_write_or_mode() {
-                writes_at_once.get_or_insert(words[0].is_any(&DATA) || words[0].is_any(&WRITERS));
+                writes_at_once.get_or_insert(
+                    words[0].is_any_keyword(&DATA) || words[0].is_any_keyword(&WRITERS),
+                );
             }
-            let is_plain = matches!(one.said, Said::Other | Said::Notify | Said::SetLocalUnseen);
-            is_data = statements.is_empty() && is_plain && words[0].is_any(&DATA);
+            let is_plain = matches!(
+                one.said,
+                StatementKind::Other | StatementKind::Notify | StatementKind::SetLocalUnseen
+            );
+            is_data = statements.is_empty() && is_plain && words[0].is_any_keyword(&DATA);
             locks |= locks_table(words, &one.said);
             statements.push(one);
         }
@@ -187,8 +192,8 @@ pub fn read_all(sql: &[u8], standard_strings: bool) -> Result<Read, Unreadable> 
     let asks_start = |token: &Token| token.is_name("statement_timestamp");
     let needs_no_id = |name: &Rc<[u8]>| NEED_NO_ID.iter().any(|one| one.as_bytes() == &**name);
     let takes_id = !calls.iter().any(needs_no_id);
-    let allows_query_before = allows_query_before(pieces(&all));
-    Ok(Read {
+    let allows_query_before = allows_query_before(split_statements(&all));
+    Ok(ParsedSql {
         statements,
         calls,
         is_data: is_data && takes_id,
@@ -200,7 +205,7 @@ pub fn read_all(sql: &[u8], standard_strings: bool) -> Result<Read, Unreadable> 
 }
 
 /// Splits tokens into statements.
-pub fn pieces<'w, 'a>(all: &'w [Token<'a>]) -> impl Iterator<Item = &'w [Token<'a>]> {
+pub fn split_statements<'w, 'a>(all: &'w [Token<'a>]) -> impl Iterator<Item = &'w [Token<'a>]> {
     let mut depth = 0usize;
     let pieces = all.split(move |token| {
         match token {
@@ -218,33 +223,39 @@ pub fn pieces<'w, 'a>(all: &'w [Token<'a>]) -> impl Iterator<Item = &'w [Token<'
 /// Whether the SQL has a `BEGIN ATOMIC a; b; END` body, whose semicolons end no statement.
 fn has_sql_body(all: &[Token]) -> bool {
     all.windows(2)
-        .any(|pair| pair[0].is("begin") && pair[1].is("atomic"))
+        .any(|pair| pair[0].is_keyword("begin") && pair[1].is_keyword("atomic"))
 }
 
 /// Classifies one statement, which has at least one token.
-pub fn read_one(words: &[Token]) -> Statement {
+pub fn classify_statement(words: &[Token]) -> Statement {
     // Skip the leading parentheses of `(SELECT …) UNION (SELECT …)`.
     let opened = |token: &&Token| **token == Token::Sign(b'(');
     let words = match &words[words.iter().take_while(opened).count()..] {
-        inside @ [first, ..] if first.is_any(&["select", "values", "table", "with"]) => inside,
+        inside @ [first, ..] if first.is_any_keyword(&["select", "values", "table", "with"]) => {
+            inside
+        }
         _ => words,
     };
-    let said = said(words);
+    let said = classify_kind(words);
     let effect = match &said {
         // Drivers send these to reset a session. They change no data.
-        Said::Unpins(Pin::AdvisoryLock | Pin::HeldCursor) => Effect::ReadOnly,
-        Said::Other | Said::Notify | Said::Unpins(_) | Said::SetLocalUnseen => effect(words),
-        Said::Pins(_)
-        | Said::MayUnpin(_)
-        | Said::Touches(_)
-        | Said::Commit
-        | Said::PrepareTransaction => Effect::MayWrite,
-        Said::SetConfig(_) => effect_of_setting(words),
+        StatementKind::Unpins(Pin::AdvisoryLock | Pin::HeldCursor) => Effect::ReadOnly,
+        StatementKind::Other
+        | StatementKind::Notify
+        | StatementKind::Unpins(_)
+        | StatementKind::SetLocalUnseen => classify_effect(words),
+        StatementKind::Pins(_)
+        | StatementKind::MayUnpin(_)
+        | StatementKind::Touches(_)
+        | StatementKind::Commit
+        | StatementKind::PrepareTransaction => Effect::MayWrite,
+        StatementKind::SetConfig(_) => effect_of_set_config(words),
         // If the BEGIN fails, pipelined statements after it run outside a transaction.
-        Said::Begin if !begins_for_sure(words) => Effect::MayWrite,
+        StatementKind::Begin if !is_valid_begin(words) => Effect::MayWrite,
         _ => Effect::ReadOnly,
     };
-    let chains = matches!(said, Said::Commit | Said::Rollback) && chains(words);
+    let chains =
+        matches!(said, StatementKind::Commit | StatementKind::Rollback) && has_and_chain(words);
     Statement {
         said,
         effect,
@@ -253,96 +264,109 @@ pub fn read_one(words: &[Token]) -> Statement {
 }
 
 /// Whether the statement ends in `AND CHAIN`, as opposed to `AND NO CHAIN`.
-fn chains(words: &[Token]) -> bool {
-    matches!(words, [.., before, last] if last.is("chain") && !before.is("no"))
+fn has_and_chain(words: &[Token]) -> bool {
+    matches!(words, [.., before, last] if last.is_keyword("chain") && !before.is_keyword("no"))
 }
 
 /// Whether this BEGIN has valid syntax, so that the server will accept it.
-fn begins_for_sure(words: &[Token]) -> bool {
+fn is_valid_begin(words: &[Token]) -> bool {
     let rest = match words {
-        [start, transaction, rest @ ..] if start.is("start") && transaction.is("transaction") => {
-            rest
-        }
-        [begin, noise, rest @ ..]
-            if begin.is("begin") && noise.is_any(&["work", "transaction"]) =>
+        [start, transaction, rest @ ..]
+            if start.is_keyword("start") && transaction.is_keyword("transaction") =>
         {
             rest
         }
-        [begin, rest @ ..] if begin.is("begin") => rest,
+        [begin, noise, rest @ ..]
+            if begin.is_keyword("begin") && noise.is_any_keyword(&["work", "transaction"]) =>
+        {
+            rest
+        }
+        [begin, rest @ ..] if begin.is_keyword("begin") => rest,
         _ => return false,
     };
-    modes(rest).is_some()
+    parse_modes(rest).is_some()
 }
 
-/// The length of the longest first word that `said` knows: `deallocate`.
+/// The length of the longest first word that `classify_kind` knows: `deallocate`.
 const LONGEST_FIRST: usize = 10;
 
-fn said(words: &[Token]) -> Said {
+fn classify_kind(words: &[Token]) -> StatementKind {
     let (first, rest) = (&words[0], &words[1..]);
     let Token::Word(word) = first else {
-        return Said::Other;
+        return StatementKind::Other;
     };
     let mut small = [0; LONGEST_FIRST];
     let Some(small) = small.get_mut(..word.len()) else {
-        return binding(words);
+        return find_session_state(words);
     };
     small.copy_from_slice(word);
     small.make_ascii_lowercase();
     match &*small {
-        b"begin" | b"start" => Said::Begin,
-        b"commit" | b"end" if has(rest, "prepared") => Said::Other,
-        b"commit" | b"end" => Said::Commit,
-        b"rollback" | b"abort" => rollback(rest),
-        b"savepoint" => last_name(rest).map_or(Said::Other, Said::Savepoint),
-        b"release" => last_name(rest).map_or(Said::Other, Said::Release),
-        b"prepare" if has(&rest[..rest.len().min(1)], "transaction") => Said::PrepareTransaction,
-        b"prepare" => match binding(words) {
+        b"begin" | b"start" => StatementKind::Begin,
+        b"commit" | b"end" if has_keyword(rest, "prepared") => StatementKind::Other,
+        b"commit" | b"end" => StatementKind::Commit,
+        b"rollback" | b"abort" => classify_rollback(rest),
+        b"savepoint" => {
+            last_identifier(rest).map_or(StatementKind::Other, StatementKind::Savepoint)
+        }
+        b"release" => last_identifier(rest).map_or(StatementKind::Other, StatementKind::Release),
+        b"prepare" if has_keyword(&rest[..rest.len().min(1)], "transaction") => {
+            StatementKind::PrepareTransaction
+        }
+        b"prepare" => match find_session_state(words) {
             // Running it leaves state that outlives the statement, and EXECUTE does not show that.
-            Said::Pins(_) => Said::Pins(Pin::Unreadable),
-            _ => Said::Pins(Pin::SqlPrepare),
+            StatementKind::Pins(_) => StatementKind::Pins(Pin::Unreadable),
+            _ => StatementKind::Pins(Pin::SqlPrepare),
         },
-        b"set" => set(rest),
-        b"reset" => reset(rest),
-        b"discard" => discard(rest),
-        b"deallocate" => deallocate(rest),
-        b"listen" => named(rest).map_or(Said::Pins(Pin::Listen), Said::Listen),
-        b"unlisten" => given_up(rest).map_or(Said::Other, Said::Unlisten),
-        b"notify" => Said::Notify,
-        b"close" if rest.len() == 1 && rest[0].is("all") => Said::Unpins(Pin::HeldCursor),
-        b"close" => Said::MayUnpin(Pin::HeldCursor),
-        b"alter" | b"create" | b"drop" => match (binding(words), touch(words)) {
-            (_, Some(touch)) if first.is("drop") && touch == Touch::Plans => {
-                Said::MayUnpin(Pin::Temporary)
+        b"set" => parse_set(rest),
+        b"reset" => parse_reset(rest),
+        b"discard" => classify_discard(rest),
+        b"deallocate" => classify_deallocate(rest),
+        b"listen" => {
+            parse_listen(rest).map_or(StatementKind::Pins(Pin::Listen), StatementKind::Listen)
+        }
+        b"unlisten" => parse_unlisten(rest).map_or(StatementKind::Other, StatementKind::Unlisten),
+        b"notify" => StatementKind::Notify,
+        b"close" if rest.len() == 1 && rest[0].is_keyword("all") => {
+            StatementKind::Unpins(Pin::HeldCursor)
+        }
+        b"close" => StatementKind::MayUnpin(Pin::HeldCursor),
+        b"alter" | b"create" | b"drop" => {
+            match (find_session_state(words), find_invalidation(words)) {
+                (_, Some(touch)) if first.is_keyword("drop") && touch == Invalidation::Plans => {
+                    StatementKind::MayUnpin(Pin::Temporary)
+                }
+                (StatementKind::Other, Some(touch)) => StatementKind::Touches(touch),
+                (said, _) => said,
             }
-            (Said::Other, Some(touch)) => Said::Touches(touch),
-            (said, _) => said,
-        },
-        b"do" => block(rest).map_or(Said::Other, Said::Pins),
-        b"load" => Said::Pins(Pin::Library),
-        b"select" => selects(rest).unwrap_or_else(|| binding(words)),
-        _ => binding(words),
+        }
+        b"do" => pin_for_do_block(rest).map_or(StatementKind::Other, StatementKind::Pins),
+        b"load" => StatementKind::Pins(Pin::Library),
+        b"select" => classify_select(rest).unwrap_or_else(|| find_session_state(words)),
+        _ => find_session_state(words),
     }
 }
 
 /// Classifies a SELECT that calls `set_config`, if the proxy follows its values.
-fn selects(columns: &[Token]) -> Option<Said> {
+fn classify_select(columns: &[Token]) -> Option<StatementKind> {
     let sets = columns.iter().any(|token| token.is_name("set_config"));
     if !sets {
         return None;
     }
-    let calls = Calls::read(columns)?;
-    // Many applications set a tenant in each transaction. Reading those values would only cost time.
-    let is_unseen = calls.has_parameters() && sets_until_the_end(columns);
-    (!is_unseen).then(|| calls.into_said())
+    let calls = SetConfigCalls::parse(columns)?;
+    // Many applications set a tenant in each transaction. Reading those values would only cost
+    // time.
+    let is_unseen = calls.has_parameters() && sets_only_locally(columns);
+    (!is_unseen).then(|| calls.into_kind())
 }
 
-fn rollback(rest: &[Token]) -> Said {
-    if has(rest, "prepared") {
-        Said::Other
-    } else if has(rest, "to") {
-        last_name(rest).map_or(Said::Other, Said::RollbackTo)
+fn classify_rollback(rest: &[Token]) -> StatementKind {
+    if has_keyword(rest, "prepared") {
+        StatementKind::Other
+    } else if has_keyword(rest, "to") {
+        last_identifier(rest).map_or(StatementKind::Other, StatementKind::RollbackTo)
     } else {
-        Said::Rollback
+        StatementKind::Rollback
     }
 }
 
@@ -350,29 +374,29 @@ fn rollback(rest: &[Token]) -> Said {
 const LONGEST_VALUE: usize = 64 << 10;
 
 /// Classifies a change of one setting. A few settings belong to the transaction, or pin.
-fn set_to(name: Vec<u8>, value: Option<Vec<u8>>) -> Said {
+fn classify_setting(name: Vec<u8>, value: Option<Vec<u8>>) -> StatementKind {
     match name.as_slice() {
         b"transaction_isolation" | b"transaction_read_only" | b"transaction_deferrable" => {
-            Said::SetTransaction
+            StatementKind::SetTransaction
         }
         // The seed can be neither read nor reset.
-        b"seed" => Said::Pins(Pin::Setting),
+        b"seed" => StatementKind::Pins(Pin::Setting),
         // The next client's RESET would miss it: the server truncates or converts such a name.
         _ if !name.is_ascii() || name.split(|byte| *byte == b'.').any(may_be_truncated) => {
-            Said::Pins(Pin::Setting)
+            StatementKind::Pins(Pin::Setting)
         }
         // Every later CREATE TABLE makes a temporary table, without saying TEMP.
-        b"search_path" if value.as_deref().is_some_and(begins_with_temporary) => {
-            Said::Pins(Pin::Setting)
+        b"search_path" if value.as_deref().is_some_and(begins_with_pg_temp) => {
+            StatementKind::Pins(Pin::Setting)
         }
         // The proxy would have to keep this value in memory for the client's lifetime.
         _ if value
             .as_ref()
             .is_some_and(|value| value.len() > LONGEST_VALUE) =>
         {
-            Said::Pins(Pin::Setting)
+            StatementKind::Pins(Pin::Setting)
         }
-        _ => Said::Set { name, value },
+        _ => StatementKind::Set { name, value },
     }
 }
 
@@ -384,7 +408,7 @@ fn may_be_truncated(name: &[u8]) -> bool {
 }
 
 /// Whether a search path begins with `pg_temp`.
-fn begins_with_temporary(path: &[u8]) -> bool {
+fn begins_with_pg_temp(path: &[u8]) -> bool {
     let name = path.trim_ascii_start();
     let name = name.strip_prefix(b"\"").unwrap_or(name);
     name.get(..7)
@@ -392,74 +416,74 @@ fn begins_with_temporary(path: &[u8]) -> bool {
 }
 
 /// Turns a SET into a SET LOCAL.
-fn until_the_end(said: Said) -> Said {
+fn make_local(said: StatementKind) -> StatementKind {
     match said {
-        Said::Set { name, value } => Said::SetLocal { name, value },
+        StatementKind::Set { name, value } => StatementKind::SetLocal { name, value },
         said => said,
     }
 }
 
 /// Searches the whole statement for anything that creates or removes session state.
-fn binding(words: &[Token]) -> Said {
-    if makes_temporary(words) {
-        return Said::Pins(Pin::Temporary);
+fn find_session_state(words: &[Token]) -> StatementKind {
+    if creates_temp_object(words) {
+        return StatementKind::Pins(Pin::Temporary);
     }
-    if words[0].is("declare")
+    if words[0].is_keyword("declare")
         && words
             .windows(2)
-            .any(|two| two[0].is("with") && two[1].is("hold"))
+            .any(|two| two[0].is_keyword("with") && two[1].is_keyword("hold"))
     {
-        return Said::Pins(Pin::HeldCursor);
+        return StatementKind::Pins(Pin::HeldCursor);
     }
     if words.iter().any(is_session_lock) {
-        return Said::Pins(Pin::AdvisoryLock);
+        return StatementKind::Pins(Pin::AdvisoryLock);
     }
-    if words.iter().any(keeps_something) {
-        return Said::Pins(Pin::Function);
+    if words.iter().any(keeps_session_state) {
+        return StatementKind::Pins(Pin::Function);
     }
-    if words.iter().any(is_settings) && has(words, "update") {
-        return Said::Pins(Pin::Setting);
+    if words.iter().any(is_pg_settings) && has_keyword(words, "update") {
+        return StatementKind::Pins(Pin::Setting);
     }
     let notifies = words.iter().any(|token| token.is_name("pg_notify"));
     let sets = |token: &Token| token.is_name("set_config") || token.is_name("setseed");
     if words.iter().any(sets) {
         // A statement has only one class, and a notification must not be missed.
-        return if !notifies && sets_until_the_end(words) {
-            Said::SetLocalUnseen
+        return if !notifies && sets_only_locally(words) {
+            StatementKind::SetLocalUnseen
         } else {
-            Said::Pins(Pin::Setting)
+            StatementKind::Pins(Pin::Setting)
         };
     }
-    let unlocks = |token: &Token| token.is("pg_advisory_unlock_all");
-    if words[0].is("select") && words.len() == 4 && unlocks(&words[1]) {
-        return Said::Unpins(Pin::AdvisoryLock);
+    let unlocks = |token: &Token| token.is_keyword("pg_advisory_unlock_all");
+    if words[0].is_keyword("select") && words.len() == 4 && unlocks(&words[1]) {
+        return StatementKind::Unpins(Pin::AdvisoryLock);
     }
     if notifies {
-        return Said::Notify;
+        return StatementKind::Notify;
     }
-    let may_unlock = |token: &Token| token.name_begins("pg_advisory_unlock");
+    let may_unlock = |token: &Token| token.has_name_prefix("pg_advisory_unlock");
     if words.iter().any(may_unlock) {
-        return Said::MayUnpin(Pin::AdvisoryLock);
+        return StatementKind::MayUnpin(Pin::AdvisoryLock);
     }
-    Said::Other
+    StatementKind::Other
 }
 
 /// Whether the statement has `CREATE … TEMP`, `INTO TEMP` or `pg_temp.`. A column named `temp` does
 /// not count.
-fn makes_temporary(words: &[Token]) -> bool {
+fn creates_temp_object(words: &[Token]) -> bool {
     const SCOPE: [&str; 4] = ["or", "replace", "local", "global"];
     let is_temporary = |rest: &[Token]| {
-        let kind = rest.iter().find(|token| !token.is_any(&SCOPE));
-        kind.is_some_and(|kind| kind.is_any(&["temp", "temporary"]))
+        let kind = rest.iter().find(|token| !token.is_any_keyword(&SCOPE));
+        kind.is_some_and(|kind| kind.is_any_keyword(&["temp", "temporary"]))
     };
     // EXPLAIN ANALYZE runs the CREATE.
-    let create = if words[0].is("explain") {
-        words.iter().position(|token| token.is("create"))
+    let create = if words[0].is_keyword("explain") {
+        words.iter().position(|token| token.is_keyword("create"))
     } else {
-        words[0].is("create").then_some(0)
+        words[0].is_keyword("create").then_some(0)
     };
-    let into = words.iter().position(|token| token.is("into"));
-    let selects_into = !words[0].is("insert") && !words[0].is("merge");
+    let into = words.iter().position(|token| token.is_keyword("into"));
+    let selects_into = !words[0].is_keyword("insert") && !words[0].is_keyword("merge");
     create.is_some_and(|at| is_temporary(&words[at + 1..]))
         || (selects_into && into.is_some_and(|at| is_temporary(&words[at + 1..])))
         || words
@@ -469,47 +493,48 @@ fn makes_temporary(words: &[Token]) -> bool {
 
 /// The pin that a DO block needs, judging by the words of its body. Dynamic SQL counts as
 /// unreadable.
-fn block(rest: &[Token]) -> Option<Pin> {
-    let is_language = |at: usize| at > 0 && rest[at - 1].is("language");
+fn pin_for_do_block(rest: &[Token]) -> Option<Pin> {
+    let is_language = |at: usize| at > 0 && rest[at - 1].is_keyword("language");
     let body = rest.iter().enumerate().find_map(|(at, token)| match token {
         Token::Text(body) if !is_language(at) => Some(body),
         _ => None,
     });
-    let Some(Ok(words)) = body.map(|body| tokens(body, true)) else {
+    let Some(Ok(words)) = body.map(|body| tokenize(body, true)) else {
         return Some(Pin::Unreadable);
     };
     (0..words.len()).find_map(|at| {
         let word = &words[at];
         let begins = at.checked_sub(1).is_none_or(|before| {
             let before = &words[before];
-            *before == Token::Sign(b';') || before.is_any(&["begin", "then", "else", "loop"])
+            *before == Token::Sign(b';')
+                || before.is_any_keyword(&["begin", "then", "else", "loop"])
         });
-        if word.is_any(&["temp", "temporary"]) || word.is_name("pg_temp") {
+        if word.is_any_keyword(&["temp", "temporary"]) || word.is_name("pg_temp") {
             Some(Pin::Temporary)
         } else if is_session_lock(word) {
             Some(Pin::AdvisoryLock)
         } else if word.is_name("set_config")
-            || is_settings(word)
-            || (begins && word.is_any(&["set", "reset"]))
+            || is_pg_settings(word)
+            || (begins && word.is_any_keyword(&["set", "reset"]))
         {
             Some(Pin::Setting)
-        } else if begins && word.is("listen") {
+        } else if begins && word.is_keyword("listen") {
             Some(Pin::Listen)
-        } else if begins && word.is("load") {
+        } else if begins && word.is_keyword("load") {
             Some(Pin::Library)
         } else {
-            word.is("execute").then_some(Pin::Unreadable)
+            word.is_keyword("execute").then_some(Pin::Unreadable)
         }
     })
 }
 
 /// Whether this names `pg_settings`. An UPDATE of that view changes a setting.
-fn is_settings(token: &Token) -> bool {
+fn is_pg_settings(token: &Token) -> bool {
     token.is_name("pg_settings")
 }
 
 fn is_session_lock(token: &Token) -> bool {
-    token.name_begins("pg_advisory_lock") || token.name_begins("pg_try_advisory_lock")
+    token.has_name_prefix("pg_advisory_lock") || token.has_name_prefix("pg_try_advisory_lock")
 }
 
 /// Functions that keep state in the session until it is ended explicitly: a connection, a backup, a
@@ -524,47 +549,49 @@ const KEEPERS: [&str; 7] = [
     "pg_create_physical_replication_slot",
 ];
 
-fn keeps_something(token: &Token) -> bool {
-    let may = token.name_begins("dblink_c") || token.name_begins("pg_");
+fn keeps_session_state(token: &Token) -> bool {
+    let may = token.has_name_prefix("dblink_c") || token.has_name_prefix("pg_");
     may && KEEPERS.iter().any(|name| token.is_name(name))
 }
 
 /// Whether this token in a SELECT list may change the session or send a notification.
-fn leaves_something(token: &Token) -> bool {
+fn may_change_session(token: &Token) -> bool {
     const NAMES: [&str; 4] = ["set_config", "setseed", "pg_notify", "pg_settings"];
     is_session_lock(token)
-        || token.name_begins("pg_advisory_unlock")
-        || keeps_something(token)
+        || token.has_name_prefix("pg_advisory_unlock")
+        || keeps_session_state(token)
         || token.is_name("pg_temp")
         || NAMES.iter().any(|name| token.is_name(name))
 }
 
-fn discard(rest: &[Token]) -> Said {
+fn classify_discard(rest: &[Token]) -> StatementKind {
     match rest {
-        [what] if what.is("all") => Said::DiscardAll,
-        [what] if what.is_any(&["temp", "temporary"]) => Said::Unpins(Pin::Temporary),
-        _ => Said::Other,
+        [what] if what.is_keyword("all") => StatementKind::DiscardAll,
+        [what] if what.is_any_keyword(&["temp", "temporary"]) => {
+            StatementKind::Unpins(Pin::Temporary)
+        }
+        _ => StatementKind::Other,
     }
 }
 
-fn deallocate(rest: &[Token]) -> Said {
+fn classify_deallocate(rest: &[Token]) -> StatementKind {
     let rest = match rest {
-        [first, rest @ ..] if first.is("prepare") && !rest.is_empty() => rest,
+        [first, rest @ ..] if first.is_keyword("prepare") && !rest.is_empty() => rest,
         rest => rest,
     };
     match rest {
-        [all] if all.is("all") => Said::Deallocate(None),
-        [name] => name
-            .name()
-            .map_or(Said::Other, |name| Said::Deallocate(Some(name))),
-        _ => Said::Other,
+        [all] if all.is_keyword("all") => StatementKind::Deallocate(None),
+        [name] => name.name().map_or(StatementKind::Other, |name| {
+            StatementKind::Deallocate(Some(name))
+        }),
+        _ => StatementKind::Other,
     }
 }
 
-fn has(words: &[Token], word: &str) -> bool {
-    words.iter().any(|token| token.is(word))
+fn has_keyword(words: &[Token], word: &str) -> bool {
+    words.iter().any(|token| token.is_keyword(word))
 }
 
-fn last_name(words: &[Token]) -> Option<Vec<u8>> {
+fn last_identifier(words: &[Token]) -> Option<Vec<u8>> {
     words.last().and_then(Token::name)
 }

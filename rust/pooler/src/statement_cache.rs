@@ -17,11 +17,11 @@ use std::rc::Rc;
 
 use foldhash::fast::RandomState;
 
-use crate::aborted_transaction::{exit_by, Exit};
-use crate::lexer::{is_in_word, Unreadable};
-use crate::notices::{request_may_deafen, with_warnings};
-use crate::sequences::names_value;
-use crate::statement::{read_all, Said, Statement};
+use crate::aborted_transaction::{find_exit_command, ExitCommand};
+use crate::keep_warnings::{request_may_mute, rewrite_to_keep_warnings};
+use crate::lexer::{is_word_byte, LexError};
+use crate::sequences::mentions_lastval_or_currval;
+use crate::statement::{classify_sql, Statement, StatementKind};
 use crate::transaction::Effect;
 
 /// The number of entries in one generation.
@@ -32,30 +32,31 @@ const LONGEST: usize = 2 << 10;
 /// Classified SQL. For a Parse it has only the first statement, because the server accepts no more.
 #[derive(Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
-pub struct Text {
+pub struct ClassifiedSql {
     pub statements: Vec<Statement>,
     /// How it ends a failed transaction, if it is a prepared COMMIT or ROLLBACK.
-    pub exit: Option<Exit>,
-    /// It turns the server's warnings off (see `notices`).
-    pub deafens: bool,
+    pub exit: Option<ExitCommand>,
+    /// It turns the server's warnings off (see `keep_warnings`).
+    pub mutes: bool,
     /// It may call `lastval()` or `currval()` (see `sequences`).
     pub asks_value: bool,
     /// The functions that it calls and that may be a user's (see `routines`).
     pub calls: Vec<Rc<[u8]>>,
     /// It is one statement that can run in a group after a token (see `replay::commit`).
     pub is_data: bool,
-    /// It writes, and a check may go before it inside a transaction (see `replay::origin`).
+    /// It writes, and a check may go before it inside a transaction (see
+    /// `replay::replication_origin`).
     pub writes_at_once: bool,
     /// It needs a mark, and a mark may go before it (see `statement::table_locks`).
     pub locks_table: bool,
     pub allows_query_before: bool,
     /// It may turn the server's warnings off in a way that the proxy can't prevent.
-    pub may_deafen: bool,
+    pub may_mute: bool,
 }
 
-impl Text {
+impl ClassifiedSql {
     /// Wraps one statement that has no SQL, or that was classified again with more information.
-    pub fn of_one(said: Said, effect: Effect) -> Self {
+    pub fn from_statement(said: StatementKind, effect: Effect) -> Self {
         Self {
             statements: vec![Statement {
                 said,
@@ -63,14 +64,14 @@ impl Text {
                 chains: false,
             }],
             exit: None,
-            deafens: false,
+            mutes: false,
             asks_value: false,
             calls: Vec::new(),
             is_data: false,
             writes_at_once: false,
             locks_table: false,
             allows_query_before: false,
-            may_deafen: false,
+            may_mute: false,
         }
     }
 
@@ -84,43 +85,43 @@ impl Text {
 /// The two generations of the cache. The hash is fast and randomly seeded, because each query needs
 /// a lookup. Deliberate collisions could fill only one generation.
 #[derive(Default)]
-struct Texts {
-    young: HashMap<Box<[u8]>, Rc<Text>, RandomState>,
-    old: HashMap<Box<[u8]>, Rc<Text>, RandomState>,
+struct SqlCache {
+    young: HashMap<Box<[u8]>, Rc<ClassifiedSql>, RandomState>,
+    old: HashMap<Box<[u8]>, Rc<ClassifiedSql>, RandomState>,
 }
 
 thread_local! {
     /// One cache for each shard's thread. The result does not depend on which client sent the SQL.
-    static PREPARED: RefCell<Texts> = RefCell::default();
-    static QUERIED: RefCell<Shapes> = RefCell::default();
+    static PREPARED: RefCell<SqlCache> = RefCell::default();
+    static QUERIED: RefCell<QueryShapeCache> = RefCell::default();
 }
 
-/// Classifies the SQL of a Parse. `standard_strings` is as for `statement::read`.
-pub fn prepared(sql: &[u8], standard_strings: bool) -> Result<Rc<Text>, Unreadable> {
+/// Classifies the SQL of a Parse. `standard_strings` is as for `statement::classify_statements`.
+pub fn classify_parse(sql: &[u8], standard_strings: bool) -> Result<Rc<ClassifiedSql>, LexError> {
     if !standard_strings || sql.len() > LONGEST {
-        return read_prepared(sql, standard_strings).map(Rc::new);
+        return classify_parse_uncached(sql, standard_strings).map(Rc::new);
     }
     PREPARED.with_borrow_mut(|known| {
         if let Some(found) = known.find(sql) {
             return Ok(found);
         }
-        let text = Rc::new(read_prepared(sql, true)?);
-        known.keep(sql, &text);
+        let text = Rc::new(classify_parse_uncached(sql, true)?);
+        known.insert_copy(sql, &text);
         Ok(text)
     })
 }
 
 /// Classifies the SQL of a simple query.
-pub fn queried(sql: &[u8], standard_strings: bool) -> Result<Rc<Text>, Unreadable> {
+pub fn classify_query(sql: &[u8], standard_strings: bool) -> Result<Rc<ClassifiedSql>, LexError> {
     QUERIED.with_borrow_mut(|shapes| shapes.find(sql, standard_strings))
 }
 
-fn read_prepared(sql: &[u8], standard_strings: bool) -> Result<Text, Unreadable> {
-    let read = read_all(sql, standard_strings)?;
+fn classify_parse_uncached(sql: &[u8], standard_strings: bool) -> Result<ClassifiedSql, LexError> {
+    let read = classify_sql(sql, standard_strings)?;
     let mut statements = read.statements;
-    let exit = exit_by(&statements);
+    let exit = find_exit_command(&statements);
     statements.truncate(1);
-    Ok(Text {
+    Ok(ClassifiedSql {
         statements,
         exit,
         calls: read.calls,
@@ -128,43 +129,43 @@ fn read_prepared(sql: &[u8], standard_strings: bool) -> Result<Text, Unreadable>
         writes_at_once: read.writes_at_once,
         locks_table: read.locks_table,
         allows_query_before: read.allows_query_before,
-        may_deafen: request_may_deafen(sql, standard_strings),
-        deafens: with_warnings(sql, standard_strings).is_some(),
-        asks_value: names_value(sql),
+        may_mute: request_may_mute(sql, standard_strings),
+        mutes: rewrite_to_keep_warnings(sql, standard_strings).is_some(),
+        asks_value: mentions_lastval_or_currval(sql),
     })
 }
 
-fn read_queried(sql: &[u8], standard_strings: bool) -> Result<Text, Unreadable> {
-    let read = read_all(sql, standard_strings)?;
-    Ok(Text {
+fn classify_query_uncached(sql: &[u8], standard_strings: bool) -> Result<ClassifiedSql, LexError> {
+    let read = classify_sql(sql, standard_strings)?;
+    Ok(ClassifiedSql {
         statements: read.statements,
         calls: read.calls,
         is_data: read.is_data && !read.needs_own_start,
         writes_at_once: read.writes_at_once,
         locks_table: read.locks_table,
         allows_query_before: read.allows_query_before,
-        may_deafen: request_may_deafen(sql, standard_strings),
+        may_mute: request_may_mute(sql, standard_strings),
         exit: None,
-        deafens: with_warnings(sql, standard_strings).is_some(),
-        asks_value: names_value(sql),
+        mutes: rewrite_to_keep_warnings(sql, standard_strings).is_some(),
+        asks_value: mentions_lastval_or_currval(sql),
     })
 }
 
-impl Texts {
-    fn find(&mut self, key: &[u8]) -> Option<Rc<Text>> {
+impl SqlCache {
+    fn find(&mut self, key: &[u8]) -> Option<Rc<ClassifiedSql>> {
         if let Some(found) = self.young.get(key) {
             return Some(Rc::clone(found));
         }
         let (key, text) = self.old.remove_entry(key)?;
-        self.put(key, Rc::clone(&text));
+        self.insert(key, Rc::clone(&text));
         Some(text)
     }
 
-    fn keep(&mut self, key: &[u8], text: &Rc<Text>) {
-        self.put(key.into(), Rc::clone(text));
+    fn insert_copy(&mut self, key: &[u8], text: &Rc<ClassifiedSql>) {
+        self.insert(key.into(), Rc::clone(text));
     }
 
-    fn put(&mut self, key: Box<[u8]>, text: Rc<Text>) {
+    fn insert(&mut self, key: Box<[u8]>, text: Rc<ClassifiedSql>) {
         if self.young.len() >= GENERATION {
             self.old = std::mem::take(&mut self.young);
         }
@@ -173,29 +174,29 @@ impl Texts {
 }
 
 #[derive(Default)]
-struct Shapes {
+struct QueryShapeCache {
     /// A reused buffer for the current query's shape.
     shape: Vec<u8>,
-    known: Texts,
+    known: SqlCache,
 }
 
-impl Shapes {
-    fn find(&mut self, sql: &[u8], standard_strings: bool) -> Result<Rc<Text>, Unreadable> {
-        if sql.len() > LONGEST || !shape_of(sql, &mut self.shape) {
-            return read_queried(sql, standard_strings).map(Rc::new);
+impl QueryShapeCache {
+    fn find(&mut self, sql: &[u8], standard_strings: bool) -> Result<Rc<ClassifiedSql>, LexError> {
+        if sql.len() > LONGEST || !write_query_shape(sql, &mut self.shape) {
+            return classify_query_uncached(sql, standard_strings).map(Rc::new);
         }
         if let Some(found) = self.known.find(&self.shape) {
             return Ok(found);
         }
-        let text = Rc::new(read_queried(sql, standard_strings)?);
+        let text = Rc::new(classify_query_uncached(sql, standard_strings)?);
         let has_value = |statement: &Statement| {
             matches!(
                 statement.said,
-                Said::Set { .. } | Said::SetLocal { .. } | Said::Sets(_)
+                StatementKind::Set { .. } | StatementKind::SetLocal { .. } | StatementKind::Sets(_)
             )
         };
         if !text.statements.iter().any(has_value) {
-            self.known.keep(&self.shape, &text);
+            self.known.insert_copy(&self.shape, &text);
         }
         Ok(text)
     }
@@ -206,14 +207,14 @@ impl Shapes {
 ///
 /// Any other query has only words, signs, numbers and comments. Digits that touch neither a word
 /// nor a point are an integer, or are in a comment.
-fn shape_of(sql: &[u8], shape: &mut Vec<u8>) -> bool {
+fn write_query_shape(sql: &[u8], shape: &mut Vec<u8>) -> bool {
     shape.clear();
     if memchr::memchr3(b'\'', b'"', b'$', sql).is_some() {
         return false;
     }
-    let touches = |byte: &u8| is_in_word(*byte) || *byte == b'.';
+    let touches = |byte: &u8| is_word_byte(*byte) || *byte == b'.';
     let (mut from, mut at) = (0, 0);
-    while let Some(first) = first_digit(sql, at) {
+    while let Some(first) = find_first_digit(sql, at) {
         let digits = sql[first..].iter().take_while(|byte| byte.is_ascii_digit());
         at = first + digits.count();
         let before = first.checked_sub(1).and_then(|before| sql.get(before));
@@ -229,7 +230,7 @@ fn shape_of(sql: &[u8], shape: &mut Vec<u8>) -> bool {
 
 /// Finds the first digit from `at` on. Most bytes are not digits, so it tests chunks that the
 /// processor can compare at once.
-fn first_digit(sql: &[u8], mut at: usize) -> Option<usize> {
+fn find_first_digit(sql: &[u8], mut at: usize) -> Option<usize> {
     const STRETCH: usize = 16;
     let has_digit = |bytes: &[u8; STRETCH]| {
         let digits = bytes.map(|byte| byte.is_ascii_digit());
@@ -248,44 +249,47 @@ fn first_digit(sql: &[u8], mut at: usize) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::statement::read;
+    use crate::statement::classify_statements;
     use proptest::prelude::*;
 
     #[test]
     fn a_text_is_read_once_and_means_what_it_means_when_it_is_read_alone() {
         let sql = b"select set_config('a.b', 'c', false)";
-        let first = prepared(sql, true).unwrap();
-        assert_eq!(first.statements, read(sql, true).unwrap());
-        assert!(Rc::ptr_eq(&first, &prepared(sql, true).unwrap()));
-        assert_eq!(prepared(b"COMMIT", true).unwrap().exit, Some(Exit::Commit));
-        assert_eq!(prepared(b"'a", true), Err(Unreadable));
+        let first = classify_parse(sql, true).unwrap();
+        assert_eq!(first.statements, classify_statements(sql, true).unwrap());
+        assert!(Rc::ptr_eq(&first, &classify_parse(sql, true).unwrap()));
+        assert_eq!(
+            classify_parse(b"COMMIT", true).unwrap().exit,
+            Some(ExitCommand::Commit)
+        );
+        assert_eq!(classify_parse(b"'a", true), Err(LexError));
     }
 
     #[test]
     fn pitfall_03_where_a_backslash_escapes_the_same_text_means_something_else() {
         let sql = br"set a.b to '\'; select 1 --'";
-        assert_ne!(prepared(sql, true), prepared(sql, false));
+        assert_ne!(classify_parse(sql, true), classify_parse(sql, false));
     }
 
     #[test]
     fn no_more_than_two_generations_are_kept_and_what_is_in_use_stays() {
-        let mut texts = Texts::default();
-        let text = Rc::new(read_prepared(b"select 0", true).unwrap());
-        texts.keep(b"used", &text);
+        let mut texts = SqlCache::default();
+        let text = Rc::new(classify_parse_uncached(b"select 0", true).unwrap());
+        texts.insert_copy(b"used", &text);
         for number in 1..=4 * GENERATION {
-            texts.keep(format!("select {number}").as_bytes(), &text);
+            texts.insert_copy(format!("select {number}").as_bytes(), &text);
             assert!(texts.find(b"used").is_some());
             assert!(texts.young.len() <= GENERATION && texts.old.len() <= GENERATION);
         }
         assert!(texts.find(b"select 1").is_none());
         let long = vec![b' '; LONGEST + 1];
-        prepared(&long, true).unwrap();
+        classify_parse(&long, true).unwrap();
         assert!(PREPARED.with_borrow(|known| known.young.is_empty()));
     }
 
     fn shape(sql: &str) -> Option<String> {
         let mut shape = Vec::new();
-        let has_one = shape_of(sql.as_bytes(), &mut shape);
+        let has_one = write_query_shape(sql.as_bytes(), &mut shape);
         has_one.then(|| String::from_utf8(shape).unwrap())
     }
 
@@ -294,7 +298,7 @@ mod tests {
         let one = shape("SELECT a FROM t1 WHERE id = 42 AND x IN (7,8)");
         let expected = "SELECT a FROM t1 WHERE id = 0 AND x IN (0,0)";
         assert_eq!(one.as_deref(), Some(expected));
-        let mut shapes = Shapes::default();
+        let mut shapes = QueryShapeCache::default();
         let first = shapes.find(b"select 1, md5(x)", true).unwrap();
         let again = shapes.find(b"select 22, md5(x)", true).unwrap();
         assert!(Rc::ptr_eq(&first, &again));
@@ -315,11 +319,14 @@ mod tests {
         ] {
             assert_eq!(shape(sql), None);
         }
-        let mut shapes = Shapes::default();
+        let mut shapes = QueryShapeCache::default();
         for value in [10, 20] {
             let sql = format!("select 1; set statement_timeout = {value}");
             let text = shapes.find(sql.as_bytes(), true).unwrap();
-            assert_eq!(text.statements, read(sql.as_bytes(), true).unwrap());
+            assert_eq!(
+                text.statements,
+                classify_statements(sql.as_bytes(), true).unwrap()
+            );
         }
     }
 
@@ -341,12 +348,12 @@ mod tests {
             separator in proptest::sample::select(&["", " "][..]),
             standard: bool,
         ) {
-            let mut shapes = Shapes::default();
+            let mut shapes = QueryShapeCache::default();
             for words in &texts {
                 let sql = words.join(separator);
                 let found = shapes.find(sql.as_bytes(), standard);
                 let found = found.map(|text| text.statements.clone());
-                prop_assert_eq!(found, read(sql.as_bytes(), standard), "{}", sql);
+                prop_assert_eq!(found, classify_statements(sql.as_bytes(), standard), "{}", sql);
             }
         }
     }

@@ -47,7 +47,7 @@ pub struct Topology {
 
 /// What an update has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum TopologyChange {
     /// The update is old, or names a second leader for a known term.
     Ignored,
     /// The lags or the standbys have changed, or the primary is back in the same term.
@@ -60,60 +60,60 @@ pub enum Change {
 
 impl Topology {
     /// Applies an update, unless it is outdated.
-    pub fn accept(&mut self, news: Self) -> Change {
+    pub fn apply_update(&mut self, news: Self) -> TopologyChange {
         let place = |one: &Self| (one.life, one.term, one.revision);
         let (known, told) = (place(self), place(&news));
         if told < known {
-            return Change::Ignored;
+            return TopologyChange::Ignored;
         }
         if told == known && *self != Self::default() {
-            return self.age(news.standbys);
+            return self.update_standbys(news.standbys);
         }
         if (news.life, news.term) > (self.life, self.term) {
             *self = news;
-            return Change::NewTerm;
+            return TopologyChange::NewTerm;
         }
         let another = self
             .primary
             .zip(news.primary)
             .is_some_and(|(old, new)| old != new);
         if another {
-            return Change::Ignored;
+            return TopologyChange::Ignored;
         }
-        let gone = self.writable().is_some() && news.writable().is_none();
+        let gone = self.writable_node().is_some() && news.writable_node().is_none();
         *self = news;
         if gone {
-            Change::PrimaryGone
+            TopologyChange::PrimaryGone
         } else {
-            Change::Updated
+            TopologyChange::Updated
         }
     }
 
     /// Updates the standbys within the same revision.
-    fn age(&mut self, standbys: Vec<Standby>) -> Change {
+    fn update_standbys(&mut self, standbys: Vec<Standby>) -> TopologyChange {
         if standbys == self.standbys {
-            return Change::Ignored;
+            return TopologyChange::Ignored;
         }
         self.standbys = standbys;
-        Change::Updated
+        TopologyChange::Updated
     }
 
     /// The node that accepts writes now.
-    pub fn writable(&self) -> Option<NodeId> {
+    pub fn writable_node(&self) -> Option<NodeId> {
         self.primary.filter(|_| !self.fenced)
     }
 
     /// The node on which a new transaction may write.
-    pub fn serving(&self) -> Option<NodeId> {
-        self.writable().filter(|_| !self.parting)
+    pub fn serving_primary(&self) -> Option<NodeId> {
+        self.writable_node().filter(|_| !self.parting)
     }
 
     /// Marks the primary as unusable until the next update, because it has refused a write (25006).
     /// Returns whether this changed anything.
     ///
     /// `term` is the term of the refused session. A session of an older term proves nothing.
-    pub fn doubt(&mut self, term: u64) -> bool {
-        let doubted = term == self.term && self.writable().is_some();
+    pub fn mark_primary_unusable(&mut self, term: u64) -> bool {
+        let doubted = term == self.term && self.writable_node().is_some();
         self.fenced |= doubted;
         doubted
     }
@@ -139,9 +139,15 @@ mod tests {
     #[test]
     fn old_news_change_nothing() {
         let mut known = news(5, 9, Some(1));
-        assert_eq!(known.accept(news(4, 99, Some(2))), Change::Ignored);
-        assert_eq!(known.accept(news(5, 9, None)), Change::Ignored);
-        assert_eq!(known.writable(), Some(NodeId(1)));
+        assert_eq!(
+            known.apply_update(news(4, 99, Some(2))),
+            TopologyChange::Ignored
+        );
+        assert_eq!(
+            known.apply_update(news(5, 9, None)),
+            TopologyChange::Ignored
+        );
+        assert_eq!(known.writable_node(), Some(NodeId(1)));
     }
 
     #[test]
@@ -156,11 +162,20 @@ mod tests {
             ..news(5, 9, primary)
         };
         let mut known = told(0.0, Some(1));
-        assert_eq!(known.accept(told(60.0, None)), Change::Updated);
+        assert_eq!(
+            known.apply_update(told(60.0, None)),
+            TopologyChange::Updated
+        );
         assert_eq!(known.standbys, [standby(60.0)]);
-        assert_eq!(known.writable(), Some(NodeId(1)));
-        assert_eq!(known.accept(told(60.0, Some(1))), Change::Ignored);
-        assert_eq!(known.accept(news(5, 9, Some(1))), Change::Updated);
+        assert_eq!(known.writable_node(), Some(NodeId(1)));
+        assert_eq!(
+            known.apply_update(told(60.0, Some(1))),
+            TopologyChange::Ignored
+        );
+        assert_eq!(
+            known.apply_update(news(5, 9, Some(1))),
+            TopologyChange::Updated
+        );
         assert!(
             !known.is_standby(NodeId(2)),
             "it has said nothing for too long"
@@ -170,9 +185,15 @@ mod tests {
     #[test]
     fn a_term_has_one_leader() {
         let mut known = news(5, 1, Some(1));
-        assert_eq!(known.accept(news(5, 2, Some(2))), Change::Ignored);
-        assert_eq!(known.accept(news(6, 3, Some(2))), Change::NewTerm);
-        assert_eq!(known.writable(), Some(NodeId(2)));
+        assert_eq!(
+            known.apply_update(news(5, 2, Some(2))),
+            TopologyChange::Ignored
+        );
+        assert_eq!(
+            known.apply_update(news(6, 3, Some(2))),
+            TopologyChange::NewTerm
+        );
+        assert_eq!(known.writable_node(), Some(NodeId(2)));
     }
 
     #[test]
@@ -182,10 +203,13 @@ mod tests {
             fenced: true,
             ..news(5, 2, Some(1))
         };
-        assert_eq!(known.accept(fenced), Change::PrimaryGone);
-        assert_eq!(known.writable(), None);
-        assert_eq!(known.accept(news(5, 3, Some(1))), Change::Updated);
-        assert_eq!(known.writable(), Some(NodeId(1)));
+        assert_eq!(known.apply_update(fenced), TopologyChange::PrimaryGone);
+        assert_eq!(known.writable_node(), None);
+        assert_eq!(
+            known.apply_update(news(5, 3, Some(1))),
+            TopologyChange::Updated
+        );
+        assert_eq!(known.writable_node(), Some(NodeId(1)));
     }
 
     #[test]
@@ -195,34 +219,49 @@ mod tests {
             parting: true,
             ..news(5, 2, Some(1))
         };
-        assert_eq!(known.accept(parting), Change::Updated);
-        assert_eq!(known.writable(), Some(NodeId(1)));
-        assert_eq!(known.serving(), None);
-        assert_eq!(known.accept(news(5, 3, Some(1))), Change::Updated);
-        assert_eq!(known.serving(), Some(NodeId(1)), "it stayed");
+        assert_eq!(known.apply_update(parting), TopologyChange::Updated);
+        assert_eq!(known.writable_node(), Some(NodeId(1)));
+        assert_eq!(known.serving_primary(), None);
+        assert_eq!(
+            known.apply_update(news(5, 3, Some(1))),
+            TopologyChange::Updated
+        );
+        assert_eq!(known.serving_primary(), Some(NodeId(1)), "it stayed");
     }
 
     #[test]
     fn pitfall_52_a_primary_that_refuses_writes_is_doubted_until_there_are_news() {
         let mut known = news(5, 1, Some(1));
-        assert!(!known.doubt(4), "a session of an older term proves nothing");
-        assert!(known.doubt(5));
-        assert_eq!(known.writable(), None);
-        assert!(!known.doubt(5), "already doubted");
-        assert_eq!(known.accept(news(6, 2, Some(2))), Change::NewTerm);
-        assert_eq!(known.writable(), Some(NodeId(2)));
+        assert!(
+            !known.mark_primary_unusable(4),
+            "a session of an older term proves nothing"
+        );
+        assert!(known.mark_primary_unusable(5));
+        assert_eq!(known.writable_node(), None);
+        assert!(!known.mark_primary_unusable(5), "already doubted");
+        assert_eq!(
+            known.apply_update(news(6, 2, Some(2))),
+            TopologyChange::NewTerm
+        );
+        assert_eq!(known.writable_node(), Some(NodeId(2)));
     }
 
     #[test]
     fn a_cluster_that_has_begun_anew_counts_from_one_and_is_heard() {
         let mut known = news(7, 900, Some(1));
-        assert_eq!(known.accept(news(1, 30, Some(2))), Change::Ignored);
+        assert_eq!(
+            known.apply_update(news(1, 30, Some(2))),
+            TopologyChange::Ignored
+        );
         let anew = Topology {
             life: 1,
             ..news(1, 30, Some(2))
         };
-        assert_eq!(known.accept(anew), Change::NewTerm);
-        assert_eq!(known.writable(), Some(NodeId(2)));
-        assert_eq!(known.accept(news(8, 901, Some(1))), Change::Ignored);
+        assert_eq!(known.apply_update(anew), TopologyChange::NewTerm);
+        assert_eq!(known.writable_node(), Some(NodeId(2)));
+        assert_eq!(
+            known.apply_update(news(8, 901, Some(1))),
+            TopologyChange::Ignored
+        );
     }
 }

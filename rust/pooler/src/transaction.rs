@@ -10,9 +10,9 @@
 //! whole buffer alive.
 
 use bytes::Bytes;
-use flightmode_wire::frame::{self, Rules, Talker};
+use flightmode_wire::frame::{self, FrameRules, Peer};
 
-use crate::hold::Moment;
+use crate::hold::ClientActivity;
 
 /// What a statement can do to the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -29,7 +29,7 @@ pub enum Effect {
 
 /// The unit's transaction state: no transaction, open, COMMIT sent, or ROLLBACK sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum TransactionStage {
     Alone,
     Open,
     Ending,
@@ -41,7 +41,7 @@ enum Stage {
 /// Such a query can't have committed, even though no reply has come yet. This holds only for a
 /// single query: an error skips the rest of it, but not a pipelined query after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Begun {
+enum BeginState {
     No,
     Sending,
     Yes,
@@ -53,13 +53,13 @@ const USUAL: usize = 256;
 
 /// Counts the bytes that all units of a shard keep for reruns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ledger {
+pub struct RerunBudget {
     used: usize,
     per_unit: usize,
     in_all: usize,
 }
 
-impl Ledger {
+impl RerunBudget {
     /// Both limits are in bytes.
     pub fn new(per_unit: usize, in_all: usize) -> Self {
         Self {
@@ -69,18 +69,18 @@ impl Ledger {
         }
     }
 
-    pub fn used(&self) -> usize {
+    pub fn used_bytes(&self) -> usize {
         self.used
     }
 
-    fn allows(&self, unit: usize, more: usize) -> bool {
+    fn has_room(&self, unit: usize, more: usize) -> bool {
         unit + more <= self.per_unit && self.used + more <= self.in_all
     }
 }
 
 /// Why a unit can't run again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum NotKept {
+pub enum NoRerunReason {
     /// The unit's limit or the shard's limit was reached.
     TooLarge,
 }
@@ -88,41 +88,41 @@ pub enum NotKept {
 /// What is known about a unit when its server is lost. `sent` has all the client's messages, in
 /// order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loss {
-    pub moment: Moment,
-    pub sent: Result<Vec<Bytes>, NotKept>,
+pub struct UnitAtLoss {
+    pub moment: ClientActivity,
+    pub sent: Result<Vec<Bytes>, NoRerunReason>,
 }
 
 /// One transaction, or one query or group outside a transaction.
 #[derive(Debug)]
-pub struct Unit {
-    stage: Stage,
+pub struct WorkUnit {
+    stage: TransactionStage,
     effect: Effect,
     /// The client's complete messages, concatenated.
     sent: Vec<u8>,
     too_large: bool,
     seen: bool,
-    begun: Begun,
+    begun: BeginState,
     was_sent_ahead: bool,
 }
 
-impl Unit {
+impl WorkUnit {
     /// Begins an empty unit outside a transaction.
     pub fn new() -> Self {
         Self {
-            stage: Stage::Alone,
+            stage: TransactionStage::Alone,
             effect: Effect::ReadOnly,
             sent: Vec::new(),
             too_large: false,
             seen: false,
-            begun: Begun::No,
+            begun: BeginState::No,
             was_sent_ahead: false,
         }
     }
 
     /// Begins the unit of pipelined messages. They were recorded with the previous unit, so this
     /// one can't be rerun.
-    pub fn sent_ahead(effect: Effect) -> Self {
+    pub fn begin_pipelined(effect: Effect) -> Self {
         Self {
             effect,
             too_large: true,
@@ -132,13 +132,16 @@ impl Unit {
     }
 
     /// Whether the client sent it without waiting for the previous answer.
-    pub fn was_sent_ahead(&self) -> bool {
+    pub fn was_pipelined(&self) -> bool {
         self.was_sent_ahead
     }
 
     /// Whether nothing was sent or answered in this unit yet.
     pub fn is_untouched(&self) -> bool {
-        self.sent.is_empty() && !self.too_large && !self.seen && self.stage == Stage::Alone
+        self.sent.is_empty()
+            && !self.too_large
+            && !self.seen
+            && self.stage == TransactionStage::Alone
     }
 
     /// The most that any of its statements can do.
@@ -148,30 +151,30 @@ impl Unit {
 
     /// Notes a statement after a ROLLBACK in flight. It runs outside the transaction, so it may
     /// commit.
-    pub fn on_behind(&mut self, effect: Effect) {
-        if self.stage == Stage::Leaving && effect != Effect::ReadOnly {
-            self.stage = Stage::Ending;
+    pub fn on_sent_after_rollback(&mut self, effect: Effect) {
+        if self.stage == TransactionStage::Leaving && effect != Effect::ReadOnly {
+            self.stage = TransactionStage::Ending;
         }
     }
 
     /// Records a client's message that goes to the server.
-    pub fn on_sent(&mut self, message: &[u8], effect: Effect, ledger: &mut Ledger) {
+    pub fn on_sent(&mut self, message: &[u8], effect: Effect, budget: &mut RerunBudget) {
         self.begun = match self.begun {
-            Begun::Sending => Begun::Yes,
-            Begun::Yes if effect != Effect::ReadOnly => Begun::Never,
+            BeginState::Sending => BeginState::Yes,
+            BeginState::Yes if effect != Effect::ReadOnly => BeginState::Never,
             before => before,
         };
         self.effect = self.effect.max(effect);
-        self.on_behind(effect);
+        self.on_sent_after_rollback(effect);
         if self.too_large {
             return;
         }
-        if !ledger.allows(self.sent.len(), message.len()) {
-            self.forget(ledger);
+        if !budget.has_room(self.sent.len(), message.len()) {
+            self.take_messages(budget);
             self.too_large = true;
             return;
         }
-        ledger.used += message.len();
+        budget.used += message.len();
         if self.sent.capacity() == 0 {
             self.sent.reserve(message.len().max(USUAL));
         }
@@ -183,100 +186,104 @@ impl Unit {
     /// This does not count after an apparent read in the same unit, which may have committed a
     /// write.
     pub fn on_begin_sent(&mut self) {
-        let is_first = self.stage == Stage::Alone && self.effect == Effect::ReadOnly;
+        let is_first = self.stage == TransactionStage::Alone && self.effect == Effect::ReadOnly;
         self.begun = match self.begun {
-            Begun::No if is_first && !self.too_large => Begun::Sending,
-            Begun::Sending => Begun::Sending,
-            _ => Begun::Never,
+            BeginState::No if is_first && !self.too_large => BeginState::Sending,
+            BeginState::Sending => BeginState::Sending,
+            _ => BeginState::Never,
         };
     }
 
     /// Notes that COMMIT was sent. The outcome is unknown until it is answered.
     pub fn on_commit_sent(&mut self) {
-        self.stage = Stage::Ending;
+        self.stage = TransactionStage::Ending;
     }
 
     /// Notes that ROLLBACK was sent. Nothing of this unit can commit now.
     pub fn on_rollback_sent(&mut self) {
-        self.begun = Begun::Never;
-        if self.stage == Stage::Open {
-            self.stage = Stage::Leaving;
+        self.begun = BeginState::Never;
+        if self.stage == TransactionStage::Open {
+            self.stage = TransactionStage::Leaving;
         }
     }
 
     /// Notes that the server reports an open transaction. The caller MUST then report the
     /// statements in flight again.
-    pub fn on_open(&mut self) {
-        self.stage = Stage::Open;
+    pub fn on_transaction_open(&mut self) {
+        self.stage = TransactionStage::Open;
     }
 
     /// Notes that the client has received part of the answer.
-    pub fn on_seen(&mut self) {
+    pub fn on_answer_forwarded(&mut self) {
         self.seen = true;
     }
 
-    /// Ends the unit, and returns its bytes to the ledger.
-    pub fn end(mut self, ledger: &mut Ledger) {
-        self.forget(ledger);
+    /// Ends the unit, and returns its bytes to the budget.
+    pub fn end(mut self, budget: &mut RerunBudget) {
+        self.take_messages(budget);
     }
 
     /// The messages to send again after a server has refused them all. `None` if the client has
     /// seen part of the answer, or they were not all kept.
-    pub fn refused(&self) -> Option<Vec<Bytes>> {
-        let is_whole = self.stage == Stage::Alone && !self.seen && !self.too_large;
-        is_whole.then(|| apart(self.sent.clone()))
+    pub fn messages_to_resend(&self) -> Option<Vec<Bytes>> {
+        let is_whole = self.stage == TransactionStage::Alone && !self.seen && !self.too_large;
+        is_whole.then(|| split_messages(self.sent.clone()))
     }
 
     /// Whether every message of the unit has one of these tags.
-    pub fn consists_of(&self, tags: &[u8]) -> bool {
+    pub fn has_only_tags(&self, tags: &[u8]) -> bool {
         let is_one = |message: &[u8]| message.first().is_some_and(|tag| tags.contains(tag));
-        !self.too_large && messages(&self.sent).all(is_one)
+        !self.too_large && iter_messages(&self.sent).all(is_one)
     }
 
     /// Drops the kept messages, so that the unit is never rerun.
-    pub fn on_enough(&mut self, ledger: &mut Ledger) {
-        self.forget(ledger);
+    pub fn forbid_rerun(&mut self, budget: &mut RerunBudget) {
+        self.take_messages(budget);
         self.too_large = true;
     }
 
     /// What the unit is doing. A read that was not kept can't be rerun, so it is reported like a
     /// read whose answer was partly seen.
-    pub fn moment(&self) -> Moment {
+    pub fn activity(&self) -> ClientActivity {
         match (self.stage, self.effect) {
-            (Stage::Open, _) => Moment::Transaction,
-            (Stage::Leaving, _) | (Stage::Ending, Effect::ReadOnly) => Moment::HarmlessEnd,
-            (Stage::Ending, _) => Moment::Commit,
-            (Stage::Alone, Effect::MayWrite) if self.begun == Begun::Yes => Moment::Transaction,
-            (Stage::Alone, Effect::MayWrite) => Moment::Write,
-            (Stage::Alone, _) => Moment::Read {
+            (TransactionStage::Open, _) => ClientActivity::Transaction,
+            (TransactionStage::Leaving, _) | (TransactionStage::Ending, Effect::ReadOnly) => {
+                ClientActivity::HarmlessEnd
+            }
+            (TransactionStage::Ending, _) => ClientActivity::Commit,
+            (TransactionStage::Alone, Effect::MayWrite) if self.begun == BeginState::Yes => {
+                ClientActivity::Transaction
+            }
+            (TransactionStage::Alone, Effect::MayWrite) => ClientActivity::Write,
+            (TransactionStage::Alone, _) => ClientActivity::Read {
                 seen: self.seen || self.too_large,
             },
         }
     }
 
     /// Ends the unit because its server is lost, and returns what is known about it.
-    pub fn on_server_lost(mut self, ledger: &mut Ledger) -> Loss {
-        let moment = self.moment();
-        let kept = self.forget(ledger);
+    pub fn on_server_lost(mut self, budget: &mut RerunBudget) -> UnitAtLoss {
+        let moment = self.activity();
+        let kept = self.take_messages(budget);
         let sent = if self.too_large {
-            Err(NotKept::TooLarge)
+            Err(NoRerunReason::TooLarge)
         } else {
-            Ok(apart(kept))
+            Ok(split_messages(kept))
         };
-        Loss { moment, sent }
+        UnitAtLoss { moment, sent }
     }
 
-    fn forget(&mut self, ledger: &mut Ledger) -> Vec<u8> {
-        ledger.used -= self.sent.len();
+    fn take_messages(&mut self, budget: &mut RerunBudget) -> Vec<u8> {
+        budget.used -= self.sent.len();
         std::mem::take(&mut self.sent)
     }
 }
 
 /// Iterates over concatenated messages.
-fn messages(mut sent: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let rules = Rules::new(Talker::Client, frame::Stage::Session);
+fn iter_messages(mut sent: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let rules = FrameRules::new(Peer::Client, frame::ConnectionStage::Session);
     std::iter::from_fn(move || {
-        let frame = rules.peek(sent).ok()??;
+        let frame = rules.peek_header(sent).ok()??;
         let (message, rest) = sent.split_at_checked(frame.len)?;
         sent = rest;
         Some(message)
@@ -284,12 +291,14 @@ fn messages(mut sent: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Splits concatenated messages into separate buffers.
-fn apart(sent: Vec<u8>) -> Vec<Bytes> {
+fn split_messages(sent: Vec<u8>) -> Vec<Bytes> {
     let sent = Bytes::from(sent);
-    messages(&sent).map(|one| sent.slice_ref(one)).collect()
+    iter_messages(&sent)
+        .map(|one| sent.slice_ref(one))
+        .collect()
 }
 
-impl Default for Unit {
+impl Default for WorkUnit {
     fn default() -> Self {
         Self::new()
     }
@@ -300,8 +309,8 @@ mod tests {
     use super::*;
     use flightmode_wire::frame::HEADER;
 
-    fn ledger() -> Ledger {
-        Ledger::new(100, 150)
+    fn budget() -> RerunBudget {
+        RerunBudget::new(100, 150)
     }
 
     /// A message with `length` bytes after its header.
@@ -313,107 +322,119 @@ mod tests {
         bytes
     }
 
-    fn unit(effects: &[Effect], ledger: &mut Ledger) -> Unit {
-        let mut unit = Unit::new();
+    fn unit(effects: &[Effect], budget: &mut RerunBudget) -> WorkUnit {
+        let mut unit = WorkUnit::new();
         for effect in effects {
-            unit.on_sent(&message(4), *effect, ledger);
+            unit.on_sent(&message(4), *effect, budget);
         }
         unit
     }
 
     #[test]
     fn one_statement_that_may_write_makes_the_whole_unit_one_that_may() {
-        let mut ledger = ledger();
+        let mut budget = budget();
         let unit = unit(
             &[Effect::LooksRead, Effect::MayWrite, Effect::ReadOnly],
-            &mut ledger,
+            &mut budget,
         );
-        assert_eq!(unit.on_server_lost(&mut ledger).moment, Moment::Write);
+        assert_eq!(
+            unit.on_server_lost(&mut budget).moment,
+            ClientActivity::Write
+        );
     }
 
     #[test]
     fn what_the_client_sent_is_there_in_its_order_when_the_server_is_lost() {
-        let mut ledger = ledger();
-        let mut unit = Unit::new();
+        let mut budget = budget();
+        let mut unit = WorkUnit::new();
         for length in [0, 6] {
-            unit.on_sent(&message(length), Effect::MayWrite, &mut ledger);
+            unit.on_sent(&message(length), Effect::MayWrite, &mut budget);
         }
-        unit.on_open();
-        assert_eq!(ledger.used(), 16);
-        let loss = unit.on_server_lost(&mut ledger);
-        assert_eq!(loss.moment, Moment::Transaction);
+        unit.on_transaction_open();
+        assert_eq!(budget.used_bytes(), 16);
+        let loss = unit.on_server_lost(&mut budget);
+        assert_eq!(loss.moment, ClientActivity::Transaction);
         assert_eq!(loss.sent.unwrap(), [message(0), message(6)]);
-        assert_eq!(ledger.used(), 0);
+        assert_eq!(budget.used_bytes(), 0);
     }
 
     #[test]
     fn a_commit_in_flight_is_in_doubt_unless_the_server_itself_forbade_writes() {
-        let mut ledger = ledger();
+        let mut budget = budget();
         for (effect, moment) in [
-            (Effect::MayWrite, Moment::Commit),
-            (Effect::LooksRead, Moment::Commit),
-            (Effect::ReadOnly, Moment::HarmlessEnd),
+            (Effect::MayWrite, ClientActivity::Commit),
+            (Effect::LooksRead, ClientActivity::Commit),
+            (Effect::ReadOnly, ClientActivity::HarmlessEnd),
         ] {
-            let mut unit = unit(&[effect], &mut ledger);
-            unit.on_open();
+            let mut unit = unit(&[effect], &mut budget);
+            unit.on_transaction_open();
             unit.on_commit_sent();
-            assert_eq!(unit.on_server_lost(&mut ledger).moment, moment);
+            assert_eq!(unit.on_server_lost(&mut budget).moment, moment);
         }
     }
 
     #[test]
     fn a_commit_that_failed_leaves_an_ordinary_transaction() {
-        let mut ledger = ledger();
-        let mut unit = unit(&[Effect::MayWrite], &mut ledger);
-        unit.on_open();
+        let mut budget = budget();
+        let mut unit = unit(&[Effect::MayWrite], &mut budget);
+        unit.on_transaction_open();
         unit.on_commit_sent();
-        unit.on_open();
-        assert_eq!(unit.on_server_lost(&mut ledger).moment, Moment::Transaction);
+        unit.on_transaction_open();
+        assert_eq!(
+            unit.on_server_lost(&mut budget).moment,
+            ClientActivity::Transaction
+        );
     }
 
     #[test]
     fn a_rollback_is_harmless_only_if_nothing_was_sent_behind_it() {
-        let mut ledger = ledger();
-        let mut last = unit(&[Effect::MayWrite], &mut ledger);
-        last.on_open();
+        let mut budget = budget();
+        let mut last = unit(&[Effect::MayWrite], &mut budget);
+        last.on_transaction_open();
         last.on_rollback_sent();
-        assert_eq!(last.on_server_lost(&mut ledger).moment, Moment::HarmlessEnd);
-        let mut more = unit(&[Effect::MayWrite], &mut ledger);
-        more.on_open();
+        assert_eq!(
+            last.on_server_lost(&mut budget).moment,
+            ClientActivity::HarmlessEnd
+        );
+        let mut more = unit(&[Effect::MayWrite], &mut budget);
+        more.on_transaction_open();
         more.on_rollback_sent();
-        more.on_sent(&message(6), Effect::MayWrite, &mut ledger);
-        assert_eq!(more.on_server_lost(&mut ledger).moment, Moment::Commit);
+        more.on_sent(&message(6), Effect::MayWrite, &mut budget);
+        assert_eq!(
+            more.on_server_lost(&mut budget).moment,
+            ClientActivity::Commit
+        );
     }
 
     #[test]
     fn a_read_whose_answer_was_seen_does_not_run_again() {
-        let mut ledger = ledger();
-        let mut unit = unit(&[Effect::LooksRead], &mut ledger);
-        unit.on_seen();
+        let mut budget = budget();
+        let mut unit = unit(&[Effect::LooksRead], &mut budget);
+        unit.on_answer_forwarded();
         assert_eq!(
-            unit.on_server_lost(&mut ledger).moment,
-            Moment::Read { seen: true }
+            unit.on_server_lost(&mut budget).moment,
+            ClientActivity::Read { seen: true }
         );
     }
 
     #[test]
     fn pitfall_50_units_keep_no_more_than_their_cap_and_the_shards() {
-        let mut ledger = ledger();
-        let mut large = Unit::new();
-        large.on_sent(&message(85), Effect::LooksRead, &mut ledger);
-        let mut other = Unit::new();
-        other.on_sent(&message(65), Effect::LooksRead, &mut ledger);
-        assert_eq!(ledger.used(), 90, "the shard's cap");
-        large.on_sent(&message(6), Effect::LooksRead, &mut ledger);
-        assert_eq!(ledger.used(), 0, "the unit's cap");
-        let loss = large.on_server_lost(&mut ledger);
-        assert_eq!(loss.sent, Err(NotKept::TooLarge));
+        let mut budget = budget();
+        let mut large = WorkUnit::new();
+        large.on_sent(&message(85), Effect::LooksRead, &mut budget);
+        let mut other = WorkUnit::new();
+        other.on_sent(&message(65), Effect::LooksRead, &mut budget);
+        assert_eq!(budget.used_bytes(), 90, "the shard's cap");
+        large.on_sent(&message(6), Effect::LooksRead, &mut budget);
+        assert_eq!(budget.used_bytes(), 0, "the unit's cap");
+        let loss = large.on_server_lost(&mut budget);
+        assert_eq!(loss.sent, Err(NoRerunReason::TooLarge));
         assert_eq!(
             loss.moment,
-            Moment::Read { seen: true },
+            ClientActivity::Read { seen: true },
             "it can't run again"
         );
-        other.end(&mut ledger);
-        assert_eq!(ledger.used(), 0);
+        other.end(&mut budget);
+        assert_eq!(budget.used_bytes(), 0);
     }
 }

@@ -1,10 +1,10 @@
 //! Tests of which statements count as reads, judging by their SQL.
 
-use flightmode_pooler::statement::{read, Statement};
+use flightmode_pooler::statement::{classify_statements, Statement};
 use flightmode_pooler::transaction::Effect;
 
 fn only(sql: &str) -> Statement {
-    let mut all = read(sql.as_bytes(), true).unwrap();
+    let mut all = classify_statements(sql.as_bytes(), true).unwrap();
     assert_eq!(all.len(), 1, "{sql}");
     all.remove(0)
 }

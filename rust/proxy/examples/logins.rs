@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use flightmode_wire::client::{write_sasl_response, FromClient, SaslInitialResponse};
-use flightmode_wire::frame::{Rules, Stage, Talker, HEADER};
-use flightmode_wire::scram::{Binding, Client as Scram, Credential, PLAIN};
+use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
+use flightmode_wire::scram::{ChannelBinding, Credential, ScramClient as Scram, PLAIN};
 use flightmode_wire::server::{Authentication, FromServer};
-use flightmode_wire::startup::{Opening, Startup, V3_0};
+use flightmode_wire::startup::{StartupMessage, StartupPacket, V3_0};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -126,7 +126,7 @@ async fn connect(place: &Place) -> Result<TlsStream<TcpStream>, Wrong> {
     let mut plain = TcpStream::connect(("127.0.0.1", place.port)).await?;
     plain.set_nodelay(true)?;
     let mut request = Vec::new();
-    Opening::Ssl.write(&mut request);
+    StartupPacket::Ssl.write(&mut request);
     plain.write_all(&request).await?;
     if plain.read_u8().await? != b'S' {
         return Err("no TLS here".into());
@@ -137,29 +137,29 @@ async fn connect(place: &Place) -> Result<TlsStream<TcpStream>, Wrong> {
 
 async fn talk(mut stream: TlsStream<TcpStream>, password: &[u8]) -> Result<(), Wrong> {
     let credential = Credential::Password(password.to_vec().into());
-    let mut scram = Scram::new(PLAIN, credential, Binding::Impossible, &nonce()?)?;
+    let mut scram = Scram::new(PLAIN, credential, ChannelBinding::Impossible, &nonce()?)?;
     let (mut said, mut heard) = (Vec::new(), Vec::with_capacity(4096));
     let parameters = vec![(&b"user"[..], &b"postgres"[..]), (b"database", b"postgres")];
-    Opening::Startup(Startup {
+    StartupPacket::Startup(StartupMessage {
         version: V3_0,
         parameters,
     })
     .write(&mut said);
-    let mut stage = Stage::Login;
+    let mut stage = ConnectionStage::Login;
     loop {
         stream.write_all(&said).await?;
         stream.flush().await?;
         said.clear();
         while said.is_empty() {
-            let frame = match Rules::new(Talker::Server, stage).peek(&heard)? {
+            let frame = match FrameRules::new(Peer::Server, stage).peek_header(&heard)? {
                 Some(frame) if heard.len() >= frame.len => frame,
                 _ if stream.read_buf(&mut heard).await? == 0 => return Err("closed".into()),
                 _ => continue,
             };
             match FromServer::read(frame.tag, &heard[HEADER..frame.len])? {
                 FromServer::Authentication(request) => prove(&request, &mut scram, &mut said)?,
-                FromServer::ReadyForQuery(_) if stage == Stage::Login => {
-                    stage = Stage::Session;
+                FromServer::ReadyForQuery(_) if stage == ConnectionStage::Login => {
+                    stage = ConnectionStage::Session;
                     FromClient::Query(b"SELECT 1").write(&mut said);
                 }
                 FromServer::ReadyForQuery(_) => {
@@ -179,13 +179,13 @@ fn prove(request: &Authentication, scram: &mut Scram, said: &mut Vec<u8>) -> Res
     match request {
         Authentication::Sasl(_) => SaslInitialResponse {
             mechanism: PLAIN.as_bytes(),
-            data: Some(scram.first().as_bytes()),
+            data: Some(scram.first_message().as_bytes()),
         }
         .write(said),
         Authentication::SaslContinue(challenge) => {
-            write_sasl_response(said, scram.answer(challenge)?.as_bytes());
+            write_sasl_response(said, scram.answer_challenge(challenge)?.as_bytes());
         }
-        Authentication::SaslFinal(proof) => scram.finish(proof)?,
+        Authentication::SaslFinal(proof) => scram.verify_server(proof)?,
         Authentication::Ok => (),
         other => return Err(format!("asked for {other:?}").into()),
     }

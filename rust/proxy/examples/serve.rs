@@ -7,9 +7,9 @@ use std::io::BufRead;
 use std::sync::Arc;
 use std::time::Duration;
 
-use flightmode_proxy::commands::Command;
-use flightmode_proxy::config::{Config, News};
-use flightmode_proxy::events::Happened;
+use flightmode_proxy::commands::AdminCommand;
+use flightmode_proxy::config::{Config, TopologyUpdate};
+use flightmode_proxy::events::ProxyEvent;
 use flightmode_proxy::Proxy;
 use serde::Deserialize;
 
@@ -17,8 +17,8 @@ use serde::Deserialize;
 #[serde(untagged)]
 enum Line {
     Config { config: Box<Config> },
-    Command(Command),
-    News(News),
+    Command(AdminCommand),
+    News(TopologyUpdate),
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -35,8 +35,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for line in std::io::stdin().lock().lines() {
         let line = line?;
         match serde_json::from_str(&line) {
-            Ok(Line::News(news)) => proxy.topology(&news),
-            Ok(Line::Command(command)) => println!("{:?}", proxy.command(&command)),
+            Ok(Line::News(news)) => proxy.update_topology(&news),
+            Ok(Line::Command(command)) => println!("{:?}", proxy.start_command(&command)),
             Ok(Line::Config { config }) => {
                 match proxy.reload(&config) {
                     // Each shard answers only after it has applied the settings.
@@ -58,16 +58,16 @@ fn read(path: &str) -> Result<Config, Box<dyn std::error::Error>> {
 /// Prints events, and carries out the console commands that need the launcher.
 fn watch(proxy: &Proxy, path: &str) {
     loop {
-        for happened in proxy.events(Duration::from_secs(60)) {
+        for happened in proxy.take_events(Duration::from_secs(60)) {
             println!("{}", serde_json::json!(happened));
             match happened {
-                Happened::ReloadAsked { .. } => {
+                ProxyEvent::ReloadAsked { .. } => {
                     let done = read(path).and_then(|config| Ok(proxy.reload(&config)?));
                     if let Err(wrong) = done {
                         eprintln!("not reloaded: {wrong}");
                     }
                 }
-                Happened::StopAsked { .. } => std::process::exit(0),
+                ProxyEvent::StopAsked { .. } => std::process::exit(0),
                 _ => (),
             }
         }

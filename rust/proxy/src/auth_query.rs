@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use flightmode_pooler::topology::NodeId;
 use flightmode_wire::client::{Bind, FromClient, Parse};
-use flightmode_wire::frame::{Rules, Stage, Talker};
+use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer};
 use flightmode_wire::scram::Credential;
 use flightmode_wire::server::FromServer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -28,8 +28,8 @@ use zeroize::Zeroizing;
 
 use crate::config::{AuthQuery, Config};
 use crate::login_refusal::ConnectError;
-use crate::server::{connect, Identity, Server, Target};
-use crate::users::{known_of, private, Known};
+use crate::server::{connect, Endpoint, LoginIdentity, ServerConn};
+use crate::users::{parse_secret, read_private_file, UserSecret};
 
 const BELIEVED_S: f64 = 10.0;
 const DOUBTED_S: f64 = 1.0;
@@ -46,14 +46,14 @@ const KNOWN_WITHIN: Duration = Duration::from_secs(2);
 const AGAIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
-struct Answer {
+struct CachedSecret {
     at_s: f64,
-    known: Option<Known>,
+    known: Option<UserSecret>,
     doubted: bool,
 }
 
-impl Answer {
-    fn holds(&self, now_s: f64) -> bool {
+impl CachedSecret {
+    fn is_fresh(&self, now_s: f64) -> bool {
         let for_s = if self.doubted || self.known.is_none() {
             DOUBTED_S
         } else {
@@ -64,15 +64,15 @@ impl Answer {
 }
 
 /// The cached answers of one query. They survive a reload that keeps the query.
-struct Answers {
+struct SecretCache {
     query: AuthQuery,
     began: Instant,
-    by_user: RefCell<HashMap<String, Answer>>,
+    by_user: RefCell<HashMap<String, CachedSecret>>,
     /// Whether any answer was a SCRAM secret. `None` before the first secret.
     has_scram: Cell<Option<bool>>,
 }
 
-impl Answers {
+impl SecretCache {
     fn new(query: AuthQuery) -> Self {
         Self {
             query,
@@ -87,21 +87,21 @@ impl Answers {
     }
 
     /// The cached answer, if it has not expired.
-    fn fresh(&self, user: &str) -> Option<Answer> {
+    fn get_fresh(&self, user: &str) -> Option<CachedSecret> {
         let by_user = self.by_user.borrow();
         let answer = by_user.get(user)?;
-        answer.holds(self.now_s()).then(|| answer.clone())
+        answer.is_fresh(self.now_s()).then(|| answer.clone())
     }
 
     /// The user's last known secret, however old.
-    fn last(&self, user: &str) -> Option<Known> {
+    fn get_last_known(&self, user: &str) -> Option<UserSecret> {
         let by_user = self.by_user.borrow();
         by_user.get(user).and_then(|answer| answer.known.clone())
     }
 
-    fn keep(&self, user: &str, known: Option<Known>) {
+    fn insert(&self, user: &str, known: Option<UserSecret>) {
         match &known {
-            Some(Known::Scram(_)) => self.has_scram.set(Some(true)),
+            Some(UserSecret::Scram(_)) => self.has_scram.set(Some(true)),
             Some(_) if self.has_scram.get().is_none() => self.has_scram.set(Some(false)),
             _ => (),
         }
@@ -113,7 +113,7 @@ impl Answers {
         if by_user.len() >= KEPT {
             by_user.clear();
         }
-        let answer = Answer {
+        let answer = CachedSecret {
             at_s: self.now_s(),
             known,
             doubted: false,
@@ -123,16 +123,16 @@ impl Answers {
 }
 
 /// Which server to ask.
-pub struct Place {
+pub struct AuthServer {
     /// Returns the server to ask now, if there is one.
-    pub now: Box<dyn Fn() -> Option<(NodeId, Target)>>,
+    pub now: Box<dyn Fn() -> Option<(NodeId, Endpoint)>>,
     /// Signals that `now` may return another server.
     pub news: watch::Receiver<Option<NodeId>>,
 }
 
 /// Why a query has no answer.
 #[derive(Clone, Debug, thiserror::Error)]
-enum Failure {
+enum AuthQueryError {
     /// A temporary failure. A retry may succeed soon.
     #[error("{0}")]
     Passing(String),
@@ -144,64 +144,64 @@ enum Failure {
     Answered(String),
 }
 
-impl From<ConnectError> for Failure {
+impl From<ConnectError> for AuthQueryError {
     fn from(wrong: ConnectError) -> Self {
         let words = wrong.to_string();
-        match wrong.verdict() {
+        match wrong.permanent_error() {
             // A primary that has just started refuses logins for a moment.
-            Some(_) if !wrong.is_barred() => Self::Lasting(words),
+            Some(_) if !wrong.is_hba_refusal() => Self::Lasting(words),
             _ => Self::Passing(words),
         }
     }
 }
 
 /// A connection that runs one query at a time.
-type Session = tokio::sync::Mutex<Option<(NodeId, Server)>>;
+type AuthConnection = tokio::sync::Mutex<Option<(NodeId, ServerConn)>>;
 
 /// Runs the query, and caches its answers.
-pub struct Asked {
-    answers: Rc<Answers>,
-    place: Place,
+pub struct AuthQueryRunner {
+    answers: Rc<SecretCache>,
+    place: AuthServer,
     mock_key: [u8; 32],
     /// One connection for known users and one for other names, so that invented names can't delay
     /// real users.
-    for_known: Session,
-    for_others: Session,
+    for_known: AuthConnection,
+    for_others: AuthConnection,
     /// The last failure that concerned all users: its node, time and cause.
-    failed: RefCell<Option<(NodeId, Instant, Failure)>>,
+    failed: RefCell<Option<(NodeId, Instant, AuthQueryError)>>,
 }
 
-impl Asked {
+impl AuthQueryRunner {
     /// Returns `None` if no query is configured. Keeps the cache of `before` if the query is the
     /// same.
     pub fn new(
         config: &Config,
         mock_key: [u8; 32],
-        place: Place,
+        place: AuthServer,
         before: Option<&Self>,
     ) -> Option<Self> {
         let query = config.auth.query.clone()?;
         let kept = before.filter(|before| before.answers.query == query);
         Some(Self {
             answers: kept.map_or_else(
-                || Rc::new(Answers::new(query)),
+                || Rc::new(SecretCache::new(query)),
                 |before| Rc::clone(&before.answers),
             ),
             place,
             mock_key,
-            for_known: Session::default(),
-            for_others: Session::default(),
+            for_known: AuthConnection::default(),
+            for_others: AuthConnection::default(),
             failed: RefCell::default(),
         })
     }
 
     /// Drops a user's answer, because a server has refused the credentials made from it.
-    pub fn forget(&self, user: &str) {
+    pub fn forget_secret(&self, user: &str) {
         self.answers.by_user.borrow_mut().remove(user);
     }
 
     /// Shortens the life of a user's answer, because the client's proof did not match it.
-    pub fn doubt(&self, user: &str) {
+    pub fn expire_secret_soon(&self, user: &str) {
         if let Some(answer) = self.answers.by_user.borrow_mut().get_mut(user) {
             answer.doubted = true;
         }
@@ -213,28 +213,43 @@ impl Asked {
     }
 
     /// Looks up a user's secret. Fails if no server answers by `until`, or after a permanent error.
-    pub async fn get(self: &Rc<Self>, user: &str, until: Instant) -> Result<Option<Known>, String> {
-        if let Some(answer) = self.answers.fresh(user) {
+    pub async fn look_up_secret(
+        self: &Rc<Self>,
+        user: &str,
+        until: Instant,
+    ) -> Result<Option<UserSecret>, String> {
+        if let Some(answer) = self.answers.get_fresh(user) {
             return Ok(answer.known);
         }
-        if let Some(last) = self.answers.last(user) {
-            return Ok(self.renewed(user, last, until).await);
+        if let Some(last) = self.answers.get_last_known(user) {
+            return Ok(self.refresh_secret(user, last, until).await);
         }
-        let asked = tokio::time::timeout_at(until.into(), self.awaited(user)).await;
-        let late = || Err(Failure::Passing("no server answered in time".to_owned()));
+        let asked = tokio::time::timeout_at(until.into(), self.query_with_retries(user)).await;
+        let late = || {
+            Err(AuthQueryError::Passing(
+                "no server answered in time".to_owned(),
+            ))
+        };
         asked
-            .unwrap_or_else(|_| self.askable().and_then(|_| late()))
+            .unwrap_or_else(|_| self.choose_server().and_then(|_| late()))
             .map_err(|wrong| wrong.to_string())
     }
 
     /// Asks for a known user's secret again. Returns `last` if that fails or takes too long.
-    async fn renewed(self: &Rc<Self>, user: &str, last: Known, until: Instant) -> Option<Known> {
+    async fn refresh_secret(
+        self: &Rc<Self>,
+        user: &str,
+        last: UserSecret,
+        until: Instant,
+    ) -> Option<UserSecret> {
         // Leave half of the time for the client's proof.
         let half = until.saturating_duration_since(Instant::now()) / 2;
         let (asked, user) = (Rc::clone(self), user.to_owned());
         // The query outlives this client, so that a late answer is cached for the next one.
         let question =
-            tokio::task::spawn_local(async move { asked.ask(&asked.for_known, &user).await });
+            tokio::task::spawn_local(
+                async move { asked.query_once(&asked.for_known, &user).await },
+            );
         match tokio::time::timeout(half.min(KNOWN_WITHIN), question).await {
             Ok(Ok(Ok(known))) => known,
             _ => Some(last),
@@ -242,12 +257,12 @@ impl Asked {
     }
 
     /// Retries until a server answers. Fails only on an error that a retry can't fix.
-    async fn awaited(&self, user: &str) -> Result<Option<Known>, Failure> {
+    async fn query_with_retries(&self, user: &str) -> Result<Option<UserSecret>, AuthQueryError> {
         let mut news = self.place.news.clone();
         loop {
             news.mark_unchanged();
-            match self.ask(&self.for_others, user).await {
-                Err(Failure::Passing(_)) => {
+            match self.query_once(&self.for_others, user).await {
+                Err(AuthQueryError::Passing(_)) => {
                     // Ask again after a pause or a topology update, whichever comes first.
                     let _ = tokio::time::timeout(AGAIN, news.changed()).await;
                 }
@@ -257,9 +272,10 @@ impl Asked {
     }
 
     /// The server to ask now, or the reason why there is none.
-    fn askable(&self) -> Result<(NodeId, Target), Failure> {
+    fn choose_server(&self) -> Result<(NodeId, Endpoint), AuthQueryError> {
         let found = (self.place.now)();
-        let found = found.ok_or_else(|| Failure::Passing("no server is available".to_owned()))?;
+        let found =
+            found.ok_or_else(|| AuthQueryError::Passing("no server is available".to_owned()))?;
         match &*self.failed.borrow() {
             // Queued logins must not each wait for a dead host's timeout.
             Some((node, at, wrong)) if *node == found.0 && at.elapsed() < AGAIN => {
@@ -270,37 +286,41 @@ impl Asked {
     }
 
     /// Waits for the connection, and runs the query once.
-    async fn ask(&self, session: &Session, user: &str) -> Result<Option<Known>, Failure> {
-        self.askable()?;
+    async fn query_once(
+        &self,
+        session: &AuthConnection,
+        user: &str,
+    ) -> Result<Option<UserSecret>, AuthQueryError> {
+        self.choose_server()?;
         let mut session = session.lock().await;
         // Another login may have asked for the same user meanwhile.
-        if let Some(answer) = self.answers.fresh(user) {
+        if let Some(answer) = self.answers.get_fresh(user) {
             return Ok(answer.known);
         }
-        let (node, target) = self.askable()?;
-        let question = self.put(&mut session, node, &target, user);
+        let (node, target) = self.choose_server()?;
+        let question = self.query_on_connection(&mut session, node, &target, user);
         let said = tokio::select! {
             said = tokio::time::timeout(WITHIN, question) => said.unwrap_or_else(|_| {
-                Err(Failure::Passing("no answer in time".to_owned()))
+                Err(AuthQueryError::Passing("no answer in time".to_owned()))
             }),
-            () = self.left(node) => {
-                return Err(Failure::Passing("the server to query has changed".to_owned()));
+            () = self.wait_for_server_change(node) => {
+                return Err(AuthQueryError::Passing("the server to query has changed".to_owned()));
             }
         };
         if let Err(wrong) = &said {
             tracing::warn!(user, "auth_query: {wrong}");
             // An error about one name must not lock other users out.
-            if !matches!(wrong, Failure::Answered(_)) {
+            if !matches!(wrong, AuthQueryError::Answered(_)) {
                 *self.failed.borrow_mut() = Some((node, Instant::now(), wrong.clone()));
             }
         }
-        let known = said?.and_then(|secret| known_of(secret, user.as_bytes(), &self.mock_key));
-        self.answers.keep(user, known.clone());
+        let known = said?.and_then(|secret| parse_secret(secret, user.as_bytes(), &self.mock_key));
+        self.answers.insert(user, known.clone());
         Ok(known)
     }
 
     /// Waits until `node` is no longer the server to ask.
-    async fn left(&self, node: NodeId) {
+    async fn wait_for_server_change(&self, node: NodeId) {
         let mut news = self.place.news.clone();
         while (self.place.now)().is_some_and(|(now, _)| now == node) {
             if news.changed().await.is_err() {
@@ -309,39 +329,39 @@ impl Asked {
         }
     }
 
-    async fn put(
+    async fn query_on_connection(
         &self,
-        session: &mut Option<(NodeId, Server)>,
+        session: &mut Option<(NodeId, ServerConn)>,
         node: NodeId,
-        target: &Target,
+        target: &Endpoint,
         user: &str,
-    ) -> Result<Option<String>, Failure> {
+    ) -> Result<Option<String>, AuthQueryError> {
         let sql = &self.answers.query.sql;
         if let Some((of, mut server)) = session.take().filter(|(of, _)| *of == node) {
             // The connection may have died while idle. Then a new one is opened.
-            if let Ok(answer) = run(&mut server, sql, user).await {
+            if let Ok(answer) = run_query(&mut server, sql, user).await {
                 *session = Some((of, server));
-                return answer.map_err(Failure::Answered);
+                return answer.map_err(AuthQueryError::Answered);
             }
         }
-        let mut server = self.open(target).await?;
-        let answer = run(&mut server, sql, user).await;
-        let answer = answer.map_err(Failure::Passing)?;
+        let mut server = self.connect(target).await?;
+        let answer = run_query(&mut server, sql, user).await;
+        let answer = answer.map_err(AuthQueryError::Passing)?;
         *session = Some((node, server));
-        answer.map_err(Failure::Answered)
+        answer.map_err(AuthQueryError::Answered)
     }
 
-    async fn open(&self, target: &Target) -> Result<Server, Failure> {
+    async fn connect(&self, target: &Endpoint) -> Result<ServerConn, AuthQueryError> {
         let query = &self.answers.query;
-        let secret = private(&query.secret_file);
-        let secret = secret.map_err(|wrong| Failure::Lasting(wrong.to_string()))?;
+        let secret = read_private_file(&query.secret_file);
+        let secret = secret.map_err(|wrong| AuthQueryError::Lasting(wrong.to_string()))?;
         let word = secret
             .lines()
             .next()
             .unwrap_or_default()
             .as_bytes()
             .to_vec();
-        let identity = Identity {
+        let identity = LoginIdentity {
             user: query.user.clone().into_bytes(),
             database: query.database.clone().into_bytes(),
             credential: Some(Credential::Password(Zeroizing::new(word))),
@@ -358,10 +378,14 @@ impl Asked {
 }
 
 /// The query's result. An SQL error leaves the connection usable.
-type Answered = Result<Option<String>, String>;
+type AuthQueryResult = Result<Option<String>, String>;
 
 /// Runs the query. The outer error means that the connection is broken.
-async fn run(server: &mut Server, sql: &str, user: &str) -> Result<Answered, String> {
+async fn run_query(
+    server: &mut ServerConn,
+    sql: &str,
+    user: &str,
+) -> Result<AuthQueryResult, String> {
     let mut bytes = Vec::new();
     let text = 25_u32.to_be_bytes();
     FromClient::Parse(Parse {
@@ -390,12 +414,12 @@ async fn run(server: &mut Server, sql: &str, user: &str) -> Result<Answered, Str
     let broken = |wrong: std::io::Error| wrong.to_string();
     server.stream.write_all(&bytes).await.map_err(broken)?;
     server.stream.flush().await.map_err(broken)?;
-    let mut rules = Rules::new(Talker::Server, Stage::Session);
+    let mut rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
     rules.longest = LONGEST;
     let mut answer = Ok(None);
     loop {
         let frame = rules
-            .peek(&server.unread)
+            .peek_header(&server.unread)
             .map_err(|wrong| wrong.to_string())?;
         let Some(frame) = frame.filter(|frame| server.unread.len() >= frame.len) else {
             if server
@@ -412,7 +436,7 @@ async fn run(server: &mut Server, sql: &str, user: &str) -> Result<Answered, Str
         let message = server.unread.split_to(frame.len);
         let read = FromServer::read(frame.tag, &message[5..]);
         match read.map_err(|wrong| wrong.to_string())? {
-            FromServer::DataRow(body) => answer = Ok(last_of(body)),
+            FromServer::DataRow(body) => answer = Ok(last_column(body)),
             FromServer::Error(report) if report.is_fatal() => {
                 return Err("the server ended the auth_query session".to_owned());
             }
@@ -427,7 +451,7 @@ async fn run(server: &mut Server, sql: &str, user: &str) -> Result<Answered, Str
 }
 
 /// The last column of a row. The query returns either the secret, or the name and the secret.
-fn last_of(body: &[u8]) -> Option<String> {
+fn last_column(body: &[u8]) -> Option<String> {
     let mut rest = body.get(2..)?;
     let mut last = None;
     while let Some((length, more)) = rest.split_first_chunk::<4>() {
@@ -441,21 +465,21 @@ fn last_of(body: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use flightmode_wire::scram::Secret;
+    use flightmode_wire::scram::ScramVerifier;
 
     use super::*;
 
     #[test]
     fn the_last_value_of_a_row_is_the_secret() {
         let row = b"\0\x02\0\0\0\x03app\0\0\0\x02pw";
-        assert_eq!(last_of(row).as_deref(), Some("pw"));
-        assert_eq!(last_of(b"\0\x02\0\0\0\x01a\xff\xff\xff\xff"), None);
-        assert_eq!(last_of(b"\0\x01\0\0\0\x09short"), None);
-        assert_eq!(last_of(b"\0"), None);
+        assert_eq!(last_column(row).as_deref(), Some("pw"));
+        assert_eq!(last_column(b"\0\x02\0\0\0\x01a\xff\xff\xff\xff"), None);
+        assert_eq!(last_column(b"\0\x01\0\0\0\x09short"), None);
+        assert_eq!(last_column(b"\0"), None);
     }
 
-    fn answers() -> Answers {
-        Answers::new(AuthQuery {
+    fn answers() -> SecretCache {
+        SecretCache::new(AuthQuery {
             user: "asker".to_owned(),
             secret_file: "/nowhere".into(),
             database: "postgres".to_owned(),
@@ -466,38 +490,41 @@ mod tests {
     #[test]
     fn who_guesses_names_makes_no_user_forgotten() {
         let answers = answers();
-        answers.keep("ada", known_of("word".to_owned(), b"ada", b"key"));
+        answers.insert("ada", parse_secret("word".to_owned(), b"ada", b"key"));
         for number in 0..2 * KEPT {
-            answers.keep(&format!("x{number}"), None);
+            answers.insert(&format!("x{number}"), None);
         }
-        assert!(answers.last("ada").is_some());
+        assert!(answers.get_last_known("ada").is_some());
         assert!(answers.by_user.borrow().len() <= KEPT);
     }
 
     #[test]
     fn one_secret_of_scram_is_enough_to_ask_strangers_by_it() {
         let answers = answers();
-        answers.keep("nobody", None);
+        answers.insert("nobody", None);
         assert_eq!(answers.has_scram.get(), None);
-        let (old, new) = (Known::Md5(String::new()), Secret::mock(b"ada", b"key"));
-        answers.keep("eve", Some(old.clone()));
+        let (old, new) = (
+            UserSecret::Md5(String::new()),
+            ScramVerifier::mock(b"ada", b"key"),
+        );
+        answers.insert("eve", Some(old.clone()));
         assert_eq!(answers.has_scram.get(), Some(false));
-        answers.keep("ada", Some(Known::Scram(new)));
-        answers.keep("eve", Some(old));
+        answers.insert("ada", Some(UserSecret::Scram(new)));
+        answers.insert("eve", Some(old));
         assert_eq!(answers.has_scram.get(), Some(true));
     }
 
     #[test]
     fn an_answer_that_did_not_fit_is_asked_for_again_sooner() {
-        let mut answer = Answer {
+        let mut answer = CachedSecret {
             at_s: 100.0,
-            known: known_of("word".to_owned(), b"app", b"key"),
+            known: parse_secret("word".to_owned(), b"app", b"key"),
             doubted: false,
         };
-        assert!(answer.holds(109.0));
-        assert!(!answer.holds(110.0));
+        assert!(answer.is_fresh(109.0));
+        assert!(!answer.is_fresh(110.0));
         answer.doubted = true;
-        assert!(answer.holds(100.5));
-        assert!(!answer.holds(101.0));
+        assert!(answer.is_fresh(100.5));
+        assert!(!answer.is_fresh(101.0));
     }
 }

@@ -7,9 +7,9 @@ use std::time::Instant;
 use flightmode_wire::scram::Credential;
 use tokio_rustls::TlsAcceptor;
 
-use crate::auth_query::Asked;
-use crate::config::Method;
-use crate::users::{Known, Users};
+use crate::auth_query::AuthQueryRunner;
+use crate::config::AuthMethod;
+use crate::users::{UserSecret, UsersFile};
 
 /// The TLS settings and secrets of one loaded configuration.
 pub struct Authenticator {
@@ -18,26 +18,26 @@ pub struct Authenticator {
     /// The digest of the proxy's certificate, for channel binding. Without it, channel binding is
     /// not offered.
     pub end_point: Option<Vec<u8>>,
-    pub users: Users,
+    pub users: UsersFile,
     /// For each database with a fixed user, that user's credential.
     pub secrets: BTreeMap<String, Credential>,
     pub mock_key: [u8; 32],
     /// Looks up the users that are not in the users file.
-    pub asked: Option<Rc<Asked>>,
+    pub asked: Option<Rc<AuthQueryRunner>>,
 }
 
 impl Authenticator {
     /// Looks up a user's secret. Fails if `auth_query` gets no answer by `until`.
-    pub async fn known(
+    pub async fn look_up_secret(
         &self,
         user: &str,
-        method: Method,
+        method: AuthMethod,
         until: Instant,
-    ) -> Result<Option<Known>, String> {
+    ) -> Result<Option<UserSecret>, String> {
         let listed = self.users.get(user.as_bytes()).cloned();
         match (&self.asked, method) {
-            (Some(asked), Method::Scram | Method::Md5) if listed.is_none() => {
-                asked.get(user, until).await
+            (Some(asked), AuthMethod::Scram | AuthMethod::Md5) if listed.is_none() => {
+                asked.look_up_secret(user, until).await
             }
             _ => Ok(listed),
         }
@@ -47,10 +47,10 @@ impl Authenticator {
     ///
     /// As in Postgres, an md5 rule uses SCRAM if the user's secret is a SCRAM verifier. An unknown
     /// user gets the same method as real users, or the method would reveal which users exist.
-    pub fn is_by_scram(&self, method: Method, known: Option<&Known>) -> bool {
+    pub fn requires_scram(&self, method: AuthMethod, known: Option<&UserSecret>) -> bool {
         match (method, known) {
-            (Method::Scram, _) | (Method::Md5, Some(Known::Scram(_))) => true,
-            (Method::Md5, None) => {
+            (AuthMethod::Scram, _) | (AuthMethod::Md5, Some(UserSecret::Scram(_))) => true,
+            (AuthMethod::Md5, None) => {
                 let asked = self.asked.as_ref();
                 self.users.has_scram() || asked.is_some_and(|asked| asked.has_scram())
             }
@@ -59,16 +59,16 @@ impl Authenticator {
     }
 
     /// Drops a user's cached secret, because a server has refused it.
-    pub fn forget(&self, user: &str) {
+    pub fn forget_secret(&self, user: &str) {
         if let Some(asked) = &self.asked {
-            asked.forget(user);
+            asked.forget_secret(user);
         }
     }
 
     /// Notes that a client's proof did not match the cached secret, which may have changed.
-    pub fn doubt(&self, user: &str) {
+    pub fn expire_secret_soon(&self, user: &str) {
         if let Some(asked) = &self.asked {
-            asked.doubt(user);
+            asked.expire_secret_soon(user);
         }
     }
 }

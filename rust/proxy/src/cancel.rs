@@ -5,21 +5,21 @@ use std::rc::Rc;
 use flightmode_pooler::pool::{ClientId, ServerId};
 use flightmode_wire::startup::CancelKey;
 
-use crate::client_event::Event;
-use crate::events::Happened;
-use crate::hub::{Hub, PoolOf};
+use crate::client_event::ClientEvent;
+use crate::events::ProxyEvent;
 use crate::server::{self, CANCEL_WITHIN};
+use crate::shard_state::{ServerPool, ShardState};
 
 /// Cancels the statement of the client with this key, on whichever shard it is. Returns only when
 /// that is done, because the sender may then start its next statement.
-pub async fn cancel(hub: &Rc<Hub>, key: &CancelKey) {
+pub async fn cancel_by_key(shard: &Rc<ShardState>, key: &CancelKey) {
     let (done, mut all) = tokio::sync::mpsc::unbounded_channel::<bool>();
     let wanted = key.clone();
-    hub.shards.each(move |hub| {
-        let (hub, key, done) = (Rc::clone(hub), wanted.clone(), done.clone());
+    shard.shards.run_on_each(move |shard| {
+        let (shard, key, done) = (Rc::clone(shard), wanted.clone(), done.clone());
         tokio::task::spawn_local(async move {
             // The receiver is gone if the sender of the request has disconnected.
-            let _ = done.send(cancel_here(&hub, &key).await);
+            let _ = done.send(cancel_on_this_shard(&shard, &key).await);
         });
     });
     let mut is_known = false;
@@ -27,7 +27,7 @@ pub async fn cancel(hub: &Rc<Hub>, key: &CancelKey) {
         is_known |= found;
     }
     if !is_known {
-        hub.sink.tell(Happened::CancelUnknown {
+        shard.sink.send(ProxyEvent::CancelUnknown {
             client: key.pid(),
             secret: key.secret().to_vec(),
         });
@@ -35,8 +35,8 @@ pub async fn cancel(hub: &Rc<Hub>, key: &CancelKey) {
 }
 
 /// Cancels the statement if the client is on this shard, and returns whether it is.
-async fn cancel_here(hub: &Rc<Hub>, key: &CancelKey) -> bool {
-    let found = hub.clients.borrow().iter().find_map(|(id, entry)| {
+async fn cancel_on_this_shard(shard: &Rc<ShardState>, key: &CancelKey) -> bool {
+    let found = shard.clients.borrow().iter().find_map(|(id, entry)| {
         let fits = CancelKey::new(id.0 as u32, &entry.secret).is_some_and(|own| own == *key);
         fits.then(|| {
             entry.at.is_cancelled.set(true);
@@ -50,14 +50,14 @@ async fn cancel_here(hub: &Rc<Hub>, key: &CancelKey) -> bool {
     match found {
         // A replication client cancels by itself, since only it knows its server. It may just have
         // left.
-        Some((.., Some(events))) => drop(events.send(Event::Cancelled)),
+        Some((.., Some(events))) => drop(events.send(ClientEvent::Cancelled)),
         Some((client, pool, Some(server), Some(of_server), None)) => {
-            strike(hub, client, &pool, server, &of_server).await;
+            cancel_on_server(shard, client, &pool, server, &of_server).await;
         }
         // The statement has not started, because the client has no server.
         Some((client, pool, None, _, None)) => {
-            pool.tell(client, Event::Cancelled);
-            pool.leave(client);
+            pool.notify_waiter(client, ClientEvent::Cancelled);
+            pool.dequeue_client(client);
         }
         _ => (),
     }
@@ -65,24 +65,29 @@ async fn cancel_here(hub: &Rc<Hub>, key: &CancelKey) -> bool {
 }
 
 /// Sends a cancel request to a server, if the server still belongs to this client.
-pub async fn strike(
-    hub: &Rc<Hub>,
+pub async fn cancel_on_server(
+    shard: &Rc<ShardState>,
     client: ClientId,
-    pool: &Rc<PoolOf>,
+    pool: &Rc<ServerPool>,
     server: ServerId,
     key: &CancelKey,
 ) {
-    if !pool.machine.borrow_mut().cancel_begins(server, client) {
+    if !pool.machine.borrow_mut().on_cancel_begin(server, client) {
         return;
     }
-    let target = pool.node_of(server).and_then(|node| hub.target_of(node));
+    let target = pool
+        .node_of(server)
+        .and_then(|node| shard.node_endpoint(node));
     if let Some(target) = target {
-        if let Err(wrong) = server::cancel(&target, key, CANCEL_WITHIN).await {
+        if let Err(wrong) = server::send_cancel(&target, key, CANCEL_WITHIN).await {
             tracing::warn!("a cancel request failed: {wrong}");
             // The request may still arrive, and must not hit the next client.
-            pool.machine.borrow_mut().close_after(server);
+            pool.machine.borrow_mut().close_at_checkin(server);
         }
     }
-    let acts = pool.machine.borrow_mut().cancel_ends(server, hub.now_s());
-    pool.carry_out(hub, acts);
+    let acts = pool
+        .machine
+        .borrow_mut()
+        .on_cancel_end(server, shard.now_s());
+    pool.apply_actions(shard, acts);
 }

@@ -9,7 +9,7 @@ use crate::config::Config;
 
 /// The keys under which a client is counted.
 #[derive(Clone, Copy)]
-pub struct Who<'a> {
+pub struct CountKey<'a> {
     pub user: &'a str,
     pub database: &'a str,
     /// Empty for a client on a Unix socket.
@@ -17,7 +17,7 @@ pub struct Who<'a> {
 }
 
 #[derive(Default)]
-struct Counts {
+struct CountTable {
     all: usize,
     users: HashMap<String, usize>,
     databases: HashMap<String, usize>,
@@ -26,13 +26,13 @@ struct Counts {
 
 /// The client counts, shared by all shards.
 #[derive(Default)]
-pub struct Census(Mutex<Counts>);
+pub struct ClientCounts(Mutex<CountTable>);
 
-impl Census {
+impl ClientCounts {
     /// Counts a new client. Fails with the message of the first limit that it would exceed.
-    pub fn enter(&self, who: Who, config: &Config) -> Result<(), String> {
-        let mut counts = self.counts();
-        if let Some(words) = counts.limit(who, config) {
+    pub fn try_add_client(&self, who: CountKey, config: &Config) -> Result<(), String> {
+        let mut counts = self.lock_counts();
+        if let Some(words) = counts.find_exceeded_limit(who, config) {
             return Err(words);
         }
         counts.add(who);
@@ -41,47 +41,47 @@ impl Census {
 
     /// Counts a client without checking the limits, because another process has already admitted
     /// it.
-    pub fn enter_anyway(&self, who: Who) {
-        self.counts().add(who);
+    pub fn add_client(&self, who: CountKey) {
+        self.lock_counts().add(who);
     }
 
     /// The number of a user's clients.
-    pub fn of_user(&self, user: &str) -> usize {
-        self.counts().users.get(user).map_or(0, |count| *count)
+    pub fn count_for_user(&self, user: &str) -> usize {
+        self.lock_counts().users.get(user).map_or(0, |count| *count)
     }
 
     /// The users that have clients.
     pub fn users(&self) -> Vec<String> {
-        self.counts().users.keys().cloned().collect()
+        self.lock_counts().users.keys().cloned().collect()
     }
 
     /// The number of all clients.
-    pub fn all(&self) -> usize {
-        self.counts().all
+    pub fn total(&self) -> usize {
+        self.lock_counts().all
     }
 
-    pub fn leave(&self, who: Who) {
-        let mut counts = self.counts();
+    pub fn remove_client(&self, who: CountKey) {
+        let mut counts = self.lock_counts();
         counts.all = counts.all.saturating_sub(1);
-        less(&mut counts.users, who.user);
-        less(&mut counts.databases, who.database);
-        less(&mut counts.addresses, who.address);
+        decrement(&mut counts.users, who.user);
+        decrement(&mut counts.databases, who.database);
+        decrement(&mut counts.addresses, who.address);
     }
 
-    fn counts(&self) -> std::sync::MutexGuard<'_, Counts> {
+    fn lock_counts(&self) -> std::sync::MutexGuard<'_, CountTable> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Counts {
-    fn add(&mut self, who: Who) {
+impl CountTable {
+    fn add(&mut self, who: CountKey) {
         self.all += 1;
-        more(&mut self.users, who.user);
-        more(&mut self.databases, who.database);
-        more(&mut self.addresses, who.address);
+        increment(&mut self.users, who.user);
+        increment(&mut self.databases, who.database);
+        increment(&mut self.addresses, who.address);
     }
 
-    fn limit(&self, who: Who, config: &Config) -> Option<String> {
+    fn find_exceeded_limit(&self, who: CountKey, config: &Config) -> Option<String> {
         let limits = &config.limits;
         let of_user = config.users.get(who.user);
         let of_user = of_user.map_or(0, |user| user.max_connections);
@@ -125,14 +125,14 @@ impl Counts {
     }
 }
 
-fn more(counts: &mut HashMap<String, usize>, name: &str) {
+fn increment(counts: &mut HashMap<String, usize>, name: &str) {
     match counts.get_mut(name) {
         Some(count) => *count += 1,
         None => drop(counts.insert(name.to_owned(), 1)),
     }
 }
 
-fn less(counts: &mut HashMap<String, usize>, name: &str) {
+fn decrement(counts: &mut HashMap<String, usize>, name: &str) {
     if let Some(count) = counts.get_mut(name) {
         *count -= 1;
         if *count == 0 {
@@ -150,8 +150,8 @@ mod tests {
         serde_json::from_str(&text).unwrap()
     }
 
-    fn who<'a>(user: &'a str, address: &'a str) -> Who<'a> {
-        Who {
+    fn who<'a>(user: &'a str, address: &'a str) -> CountKey<'a> {
+        CountKey {
             user,
             database: "app",
             address,
@@ -161,44 +161,52 @@ mod tests {
     #[test]
     fn a_limit_counts_who_is_in_and_forgets_who_has_left() {
         let (census, config) = (
-            Census::default(),
+            ClientCounts::default(),
             config(r#"{"max_clients":2,"per_user":1}"#),
         );
-        assert!(census.enter(who("ada", "::1"), &config).is_ok());
-        let refused = census.enter(who("ada", "::1"), &config).unwrap_err();
+        assert!(census.try_add_client(who("ada", "::1"), &config).is_ok());
+        let refused = census
+            .try_add_client(who("ada", "::1"), &config)
+            .unwrap_err();
         assert_eq!(refused, "user \"ada\" is at its limit of 1 connections");
-        assert!(census.enter(who("bob", "::1"), &config).is_ok());
-        assert!(census.enter(who("eve", "::1"), &config).is_err());
-        census.leave(who("ada", "::1"));
-        assert!(census.enter(who("ada", "::1"), &config).is_ok());
+        assert!(census.try_add_client(who("bob", "::1"), &config).is_ok());
+        assert!(census.try_add_client(who("eve", "::1"), &config).is_err());
+        census.remove_client(who("ada", "::1"));
+        assert!(census.try_add_client(who("ada", "::1"), &config).is_ok());
     }
 
     #[test]
     fn a_database_may_have_a_limit_of_its_own() {
         let text = r#"{"listen":[],"nodes":{},"limits":{"per_database":1},
             "databases":{"app":{"max_clients":2},"other":{}}}"#;
-        let (census, config) = (Census::default(), serde_json::from_str(text).unwrap());
-        let of = |database| Who {
+        let (census, config) = (ClientCounts::default(), serde_json::from_str(text).unwrap());
+        let of = |database| CountKey {
             database,
             ..who("ada", "::1")
         };
         for (database, most) in [("app", 2), ("other", 1)] {
             for _ in 0..most {
-                assert!(census.enter(of(database), &config).is_ok());
+                assert!(census.try_add_client(of(database), &config).is_ok());
             }
-            assert!(census.enter(of(database), &config).is_err());
+            assert!(census.try_add_client(of(database), &config).is_err());
         }
-        assert_eq!(census.of_user("ada"), 3);
+        assert_eq!(census.count_for_user("ada"), 3);
     }
 
     #[test]
     fn clients_by_a_file_have_no_address_to_be_counted_under() {
-        let (census, config) = (Census::default(), config(r#"{"per_ip":1}"#));
+        let (census, config) = (ClientCounts::default(), config(r#"{"per_ip":1}"#));
         for _ in 0..3 {
-            assert!(census.enter(who("ada", ""), &config).is_ok());
+            assert!(census.try_add_client(who("ada", ""), &config).is_ok());
         }
-        assert!(census.enter(who("ada", "10.0.0.1"), &config).is_ok());
-        assert!(census.enter(who("ada", "10.0.0.1"), &config).is_err());
-        assert!(census.enter(who("ada", "10.0.0.2"), &config).is_ok());
+        assert!(census
+            .try_add_client(who("ada", "10.0.0.1"), &config)
+            .is_ok());
+        assert!(census
+            .try_add_client(who("ada", "10.0.0.1"), &config)
+            .is_err());
+        assert!(census
+            .try_add_client(who("ada", "10.0.0.2"), &config)
+            .is_ok());
     }
 }

@@ -3,19 +3,19 @@
 use flightmode_pooler::pool::ServerId;
 use flightmode_pooler::statement::Pin;
 
-use crate::server::Server;
+use crate::server::ServerConn;
 
 /// A server that the pool has granted.
-pub struct Granted {
+pub struct GrantedServer {
     pub id: ServerId,
-    pub server: Box<Server>,
+    pub server: Box<ServerConn>,
     /// The server's lag, if its data are older than the client asked for.
     pub stale_s: Option<f64>,
 }
 
 /// Why a task returns no server (see `recovery`).
 #[derive(Clone, Copy, Debug)]
-pub enum Failed {
+pub enum TaskFailure {
     /// No commit with a token was in flight.
     Lost,
     NotCommitted,
@@ -29,10 +29,10 @@ pub enum Failed {
 }
 
 /// An event for one client.
-pub enum Event {
-    Granted(Granted),
+pub enum ClientEvent {
+    Granted(GrantedServer),
     /// A task that has worked for the client is done.
-    Returned(Result<Granted, Failed>),
+    Returned(Result<GrantedServer, TaskFailure>),
     /// The server must not be used any more.
     Void(ServerId),
     /// The server has not answered for seconds. Check whether its host is alive.
@@ -48,7 +48,7 @@ pub enum Event {
     /// Move to the new proxy process as soon as possible.
     Move,
     /// A notification, or a change of the shared listener, is waiting.
-    Mail,
+    Listener,
     /// The primary refuses the client's user or database, with this SQLSTATE and message.
     Denied(String, String),
     /// Whether Postgres is still running after it ended the session (see

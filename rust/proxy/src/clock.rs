@@ -15,7 +15,7 @@ pub struct Clock {
 }
 
 /// Freezes the clock until it is dropped. Never hold it across an `await`.
-pub struct Standing<'a>(&'a Clock);
+pub struct FreezeGuard<'a>(&'a Clock);
 
 impl Clock {
     pub fn new() -> Self {
@@ -38,13 +38,13 @@ impl Clock {
         now_s
     }
 
-    pub fn stand_still(&self) -> Standing<'_> {
+    pub fn freeze(&self) -> FreezeGuard<'_> {
         self.stands.set(true);
-        Standing(self)
+        FreezeGuard(self)
     }
 }
 
-impl Drop for Standing<'_> {
+impl Drop for FreezeGuard<'_> {
     fn drop(&mut self) {
         self.0.stands.set(false);
         self.0.at_s.set(None);
@@ -73,7 +73,7 @@ mod tests {
     fn it_stands_still_as_long_as_somebody_holds_it_and_goes_on_after_that() {
         let clock = Clock::new();
         assert!(differs(&clock));
-        let standing = clock.stand_still();
+        let standing = clock.freeze();
         assert!(!differs(&clock));
         drop(standing);
         assert!(differs(&clock));
@@ -83,7 +83,7 @@ mod tests {
     fn it_goes_on_when_the_work_for_a_client_has_panicked() {
         let clock = Clock::new();
         let work = std::panic::AssertUnwindSafe(|| {
-            let _standing = clock.stand_still();
+            let _standing = clock.freeze();
             clock.now_s();
             panic!("of a test");
         });

@@ -8,26 +8,26 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use crate::client_counts::Census;
-use crate::config::News;
+use crate::client_counts::ClientCounts;
+use crate::config::TopologyUpdate;
 use crate::pending_logins::PendingLogins;
 
 /// A shard that does not answer in this time is considered stuck.
 const ANSWER_WITHIN: Duration = Duration::from_millis(900);
 
-/// A job that runs on a shard's thread, with the shard's state (`hub::Hub`).
-pub type Job<H> = Box<dyn FnOnce(&Rc<H>) + Send>;
+/// A job that runs on a shard's thread, with the shard's state (`shard_state::ShardState`).
+pub type ShardJob<H> = Box<dyn FnOnce(&Rc<H>) + Send>;
 
-pub enum Order<H> {
-    News(News),
-    Do(Job<H>),
+pub enum ShardMessage<H> {
+    News(TopologyUpdate),
+    Do(ShardJob<H>),
     Stop,
 }
 
 /// An operator's command. Without a database, it applies to all of them.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(tag = "command", rename_all = "snake_case", deny_unknown_fields)]
-pub enum Command {
+pub enum AdminCommand {
     /// Grant no server until `Resume`. Running transactions may finish.
     Pause {
         #[serde(default)]
@@ -56,7 +56,7 @@ pub enum Command {
 
 /// The result of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Outcome {
+pub struct CommandOutcome {
     /// The numbers of clients and servers that it affected.
     pub clients: usize,
     pub servers: usize,
@@ -64,8 +64,8 @@ pub struct Outcome {
     pub wrong: Option<(&'static str, String)>,
 }
 
-impl Outcome {
-    pub fn refused(sqlstate: &'static str, words: String) -> Self {
+impl CommandOutcome {
+    pub fn from_error(sqlstate: &'static str, words: String) -> Self {
         Self {
             wrong: Some((sqlstate, words)),
             ..Self::default()
@@ -83,11 +83,11 @@ impl Outcome {
 
 /// A handle to all shards of a proxy.
 pub struct Shards<H> {
-    inboxes: Arc<[mpsc::UnboundedSender<Order<H>>]>,
+    inboxes: Arc<[mpsc::UnboundedSender<ShardMessage<H>>]>,
     /// The listening sockets, kept for a takeover. They are dropped when the proxy stops accepting
     /// clients.
     sockets: Arc<Mutex<Vec<OwnedFd>>>,
-    pub census: Arc<Census>,
+    pub census: Arc<ClientCounts>,
     pub pending_logins: Arc<PendingLogins>,
     /// The shard that owns this copy.
     number: usize,
@@ -107,7 +107,7 @@ impl<H> Clone for Shards<H> {
 }
 
 impl<H: 'static> Shards<H> {
-    pub fn new(inboxes: Vec<mpsc::UnboundedSender<Order<H>>>) -> Self {
+    pub fn new(inboxes: Vec<mpsc::UnboundedSender<ShardMessage<H>>>) -> Self {
         Self {
             inboxes: inboxes.into(),
             sockets: Arc::default(),
@@ -119,19 +119,19 @@ impl<H: 'static> Shards<H> {
 
     /// A copy of the handle for the shard with this number.
     #[must_use]
-    pub fn of(&self, number: usize) -> Self {
+    pub fn for_shard(&self, number: usize) -> Self {
         Self {
             number,
             ..self.clone()
         }
     }
 
-    pub fn number(&self) -> usize {
+    pub fn index(&self) -> usize {
         self.number
     }
 
     /// This shard's share of a limit for the whole proxy.
-    pub fn share(&self, total: usize) -> usize {
+    pub fn share_of_limit(&self, total: usize) -> usize {
         total / self.count() + usize::from(self.number < total % self.count())
     }
 
@@ -139,35 +139,35 @@ impl<H: 'static> Shards<H> {
         self.inboxes.len()
     }
 
-    pub fn sockets(&self) -> std::sync::MutexGuard<'_, Vec<OwnedFd>> {
+    pub fn lock_sockets(&self) -> std::sync::MutexGuard<'_, Vec<OwnedFd>> {
         self.sockets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn tell(&self, make: impl Fn() -> Order<H>) {
+    pub fn broadcast(&self, make: impl Fn() -> ShardMessage<H>) {
         for inbox in &*self.inboxes {
             // A shard that has ended needs no commands.
             let _ = inbox.send(make());
         }
     }
 
-    pub fn each(&self, job: impl Fn(&Rc<H>) + Clone + Send + 'static) {
-        self.tell(|| Order::Do(Box::new(job.clone())));
+    pub fn run_on_each(&self, job: impl Fn(&Rc<H>) + Clone + Send + 'static) {
+        self.broadcast(|| ShardMessage::Do(Box::new(job.clone())));
     }
 
     /// Runs the job on one shard. `number` is taken modulo the number of shards.
-    pub fn one(&self, number: usize, job: impl FnOnce(&Rc<H>) + Send + 'static) {
+    pub fn run_on_one(&self, number: usize, job: impl FnOnce(&Rc<H>) + Send + 'static) {
         let inbox = &self.inboxes[number % self.count()];
-        let _ = inbox.send(Order::Do(Box::new(job)));
+        let _ = inbox.send(ShardMessage::Do(Box::new(job)));
     }
 
     /// Runs `question` on every shard, and collects the answers.
-    pub async fn ask<T: Send + 'static>(
+    pub async fn collect<T: Send + 'static>(
         &self,
         question: impl Fn(&Rc<H>) -> T + Clone + Send + 'static,
     ) -> Vec<T> {
         let (sender, mut receiver) = mpsc::unbounded_channel();
-        self.each(move |hub| {
-            let _ = sender.send(question(hub));
+        self.run_on_each(move |shard| {
+            let _ = sender.send(question(shard));
         });
         let mut answers = Vec::new();
         while let Some(answer) = receiver.recv().await {
@@ -176,12 +176,12 @@ impl<H: 'static> Shards<H> {
         answers
     }
 
-    /// Like `ask`, but blocks the thread, and leaves out shards that do not answer in time.
-    pub fn ask_now<T: Send + 'static>(
+    /// Like `collect`, but blocks the thread, and leaves out shards that do not answer in time.
+    pub fn collect_with_timeout<T: Send + 'static>(
         &self,
         question: impl Fn(&Rc<H>) -> T + Clone + Send + 'static,
     ) -> Vec<T> {
-        let receiver = self.answers_to(question);
+        let receiver = self.send_query(question);
         let until = Instant::now() + ANSWER_WITHIN;
         let left = || until.saturating_duration_since(Instant::now());
         let mut answers = Vec::new();
@@ -191,22 +191,22 @@ impl<H: 'static> Shards<H> {
         answers
     }
 
-    /// Like `ask_now`, but waits for every shard that still runs. It is for decisions that a
-    /// missing answer would make wrong.
-    pub fn ask_all<T: Send + 'static>(
+    /// Like `collect_with_timeout`, but waits for every shard that still runs. It is for decisions
+    /// that a missing answer would make wrong.
+    pub fn collect_blocking<T: Send + 'static>(
         &self,
         question: impl Fn(&Rc<H>) -> T + Clone + Send + 'static,
     ) -> Vec<T> {
-        self.answers_to(question).into_iter().collect()
+        self.send_query(question).into_iter().collect()
     }
 
-    fn answers_to<T: Send + 'static>(
+    fn send_query<T: Send + 'static>(
         &self,
         question: impl Fn(&Rc<H>) -> T + Clone + Send + 'static,
     ) -> std::sync::mpsc::Receiver<T> {
         let (sender, receiver) = std::sync::mpsc::channel();
-        self.each(move |hub| {
-            let _ = sender.send(question(hub));
+        self.run_on_each(move |shard| {
+            let _ = sender.send(question(shard));
         });
         receiver
     }
@@ -221,13 +221,13 @@ mod tests {
         let (late, mut inbox) = mpsc::unbounded_channel();
         let (ended, _) = mpsc::unbounded_channel();
         let shard = std::thread::spawn(move || {
-            if let Some(Order::Do(job)) = inbox.blocking_recv() {
+            if let Some(ShardMessage::Do(job)) = inbox.blocking_recv() {
                 std::thread::sleep(ANSWER_WITHIN + Duration::from_millis(200));
                 job(&Rc::new(7));
             }
         });
         let shards: Shards<u8> = Shards::new(vec![late, ended]);
-        assert_eq!(shards.ask_all(|hub| **hub), [7]);
+        assert_eq!(shards.collect_blocking(|shard| **shard), [7]);
         assert!(shard.join().is_ok());
     }
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use flightmode_pooler::replay::gap::Holdings;
-use flightmode_pooler::replay::reason::Reason;
+use flightmode_pooler::replay::obstacles::HeldLocks;
+use flightmode_pooler::replay::reason::NoReplayReason;
 use flightmode_pooler::topology::Lsn;
 use serde::{Deserialize, Serialize};
 
@@ -15,40 +15,40 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    pub listen: Vec<Listen>,
-    #[serde(default = "one")]
+    pub listen: Vec<ListenConfig>,
+    #[serde(default = "default_shards")]
     pub shards: usize,
     #[serde(default)]
     pub client_tls: ClientTls,
     #[serde(default)]
     pub server_tls: ServerTls,
-    pub nodes: BTreeMap<String, Node>,
+    pub nodes: BTreeMap<String, NodeConfig>,
     #[serde(default)]
-    pub databases: BTreeMap<String, Database>,
+    pub databases: BTreeMap<String, DatabaseConfig>,
     #[serde(default)]
-    pub users: BTreeMap<String, User>,
+    pub users: BTreeMap<String, UserConfig>,
     #[serde(default)]
-    pub auth: Auth,
+    pub auth: AuthConfig,
     #[serde(default)]
-    pub admin: Admin,
+    pub admin: AdminConfig,
     #[serde(default)]
     pub limits: Limits,
     #[serde(default)]
-    pub times: Times,
-    #[serde(default = "two_hundred")]
+    pub times: Timeouts,
+    #[serde(default = "default_max_prepared")]
     pub max_prepared: usize,
     #[serde(default)]
     pub ignore_startup: Vec<String>,
     #[serde(default)]
     pub proxy_protocol: bool,
     #[serde(default)]
-    pub replay: Replay,
+    pub replay: ReplayMode,
 }
 
 /// What the proxy does for a transaction whose server is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Replay {
+pub enum ReplayMode {
     #[default]
     Off,
     /// Find out whether it has committed.
@@ -60,16 +60,16 @@ pub enum Replay {
     Full,
 }
 
-impl Replay {
-    pub fn runs_again(self) -> bool {
+impl ReplayMode {
+    pub fn allows_replay(self) -> bool {
         matches!(self, Self::Strict | Self::Full)
     }
 
     /// What a replay in this mode must ask about, or why it can't run.
-    pub fn judge_holdings(self, found: Holdings) -> Result<Holdings, Reason> {
+    pub fn check_held_locks(self, found: HeldLocks) -> Result<HeldLocks, NoReplayReason> {
         match self {
             Self::Full => Ok(found),
-            _ => found.distrust_marks(),
+            _ => found.without_lock_marks(),
         }
     }
 }
@@ -77,7 +77,7 @@ impl Replay {
 /// An address to listen on.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(untagged, deny_unknown_fields)]
-pub enum Listen {
+pub enum ListenConfig {
     Tcp {
         host: String,
         port: u16,
@@ -87,14 +87,14 @@ pub enum Listen {
     },
     Unix {
         unix: PathBuf,
-        #[serde(default = "socket_mode")]
+        #[serde(default = "default_socket_mode")]
         mode: String,
     },
 }
 
 /// How a socket's connections are treated.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Kind {
+pub struct SocketKind {
     /// Each connection begins with a PROXY header that names the real client.
     pub proxied: bool,
     /// This is the console's Unix socket. Its file permissions decide who may connect.
@@ -141,7 +141,7 @@ pub struct ServerTls {
 /// A database node.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct Node {
+pub struct NodeConfig {
     pub host: String,
     pub port: u16,
 }
@@ -158,9 +158,9 @@ pub enum PoolMode {
 /// A database, under the name that clients use. `*` matches every other name.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Database {
+pub struct DatabaseConfig {
     pub pool_mode: Option<PoolMode>,
-    pub replay: Option<Replay>,
+    pub replay: Option<ReplayMode>,
     pub pool_size: usize,
     pub min_pool_size: usize,
     pub reserve: usize,
@@ -178,7 +178,7 @@ pub struct Database {
     pub secret_file: Option<PathBuf>,
 }
 
-impl Default for Database {
+impl Default for DatabaseConfig {
     fn default() -> Self {
         Self {
             pool_mode: None,
@@ -199,9 +199,9 @@ impl Default for Database {
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct User {
+pub struct UserConfig {
     pub pool_mode: Option<PoolMode>,
-    pub replay: Option<Replay>,
+    pub replay: Option<ReplayMode>,
     pub max_connections: usize,
     /// The maximum number of the user's servers, over all databases. 0 means no limit.
     pub max_servers: usize,
@@ -217,8 +217,8 @@ pub struct User {
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Auth {
-    pub rules: Vec<Rule>,
+pub struct AuthConfig {
+    pub rules: Vec<HbaRule>,
     pub users_file: Option<PathBuf>,
     pub query: Option<AuthQuery>,
     /// A lasting secret that all proxies share. The mock salts of unknown users derive from it. So
@@ -238,7 +238,7 @@ pub enum RuleType {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Method {
+pub enum AuthMethod {
     #[serde(rename = "scram-sha-256")]
     Scram,
     Md5,
@@ -250,16 +250,16 @@ pub enum Method {
 /// An access rule, as in `pg_hba.conf`. The first matching rule decides.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct Rule {
+pub struct HbaRule {
     #[serde(rename = "type")]
     pub kind: RuleType,
-    #[serde(default = "all")]
+    #[serde(default = "default_all")]
     pub database: String,
-    #[serde(default = "all")]
+    #[serde(default = "default_all")]
     pub user: String,
     #[serde(default)]
     pub address: Option<String>,
-    pub method: Method,
+    pub method: AuthMethod,
 }
 
 /// The query that looks up the secrets of users that are not in the users file.
@@ -274,7 +274,7 @@ pub struct AuthQuery {
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Admin {
+pub struct AdminConfig {
     pub unix: Option<PathBuf>,
     pub users: Vec<String>,
     pub stats_users: Vec<String>,
@@ -316,7 +316,7 @@ impl Default for Limits {
 /// Timeouts in seconds. Zero means no limit.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Times {
+pub struct Timeouts {
     pub hold_for_s: f64,
     pub query_wait_s: f64,
     pub server_connect_s: f64,
@@ -327,14 +327,14 @@ pub struct Times {
     pub query_s: f64,
 }
 
-impl Times {
+impl Timeouts {
     /// The time limit for a login to a server.
-    pub fn server_connect(&self) -> Duration {
+    pub fn connect_timeout(&self) -> Duration {
         Duration::from_secs_f64(self.server_connect_s.max(0.1))
     }
 }
 
-impl Default for Times {
+impl Default for Timeouts {
     fn default() -> Self {
         Self {
             hold_for_s: 30.0,
@@ -352,7 +352,7 @@ impl Default for Times {
 /// A topology update, with the node names of `Config::nodes`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct News {
+pub struct TopologyUpdate {
     /// See `Topology`.
     #[serde(default)]
     pub life: u64,
@@ -364,12 +364,12 @@ pub struct News {
     #[serde(default)]
     pub parting: bool,
     #[serde(default)]
-    pub standbys: Vec<StandbyNews>,
+    pub standbys: Vec<StandbyUpdate>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct StandbyNews {
+pub struct StandbyUpdate {
     pub node: String,
     #[serde(default)]
     pub lag_bytes: u64,
@@ -378,7 +378,7 @@ pub struct StandbyNews {
     pub replayed: String,
 }
 
-impl StandbyNews {
+impl StandbyUpdate {
     /// Parses `replayed`. An invalid position counts as zero.
     pub fn lsn(&self) -> Lsn {
         let parse = |part: &str| u64::from_str_radix(part, 16).ok();
@@ -390,16 +390,16 @@ impl StandbyNews {
 
 impl Config {
     /// The settings of the database that clients know by this name.
-    pub fn database(&self, name: &str) -> Option<Database> {
+    pub fn database(&self, name: &str) -> Option<DatabaseConfig> {
         if self.databases.is_empty() {
-            return Some(Database::default());
+            return Some(DatabaseConfig::default());
         }
         let found = self.databases.get(name).or(self.databases.get("*"));
         found.cloned()
     }
 
     /// The timeouts for a user's clients.
-    pub fn times_of(&self, user: &str) -> Times {
+    pub fn timeouts_for(&self, user: &str) -> Timeouts {
         let mut times = self.times.clone();
         if let Some(own) = self.users.get(user) {
             times.client_idle_s = own.client_idle_s.unwrap_or(times.client_idle_s);
@@ -412,14 +412,14 @@ impl Config {
     }
 
     /// How long this user's clients may wait while all servers of their pool are busy.
-    pub fn query_wait_of(&self, database: &Database, user: &str) -> f64 {
+    pub fn query_wait_s_for(&self, database: &DatabaseConfig, user: &str) -> f64 {
         let own = self.users.get(user).and_then(|user| user.query_wait_s);
         let own = own.or(database.query_wait_s);
         own.unwrap_or(self.times.query_wait_s)
     }
 
     /// The size and reserve of this user's pool in a database.
-    pub fn size_of(&self, database: &Database, user: &str) -> (usize, usize) {
+    pub fn pool_size_for(&self, database: &DatabaseConfig, user: &str) -> (usize, usize) {
         let own = self.users.get(user);
         let size = own.and_then(|user| user.pool_size);
         let reserve = own.and_then(|user| user.reserve);
@@ -430,37 +430,37 @@ impl Config {
     }
 
     /// The replay mode of this user in a database.
-    pub fn replay_of(&self, database: &Database, user: &str) -> Replay {
+    pub fn replay_mode_for(&self, database: &DatabaseConfig, user: &str) -> ReplayMode {
         let of_user = self.users.get(user).and_then(|user| user.replay);
         of_user.or(database.replay).unwrap_or(self.replay)
     }
 
     /// Whether any pool may replay.
-    pub fn replays_anywhere(&self) -> bool {
+    pub fn is_replay_enabled(&self) -> bool {
         let of_databases = self.databases.values().filter_map(|one| one.replay);
         let of_users = self.users.values().filter_map(|one| one.replay);
-        (of_databases.chain(of_users).chain([self.replay])).any(Replay::runs_again)
+        (of_databases.chain(of_users).chain([self.replay])).any(ReplayMode::allows_replay)
     }
 
     /// The pool mode of this user in a database.
-    pub fn mode_of(&self, database: &Database, user: &str) -> PoolMode {
+    pub fn pool_mode_for(&self, database: &DatabaseConfig, user: &str) -> PoolMode {
         let of_user = self.users.get(user).and_then(|user| user.pool_mode);
         of_user.or(database.pool_mode).unwrap_or_default()
     }
 }
 
-fn one() -> usize {
+fn default_shards() -> usize {
     1
 }
 
-fn two_hundred() -> usize {
+fn default_max_prepared() -> usize {
     200
 }
 
-fn socket_mode() -> String {
+fn default_socket_mode() -> String {
     "0660".to_owned()
 }
 
-fn all() -> String {
+fn default_all() -> String {
     "all".to_owned()
 }

@@ -15,18 +15,18 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use flightmode_wire::client::FromClient;
-use flightmode_wire::frame::{Rules, Stage, Talker};
-use flightmode_wire::report::Report;
+use flightmode_wire::error_fields::ErrorFields;
+use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer};
 use flightmode_wire::server::{Authentication, FromServer, TxStatus};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::commands::{Command, Outcome};
-use crate::config::{Admin, Config, Kind, Method, Rule, RuleType};
-use crate::events::Happened;
-use crate::hub::{refuse, Hub, Operator};
-use crate::login::{Asker, Caller, Guest};
+use crate::commands::{AdminCommand, CommandOutcome};
+use crate::config::{AdminConfig, AuthMethod, Config, HbaRule, RuleType, SocketKind};
+use crate::events::ProxyEvent;
+use crate::login::{ClientKind, LoggedInClient, LoginAttempt};
 use crate::net::stream::Stream;
-use crate::relay::about;
+use crate::relay::client_details;
+use crate::shard_state::{refuse_client, ConsoleClient, ShardState};
 use crate::stats::PoolStats;
 
 /// The console's database name.
@@ -51,7 +51,7 @@ const HELP: &str = "
   SHUTDOWN        stop the proxy";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rights {
+enum ConsoleRights {
     Admin,
     /// May only run SHOW.
     Stats,
@@ -59,23 +59,23 @@ enum Rights {
 
 /// A parsed console command.
 #[derive(Debug, PartialEq)]
-enum Asked {
+enum ConsoleCommand {
     Nothing,
     Show(String),
-    Do(&'static str, Command),
+    Do(&'static str, AdminCommand),
     Reload,
     Shutdown,
 }
 
 /// An error of the console.
 #[derive(Debug, PartialEq)]
-struct Wrong {
+struct ConsoleError {
     sqlstate: &'static str,
     message: String,
 }
 
-fn wrong(sqlstate: &'static str, message: impl Into<String>) -> Wrong {
-    Wrong {
+fn console_error(sqlstate: &'static str, message: impl Into<String>) -> ConsoleError {
+    ConsoleError {
         sqlstate,
         message: message.into(),
     }
@@ -88,87 +88,87 @@ pub fn is_console(config: &Config, database: &str) -> bool {
 
 /// The configuration for a login through the console's Unix socket. Anybody who can open that
 /// socket is trusted.
-pub fn by_file(config: &Config) -> Config {
+pub fn unix_socket_config(config: &Config) -> Config {
     let mut open = config.clone();
-    open.auth.rules = vec![Rule {
+    open.auth.rules = vec![HbaRule {
         kind: RuleType::Local,
         database: [&config.admin.names[..], &[DATABASE.to_owned()]]
             .concat()
             .join(","),
         user: "all".to_owned(),
         address: None,
-        method: Method::Trust,
+        method: AuthMethod::Trust,
     }];
     open
 }
 
-fn rights(admin: &Admin, user: &str, kind: Kind) -> Option<Rights> {
+fn find_rights(admin: &AdminConfig, user: &str, kind: SocketKind) -> Option<ConsoleRights> {
     let named = |users: &[String]| users.iter().any(|name| name == user);
     match (kind.admin || named(&admin.users), named(&admin.stats_users)) {
-        (true, _) => Some(Rights::Admin),
-        (false, true) => Some(Rights::Stats),
+        (true, _) => Some(ConsoleRights::Admin),
+        (false, true) => Some(ConsoleRights::Stats),
         (false, false) => None,
     }
 }
 
 /// Serves a console connection until it closes.
 pub async fn serve(
-    guest: Guest,
-    hub: &Rc<Hub>,
+    guest: LoggedInClient,
+    shard: &Rc<ShardState>,
     config: &Config,
-    kind: Kind,
+    kind: SocketKind,
     address: Option<SocketAddr>,
 ) {
-    let who = Caller::new(address, Asker::Person);
-    let Some(rights) = rights(&config.admin, &guest.user, kind) else {
+    let who = LoginAttempt::new(address, ClientKind::Person);
+    let Some(rights) = find_rights(&config.admin, &guest.user, kind) else {
         let words = format!(
             "user \"{}\" is in neither proxy.admin_users nor proxy.stats_users",
             guest.user
         );
-        return refuse(guest.stream, hub, "42501", &words, &who).await;
+        return refuse_client(guest.stream, shard, "42501", &words, &who).await;
     };
-    let id = hub.client_id();
-    let operator = Operator {
+    let id = shard.next_client_id();
+    let operator = ConsoleClient {
         database: guest.database.clone(),
         address: address
             .map(|address| address.ip().to_string())
             .unwrap_or_default(),
-        about: about(&guest, hub, address),
+        about: client_details(&guest, shard, address),
     };
-    hub.operators.borrow_mut().insert(id, operator);
+    shard.operators.borrow_mut().insert(id, operator);
     let mut console = Console {
         stream: guest.stream,
         unread: guest.unread,
         user: guest.user,
-        hub: Rc::clone(hub),
+        shard: Rc::clone(shard),
         rights,
         skipping: false,
     };
     if let Err(wrong) = console.run().await {
         tracing::debug!(client = who.address, "the console ended: {wrong}");
     }
-    hub.operators.borrow_mut().remove(&id);
+    shard.operators.borrow_mut().remove(&id);
 }
 
 struct Console {
     stream: Stream,
     unread: BytesMut,
     user: String,
-    hub: Rc<Hub>,
-    rights: Rights,
+    shard: Rc<ShardState>,
+    rights: ConsoleRights,
     /// After an error, extended-protocol messages are skipped until the next Sync.
     skipping: bool,
 }
 
 impl Console {
     async fn run(&mut self) -> std::io::Result<()> {
-        let mut rules = Rules::new(Talker::Client, Stage::Session);
+        let mut rules = FrameRules::new(Peer::Client, ConnectionStage::Session);
         rules.longest = LONGEST;
-        self.greet().await?;
+        self.finish_login().await?;
         loop {
-            let frame = match rules.peek(&self.unread) {
+            let frame = match rules.peek_header(&self.unread) {
                 Ok(frame) => frame,
-                Err(wrong) => return self.farewell(&wrong.to_string()).await,
+                Err(wrong) => return self.send_fatal(&wrong.to_string()).await,
             };
             let whole = frame.filter(|frame| self.unread.len() >= frame.len);
             let Some(frame) = whole else {
@@ -179,26 +179,28 @@ impl Console {
             };
             let message = self.unread.split_to(frame.len);
             let Ok(message) = FromClient::read(frame.tag, &message[5..]) else {
-                return self.farewell("malformed message").await;
+                return self.send_fatal("malformed message").await;
             };
             let mut out = Vec::new();
             match message {
                 FromClient::Terminate => return Ok(()),
                 FromClient::Query(text) => {
                     let text = String::from_utf8_lossy(text).into_owned();
-                    if let Err(wrong) = self.query(&text, &mut out).await {
-                        let report = Report::new("ERROR", wrong.sqlstate, &wrong.message);
-                        report.with(b'H', "Try SHOW HELP.").write_error(&mut out);
+                    if let Err(wrong) = self.run_query(&text, &mut out).await {
+                        let report = ErrorFields::new("ERROR", wrong.sqlstate, &wrong.message);
+                        report
+                            .with_field(b'H', "Try SHOW HELP.")
+                            .write_error(&mut out);
                     }
-                    ready(&mut out);
+                    write_ready(&mut out);
                 }
                 FromClient::Sync => {
                     self.skipping = false;
-                    ready(&mut out);
+                    write_ready(&mut out);
                 }
                 _ if !std::mem::replace(&mut self.skipping, true) => {
                     let words = "the console supports only the simple query protocol";
-                    Report::new("ERROR", "0A000", words).write_error(&mut out);
+                    ErrorFields::new("ERROR", "0A000", words).write_error(&mut out);
                 }
                 _ => (),
             }
@@ -207,7 +209,7 @@ impl Console {
         }
     }
 
-    async fn greet(&mut self) -> std::io::Result<()> {
+    async fn finish_login(&mut self) -> std::io::Result<()> {
         let mut out = Vec::new();
         FromServer::Authentication(Authentication::Ok).write(&mut out);
         let version = format!("{}-flightmode", env!("CARGO_PKG_VERSION"));
@@ -225,51 +227,57 @@ impl Console {
             let (name, value) = (name.as_bytes(), value.as_bytes());
             FromServer::ParameterStatus { name, value }.write(&mut out);
         }
-        ready(&mut out);
+        write_ready(&mut out);
         self.stream.write_all(&out).await?;
         self.stream.flush().await
     }
 
-    async fn farewell(&mut self, words: &str) -> std::io::Result<()> {
+    async fn send_fatal(&mut self, words: &str) -> std::io::Result<()> {
         let mut out = Vec::new();
-        Report::new("FATAL", "08P01", words).write_error(&mut out);
+        ErrorFields::new("FATAL", "08P01", words).write_error(&mut out);
         self.stream.write_all(&out).await?;
         self.stream.shutdown().await
     }
 
-    async fn query(&mut self, text: &str, out: &mut Vec<u8>) -> Result<(), Wrong> {
-        let asked = read(text)?;
-        if self.rights == Rights::Stats && !matches!(asked, Asked::Show(_) | Asked::Nothing) {
-            return Err(wrong("42501", "a user in proxy.stats_users may only SHOW"));
+    async fn run_query(&mut self, text: &str, out: &mut Vec<u8>) -> Result<(), ConsoleError> {
+        let asked = parse_command(text)?;
+        if self.rights == ConsoleRights::Stats
+            && !matches!(asked, ConsoleCommand::Show(_) | ConsoleCommand::Nothing)
+        {
+            return Err(console_error(
+                "42501",
+                "a user in proxy.stats_users may only SHOW",
+            ));
         }
         let tag = match asked {
-            Asked::Nothing => {
+            ConsoleCommand::Nothing => {
                 FromServer::EmptyQueryResponse.write(out);
                 return Ok(());
             }
-            Asked::Show(what) if what == "help" => {
-                Report::new("NOTICE", "00000", HELP).write_notice(out);
+            ConsoleCommand::Show(what) if what == "help" => {
+                ErrorFields::new("NOTICE", "00000", HELP).write_notice(out);
                 "SHOW"
             }
-            Asked::Show(what) => {
-                let table = show::table(&self.hub, &what).await;
-                let table =
-                    table.ok_or_else(|| wrong("42601", format!("unknown command: SHOW {what}")))?;
+            ConsoleCommand::Show(what) => {
+                let table = show::build_table(&self.shard, &what).await;
+                let table = table.ok_or_else(|| {
+                    console_error("42601", format!("unknown command: SHOW {what}"))
+                })?;
                 table.write(out);
                 "SHOW"
             }
-            Asked::Do(tag, command) => {
-                self.carry_out(&command).await?;
+            ConsoleCommand::Do(tag, command) => {
+                self.run_command(&command).await?;
                 tag
             }
-            Asked::Reload => {
+            ConsoleCommand::Reload => {
                 let by = self.user.clone();
-                self.hub.sink.tell(Happened::ReloadAsked { by });
+                self.shard.sink.send(ProxyEvent::ReloadAsked { by });
                 "RELOAD"
             }
-            Asked::Shutdown => {
+            ConsoleCommand::Shutdown => {
                 let by = self.user.clone();
-                self.hub.sink.tell(Happened::StopAsked { by });
+                self.shard.sink.send(ProxyEvent::StopAsked { by });
                 "SHUTDOWN"
             }
         };
@@ -277,26 +285,26 @@ impl Console {
         Ok(())
     }
 
-    async fn carry_out(&mut self, command: &Command) -> Result<(), Wrong> {
+    async fn run_command(&mut self, command: &AdminCommand) -> Result<(), ConsoleError> {
         tracing::info!(user = self.user, ?command, "console command");
-        let shards = self.hub.shards.clone();
-        let answers = shards.ask(shards.prepared(command)).await;
-        let outcome = Outcome::sum(answers);
+        let shards = self.shard.shards.clone();
+        let answers = shards.collect(shards.build_job(command)).await;
+        let outcome = CommandOutcome::sum(answers);
         if let Some((sqlstate, words)) = outcome.wrong {
-            return Err(wrong(sqlstate, words));
+            return Err(console_error(sqlstate, words));
         }
-        if let (Command::KillClient { id }, 0) = (command, outcome.clients) {
-            return Err(wrong("42704", format!("no client has the id {id}")));
+        if let (AdminCommand::KillClient { id }, 0) = (command, outcome.clients) {
+            return Err(console_error("42704", format!("no client has the id {id}")));
         }
-        if let Command::Pause { database } = command {
-            self.wait_for_end(database.as_deref()).await?;
+        if let AdminCommand::Pause { database } = command {
+            self.wait_until_paused(database.as_deref()).await?;
         }
         Ok(())
     }
 
     /// Waits until the paused pools have no servers, or the operator disconnects.
-    async fn wait_for_end(&mut self, database: Option<&str>) -> Result<(), Wrong> {
-        let shards = self.hub.shards.clone();
+    async fn wait_until_paused(&mut self, database: Option<&str>) -> Result<(), ConsoleError> {
+        let shards = self.shard.shards.clone();
         let ended = async {
             loop {
                 let stats = shards.stats().await;
@@ -304,7 +312,7 @@ impl Console {
                     .pools
                     .iter()
                     .filter(|pool| database.is_none_or(|name| name == pool.database));
-                if of.map(PoolStats::servers).sum::<usize>() == 0 {
+                if of.map(PoolStats::server_count).sum::<usize>() == 0 {
                     return;
                 }
                 tokio::time::sleep(LOOK).await;
@@ -320,29 +328,29 @@ impl Console {
         };
         tokio::select! {
             () = ended => Ok(()),
-            () = gone => Err(wrong("57014", "paused, but some clients are still active")),
+            () = gone => Err(console_error("57014", "paused, but some clients are still active")),
         }
     }
 }
 
-fn ready(out: &mut Vec<u8>) {
+fn write_ready(out: &mut Vec<u8>) {
     FromServer::ReadyForQuery(TxStatus::Idle).write(out);
 }
 
 /// Parses a command. A database name may be quoted as in SQL.
-fn read(text: &str) -> Result<Asked, Wrong> {
+fn parse_command(text: &str) -> Result<ConsoleCommand, ConsoleError> {
     let text = text.trim().trim_end_matches(';').trim_end();
     let (verb, rest) = text
         .split_once(char::is_whitespace)
         .map_or((text, ""), |(verb, rest)| (verb, rest.trim()));
-    let of = || (!rest.is_empty()).then(|| unquoted(rest));
+    let of = || (!rest.is_empty()).then(|| unquote(rest));
     Ok(match verb.to_ascii_lowercase().as_str() {
-        "" => Asked::Nothing,
-        "show" => Asked::Show(rest.to_ascii_lowercase()),
-        "pause" => Asked::Do("PAUSE", Command::Pause { database: of() }),
-        "resume" => Asked::Do("RESUME", Command::Resume { database: of() }),
-        "reconnect" => Asked::Do("RECONNECT", Command::Reconnect { database: of() }),
-        "kill" => Asked::Do("KILL", Command::Kill { database: of() }),
+        "" => ConsoleCommand::Nothing,
+        "show" => ConsoleCommand::Show(rest.to_ascii_lowercase()),
+        "pause" => ConsoleCommand::Do("PAUSE", AdminCommand::Pause { database: of() }),
+        "resume" => ConsoleCommand::Do("RESUME", AdminCommand::Resume { database: of() }),
+        "reconnect" => ConsoleCommand::Do("RECONNECT", AdminCommand::Reconnect { database: of() }),
+        "kill" => ConsoleCommand::Do("KILL", AdminCommand::Kill { database: of() }),
         "drain" => {
             let within_s = match rest {
                 "" => DRAIN_WITHIN_S,
@@ -350,27 +358,34 @@ fn read(text: &str) -> Result<Asked, Wrong> {
                     .parse()
                     .ok()
                     .filter(|s: &f64| s.is_finite() && *s >= 0.0)
-                    .ok_or_else(|| wrong("22023", format!("{rest} is not a number of seconds")))?,
+                    .ok_or_else(|| {
+                        console_error("22023", format!("{rest} is not a number of seconds"))
+                    })?,
             };
-            Asked::Do("DRAIN", Command::Drain { within_s })
+            ConsoleCommand::Do("DRAIN", AdminCommand::Drain { within_s })
         }
         "kill_client" => {
-            let id = rest
-                .parse()
-                .map_err(|_| wrong("22023", format!("{rest} is not an id from SHOW CLIENTS")))?;
-            Asked::Do("KILL_CLIENT", Command::KillClient { id })
+            let id = rest.parse().map_err(|_| {
+                console_error("22023", format!("{rest} is not an id from SHOW CLIENTS"))
+            })?;
+            ConsoleCommand::Do("KILL_CLIENT", AdminCommand::KillClient { id })
         }
-        "reload" => Asked::Reload,
-        "shutdown" => Asked::Shutdown,
+        "reload" => ConsoleCommand::Reload,
+        "shutdown" => ConsoleCommand::Shutdown,
         "set" => {
             let words = "to change a setting, edit flightmode.toml and then run RELOAD";
-            return Err(wrong("0A000", words));
+            return Err(console_error("0A000", words));
         }
-        _ => return Err(wrong("42601", format!("the console has no command {verb}"))),
+        _ => {
+            return Err(console_error(
+                "42601",
+                format!("the console has no command {verb}"),
+            ))
+        }
     })
 }
 
-fn unquoted(name: &str) -> String {
+fn unquote(name: &str) -> String {
     let inner = name
         .strip_prefix('"')
         .and_then(|rest| rest.strip_suffix('"'));
@@ -385,41 +400,50 @@ mod tests {
     fn commands_are_read_as_they_are_typed() {
         let database = Some("My \"app".to_owned());
         assert_eq!(
-            read(" pause \"My \"\"app\" ; "),
-            Ok(Asked::Do("PAUSE", Command::Pause { database }))
+            parse_command(" pause \"My \"\"app\" ; "),
+            Ok(ConsoleCommand::Do(
+                "PAUSE",
+                AdminCommand::Pause { database }
+            ))
         );
-        assert_eq!(read("Show  Pools;"), Ok(Asked::Show("pools".to_owned())));
-        assert_eq!(read(";"), Ok(Asked::Nothing));
+        assert_eq!(
+            parse_command("Show  Pools;"),
+            Ok(ConsoleCommand::Show("pools".to_owned()))
+        );
+        assert_eq!(parse_command(";"), Ok(ConsoleCommand::Nothing));
         let within_s = 2.5;
-        let drain = Asked::Do("DRAIN", Command::Drain { within_s });
-        assert_eq!(read("DRAIN 2.5"), Ok(drain));
-        let one = Asked::Do("KILL_CLIENT", Command::KillClient { id: 7 });
-        assert_eq!(read("KILL_CLIENT 7"), Ok(one));
+        let drain = ConsoleCommand::Do("DRAIN", AdminCommand::Drain { within_s });
+        assert_eq!(parse_command("DRAIN 2.5"), Ok(drain));
+        let one = ConsoleCommand::Do("KILL_CLIENT", AdminCommand::KillClient { id: 7 });
+        assert_eq!(parse_command("KILL_CLIENT 7"), Ok(one));
     }
 
     #[test]
     fn what_is_not_known_is_an_error_that_says_so() {
-        assert_eq!(read("DRAIN soon").unwrap_err().sqlstate, "22023");
-        assert_eq!(read("DROP TABLE x").unwrap_err().sqlstate, "42601");
-        assert_eq!(read("SET x = 1").unwrap_err().sqlstate, "0A000");
+        assert_eq!(parse_command("DRAIN soon").unwrap_err().sqlstate, "22023");
+        assert_eq!(parse_command("DROP TABLE x").unwrap_err().sqlstate, "42601");
+        assert_eq!(parse_command("SET x = 1").unwrap_err().sqlstate, "0A000");
     }
 
     #[test]
     fn rights_come_from_the_lists_and_from_the_file() {
-        let admin = Admin {
+        let admin = AdminConfig {
             unix: None,
             users: vec!["ops".to_owned()],
             stats_users: vec!["watch".to_owned(), "ops".to_owned()],
             names: Vec::new(),
         };
-        let file = Kind {
+        let file = SocketKind {
             admin: true,
-            ..Kind::default()
+            ..SocketKind::default()
         };
-        let tcp = Kind::default();
-        assert_eq!(rights(&admin, "ops", tcp), Some(Rights::Admin));
-        assert_eq!(rights(&admin, "watch", tcp), Some(Rights::Stats));
-        assert_eq!(rights(&admin, "app", tcp), None);
-        assert_eq!(rights(&admin, "app", file), Some(Rights::Admin));
+        let tcp = SocketKind::default();
+        assert_eq!(find_rights(&admin, "ops", tcp), Some(ConsoleRights::Admin));
+        assert_eq!(
+            find_rights(&admin, "watch", tcp),
+            Some(ConsoleRights::Stats)
+        );
+        assert_eq!(find_rights(&admin, "app", tcp), None);
+        assert_eq!(find_rights(&admin, "app", file), Some(ConsoleRights::Admin));
     }
 }

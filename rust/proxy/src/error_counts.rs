@@ -32,7 +32,7 @@ const TOOLS: [&str; 17] = [
 ];
 
 /// Whether this `application_name` is that of an interactive tool, with or without its version.
-pub fn is_by_hand(application: &[u8]) -> bool {
+pub fn is_interactive_tool(application: &[u8]) -> bool {
     TOOLS.iter().any(|tool| {
         let Some((front, rest)) = application.split_at_checked(tool.len()) else {
             return false;
@@ -61,25 +61,25 @@ pub struct ErrorCounts(Vec<ErrorCount>);
 
 impl ErrorCounts {
     /// Counts an error. A full table drops its oldest kind, so that a new fault is always seen.
-    pub fn count(&mut self, sqlstate: &str, message: &[u8], by_hand: bool, now_s: f64) {
+    pub fn record(&mut self, sqlstate: &str, message: &[u8], by_hand: bool, now_s: f64) {
         let is_full = self.0.len() >= MOST_KINDS && self.find(sqlstate, by_hand).is_none();
         if is_full {
             self.0.sort_by(|a, b| b.last_s.total_cmp(&a.last_s));
             self.0.pop();
         }
-        self.merge(ErrorCount {
+        self.merge_count(ErrorCount {
             sqlstate: sqlstate.to_owned(),
             by_hand,
             count: 1,
-            message: cut(message),
+            message: truncate_message(message),
             last_s: now_s,
         });
     }
 
     /// Adds another shard's counts.
-    pub fn add(&mut self, other: &Self) {
+    pub fn add_shard(&mut self, other: &Self) {
         for one in &other.0 {
-            self.merge(one.clone());
+            self.merge_count(one.clone());
         }
     }
 
@@ -92,7 +92,7 @@ impl ErrorCounts {
         all.find(|one| one.sqlstate == sqlstate && one.by_hand == by_hand)
     }
 
-    fn merge(&mut self, new: ErrorCount) {
+    fn merge_count(&mut self, new: ErrorCount) {
         let Some(known) = self.find(&new.sqlstate, new.by_hand) else {
             return self.0.push(new);
         };
@@ -104,7 +104,7 @@ impl ErrorCounts {
 }
 
 /// The message as UTF-8 of at most `MOST_BYTES`. The client's encoding may be another.
-fn cut(message: &[u8]) -> String {
+fn truncate_message(message: &[u8]) -> String {
     let mut text = String::from_utf8_lossy(&message[..message.len().min(MOST_BYTES)]).into_owned();
     while text.len() > MOST_BYTES {
         text.pop();
@@ -125,11 +125,11 @@ mod tests {
     #[test]
     fn shards_are_summed_by_kind_with_the_latest_message() {
         let (mut first, mut second) = (ErrorCounts::default(), ErrorCounts::default());
-        first.count("42P01", b"oldest", false, 1.0);
-        first.count("42P01", b"latest", false, 3.0);
-        second.count("42P01", b"older", false, 2.0);
-        second.count("42P01", b"typed", true, 4.0);
-        first.add(&second);
+        first.record("42P01", b"oldest", false, 1.0);
+        first.record("42P01", b"latest", false, 3.0);
+        second.record("42P01", b"older", false, 2.0);
+        second.record("42P01", b"typed", true, 4.0);
+        first.add_shard(&second);
         assert_eq!(
             told(&first),
             [("42P01", false, 3, "latest"), ("42P01", true, 1, "typed")]
@@ -140,10 +140,10 @@ mod tests {
     fn a_full_table_drops_the_kind_that_was_seen_longest_ago() {
         let mut counts = ErrorCounts::default();
         for number in 0..1000 {
-            counts.count("23505", b"", false, f64::from(number));
-            counts.count(&format!("U{number:04}"), b"", false, f64::from(number));
+            counts.record("23505", b"", false, f64::from(number));
+            counts.record(&format!("U{number:04}"), b"", false, f64::from(number));
         }
-        counts.count("XX001", b"damaged", false, 1000.0);
+        counts.record("XX001", b"damaged", false, 1000.0);
         let told = told(&counts);
         assert_eq!(told.len(), MOST_KINDS);
         assert!(told.contains(&("23505", false, 1000, "")));
@@ -153,8 +153,8 @@ mod tests {
     #[test]
     fn a_message_is_cut_between_characters_in_any_encoding() {
         let long = format!("x{}", "ä".repeat(400));
-        assert_eq!(cut(long.as_bytes()), long[..299]);
-        assert_eq!(cut(&[0xe4; 400]), "\u{fffd}".repeat(100));
+        assert_eq!(truncate_message(long.as_bytes()), long[..299]);
+        assert_eq!(truncate_message(&[0xe4; 400]), "\u{fffd}".repeat(100));
     }
 
     #[test]
@@ -165,8 +165,12 @@ mod tests {
             "DBeaver 24.1 - Main",
             "DataGrip 2024.1",
         ];
-        assert!(tools.iter().all(|name| is_by_hand(name.as_bytes())));
+        assert!(tools
+            .iter()
+            .all(|name| is_interactive_tool(name.as_bytes())));
         let applications = ["", "gunicorn", "psqlodbc", "PostgreSQL JDBC Driver"];
-        assert!(!applications.iter().any(|name| is_by_hand(name.as_bytes())));
+        assert!(!applications
+            .iter()
+            .any(|name| is_interactive_tool(name.as_bytes())));
     }
 }

@@ -18,7 +18,7 @@ const KEPT: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-pub enum Happened {
+pub enum ProxyEvent {
     /// The supposed primary of this term is in recovery. Writers are held until it leaves recovery,
     /// or until a later revision arrives. The launcher should refresh the topology.
     FoundInRecovery { node: String, term: u64 },
@@ -61,9 +61,9 @@ pub enum Happened {
     Dropped { count: u64 },
 }
 
-impl Happened {
+impl ProxyEvent {
     /// Whether outsiders can cause any number of these events.
-    fn is_of_many(&self) -> bool {
+    fn can_flood(&self) -> bool {
         match self {
             Self::LoginRefused { .. }
             | Self::PoolWait { .. }
@@ -80,15 +80,15 @@ impl Happened {
 }
 
 #[derive(Default)]
-struct Queue {
-    waiting: VecDeque<Happened>,
+struct EventQueue {
+    waiting: VecDeque<ProxyEvent>,
     of_many: usize,
     dropped: u64,
 }
 
-impl Queue {
-    fn put(&mut self, happened: Happened) {
-        if happened.is_of_many() {
+impl EventQueue {
+    fn push(&mut self, happened: ProxyEvent) {
+        if happened.can_flood() {
             if self.of_many >= KEPT {
                 self.dropped += 1;
                 return;
@@ -101,56 +101,56 @@ impl Queue {
         self.waiting.push_back(happened);
     }
 
-    fn take(&mut self) -> Vec<Happened> {
+    fn take_all(&mut self) -> Vec<ProxyEvent> {
         self.of_many = 0;
         let mut taken: Vec<_> = self.waiting.drain(..).collect();
         let count = std::mem::take(&mut self.dropped);
         if count > 0 {
-            taken.push(Happened::Dropped { count });
+            taken.push(ProxyEvent::Dropped { count });
         }
         taken
     }
 }
 
 #[derive(Default)]
-struct Shared {
-    queue: Mutex<Queue>,
+struct EventChannel {
+    queue: Mutex<EventQueue>,
     has_some: Condvar,
 }
 
-impl Shared {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
+impl EventChannel {
+    fn lock_queue(&self) -> MutexGuard<'_, EventQueue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The sending end, used by the shards.
 #[derive(Clone)]
-pub struct Sink(Arc<Shared>);
+pub struct EventSender(Arc<EventChannel>);
 
-impl Sink {
-    pub fn tell(&self, happened: Happened) {
-        self.0.queue().put(happened);
+impl EventSender {
+    pub fn send(&self, happened: ProxyEvent) {
+        self.0.lock_queue().push(happened);
         self.0.has_some.notify_one();
     }
 }
 
 /// The receiving end, used by the launcher.
-pub struct Source(Arc<Shared>);
+pub struct EventReceiver(Arc<EventChannel>);
 
-pub fn channel() -> (Sink, Source) {
-    let shared = Arc::<Shared>::default();
-    (Sink(Arc::clone(&shared)), Source(shared))
+pub fn channel() -> (EventSender, EventReceiver) {
+    let shared = Arc::<EventChannel>::default();
+    (EventSender(Arc::clone(&shared)), EventReceiver(shared))
 }
 
-impl Source {
+impl EventReceiver {
     /// Takes all queued events. Waits up to `within` for the first.
-    pub fn take(&self, within: Duration) -> Vec<Happened> {
-        let queue = self.0.queue();
-        let is_empty = |queue: &mut Queue| queue.waiting.is_empty();
+    pub fn take_all(&self, within: Duration) -> Vec<ProxyEvent> {
+        let queue = self.0.lock_queue();
+        let is_empty = |queue: &mut EventQueue| queue.waiting.is_empty();
         let waited = self.0.has_some.wait_timeout_while(queue, within, is_empty);
         let (mut queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        queue.take()
+        queue.take_all()
     }
 }
 
@@ -162,34 +162,34 @@ mod tests {
     fn what_nobody_takes_is_dropped_and_counted() {
         let (sink, source) = channel();
         for client in 0..KEPT + 3 {
-            sink.tell(unknown(client));
+            sink.send(unknown(client));
         }
-        let taken = source.take(Duration::ZERO);
+        let taken = source.take_all(Duration::ZERO);
         assert_eq!(taken.len(), KEPT + 1);
-        assert_eq!(taken.last(), Some(&Happened::Dropped { count: 3 }));
-        assert_eq!(source.take(Duration::ZERO), []);
+        assert_eq!(taken.last(), Some(&ProxyEvent::Dropped { count: 3 }));
+        assert_eq!(source.take_all(Duration::ZERO), []);
     }
 
     #[test]
     fn a_crowd_that_is_refused_does_not_hide_a_primary_in_recovery() {
         let (sink, source) = channel();
-        let in_recovery = Happened::FoundInRecovery {
+        let in_recovery = ProxyEvent::FoundInRecovery {
             node: "ams".to_owned(),
             term: 7,
         };
         for client in 0..2 * KEPT {
-            sink.tell(unknown(client));
+            sink.send(unknown(client));
         }
-        sink.tell(in_recovery.clone());
-        sink.tell(in_recovery.clone());
-        let taken = source.take(Duration::ZERO);
+        sink.send(in_recovery.clone());
+        sink.send(in_recovery.clone());
+        let taken = source.take_all(Duration::ZERO);
         assert_eq!(taken.iter().filter(|told| **told == in_recovery).count(), 1);
-        sink.tell(in_recovery.clone());
-        assert_eq!(source.take(Duration::ZERO), [in_recovery]);
+        sink.send(in_recovery.clone());
+        assert_eq!(source.take_all(Duration::ZERO), [in_recovery]);
     }
 
-    fn unknown(client: usize) -> Happened {
-        Happened::CancelUnknown {
+    fn unknown(client: usize) -> ProxyEvent {
+        ProxyEvent::CancelUnknown {
             client: client as u32,
             secret: Vec::new(),
         }
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn an_event_is_told_by_its_name() {
-        let told = serde_json::to_string(&Happened::ReloadAsked {
+        let told = serde_json::to_string(&ProxyEvent::ReloadAsked {
             by: "admin".to_owned(),
         });
         assert_eq!(

@@ -8,21 +8,21 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-struct Inner<T> {
+struct InboxState<T> {
     queue: VecDeque<T>,
     reader: Option<Waker>,
     is_closed: bool,
 }
 
 /// The sending end.
-pub struct Sender<T>(Rc<RefCell<Inner<T>>>);
+pub struct Sender<T>(Rc<RefCell<InboxState<T>>>);
 
 /// The receiving end.
-pub struct Receiver<T>(Rc<RefCell<Inner<T>>>);
+pub struct Receiver<T>(Rc<RefCell<InboxState<T>>>);
 
 /// Creates an unbounded queue.
-pub fn inbox<T>() -> (Sender<T>, Receiver<T>) {
-    let inner = Rc::new(RefCell::new(Inner {
+pub fn channel<T>() -> (Sender<T>, Receiver<T>) {
+    let inner = Rc::new(RefCell::new(InboxState {
         queue: VecDeque::new(),
         reader: None,
         is_closed: false,
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn what_is_sent_is_taken_in_its_order_until_it_is_closed() {
-        let (sender, mut receiver) = inbox();
+        let (sender, mut receiver) = channel();
         let mut cx = Context::from_waker(Waker::noop());
         assert!(receiver.poll_recv(&mut cx).is_pending());
         assert_eq!(sender.send(1), Ok(()));

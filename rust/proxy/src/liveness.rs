@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use crate::activity::Doing;
-use crate::client_event::Event;
-use crate::hub::Hub;
+use crate::activity::ClientState;
+use crate::client_event::ClientEvent;
+use crate::shard_state::ShardState;
 
 /// A server is lost if it acknowledges no data for this long.
 const SILENT: Duration = Duration::from_secs(3);
@@ -30,33 +30,36 @@ const CLIENT_SILENT: Duration = Duration::from_secs(30);
 const EVERY: Duration = Duration::from_secs(1);
 
 /// Every second, asks each client that has waited long to check its server's host.
-pub async fn keep(hub: Rc<Hub>) {
+pub async fn run_liveness_checks(shard: Rc<ShardState>) {
     loop {
         tokio::time::sleep(EVERY).await;
-        let now_s = hub.now_s();
-        for entry in hub.clients.borrow().values() {
-            let pace = &entry.at.pace;
+        let now_s = shard.now_s();
+        for entry in shard.clients.borrow().values() {
+            let activity = &entry.at.activity;
             // This includes a client whose settings are being applied.
-            if pace.doing() != Doing::Idle && pace.for_s(now_s) >= SILENT.as_secs_f64() {
+            if activity.state() != ClientState::Idle
+                && activity.state_age_s(now_s) >= SILENT.as_secs_f64()
+            {
                 // The client may be disconnecting.
-                let _ = entry.events.send(Event::Doubt);
+                let _ = entry.events.send(ClientEvent::Doubt);
             }
         }
     }
 }
 
 /// Whether data for the server have been unacknowledged for `SILENT`.
-pub fn is_lost(server: &TcpStream) -> bool {
-    is_silent(server, SILENT)
+pub fn is_server_lost(server: &TcpStream) -> bool {
+    is_unacknowledged(server, SILENT)
 }
 
-/// Like `is_lost`, for a client. Keepalives do not probe it while an answer is unacknowledged.
+/// Like `is_server_lost`, for a client. Keepalives do not probe it while an answer is
+/// unacknowledged.
 pub fn is_client_lost(client: &TcpStream) -> bool {
-    is_silent(client, CLIENT_SILENT)
+    is_unacknowledged(client, CLIENT_SILENT)
 }
 
-fn is_silent(stream: &TcpStream, within: Duration) -> bool {
-    info(stream).is_some_and(|info| {
+fn is_unacknowledged(stream: &TcpStream, within: Duration) -> bool {
+    read_tcp_info(stream).is_some_and(|info| {
         info.tcpi_unacked > 0 && u128::from(info.tcpi_last_ack_recv) > within.as_millis()
     })
 }
@@ -78,7 +81,7 @@ pub fn has_hung_up(client: BorrowedFd) -> bool {
 }
 
 #[expect(unsafe_code, reason = "no well-kept library asks this of the kernel")]
-fn info(stream: &TcpStream) -> Option<libc::tcp_info> {
+fn read_tcp_info(stream: &TcpStream) -> Option<libc::tcp_info> {
     // SAFETY: `tcp_info` consists of integers, for which zero is valid.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
     let mut length = size_of::<libc::tcp_info>() as libc::socklen_t;

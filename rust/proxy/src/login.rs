@@ -10,30 +10,30 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use flightmode_wire::client::SaslInitialResponse;
-use flightmode_wire::frame::{Rules, Stage, Talker};
-use flightmode_wire::greeting::{Greeting, Offer, Step};
-use flightmode_wire::report::Report;
-use flightmode_wire::scram::{Binding, Credential, Secret, Server as Scram};
+use flightmode_wire::error_fields::ErrorFields;
+use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer};
+use flightmode_wire::handshake::{EncryptionOffer, Handshake, HandshakeStep};
+use flightmode_wire::scram::{ChannelBinding, Credential, ScramServer as Scram, ScramVerifier};
 use flightmode_wire::server::{Authentication, FromServer};
-use flightmode_wire::startup::{CancelKey, Negotiated, Opening};
+use flightmode_wire::startup::{CancelKey, NegotiatedVersion, StartupPacket};
 use md5::{Digest, Md5};
 use subtle::ConstantTimeEq;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::authenticator::Authenticator;
-use crate::config::{Config, Method};
-use crate::error_counts::is_by_hand;
-use crate::net::prefixed::Prefixed;
+use crate::config::{AuthMethod, Config};
+use crate::error_counts::is_interactive_tool;
+use crate::net::prefixed::PrefixedStream;
 use crate::net::stream::Stream;
-use crate::server::{fill, nonce, peer};
-use crate::users::{method_for, Known};
+use crate::server::{fill_random, format_peer, generate_nonce};
+use crate::users::{find_auth_method, UserSecret};
 
 /// The share of `preauth_s` that looking up the user may take. The rest is for the error or the
 /// password.
 const KNOWN_WITHIN: f64 = 0.9;
 
 /// An authenticated client.
-pub struct Guest {
+pub struct LoggedInClient {
     pub stream: Stream,
     pub unread: BytesMut,
     pub user: String,
@@ -48,21 +48,22 @@ pub struct Guest {
     pub replication: Option<Vec<u8>>,
 }
 
-impl Guest {
-    pub fn asker(&self) -> Asker {
-        let is_tool =
-            |(name, value): &(Vec<u8>, Vec<u8>)| name == b"application_name" && is_by_hand(value);
+impl LoggedInClient {
+    pub fn kind(&self) -> ClientKind {
+        let is_tool = |(name, value): &(Vec<u8>, Vec<u8>)| {
+            name == b"application_name" && is_interactive_tool(value)
+        };
         if self.settings.iter().any(is_tool) {
-            Asker::Person
+            ClientKind::Person
         } else {
-            Asker::Application
+            ClientKind::Application
         }
     }
 }
 
 /// The kind of client behind a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asker {
+pub enum ClientKind {
     /// It has not asked to log in, or has broken the protocol: a port scanner or a health check.
     Stranger,
     /// An interactive tool, such as psql.
@@ -71,21 +72,21 @@ pub enum Asker {
 }
 
 /// A connection that may be refused, for the log and the statistics.
-pub struct Caller {
+pub struct LoginAttempt {
     pub address: String,
-    pub kind: Asker,
+    pub kind: ClientKind,
 }
 
-impl Caller {
-    pub fn new(address: Option<SocketAddr>, kind: Asker) -> Self {
-        let address = peer(address);
+impl LoginAttempt {
+    pub fn new(address: Option<SocketAddr>, kind: ClientKind) -> Self {
+        let address = format_peer(address);
         Self { address, kind }
     }
 }
 
 /// What a new connection turned out to be.
-pub enum Arrival {
-    Guest(Box<Guest>),
+pub enum ConnectionKind {
+    Guest(Box<LoggedInClient>),
     /// A cancel request. Its connection MUST stay open until the request can have no further
     /// effect. The sender takes the close as that signal, and then starts its next statement.
     Cancel(CancelKey, Stream),
@@ -93,28 +94,28 @@ pub enum Arrival {
 
 /// Why a login failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Refused {
+pub enum LoginError {
     #[error("the connection broke: {0}")]
     Broken(#[from] io::Error),
     #[error("{message}")]
     Told {
         sqlstate: &'static str,
         message: String,
-        asker: Asker,
+        asker: ClientKind,
     },
 }
 
-fn told(sqlstate: &'static str, message: impl Into<String>) -> Refused {
-    Refused::Told {
+fn login_error(sqlstate: &'static str, message: impl Into<String>) -> LoginError {
+    LoginError::Told {
         sqlstate,
         message: message.into(),
-        asker: Asker::Stranger,
+        asker: ClientKind::Stranger,
     }
 }
 
-impl Refused {
+impl LoginError {
     /// Notes who has asked to log in. A health check may ask, and then send no password message.
-    fn of(mut self, who: Asker) -> Self {
+    fn with_attempt(mut self, who: ClientKind) -> Self {
         if let Self::Told {
             sqlstate, asker, ..
         } = &mut self
@@ -128,30 +129,30 @@ impl Refused {
 }
 
 /// Runs the login of a new connection. The caller must apply a timeout.
-pub async fn receive(
+pub async fn run_login(
     mut stream: Stream,
     address: Option<IpAddr>,
     auth: &Rc<Authenticator>,
     config: &Config,
-) -> Result<Arrival, Refused> {
+) -> Result<ConnectionKind, LoginError> {
     let mut unread = BytesMut::with_capacity(1024);
     let within = Duration::from_secs_f64(config.limits.preauth_s.max(0.1) * KNOWN_WITHIN);
     let until = Instant::now() + within;
-    let outcome = greet(&mut stream, &mut unread, address, auth, config, until).await;
+    let outcome = run_handshake(&mut stream, &mut unread, address, auth, config, until).await;
     match outcome {
-        Ok(Greeted::Cancel(key)) => Ok(Arrival::Cancel(key, stream)),
-        Ok(Greeted::Guest(mut guest)) => {
+        Ok(FirstPacket::Cancel(key)) => Ok(ConnectionKind::Cancel(key, stream)),
+        Ok(FirstPacket::Guest(mut guest)) => {
             guest.stream = stream;
             guest.unread = unread;
-            Ok(Arrival::Guest(guest))
+            Ok(ConnectionKind::Guest(guest))
         }
         Err(refused) => {
-            if let Refused::Told {
+            if let LoginError::Told {
                 sqlstate, message, ..
             } = &refused
             {
                 let mut bytes = Vec::new();
-                Report::new("FATAL", sqlstate, message).write_error(&mut bytes);
+                ErrorFields::new("FATAL", sqlstate, message).write_error(&mut bytes);
                 // The client may already have disconnected.
                 let _ = stream.write_all(&bytes).await;
                 let _ = stream.shutdown().await;
@@ -161,83 +162,88 @@ pub async fn receive(
     }
 }
 
-enum Greeted {
-    Guest(Box<Guest>),
+enum FirstPacket {
+    Guest(Box<LoggedInClient>),
     Cancel(CancelKey),
 }
 
-async fn greet(
+async fn run_handshake(
     stream: &mut Stream,
     unread: &mut BytesMut,
     address: Option<IpAddr>,
     auth: &Rc<Authenticator>,
     config: &Config,
     until: Instant,
-) -> Result<Greeted, Refused> {
-    let mut greeting = Greeting::new(Offer {
+) -> Result<FirstPacket, LoginError> {
+    let mut greeting = Handshake::new(EncryptionOffer {
         tls: auth.acceptor.is_some() && matches!(stream, Stream::Tcp(_)),
         tls_only: auth.tls_only && matches!(stream, Stream::Tcp(_)),
     });
     loop {
-        more(stream, unread, 1, config).await?;
+        read_at_least(stream, unread, 1, config).await?;
         if greeting
             .is_direct_tls(unread[0])
-            .map_err(|wrong| told("08P01", wrong.to_string()))?
+            .map_err(|wrong| login_error("08P01", wrong.to_string()))?
         {
             accept_tls(stream, unread, auth).await?;
-            let alpn = alpn_of(stream);
+            let alpn = negotiated_alpn(stream);
             greeting
-                .direct_tls_done(alpn.as_deref())
-                .map_err(|wrong| told("08P01", wrong.to_string()))?;
+                .on_direct_tls_done(alpn.as_deref())
+                .map_err(|wrong| login_error("08P01", wrong.to_string()))?;
             continue;
         }
-        let read = Opening::read(unread).map_err(|wrong| told("08P01", wrong.to_string()))?;
+        let read =
+            StartupPacket::read(unread).map_err(|wrong| login_error("08P01", wrong.to_string()))?;
         let Some((_, length)) = read else {
             let have = unread.len();
-            more(stream, unread, have + 1, config).await?;
+            read_at_least(stream, unread, have + 1, config).await?;
             continue;
         };
         let packet = unread.split_to(length);
-        let Ok(Some((opening, _))) = Opening::read(&packet) else {
-            return Err(told(
+        let Ok(Some((opening, _))) = StartupPacket::read(&packet) else {
+            return Err(login_error(
                 "08P01",
                 "the startup packet changed while it was read",
             ));
         };
         let step = greeting
-            .on(opening, unread.len())
-            .map_err(|wrong| told("08P01", wrong.to_string()))?;
+            .on_packet(opening, unread.len())
+            .map_err(|wrong| login_error("08P01", wrong.to_string()))?;
         match step {
-            Step::Refuse => stream.write_all(b"N").await?,
-            Step::AcceptTls => {
+            HandshakeStep::Refuse => stream.write_all(b"N").await?,
+            HandshakeStep::AcceptTls => {
                 stream.write_all(b"S").await?;
                 accept_tls(stream, unread, auth).await?;
-                greeting.tls_done();
+                greeting.on_tls_done();
             }
-            Step::Cancel(key) => return Ok(Greeted::Cancel(key)),
-            Step::Login(startup) => {
-                let negotiated = startup.negotiate();
-                let guest = guest_of(&startup, &negotiated, config);
-                let guest = guest.map_err(|refused| refused.of(Asker::Application))?;
-                let asker = guest.asker();
-                let guest = prove(stream, unread, address, auth, config, guest, until).await;
-                let guest = guest.map_err(|refused| refused.of(asker))?;
-                return Ok(Greeted::Guest(Box::new(guest)));
+            HandshakeStep::Cancel(key) => return Ok(FirstPacket::Cancel(key)),
+            HandshakeStep::Login(startup) => {
+                let negotiated = startup.negotiate_version();
+                let guest = parse_startup(&startup, &negotiated, config);
+                let guest =
+                    guest.map_err(|refused| refused.with_attempt(ClientKind::Application))?;
+                let asker = guest.kind();
+                let guest = authenticate(stream, unread, address, auth, config, guest, until).await;
+                let guest = guest.map_err(|refused| refused.with_attempt(asker))?;
+                return Ok(FirstPacket::Guest(Box::new(guest)));
             }
         }
     }
 }
 
 /// Reads until `unread` has `wanted` bytes.
-async fn more(
+async fn read_at_least(
     stream: &mut Stream,
     unread: &mut BytesMut,
     wanted: usize,
     config: &Config,
-) -> Result<(), Refused> {
+) -> Result<(), LoginError> {
     while unread.len() < wanted {
         if unread.len() >= config.limits.preauth_bytes {
-            return Err(told("08P01", "too much data was sent before the login"));
+            return Err(login_error(
+                "08P01",
+                "too much data was sent before the login",
+            ));
         }
         if stream.read_buf(unread).await? == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
@@ -250,15 +256,15 @@ async fn accept_tls(
     stream: &mut Stream,
     unread: &mut BytesMut,
     auth: &Rc<Authenticator>,
-) -> Result<(), Refused> {
+) -> Result<(), LoginError> {
     let (Some(acceptor), Stream::Tcp(_)) = (&auth.acceptor, &*stream) else {
-        return Err(told("08P01", "TLS is not available here"));
+        return Err(login_error("08P01", "TLS is not available here"));
     };
     let plain = std::mem::replace(stream, Stream::Gone);
     let Stream::Tcp(tcp) = plain else {
-        return Err(told("08P01", "TLS is not available here"));
+        return Err(login_error("08P01", "TLS is not available here"));
     };
-    let first = Prefixed {
+    let first = PrefixedStream {
         front: unread.split().freeze(),
         stream: tcp,
     };
@@ -267,28 +273,28 @@ async fn accept_tls(
     Ok(())
 }
 
-fn alpn_of(stream: &Stream) -> Option<Vec<u8>> {
+fn negotiated_alpn(stream: &Stream) -> Option<Vec<u8>> {
     match stream {
         Stream::ClientTls(tls) => tls.get_ref().1.alpn_protocol().map(<[u8]>::to_vec),
         _ => None,
     }
 }
 
-fn guest_of(
-    startup: &flightmode_wire::startup::Startup,
-    negotiated: &Negotiated,
+fn parse_startup(
+    startup: &flightmode_wire::startup::StartupMessage,
+    negotiated: &NegotiatedVersion,
     config: &Config,
-) -> Result<Guest, Refused> {
+) -> Result<LoggedInClient, LoginError> {
     let text = |bytes: &[u8], what: &str| {
         String::from_utf8(bytes.to_vec())
-            .map_err(|_| told("22021", format!("the name of the {what} is not UTF-8")))
+            .map_err(|_| login_error("22021", format!("the name of the {what} is not UTF-8")))
     };
     let user = text(startup.user(), "user")?;
     let database = text(startup.database(), "database")?;
     let mut settings = Vec::new();
     let options = startup
-        .options()
-        .map_err(|wrong| told("22023", wrong.to_string()))?;
+        .parse_options()
+        .map_err(|wrong| login_error("22023", wrong.to_string()))?;
     let own = startup
         .parameters
         .iter()
@@ -303,7 +309,7 @@ fn guest_of(
             .ignore_startup
             .iter()
             .any(|word| word.as_bytes() == lower);
-        let says_nothing = lower.starts_with(b"_pq_.") || is_usual(&lower, &value);
+        let says_nothing = lower.starts_with(b"_pq_.") || is_ignorable_setting(&lower, &value);
         if !is_ours && !is_ignored && !says_nothing {
             settings.push((lower, value));
         }
@@ -322,7 +328,7 @@ fn guest_of(
             b"" | b"0" | b"off" | b"false" | b"no"
         )
     });
-    Ok(Guest {
+    Ok(LoggedInClient {
         stream: Stream::Gone,
         unread: BytesMut::new(),
         user,
@@ -338,31 +344,31 @@ fn guest_of(
 /// Whether a startup setting can be ignored. JDBC sets `extra_float_digits`, but since Postgres 12
 /// every value above 0 means full precision, like the default. Applying it would cost a query at
 /// each change of client.
-fn is_usual(name: &[u8], value: &[u8]) -> bool {
+fn is_ignorable_setting(name: &[u8], value: &[u8]) -> bool {
     name == b"extra_float_digits" && matches!(value, [b'1'..=b'3'])
 }
 
-async fn prove(
+async fn authenticate(
     stream: &mut Stream,
     unread: &mut BytesMut,
     address: Option<IpAddr>,
     auth: &Rc<Authenticator>,
     config: &Config,
-    mut guest: Guest,
+    mut guest: LoggedInClient,
     until: Instant,
-) -> Result<Guest, Refused> {
+) -> Result<LoggedInClient, LoginError> {
     let in_tls = stream.is_tls();
-    let method = method_for(
+    let method = find_auth_method(
         &config.auth.rules,
         address,
         in_tls,
         &guest.database,
         &guest.user,
     );
-    let known = auth.known(&guest.user, method, until).await;
+    let known = auth.look_up_secret(&guest.user, method, until).await;
     let known = known.map_err(|wrong| {
         tracing::warn!(user = guest.user, "auth_query: {wrong}");
-        told(
+        login_error(
             "57P03",
             "could not look up this user's secret in the database",
         )
@@ -373,53 +379,54 @@ async fn prove(
         stream.flush().await?;
         early.clear();
     }
-    guest.credential = known.as_ref().and_then(Known::credential);
+    guest.credential = known.as_ref().and_then(UserSecret::credential);
     match method {
-        Method::Trust => (),
-        Method::Scram | Method::Md5 if auth.is_by_scram(method, known.as_ref()) => {
-            let proven = scram(stream, unread, &guest.user, known.as_ref(), auth, config)
-                .await
-                .inspect_err(|_| auth.doubt(&guest.user))?;
+        AuthMethod::Trust => (),
+        AuthMethod::Scram | AuthMethod::Md5 if auth.requires_scram(method, known.as_ref()) => {
+            let proven =
+                authenticate_scram(stream, unread, &guest.user, known.as_ref(), auth, config)
+                    .await
+                    .inspect_err(|_| auth.expire_secret_soon(&guest.user))?;
             guest.credential.get_or_insert(Credential::Keys(proven));
         }
-        Method::Scram | Method::Md5 => {
-            by_md5(stream, unread, &guest.user, known.as_ref(), config)
+        AuthMethod::Scram | AuthMethod::Md5 => {
+            authenticate_md5(stream, unread, &guest.user, known.as_ref(), config)
                 .await
-                .inspect_err(|_| auth.doubt(&guest.user))?;
+                .inspect_err(|_| auth.expire_secret_soon(&guest.user))?;
         }
-        Method::Cert => {
+        AuthMethod::Cert => {
             let name = common_name(stream);
             if name.as_deref() != Some(guest.user.as_str()) {
                 let words = format!(
                     "certificate authentication failed for user \"{}\"",
                     guest.user
                 );
-                return Err(told("28000", words));
+                return Err(login_error("28000", words));
             }
         }
-        Method::Reject => {
+        AuthMethod::Reject => {
             let words = format!(
                 "no rule of [proxy] admits user \"{}\" to database \"{}\"{}",
                 guest.user,
                 guest.database,
                 if in_tls { "" } else { " without TLS" }
             );
-            return Err(told("28000", words));
+            return Err(login_error("28000", words));
         }
     }
     Ok(guest)
 }
 
-async fn password_message(
+async fn read_password_message(
     stream: &mut Stream,
     unread: &mut BytesMut,
     config: &Config,
-) -> Result<BytesMut, Refused> {
-    let rules = Rules::new(Talker::Client, Stage::Login);
+) -> Result<BytesMut, LoginError> {
+    let rules = FrameRules::new(Peer::Client, ConnectionStage::Login);
     loop {
         let frame = rules
-            .peek(unread)
-            .map_err(|wrong| told("08P01", wrong.to_string()))?;
+            .peek_header(unread)
+            .map_err(|wrong| login_error("08P01", wrong.to_string()))?;
         match frame {
             Some(frame) if unread.len() >= frame.len => {
                 let mut message = unread.split_to(frame.len);
@@ -427,97 +434,100 @@ async fn password_message(
             }
             _ => {
                 let have = unread.len();
-                more(stream, unread, have + 1, config).await?;
+                read_at_least(stream, unread, have + 1, config).await?;
             }
         }
     }
 }
 
-async fn ask(stream: &mut Stream, request: Authentication<'_>) -> Result<(), Refused> {
+async fn send_auth_request(
+    stream: &mut Stream,
+    request: Authentication<'_>,
+) -> Result<(), LoginError> {
     let mut bytes = Vec::new();
     FromServer::Authentication(request).write(&mut bytes);
     stream.write_all(&bytes).await?;
     Ok(stream.flush().await?)
 }
 
-async fn scram(
+async fn authenticate_scram(
     stream: &mut Stream,
     unread: &mut BytesMut,
     user: &str,
-    known: Option<&Known>,
+    known: Option<&UserSecret>,
     auth: &Rc<Authenticator>,
     config: &Config,
-) -> Result<flightmode_wire::scram::KeyPair, Refused> {
+) -> Result<flightmode_wire::scram::KeyPair, LoginError> {
     let failed = || {
-        told(
+        login_error(
             "28P01",
             format!("password authentication failed for user \"{user}\""),
         )
     };
     let secret = match known {
-        Some(Known::Scram(secret)) => secret.clone(),
-        Some(Known::Password { scram, .. }) => scram.clone(),
+        Some(UserSecret::Scram(secret)) => secret.clone(),
+        Some(UserSecret::Password { scram, .. }) => scram.clone(),
         // A mock secret fails as slowly as a wrong password.
-        Some(Known::Md5(_)) | None => Secret::mock(user.as_bytes(), &auth.mock_key),
+        Some(UserSecret::Md5(_)) | None => ScramVerifier::mock(user.as_bytes(), &auth.mock_key),
     };
     let binding = match &auth.end_point {
-        Some(hash) if stream.is_tls() => Binding::EndPoint(hash.clone()),
-        _ => Binding::Impossible,
+        Some(hash) if stream.is_tls() => ChannelBinding::EndPoint(hash.clone()),
+        _ => ChannelBinding::Impossible,
     };
-    let offer = Scram::offer(&binding)
+    let offer = Scram::mechanisms(&binding)
         .iter()
         .map(|name| name.as_bytes())
         .collect();
-    ask(stream, Authentication::Sasl(offer)).await?;
-    let mut exchange = Scram::new(secret, binding, &nonce()).map_err(|_| failed())?;
-    let first = password_message(stream, unread, config).await?;
-    let first =
-        SaslInitialResponse::read(&first).map_err(|wrong| told("08P01", wrong.to_string()))?;
+    send_auth_request(stream, Authentication::Sasl(offer)).await?;
+    let mut exchange = Scram::new(secret, binding, &generate_nonce()).map_err(|_| failed())?;
+    let first = read_password_message(stream, unread, config).await?;
+    let first = SaslInitialResponse::read(&first)
+        .map_err(|wrong| login_error("08P01", wrong.to_string()))?;
     let challenge = exchange
-        .challenge(first.mechanism, first.data.unwrap_or_default())
-        .map_err(|wrong| told("08P01", wrong.to_string()))?;
-    ask(stream, Authentication::SaslContinue(challenge.as_bytes())).await?;
-    let last = password_message(stream, unread, config).await?;
-    let proven = exchange.check(&last).map_err(|_| failed())?;
-    ask(stream, Authentication::SaslFinal(proven.last.as_bytes())).await?;
+        .build_challenge(first.mechanism, first.data.unwrap_or_default())
+        .map_err(|wrong| login_error("08P01", wrong.to_string()))?;
+    send_auth_request(stream, Authentication::SaslContinue(challenge.as_bytes())).await?;
+    let last = read_password_message(stream, unread, config).await?;
+    let proven = exchange.verify_proof(&last).map_err(|_| failed())?;
+    send_auth_request(stream, Authentication::SaslFinal(proven.last.as_bytes())).await?;
     Ok(proven.keys)
 }
 
-async fn by_md5(
+async fn authenticate_md5(
     stream: &mut Stream,
     unread: &mut BytesMut,
     user: &str,
-    known: Option<&Known>,
+    known: Option<&UserSecret>,
     config: &Config,
-) -> Result<(), Refused> {
+) -> Result<(), LoginError> {
     let mut salt = [0; 4];
-    fill(&mut salt);
-    ask(stream, Authentication::Md5Password(salt)).await?;
-    let answer = password_message(stream, unread, config).await?;
-    let digest_of = |word| hex(&Md5::new().chain_update(word).chain_update(user).finalize());
+    fill_random(&mut salt);
+    send_auth_request(stream, Authentication::Md5Password(salt)).await?;
+    let answer = read_password_message(stream, unread, config).await?;
+    let digest_of = |word| encode_hex(&Md5::new().chain_update(word).chain_update(user).finalize());
     let inners = match known {
-        Some(Known::Md5(digest)) => vec![digest[3..].to_owned()],
-        Some(Known::Password { word, also, .. }) => {
+        Some(UserSecret::Md5(digest)) => vec![digest[3..].to_owned()],
+        Some(UserSecret::Password { word, also, .. }) => {
             [word].into_iter().chain(also).map(digest_of).collect()
         }
-        Some(Known::Scram(_)) | None => Vec::new(),
+        Some(UserSecret::Scram(_)) | None => Vec::new(),
     };
     let given = answer.strip_suffix(&[0]).unwrap_or(&answer);
     let is_right = inners.iter().any(|inner| {
-        let outer = hex(&Md5::new().chain_update(inner).chain_update(salt).finalize());
+        let outer = encode_hex(&Md5::new().chain_update(inner).chain_update(salt).finalize());
         bool::from(format!("md5{outer}").as_bytes().ct_eq(given))
     });
     if is_right {
         Ok(())
     } else {
-        Err(told(
+        Err(login_error(
             "28P01",
             format!("password authentication failed for user \"{user}\""),
         ))
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
+fn encode_hex(bytes: &[u8]) -> String {
     use std::fmt::Write as _;
     bytes.iter().fold(String::new(), |mut text, byte| {
         // Writing to a String does not fail.

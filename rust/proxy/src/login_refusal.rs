@@ -2,7 +2,7 @@
 
 use std::io;
 
-use flightmode_wire::report::Report;
+use flightmode_wire::error_fields::ErrorFields;
 
 /// Why a server login failed.
 #[derive(Debug, thiserror::Error)]
@@ -24,7 +24,7 @@ pub enum ConnectError {
 
 /// Whose connection limit was reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Crowded {
+pub enum ConnectionLimit {
     Node,
     User,
     Database,
@@ -40,7 +40,7 @@ const BARRED_FOR_S: f64 = 10.0;
 
 impl ConnectError {
     /// Converts the server's `ErrorResponse`.
-    pub fn said(report: &Report) -> Self {
+    pub fn from_error_response(report: &ErrorFields) -> Self {
         let text = |kind: u8| {
             let field = report.field(kind).unwrap_or_default();
             String::from_utf8_lossy(field).into_owned()
@@ -52,7 +52,7 @@ impl ConnectError {
         }
     }
 
-    pub fn refused(sqlstate: &str, message: &str) -> Self {
+    pub fn from_sqlstate(sqlstate: &str, message: &str) -> Self {
         Self::Refused {
             sqlstate: sqlstate.to_owned(),
             message: message.to_owned(),
@@ -61,7 +61,7 @@ impl ConnectError {
     }
 
     /// The SQLSTATE and message, if a retry would get the same error.
-    pub fn verdict(&self) -> Option<(&str, &str)> {
+    pub fn permanent_error(&self) -> Option<(&str, &str)> {
         match self {
             Self::Refused {
                 sqlstate, message, ..
@@ -73,21 +73,21 @@ impl ConnectError {
     }
 
     /// Whose connection limit refused the login, if one did (`miscinit.c`, `postinit.c`).
-    pub fn crowded(&self) -> Option<Crowded> {
+    pub fn exceeded_limit(&self) -> Option<ConnectionLimit> {
         match self {
             Self::Refused {
                 sqlstate, routine, ..
             } if sqlstate == "53300" => Some(match routine.as_str() {
-                "InitializeSessionUserId" => Crowded::User,
-                "CheckMyDatabase" => Crowded::Database,
-                _ => Crowded::Node,
+                "InitializeSessionUserId" => ConnectionLimit::User,
+                "CheckMyDatabase" => ConnectionLimit::Database,
+                _ => ConnectionLimit::Node,
             }),
             _ => None,
         }
     }
 
     /// Whether `pg_hba.conf` refused the login (`auth.c`).
-    pub fn is_barred(&self) -> bool {
+    pub fn is_hba_refusal(&self) -> bool {
         matches!(self, Self::Refused { sqlstate, routine, .. }
             if sqlstate == "28000" && routine == "ClientAuthentication")
     }
@@ -98,16 +98,16 @@ impl ConnectError {
 /// A primary that has just started refuses all clients until it may lead (S8). Its error is the
 /// same as for a user that the rules exclude for good.
 #[derive(Debug, Default)]
-pub struct Barred {
+pub struct HbaRefusalTimer {
     /// The times of the first and the last refusal.
     span_s: Option<(f64, f64)>,
 }
 
-impl Barred {
+impl HbaRefusalTimer {
     /// Records a failure, and returns whether it is a `pg_hba.conf` refusal that may still be
     /// temporary.
-    pub fn may_pass(&mut self, failure: &ConnectError, now_s: f64) -> bool {
-        if !failure.is_barred() {
+    pub fn may_be_temporary(&mut self, failure: &ConnectError, now_s: f64) -> bool {
+        if !failure.is_hba_refusal() {
             self.span_s = None;
             return false;
         }
@@ -134,17 +134,20 @@ mod tests {
 
     #[test]
     fn a_server_that_lets_nobody_in_yet_is_waited_for_and_not_without_end() {
-        let (mut barred, closed) = (Barred::default(), refused("ClientAuthentication"));
+        let (mut barred, closed) = (HbaRefusalTimer::default(), refused("ClientAuthentication"));
         let told: Vec<bool> = [0.0, 5.0, 9.0, 11.0, 15.0]
-            .map(|now_s| barred.may_pass(&closed, now_s))
+            .map(|now_s| barred.may_be_temporary(&closed, now_s))
             .to_vec();
         assert_eq!(told, [true, true, true, false, false]);
-        assert!(barred.may_pass(&closed, 100.0), "it was let in meanwhile");
+        assert!(
+            barred.may_be_temporary(&closed, 100.0),
+            "it was let in meanwhile"
+        );
     }
 
     #[test]
     fn a_role_that_may_not_log_in_is_told_at_once() {
-        let mut barred = Barred::default();
-        assert!(!barred.may_pass(&refused("InitializeSessionUserId"), 0.0));
+        let mut barred = HbaRefusalTimer::default();
+        assert!(!barred.may_be_temporary(&refused("InitializeSessionUserId"), 0.0));
     }
 }

@@ -13,13 +13,13 @@ const PER_CLIENT: usize = 4 << 10;
 
 /// A shard's buffered bytes, and its cap.
 #[derive(Default)]
-pub struct Memory {
+pub struct MemoryBudget {
     buffered: Cell<usize>,
     /// In bytes. Zero means no cap.
     cap: Cell<usize>,
 }
 
-impl Memory {
+impl MemoryBudget {
     /// Sets this shard's share of `memory_mb`, which applies to the whole process.
     pub fn set_cap(&self, memory_mb: usize, shards: usize) {
         self.cap.set((memory_mb << 20) / shards.max(1));
@@ -27,17 +27,17 @@ impl Memory {
 
     /// The bytes in use. `to_run_again` is the size of the messages kept for reruns, and of the
     /// prepared statements.
-    pub fn used(&self, clients: usize, to_run_again: usize) -> usize {
+    pub fn used_bytes(&self, clients: usize, to_run_again: usize) -> usize {
         self.buffered.get() + to_run_again + clients * PER_CLIENT
     }
 
-    pub fn is_over(&self, used: usize) -> bool {
+    pub fn exceeds_cap(&self, used: usize) -> bool {
         let cap = self.cap.get();
         cap > 0 && used >= cap
     }
 
     /// Records that a client now buffers `now` bytes instead of `before`.
-    pub fn account(&self, before: usize, now: usize) {
+    pub fn record_usage(&self, before: usize, now: usize) {
         let buffered = self.buffered.get() + now;
         self.buffered.set(buffered.saturating_sub(before));
     }

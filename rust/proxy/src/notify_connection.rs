@@ -16,20 +16,20 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Buf;
-use flightmode_pooler::listen_pool::{Command, Has};
+use flightmode_pooler::listen_pool::{ChannelStatus, ListenerCommand};
 use flightmode_pooler::pool::ClientId;
 use flightmode_pooler::topology::NodeId;
 use flightmode_wire::client::FromClient;
-use flightmode_wire::frame::{Rules, Stage, Talker, HEADER};
+use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
 use flightmode_wire::server::FromServer;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::hub::{Hub, PoolOf};
 use crate::net::stream::{read, write};
-use crate::notify_queue::{Mail, Note};
-use crate::prepared::identifier;
-use crate::server::{self, Server};
+use crate::notify_queue::{Notification, NotifyQueue};
+use crate::prepared::write_identifier;
+use crate::server::{self, ServerConn};
+use crate::shard_state::{ServerPool, ShardState};
 
 /// The longest wait of a client for its channel, and of this connection for an answer.
 const WITHIN: Duration = Duration::from_secs(5);
@@ -38,81 +38,84 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The longest message that this connection accepts, in bytes. No notification is that long.
 const LONGEST: usize = 1 << 20;
 
-impl PoolOf {
-    /// Subscribes a client to a channel. Its `mail` is woken when the channel is active or refused.
+impl ServerPool {
+    /// Subscribes a client to a channel. Its `queue` is woken when the channel is active or
+    /// refused.
     pub fn listen(
         self: &Rc<Self>,
-        hub: &Rc<Hub>,
+        shard: &Rc<ShardState>,
         id: ClientId,
-        mail: &Rc<Mail>,
+        queue: &Rc<NotifyQueue>,
         name: &[u8],
-    ) -> Has {
-        let audience = &self.audience;
-        let has = audience.channels.borrow_mut().add(id, name);
-        if has == Has::Never {
+    ) -> ChannelStatus {
+        let subscribers = &self.subscribers;
+        let has = subscribers.channels.borrow_mut().subscribe(id, name);
+        if has == ChannelStatus::Never {
             return has;
         }
-        audience.mails.borrow_mut().insert(id, Rc::clone(mail));
-        if !audience.is_running.replace(true) {
-            tokio::task::spawn_local(keep(Rc::clone(hub), Rc::clone(self)));
+        subscribers.queues.borrow_mut().insert(id, Rc::clone(queue));
+        if !subscribers.is_running.replace(true) {
+            tokio::task::spawn_local(run_listener(Rc::clone(shard), Rc::clone(self)));
         }
-        audience.changed.notify_one();
+        subscribers.changed.notify_one();
         has
     }
 
     pub fn unlisten(&self, id: ClientId, name: &[u8]) {
-        self.audience.channels.borrow_mut().remove(id, name);
-        self.audience.changed.notify_one();
+        self.subscribers.channels.borrow_mut().unsubscribe(id, name);
+        self.subscribers.changed.notify_one();
     }
 
     /// Asks to wake the client when all earlier notifications have arrived. Returns the value that
     /// `mail.passed` will have then. `None` if there is no connection.
-    pub fn fence(&self, id: ClientId, mail: &Mail) -> Option<u32> {
-        self.audience.told.at.get()?;
-        self.audience.channels.borrow_mut().fence(id);
-        self.audience.changed.notify_one();
-        mail.fences.set(mail.fences.get() + 1);
-        Some(mail.fences.get())
+    pub fn request_barrier(&self, id: ClientId, queue: &NotifyQueue) -> Option<u32> {
+        self.subscribers.told.at.get()?;
+        self.subscribers.channels.borrow_mut().request_barrier(id);
+        self.subscribers.changed.notify_one();
+        queue.fences.set(queue.fences.get() + 1);
+        Some(queue.fences.get())
     }
 
     /// Removes a client that no longer listens.
-    pub fn forget_listener(&self, id: ClientId) {
-        self.audience.channels.borrow_mut().forget_fences(id);
-        self.audience.mails.borrow_mut().remove(&id);
+    pub fn remove_subscriber(&self, id: ClientId) {
+        self.subscribers.channels.borrow_mut().cancel_barriers(id);
+        self.subscribers.queues.borrow_mut().remove(&id);
     }
 }
 
 /// Keeps a connection open while any client listens.
-async fn keep(hub: Rc<Hub>, pool: Rc<PoolOf>) {
-    let mut patience = Patience::new();
-    while pool.audience.is_wanted() {
+async fn run_listener(shard: Rc<ShardState>, pool: Rc<ServerPool>) {
+    let mut patience = ReconnectTimers::new();
+    while pool.subscribers.needs_listener() {
         // Subscribe before the login, so that a term that ends during it is not missed.
-        let terms = hub.term.subscribe();
-        let Some((node, server)) = log_in(&hub, &pool, &mut patience).await else {
+        let terms = shard.term.subscribe();
+        let Some((node, server)) = log_in(&shard, &pool, &mut patience).await else {
             continue;
         };
-        patience = Patience::new();
-        let why = Session::new(&hub, &pool, node, server).run(terms).await;
-        pool.audience.on_lost();
-        if pool.audience.is_wanted() {
+        patience = ReconnectTimers::new();
+        let why = ListenConnection::new(&shard, &pool, node, server)
+            .run(terms)
+            .await;
+        pool.subscribers.on_connection_lost();
+        if pool.subscribers.needs_listener() {
             let (database, user) = (&pool.key.database, &pool.key.user);
             tracing::warn!(database, user, "the LISTEN connection has ended: {why}");
             tokio::time::sleep(PAUSE).await;
         }
     }
     // There is no `await` since the last check, so the next client starts a new task.
-    pool.audience.is_running.set(false);
+    pool.subscribers.is_running.set(false);
 }
 
 /// The timers for a connection that can't be opened.
-struct Patience {
+struct ReconnectTimers {
     /// When to refuse the waiting clients.
     until: Instant,
     /// The pause after the next failed login.
     pause: Duration,
 }
 
-impl Patience {
+impl ReconnectTimers {
     fn new() -> Self {
         Self {
             until: Instant::now() + WITHIN,
@@ -124,26 +127,26 @@ impl Patience {
 /// Tries once to connect to the serving primary. Returns `None`, after a wait, if that is not
 /// possible now.
 async fn log_in(
-    hub: &Rc<Hub>,
-    pool: &Rc<PoolOf>,
-    patience: &mut Patience,
-) -> Option<(NodeId, Server)> {
-    let mut serving = hub.serving.subscribe();
+    shard: &Rc<ShardState>,
+    pool: &Rc<ServerPool>,
+    patience: &mut ReconnectTimers,
+) -> Option<(NodeId, ServerConn)> {
+    let mut serving = shard.serving.subscribe();
     let node = *serving.borrow_and_update();
-    let target = node.and_then(|node| hub.target_of(node));
+    let target = node.and_then(|node| shard.node_endpoint(node));
     let is_paused = pool.machine.borrow().is_paused();
     let (Some(node), Some(target), false) = (node, target, is_paused) else {
         tokio::select! {
             _ = serving.changed() => (),
-            () = pool.audience.changed.notified() => (),
+            () = pool.subscribers.changed.notified() => (),
             () = tokio::time::sleep_until(patience.until) => {
-                pool.audience.refuse_waiting();
+                pool.subscribers.refuse_waiting();
                 patience.until = Instant::now() + WITHIN;
             }
         }
         return None;
     };
-    pool.audience.renews.set(false);
+    pool.subscribers.renews.set(false);
     let mut identity = pool.identity.borrow().clone();
     let is_named = |(name, _): &(Vec<u8>, Vec<u8>)| name == b"application_name";
     if !identity.startup.iter().any(is_named) {
@@ -153,17 +156,17 @@ async fn log_in(
         );
         identity.startup.push(name);
     }
-    let within = hub.config().times.server_connect();
+    let within = shard.config().times.connect_timeout();
     match server::connect(&target, &identity, within, 1).await {
         Ok(server) => Some((node, server)),
         Err(wrong) => {
             tracing::warn!(
-                node = hub.name_of(node),
+                node = shard.node_name(node),
                 database = pool.key.database,
                 user = pool.key.user,
                 "could not open the LISTEN connection: {wrong}"
             );
-            pool.audience.refuse_waiting();
+            pool.subscribers.refuse_waiting();
             tokio::time::sleep(patience.pause).await;
             patience.pause = (patience.pause * 2).min(WITHIN);
             None
@@ -172,22 +175,30 @@ async fn log_in(
 }
 
 /// One connection, from its login to its end.
-struct Session<'a> {
-    hub: &'a Rc<Hub>,
-    pool: &'a Rc<PoolOf>,
-    server: Server,
+struct ListenConnection<'a> {
+    shard: &'a Rc<ShardState>,
+    pool: &'a Rc<ServerPool>,
+    server: ServerConn,
     /// The current command has failed, and its `ReadyForQuery` has not come yet.
     is_refused: bool,
     /// The initial SET is not answered yet.
     is_new: bool,
 }
 
-impl<'a> Session<'a> {
-    fn new(hub: &'a Rc<Hub>, pool: &'a Rc<PoolOf>, node: NodeId, server: Server) -> Self {
+impl<'a> ListenConnection<'a> {
+    fn new(
+        shard: &'a Rc<ShardState>,
+        pool: &'a Rc<ServerPool>,
+        node: NodeId,
+        server: ServerConn,
+    ) -> Self {
         let pid = server.key.as_ref().map_or(0, |key| key.pid());
-        pool.audience.told.at.set(Some((node, pid, hub.now_s())));
+        pool.subscribers
+            .told
+            .at
+            .set(Some((node, pid, shard.now_s())));
         Self {
-            hub,
+            shard,
             pool,
             server,
             is_refused: false,
@@ -199,21 +210,21 @@ impl<'a> Session<'a> {
     async fn run(mut self, mut terms: watch::Receiver<u64>) -> String {
         let pool = self.pool;
         // The connection is idle between notifications. Servers before 14 do not have this setting.
-        self.say(b"SET idle_session_timeout = 0");
+        self.send_query(b"SET idle_session_timeout = 0");
         // When the wait for an answer began, or the server last sent something.
         let (mut heard, mut was_asked) = (Instant::now(), true);
         loop {
-            self.say_all();
-            if !pool.audience.is_wanted() {
-                return self.part("no client is listening").await;
+            self.send_commands();
+            if !pool.subscribers.needs_listener() {
+                return self.terminate("no client is listening").await;
             }
             if pool.machine.borrow().is_paused() {
-                return self.part("paused").await;
+                return self.terminate("paused").await;
             }
-            if pool.audience.renews.take() {
-                return self.part("the settings have changed").await;
+            if pool.subscribers.renews.take() {
+                return self.terminate("the settings have changed").await;
             }
-            let is_asked = self.is_new || pool.audience.channels.borrow().is_asked();
+            let is_asked = self.is_new || pool.subscribers.channels.borrow().awaits_answer();
             if !was_asked {
                 heard = Instant::now();
             }
@@ -225,13 +236,13 @@ impl<'a> Session<'a> {
                     }
                     heard = Instant::now();
                 }
-                () = pool.audience.changed.notified() => (),
-                _ = terms.changed() => return self.part("the term has ended").await,
+                () = pool.subscribers.changed.notified() => (),
+                _ = terms.changed() => return self.terminate("the term has ended").await,
                 () = tokio::time::sleep_until(heard + WITHIN), if is_asked => {
                     return "the server does not answer".to_owned();
                 }
             }
-            if let Some(why) = self.take_all() {
+            if let Some(why) = self.handle_messages() {
                 return why;
             }
             // Let the clients take their notifications before reading more, because their queues
@@ -254,35 +265,35 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn say(&mut self, sql: &[u8]) {
+    fn send_query(&mut self, sql: &[u8]) {
         let mut bytes = Vec::new();
         FromClient::Query(sql).write(&mut bytes);
         self.server.unsent.extend_from_slice(&bytes);
     }
 
-    fn say_all(&mut self) {
-        let commands = self.pool.audience.channels.borrow_mut().to_say();
+    fn send_commands(&mut self) {
+        let commands = self.pool.subscribers.channels.borrow_mut().take_commands();
         for command in commands {
             let (word, channel) = match &command {
-                Command::Listen(channel) => (&b"LISTEN "[..], channel),
-                Command::Unlisten(channel) => (&b"UNLISTEN "[..], channel),
-                Command::Nothing => {
-                    self.say(b"");
+                ListenerCommand::Listen(channel) => (&b"LISTEN "[..], channel),
+                ListenerCommand::Unlisten(channel) => (&b"UNLISTEN "[..], channel),
+                ListenerCommand::Nothing => {
+                    self.send_query(b"");
                     continue;
                 }
             };
             let mut sql = word.to_vec();
-            identifier(channel, &mut sql);
-            self.say(&sql);
+            write_identifier(channel, &mut sql);
+            self.send_query(&sql);
         }
     }
 
     /// Handles the received messages. Returns a reason if the connection must end.
-    fn take_all(&mut self) -> Option<String> {
-        let rules = Rules::new(Talker::Server, Stage::Session);
+    fn handle_messages(&mut self) -> Option<String> {
+        let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
         let mut unread = std::mem::take(&mut self.server.unread);
         let ended = loop {
-            let frame = match rules.peek(&unread) {
+            let frame = match rules.peek_header(&unread) {
                 Ok(Some(frame)) if frame.len <= unread.len() => frame,
                 Ok(Some(frame)) if frame.len > LONGEST => {
                     break Some("a message is too long".to_owned())
@@ -305,16 +316,16 @@ impl<'a> Session<'a> {
     }
 
     fn on_message(&mut self, said: &FromServer, bytes: &[u8]) -> Option<String> {
-        let audience = &self.pool.audience;
+        let subscribers = &self.pool.subscribers;
         match said {
             FromServer::Notification { pid, channel, .. } => {
-                let note = Note::new(*pid, channel, bytes);
-                audience.on_note(&note, self.hub.is_short_of_memory());
+                let note = Notification::new(*pid, channel, bytes);
+                subscribers.on_notification(&note, self.shard.is_short_of_memory());
             }
             FromServer::ReadyForQuery(_) => {
                 let refused = std::mem::take(&mut self.is_refused);
                 if !std::mem::take(&mut self.is_new) {
-                    audience.on_answer(refused);
+                    subscribers.on_answer(refused);
                 }
             }
             FromServer::Error(report) => {
@@ -332,7 +343,7 @@ impl<'a> Session<'a> {
     }
 
     /// Sends Terminate, and returns `why`.
-    async fn part(mut self, why: &str) -> String {
+    async fn terminate(mut self, why: &str) -> String {
         let mut bytes = Vec::new();
         FromClient::Terminate.write(&mut bytes);
         self.server.unsent.extend_from_slice(&bytes);

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use bytes::{BufMut, Bytes, BytesMut};
 use flightmode_wire::frame::HEADER;
 
-use crate::client_event::Event;
+use crate::client_event::ClientEvent;
 use crate::inbox;
 use crate::memory::FREE;
 
@@ -21,7 +21,7 @@ const MOST: usize = 1 << 20;
 const EACH: usize = 64;
 
 /// A notification, shared by all its receivers.
-pub struct Note {
+pub struct Notification {
     /// The pid of the backend that has sent it.
     pub pid: u32,
     pub channel: Vec<u8>,
@@ -29,7 +29,7 @@ pub struct Note {
     message: Bytes,
 }
 
-impl Note {
+impl Notification {
     /// Copies a complete `NotificationResponse`, whose fields are `pid` and `channel`.
     pub fn new(pid: u32, channel: &[u8], message: &[u8]) -> Rc<Self> {
         Rc::new(Self {
@@ -39,12 +39,12 @@ impl Note {
         })
     }
 
-    fn cost(&self) -> usize {
+    fn memory_bytes(&self) -> usize {
         self.message.len() + EACH
     }
 
     /// Writes the message with another `pid`.
-    pub fn write(&self, pid: u32, out: &mut BytesMut) {
+    pub fn write_with_pid(&self, pid: u32, out: &mut BytesMut) {
         let (head, rest) = self.message.split_at(HEADER);
         out.extend_from_slice(head);
         out.put_u32(pid);
@@ -54,7 +54,7 @@ impl Note {
 
 /// Whether the client must be told about a gap in its notifications.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Gap {
+pub enum GapState {
     #[default]
     No,
     /// Notifications may have been lost, and the listener is not back yet.
@@ -64,27 +64,27 @@ pub enum Gap {
 }
 
 /// One client's notification queue, and its state with the shared listener.
-pub struct Mail {
-    events: inbox::Sender<Event>,
+pub struct NotifyQueue {
+    events: inbox::Sender<ClientEvent>,
     /// Each notification, and whether this client has sent it.
-    notes: RefCell<VecDeque<(Rc<Note>, bool)>>,
+    notes: RefCell<VecDeque<(Rc<Notification>, bool)>>,
     /// The pid of the backend that serves only this client now.
     pub own: Cell<Option<u32>>,
     bytes: Cell<usize>,
     is_over: Cell<bool>,
-    pub gap: Cell<Gap>,
+    pub gap: Cell<GapState>,
     /// The channel that the client waits for will not be ready in time.
     pub refused: Cell<bool>,
     /// How many fences the client has requested, and how many have passed. A fence passes when all
     /// earlier notifications have arrived.
     pub fences: Cell<u32>,
     pub passed: Cell<u32>,
-    /// An `Event::Mail` is pending.
+    /// A `ClientEvent::Listener` is pending.
     woken: Cell<bool>,
 }
 
-impl Mail {
-    pub fn new(events: inbox::Sender<Event>) -> Rc<Self> {
+impl NotifyQueue {
+    pub fn new(events: inbox::Sender<ClientEvent>) -> Rc<Self> {
         Rc::new(Self {
             events,
             notes: RefCell::default(),
@@ -100,20 +100,20 @@ impl Mail {
     }
 
     /// Wakes the client's task, unless a wake-up is pending.
-    pub fn wake(&self) {
+    pub fn wake_client(&self) {
         if !self.woken.replace(true) {
             // The client may have disconnected.
-            let _ = self.events.send(Event::Mail);
+            let _ = self.events.send(ClientEvent::Listener);
         }
     }
 
-    pub fn on_looked(&self) {
+    pub fn clear_wakeup(&self) {
         self.woken.set(false);
     }
 
     /// Queues a notification. `is_short`: the shard is above its memory cap.
-    pub fn put(&self, note: &Rc<Note>, is_short: bool) {
-        let bytes = self.bytes.get() + note.cost();
+    pub fn push(&self, note: &Rc<Notification>, is_short: bool) {
+        let bytes = self.bytes.get() + note.memory_bytes();
         let is_full = bytes > MOST || (bytes > FREE && is_short);
         if is_full {
             self.clear();
@@ -125,30 +125,30 @@ impl Mail {
             let kept = (Rc::clone(note), is_own);
             self.notes.borrow_mut().push_back(kept);
         }
-        self.wake();
+        self.wake_client();
     }
 
     /// Takes the oldest notification, and says whether this client has sent it.
-    pub fn take(&self) -> Option<(Rc<Note>, bool)> {
+    pub fn pop(&self) -> Option<(Rc<Notification>, bool)> {
         let (note, is_own) = self.notes.borrow_mut().pop_front()?;
-        self.bytes.set(self.bytes.get() - note.cost());
+        self.bytes.set(self.bytes.get() - note.memory_bytes());
         Some((note, is_own))
     }
 
     /// Drops the notifications for which `is_kept` is false.
-    pub fn keep(&self, is_kept: impl Fn(&Note) -> bool) {
+    pub fn retain(&self, is_kept: impl Fn(&Notification) -> bool) {
         let mut notes = self.notes.borrow_mut();
         notes.retain(|(note, _)| is_kept(note));
         self.bytes
-            .set(notes.iter().map(|(note, _)| note.cost()).sum());
+            .set(notes.iter().map(|(note, _)| note.memory_bytes()).sum());
     }
 
     /// Whether the queue has overflowed, and notifications are lost.
-    pub fn is_over(&self) -> bool {
+    pub fn has_overflowed(&self) -> bool {
         self.is_over.get()
     }
 
-    pub fn bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.bytes.get()
     }
 

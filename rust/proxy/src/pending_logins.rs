@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::client_counts::Census;
+use crate::client_counts::ClientCounts;
 use crate::config::Config;
 
 /// The usual default of `RLIMIT_NOFILE`.
@@ -22,11 +22,11 @@ const MOST_RESERVED: usize = 1024;
 /// The counts of pending logins.
 pub struct PendingLogins {
     files: usize,
-    counts: Mutex<Counts>,
+    counts: Mutex<PendingCounts>,
 }
 
 #[derive(Default)]
-struct Counts {
+struct PendingCounts {
     all: usize,
     addresses: HashMap<IpAddr, usize>,
 }
@@ -39,7 +39,7 @@ pub struct PendingLogin {
 
 impl Default for PendingLogins {
     fn default() -> Self {
-        Self::new(files_allowed())
+        Self::new(max_open_files())
     }
 }
 
@@ -50,13 +50,17 @@ impl PendingLogins {
     }
 
     /// How many descriptors clients may use.
-    fn room(&self) -> usize {
+    fn descriptors_for_clients(&self) -> usize {
         self.files - (self.files / 4).min(MOST_RESERVED)
     }
 
     /// A warning, if `max_clients` needs more descriptors than there are.
-    pub fn shortage(&self, config: &Config) -> Option<String> {
-        let (files, room, most) = (self.files, self.room(), config.limits.max_clients);
+    pub fn descriptor_warning(&self, config: &Config) -> Option<String> {
+        let (files, room, most) = (
+            self.files,
+            self.descriptors_for_clients(),
+            config.limits.max_clients,
+        );
         (most == 0 || most > room).then(|| {
             format!(
                 "RLIMIT_NOFILE is {files}, so there is room for {room} clients, and max_clients is \
@@ -68,13 +72,13 @@ impl PendingLogins {
     /// Counts a new connection. Fails with a log message if there is no room.
     ///
     /// `address` is `None` for a Unix socket, and before a balancer's PROXY header is read.
-    pub fn enter(
+    pub fn try_admit(
         self: &Arc<Self>,
         address: Option<IpAddr>,
-        census: &Census,
+        census: &ClientCounts,
         config: &Config,
     ) -> Result<PendingLogin, String> {
-        let (room, in_already) = (self.room(), census.all());
+        let (room, in_already) = (self.descriptors_for_clients(), census.total());
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         if counts.all + in_already >= room {
             let files = self.files;
@@ -124,12 +128,12 @@ impl Drop for PendingLogin {
 }
 
 /// How many descriptors this process may have.
-fn files_allowed() -> usize {
+fn max_open_files() -> usize {
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    soft_files(&limits).unwrap_or(USUAL_FILES)
+    parse_open_files_limit(&limits).unwrap_or(USUAL_FILES)
 }
 
-fn soft_files(limits: &str) -> Option<usize> {
+fn parse_open_files_limit(limits: &str) -> Option<usize> {
     let line = limits
         .lines()
         .find_map(|line| line.strip_prefix("Max open files"))?;
@@ -156,59 +160,68 @@ mod tests {
 
     #[test]
     fn a_crowd_that_never_logs_in_leaves_descriptors_for_servers_and_for_others() {
-        let (pending_logins, census) = (Arc::new(PendingLogins::new(160)), Census::default());
+        let (pending_logins, census) = (Arc::new(PendingLogins::new(160)), ClientCounts::default());
         let config = config("{}");
         let mut crowd = Vec::new();
         for last in [1, 2] {
-            while let Ok(pending) = pending_logins.enter(Some(ip(last)), &census, &config) {
+            while let Ok(pending) = pending_logins.try_admit(Some(ip(last)), &census, &config) {
                 crowd.push(pending);
             }
             assert_eq!(crowd.len(), 30 * usize::from(last));
         }
-        assert!(pending_logins.enter(Some(ip(3)), &census, &config).is_err());
+        assert!(pending_logins
+            .try_admit(Some(ip(3)), &census, &config)
+            .is_err());
         crowd.clear();
-        assert!(pending_logins.enter(Some(ip(3)), &census, &config).is_ok());
+        assert!(pending_logins
+            .try_admit(Some(ip(3)), &census, &config)
+            .is_ok());
         assert!(pending_logins.counts.lock().unwrap().addresses.is_empty());
     }
 
     #[test]
     fn who_is_in_counts_against_what_is_left() {
-        let (pending_logins, census) = (Arc::new(PendingLogins::new(16)), Census::default());
+        let (pending_logins, census) = (Arc::new(PendingLogins::new(16)), ClientCounts::default());
         let (config, who) = (
             config("{}"),
-            crate::client_counts::Who {
+            crate::client_counts::CountKey {
                 user: "ada",
                 database: "app",
                 address: "",
             },
         );
         for _ in 0..12 {
-            assert!(pending_logins.enter(None, &census, &config).is_ok());
-            census.enter(who, &config).unwrap();
+            assert!(pending_logins.try_admit(None, &census, &config).is_ok());
+            census.try_add_client(who, &config).unwrap();
         }
-        assert!(pending_logins.enter(None, &census, &config).is_err());
+        assert!(pending_logins.try_admit(None, &census, &config).is_err());
     }
 
     #[test]
     fn an_address_may_not_have_more_on_their_way_in_than_per_ip() {
-        let (pending_logins, census) = (Arc::new(PendingLogins::new(4096)), Census::default());
+        let (pending_logins, census) =
+            (Arc::new(PendingLogins::new(4096)), ClientCounts::default());
         let config = config(r#"{"per_ip":1}"#);
-        let first = pending_logins.enter(Some(ip(1)), &census, &config);
-        assert!(pending_logins.enter(Some(ip(1)), &census, &config).is_err());
+        let first = pending_logins.try_admit(Some(ip(1)), &census, &config);
+        assert!(pending_logins
+            .try_admit(Some(ip(1)), &census, &config)
+            .is_err());
         drop(first);
-        assert!(pending_logins.enter(Some(ip(1)), &census, &config).is_ok());
+        assert!(pending_logins
+            .try_admit(Some(ip(1)), &census, &config)
+            .is_ok());
     }
 
     #[test]
     fn too_few_descriptors_are_told_of_with_what_to_do() {
         let pending_logins = PendingLogins::new(1024);
         let words = pending_logins
-            .shortage(&config(r#"{"max_clients":10000}"#))
+            .descriptor_warning(&config(r#"{"max_clients":10000}"#))
             .unwrap();
         assert!(words.contains("room for 768 clients"), "{words}");
         assert!(words.contains("LimitNOFILE"), "{words}");
         assert_eq!(
-            pending_logins.shortage(&config(r#"{"max_clients":768}"#)),
+            pending_logins.descriptor_warning(&config(r#"{"max_clients":768}"#)),
             None
         );
     }
@@ -216,12 +229,12 @@ mod tests {
     #[test]
     fn the_limit_is_the_one_that_the_kernel_tells() {
         let text = "Limit  Soft  Hard  Units\nMax open files            1024   524288   files\n";
-        assert_eq!(soft_files(text), Some(1024));
+        assert_eq!(parse_open_files_limit(text), Some(1024));
         assert_eq!(
-            soft_files("Max open files  unlimited unlimited files"),
+            parse_open_files_limit("Max open files  unlimited unlimited files"),
             Some(1 << 20)
         );
-        assert_eq!(soft_files(""), None);
-        assert!(files_allowed() > 0);
+        assert_eq!(parse_open_files_limit(""), None);
+        assert!(max_open_files() > 0);
     }
 }

@@ -3,17 +3,19 @@
 
 use std::collections::VecDeque;
 
-use flightmode_pooler::description::{Describing, Description};
-use flightmode_pooler::guc::Change;
-use flightmode_pooler::notices::told;
-use flightmode_pooler::prepared::{Content, Names, Prepared, StatementId, Under};
+use flightmode_pooler::guc::SettingChange;
+use flightmode_pooler::keep_warnings::value_for_server;
+use flightmode_pooler::prepared::{
+    ClientNames, ParseSettings, ServerStatements, StatementId, StatementKey,
+};
 use flightmode_pooler::startup_parameters::DATE_STYLE;
-use flightmode_wire::client::{Object, Parse};
+use flightmode_pooler::statement_description::{DescribeCollector, Description};
+use flightmode_wire::client::{Parse, StatementOrPortal};
 
-use crate::hub::Hub;
+use crate::shard_state::ShardState;
 
 /// A client's Parse or Close in flight, or a Query between them.
-enum Pending {
+enum PendingMessage {
     Parse {
         name: Vec<u8>,
         /// `None` if the name already exists, so that the Parse will fail.
@@ -36,29 +38,29 @@ enum Pending {
 
 /// One client's prepared statements.
 #[derive(Default)]
-pub struct Statements {
+pub struct ClientStatements {
     /// The Parse message of the unnamed statement. Empty if there is none.
     unnamed: Vec<u8>,
     /// Whether the unnamed statement has been bound.
     unnamed_ran: bool,
     /// Allocated at the client's first Parse. Most idle clients have prepared nothing.
-    known: Option<Box<Known>>,
+    known: Option<Box<NamedStatements>>,
 }
 
 #[derive(Default)]
-struct Known {
-    names: Names,
-    pending: VecDeque<Pending>,
+struct NamedStatements {
+    names: ClientNames,
+    pending: VecDeque<PendingMessage>,
     /// The bytes that `pending` holds.
     pending_bytes: usize,
     /// The Parse messages in flight that the proxy has sent on the client's behalf.
     injected: VecDeque<Option<StatementId>>,
     /// The name of the last Parse, while the server describes its statement to the proxy.
-    describing: Option<Box<(Vec<u8>, Describing)>>,
+    describing: Option<Box<(Vec<u8>, DescribeCollector)>>,
 }
 
-impl Pending {
-    fn bytes(&self) -> usize {
+impl PendingMessage {
+    fn memory_bytes(&self) -> usize {
         match self {
             Self::Parse { name, .. } | Self::Close(name) => name.len(),
             Self::Unnamed { before, .. } | Self::Query(before) => before.len(),
@@ -67,15 +69,15 @@ impl Pending {
     }
 }
 
-impl Known {
-    fn push(&mut self, pending: Pending) {
-        self.pending_bytes += pending.bytes();
+impl NamedStatements {
+    fn push_pending(&mut self, pending: PendingMessage) {
+        self.pending_bytes += pending.memory_bytes();
         self.pending.push_back(pending);
     }
 
-    fn pop(&mut self) -> Option<Pending> {
+    fn pop_pending(&mut self) -> Option<PendingMessage> {
         let first = self.pending.pop_front()?;
-        self.pending_bytes -= first.bytes();
+        self.pending_bytes -= first.memory_bytes();
         Some(first)
     }
 }
@@ -83,22 +85,27 @@ impl Known {
 /// A longer unnamed statement is dropped once it has run.
 const LONGEST_KEPT: usize = 64 << 10;
 
-impl Statements {
+impl ClientStatements {
     /// The memory that only this client uses, in bytes.
-    pub fn bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.unnamed.capacity() + self.pending_bytes() + self.bytes_of_names()
     }
 
     pub fn bytes_of_names(&self) -> usize {
-        self.known.as_ref().map_or(0, |known| known.names.bytes())
+        self.known
+            .as_ref()
+            .map_or(0, |known| known.names.memory_bytes())
     }
 
-    /// Like `bytes`, plus the SQL of its named statements, which other clients may share.
-    pub fn bytes_of_texts(&self, hub: &Hub) -> usize {
-        let catalog = hub.catalog.borrow();
+    /// Like `memory_bytes`, plus the SQL of its named statements, which other clients may share.
+    pub fn bytes_with_sql(&self, shard: &ShardState) -> usize {
+        let catalog = shard.catalog.borrow();
         let named = self.known.iter().flat_map(|known| known.names.iter());
-        let contents = named.filter_map(|(_, id)| catalog.content(id));
-        self.bytes() + contents.map(|content| content.bytes()).sum::<usize>()
+        let contents = named.filter_map(|(_, id)| catalog.key_of(id));
+        self.memory_bytes()
+            + contents
+                .map(|content| content.memory_bytes())
+                .sum::<usize>()
     }
 
     /// Drops a long unnamed statement at the end of its group, so that an INSERT of 50 MB is not
@@ -121,18 +128,19 @@ impl Statements {
     /// Whether an outstanding reply may still change what a name means, or whether the server has
     /// it.
     pub fn has_pending(&self) -> bool {
-        let of_name = |pending: &Pending| match pending {
-            Pending::Parse { .. } | Pending::Close(_) => true,
-            Pending::Unnamed { is_first_here, .. } => *is_first_here,
-            Pending::Query(before) => !before.is_empty(),
-            Pending::ClosePortal => false,
+        let of_name = |pending: &PendingMessage| match pending {
+            PendingMessage::Parse { .. } | PendingMessage::Close(_) => true,
+            PendingMessage::Unnamed { is_first_here, .. } => *is_first_here,
+            PendingMessage::Query(before) => !before.is_empty(),
+            PendingMessage::ClosePortal => false,
         };
-        let is_pending =
-            |known: &Known| !known.injected.is_empty() || known.pending.iter().any(of_name);
+        let is_pending = |known: &NamedStatements| {
+            !known.injected.is_empty() || known.pending.iter().any(of_name)
+        };
         self.known.as_deref().is_some_and(is_pending)
     }
 
-    fn known(&mut self) -> &mut Known {
+    fn named_mut(&mut self) -> &mut NamedStatements {
         self.known.get_or_insert_with(Box::default)
     }
 
@@ -144,40 +152,46 @@ impl Statements {
             .iter()
             .rev()
             .find_map(|pending| match pending {
-                Pending::Parse {
+                PendingMessage::Parse {
                     name: found,
                     id: Some(id),
                     ..
                 } if found == name => Some(Some(*id)),
-                Pending::Close(found) if found == name => Some(None),
+                PendingMessage::Close(found) if found == name => Some(None),
                 _ => None,
             });
         last.unwrap_or_else(|| known.names.get(name))
     }
 
     /// The client's named statements, for a takeover.
-    pub fn contents(&self, hub: &Hub) -> Vec<(Vec<u8>, Content)> {
-        let catalog = hub.catalog.borrow();
+    pub fn export_named(&self, shard: &ShardState) -> Vec<(Vec<u8>, StatementKey)> {
+        let catalog = shard.catalog.borrow();
         let named = self.known.iter().flat_map(|known| known.names.iter());
         named
-            .filter_map(|(name, id)| Some((name.to_vec(), Content::clone(catalog.content(id)?))))
+            .filter_map(|(name, id)| {
+                Some((name.to_vec(), StatementKey::clone(catalog.key_of(id)?)))
+            })
             .collect()
     }
 
     /// Restores the statements in the new process.
-    pub fn carried(kept: Vec<(Vec<u8>, Content)>, unnamed: Vec<u8>, hub: &Hub) -> Self {
+    pub fn from_takeover(
+        kept: Vec<(Vec<u8>, StatementKey)>,
+        unnamed: Vec<u8>,
+        shard: &ShardState,
+    ) -> Self {
         let mut statements = Self {
             unnamed,
             ..Self::default()
         };
         for (name, content) in kept {
-            let id = hub.catalog.borrow_mut().keep(content);
-            statements.lead(&name, id, hub);
+            let id = shard.catalog.borrow_mut().acquire(content);
+            statements.repoint_name(&name, id, shard);
         }
         statements
     }
 
-    pub fn unnamed(&self) -> Option<&[u8]> {
+    pub fn unnamed_parse(&self) -> Option<&[u8]> {
         Some(self.unnamed.as_slice()).filter(|parse| !parse.is_empty())
     }
 
@@ -200,28 +214,29 @@ impl Statements {
     }
 
     /// Points a name at a statement, for example at the same SQL under other settings.
-    pub fn lead(&mut self, name: &[u8], id: StatementId, hub: &Hub) {
-        let names = &mut self.known().names;
-        names.on_parsed(name, id, &mut hub.catalog.borrow_mut());
+    pub fn repoint_name(&mut self, name: &[u8], id: StatementId, shard: &ShardState) {
+        let names = &mut self.named_mut().names;
+        names.on_parsed(name, id, &mut shard.catalog.borrow_mut());
     }
 
     /// Records the Parse of a named statement.
     pub fn on_parse_sent(&mut self, name: &[u8], id: Option<StatementId>, asked: bool) {
         let name = name.to_vec();
-        self.known().push(Pending::Parse { name, id, asked });
+        self.named_mut()
+            .push_pending(PendingMessage::Parse { name, id, asked });
     }
 
     /// Records a Close. `is_first_here` is as for `on_unnamed_sent`.
-    pub fn on_close_sent(&mut self, object: Object, is_first_here: bool) {
+    pub fn on_close_sent(&mut self, object: StatementOrPortal, is_first_here: bool) {
         let pending = match object {
-            Object::Portal(_) => Pending::ClosePortal,
-            Object::Statement(b"") => Pending::Unnamed {
+            StatementOrPortal::Portal(_) => PendingMessage::ClosePortal,
+            StatementOrPortal::Statement(b"") => PendingMessage::Unnamed {
                 before: std::mem::take(&mut self.unnamed),
                 is_first_here,
             },
-            Object::Statement(name) => Pending::Close(name.to_vec()),
+            StatementOrPortal::Statement(name) => PendingMessage::Close(name.to_vec()),
         };
-        self.known().push(pending);
+        self.named_mut().push_pending(pending);
     }
 
     /// Records the Parse of the unnamed statement. `in_group`: an earlier error may skip it.
@@ -232,7 +247,7 @@ impl Statements {
         } else {
             Vec::new()
         };
-        self.known().push(Pending::Unnamed {
+        self.named_mut().push_pending(PendingMessage::Unnamed {
             before,
             is_first_here: in_group && is_first_here,
         });
@@ -242,81 +257,91 @@ impl Statements {
     /// Records a simple query, which destroys the unnamed statement unless it is skipped.
     pub fn on_query_sent(&mut self, in_group: bool) {
         let before = std::mem::take(&mut self.unnamed);
-        let is_behind = |known: &Known| !known.pending.is_empty();
+        let is_behind = |known: &NamedStatements| !known.pending.is_empty();
         if in_group || self.known.as_deref().is_some_and(is_behind) {
-            self.known().push(Pending::Query(before));
+            self.named_mut().push_pending(PendingMessage::Query(before));
         }
     }
 
     /// Records that a simple query has completed, or was skipped (`dropped`).
-    pub fn on_query_over(&mut self, dropped: bool) {
+    pub fn on_query_done(&mut self, dropped: bool) {
         let Some(known) = &mut self.known else { return };
-        if !matches!(known.pending.front(), Some(Pending::Query(_))) {
+        if !matches!(known.pending.front(), Some(PendingMessage::Query(_))) {
             return;
         }
-        if let (Some(Pending::Query(before)), true) = (known.pop(), dropped) {
-            self.is_unnamed_again(before);
+        if let (Some(PendingMessage::Query(before)), true) = (known.pop_pending(), dropped) {
+            self.restore_unnamed(before);
         }
     }
 
-    pub fn on_injected(&mut self, id: Option<StatementId>) {
-        self.known().injected.push_back(id);
+    pub fn on_own_parse_sent(&mut self, id: Option<StatementId>) {
+        self.named_mut().injected.push_back(id);
     }
 
     /// Completes the client's oldest Parse or Close.
-    pub fn on_named(&mut self, hub: &Hub) {
-        match self.known().pop() {
-            Some(Pending::Parse {
+    pub fn on_parse_or_close_done(&mut self, shard: &ShardState) {
+        match self.named_mut().pop_pending() {
+            Some(PendingMessage::Parse {
                 name, id: Some(id), ..
             }) => {
-                self.lead(&name, id, hub);
-                let description = hub.catalog.borrow().content(id).map(|one| one.description);
-                self.known().describing = matches!(description, Some(Description::Awaited(_)))
-                    .then(|| Box::new((name, Describing::default())));
+                self.repoint_name(&name, id, shard);
+                let description = shard.catalog.borrow().key_of(id).map(|one| one.description);
+                self.named_mut().describing = matches!(description, Some(Description::Awaited(_)))
+                    .then(|| Box::new((name, DescribeCollector::default())));
             }
-            Some(Pending::Close(name)) => self.close(&name, hub),
+            Some(PendingMessage::Close(name)) => self.close(&name, shard),
             _ => (),
         }
     }
 
     /// Handles a part of the answer to the proxy's Describe, which directly follows its Parse. At
     /// the end, the name leads to the statement that all clients with this answer share.
-    pub fn on_description(&mut self, tag: u8, body: &[u8], server: &mut Prepared, hub: &Hub) {
-        let known = self.known();
+    pub fn on_description(
+        &mut self,
+        tag: u8,
+        body: &[u8],
+        server: &mut ServerStatements,
+        shard: &ShardState,
+    ) {
+        let known = self.named_mut();
         let Some((name, describing)) = known.describing.as_deref_mut() else {
             return;
         };
         let Some(description) = describing.on_message(tag, body) else {
             return;
         };
-        let mut catalog = hub.catalog.borrow_mut();
+        let mut catalog = shard.catalog.borrow_mut();
         let own = known.names.get(name);
-        let shared = own.and_then(|own| catalog.keep_described(own, description));
-        if let (Some(own), Some(shared)) = (own, shared) {
-            known.names.on_parsed(name, shared, &mut catalog);
-            server.on_described(own, shared);
+        let common = own.and_then(|own| catalog.acquire_described(own, description));
+        if let (Some(own), Some(common)) = (own, common) {
+            known.names.on_parsed(name, common, &mut catalog);
+            server.on_described(own, common);
         }
         known.describing = None;
     }
 
     /// Completes the proxy's oldest Parse.
-    pub fn on_injected_done(&mut self) {
-        self.known().injected.pop_front();
+    pub fn on_own_parse_done(&mut self) {
+        self.named_mut().injected.pop_front();
     }
 
     /// Drops the client's oldest Parse or Close, which has failed (`ran`) or was skipped. A name
     /// that it would have closed stays valid. Returns the statement that the server therefore
     /// lacks.
-    pub fn on_dropped(&mut self, ran: bool, hub: &Hub) -> Option<StatementId> {
-        match self.known().pop()? {
-            Pending::Parse { id, asked, .. } => {
+    pub fn on_parse_or_close_failed(
+        &mut self,
+        ran: bool,
+        shard: &ShardState,
+    ) -> Option<StatementId> {
+        match self.named_mut().pop_pending()? {
+            PendingMessage::Parse { id, asked, .. } => {
                 let id = id?;
-                hub.catalog.borrow_mut().release(id);
+                shard.catalog.borrow_mut().release(id);
                 asked.then_some(id)
             }
-            Pending::Unnamed { before, .. } => {
+            PendingMessage::Unnamed { before, .. } => {
                 // A failed Parse has still destroyed the previous unnamed statement.
-                self.is_unnamed_again(if ran { Vec::new() } else { before });
+                self.restore_unnamed(if ran { Vec::new() } else { before });
                 None
             }
             _ => None,
@@ -324,10 +349,10 @@ impl Statements {
     }
 
     /// Restores the unnamed statement, up to the next message in flight that replaces it.
-    fn is_unnamed_again(&mut self, parse: Vec<u8>) {
-        let known = self.known();
+    fn restore_unnamed(&mut self, parse: Vec<u8>) {
+        let known = self.named_mut();
         let next = known.pending.iter_mut().find_map(|pending| match pending {
-            Pending::Unnamed { before, .. } | Pending::Query(before) => Some(before),
+            PendingMessage::Unnamed { before, .. } | PendingMessage::Query(before) => Some(before),
             _ => None,
         });
         match next {
@@ -339,11 +364,11 @@ impl Statements {
         }
     }
 
-    pub fn on_injected_dropped(&mut self) -> Option<StatementId> {
-        self.known().injected.pop_front().flatten()
+    pub fn on_own_parse_failed(&mut self) -> Option<StatementId> {
+        self.named_mut().injected.pop_front().flatten()
     }
 
-    pub fn is_taken(&self, name: &[u8]) -> bool {
+    pub fn is_name_taken(&self, name: &[u8]) -> bool {
         let Some(known) = &self.known else {
             return false;
         };
@@ -352,34 +377,36 @@ impl Statements {
             .iter()
             .rev()
             .find_map(|pending| match pending {
-                Pending::Parse { name: found, .. } if found == name => Some(true),
-                Pending::Close(found) if found == name => Some(false),
+                PendingMessage::Parse { name: found, .. } if found == name => Some(true),
+                PendingMessage::Close(found) if found == name => Some(false),
                 _ => None,
             });
         last.unwrap_or_else(|| known.names.is_taken(name))
     }
 
-    pub fn close(&mut self, name: &[u8], hub: &Hub) {
+    pub fn close(&mut self, name: &[u8], shard: &ShardState) {
         if let Some(known) = &mut self.known {
-            known.names.close(name, &mut hub.catalog.borrow_mut());
+            known.names.close(name, &mut shard.catalog.borrow_mut());
         }
     }
 
-    pub fn close_all(&mut self, hub: &Hub) {
+    pub fn close_all(&mut self, shard: &ShardState) {
         if let Some(known) = &mut self.known {
-            known.names.close_all(&mut hub.catalog.borrow_mut());
+            known.names.close_all(&mut shard.catalog.borrow_mut());
         }
     }
 
     /// Forgets the messages in flight. The names stay, and the previous unnamed statement returns.
-    pub fn on_server_lost(&mut self, hub: &Hub) {
+    pub fn on_server_lost(&mut self, shard: &ShardState) {
         let Some(known) = &mut self.known else { return };
         known.pending_bytes = 0;
         let mut first = None;
         for pending in known.pending.drain(..) {
             match pending {
-                Pending::Parse { id: Some(id), .. } => hub.catalog.borrow_mut().release(id),
-                Pending::Unnamed { before, .. } | Pending::Query(before) => {
+                PendingMessage::Parse { id: Some(id), .. } => {
+                    shard.catalog.borrow_mut().release(id);
+                }
+                PendingMessage::Unnamed { before, .. } | PendingMessage::Query(before) => {
                     first.get_or_insert(before);
                 }
                 _ => (),
@@ -392,15 +419,15 @@ impl Statements {
     }
 
     /// Releases all statements of a client that has disconnected.
-    pub fn forget(&mut self, hub: &Hub) {
-        self.on_server_lost(hub);
-        self.close_all(hub);
+    pub fn release_all(&mut self, shard: &ShardState) {
+        self.on_server_lost(shard);
+        self.close_all(shard);
     }
 }
 
 /// Builds the identity of a Parse.
-pub fn content(parse: &Parse, under: Under, stale_before: u64) -> Content {
-    Content {
+pub fn build_statement_key(parse: &Parse, under: ParseSettings, stale_before: u64) -> StatementKey {
+    StatementKey {
         stale_before,
         description: Description::Unasked,
         sql: parse.sql.to_vec(),
@@ -411,51 +438,51 @@ pub fn content(parse: &Parse, under: Under, stale_before: u64) -> Content {
 
 /// Builds the queries that apply a client's settings. A change of `client_encoding` gets a query of
 /// its own, first, because the server decodes a whole query when it arrives.
-pub fn set_all(changes: &[Change]) -> Vec<Vec<u8>> {
+pub fn build_set_queries(changes: &[SettingChange]) -> Vec<Vec<u8>> {
     let (encoding, others): (Vec<_>, Vec<_>) = changes
         .iter()
         .partition(|(name, _)| name == b"client_encoding");
     let texts = [encoding, others].into_iter();
     texts
         .filter(|changes| !changes.is_empty())
-        .map(set_in_one)
+        .map(build_set_query)
         .collect()
 }
 
-fn set_in_one(changes: Vec<&Change>) -> Vec<u8> {
+fn build_set_query(changes: Vec<&SettingChange>) -> Vec<u8> {
     let mut sql = Vec::new();
     for (name, value) in changes {
         let Some(value) = value else {
-            reset(name, &mut sql);
+            write_reset(name, &mut sql);
             continue;
         };
         if name == DATE_STYLE {
             // A part that the value omits must come from the server's default, not from the
             // previous client.
-            reset(name, &mut sql);
+            write_reset(name, &mut sql);
         }
         sql.extend_from_slice(b"SELECT pg_catalog.set_config(");
-        literal(name, &mut sql);
+        write_literal(name, &mut sql);
         sql.push(b',');
-        literal(told(name, value), &mut sql);
+        write_literal(value_for_server(name, value), &mut sql);
         sql.extend_from_slice(b",false);");
     }
     sql
 }
 
-fn reset(name: &[u8], sql: &mut Vec<u8>) {
+fn write_reset(name: &[u8], sql: &mut Vec<u8>) {
     sql.extend_from_slice(b"RESET ");
     for part in name.split(|byte| *byte == b'.') {
         if sql.last() == Some(&b'"') {
             sql.push(b'.');
         }
-        identifier(part, sql);
+        write_identifier(part, sql);
     }
     sql.push(b';');
 }
 
 /// Writes a string literal that is valid for either value of `standard_conforming_strings`.
-fn literal(text: &[u8], sql: &mut Vec<u8>) {
+fn write_literal(text: &[u8], sql: &mut Vec<u8>) {
     if text.contains(&b'\\') {
         sql.push(b'E');
     }
@@ -470,7 +497,7 @@ fn literal(text: &[u8], sql: &mut Vec<u8>) {
 }
 
 /// Writes a quoted identifier.
-pub fn identifier(name: &[u8], sql: &mut Vec<u8>) {
+pub fn write_identifier(name: &[u8], sql: &mut Vec<u8>) {
     sql.push(b'"');
     for byte in name {
         if *byte == b'"' {
@@ -493,7 +520,7 @@ mod tests {
         ];
         let expected =
             r#"RESET "app"."x";SELECT pg_catalog.set_config('search_path',E'"a''b", c\\d',false);"#;
-        assert_eq!(set_all(&changes), [expected.as_bytes()]);
+        assert_eq!(build_set_queries(&changes), [expected.as_bytes()]);
     }
 
     #[test]
@@ -501,14 +528,14 @@ mod tests {
         let changes = [(b"datestyle".to_vec(), Some(b"SQL".to_vec()))];
         let expected =
             br#"RESET "datestyle";SELECT pg_catalog.set_config('datestyle','SQL',false);"#;
-        assert_eq!(set_all(&changes), [expected]);
+        assert_eq!(build_set_queries(&changes), [expected]);
     }
 
     #[test]
     fn a_server_is_never_told_to_keep_its_warnings() {
         let changes = [(b"client_min_messages".to_vec(), Some(b"error".to_vec()))];
         let expected = b"SELECT pg_catalog.set_config('client_min_messages','warning',false);";
-        assert_eq!(set_all(&changes), [expected]);
+        assert_eq!(build_set_queries(&changes), [expected]);
     }
 
     #[test]
@@ -517,9 +544,9 @@ mod tests {
             (b"app.x".to_vec(), Some("José".as_bytes().to_vec())),
             (b"client_encoding".to_vec(), None),
         ];
-        let texts = set_all(&changes);
+        let texts = build_set_queries(&changes);
         assert_eq!(texts[0], br#"RESET "client_encoding";"#);
         assert_eq!(texts.len(), 2);
-        assert!(!set_all(&changes[..1])[0].starts_with(b"RESET"));
+        assert!(!build_set_queries(&changes[..1])[0].starts_with(b"RESET"));
     }
 }

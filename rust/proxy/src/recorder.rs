@@ -7,23 +7,23 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
-use flightmode_pooler::guc::Values;
-use flightmode_pooler::prepared::Prepared;
-use flightmode_pooler::replay::commit::{Commit, Kind, Token};
-use flightmode_pooler::replay::horizon::Horizon;
-use flightmode_pooler::replay::origin::Check;
-use flightmode_pooler::replay::tape::{Tape, Used};
+use flightmode_pooler::guc::SettingValues;
+use flightmode_pooler::prepared::ServerStatements;
+use flightmode_pooler::replay::commit::{CommitKind, CommitToken, TrackedCommit};
+use flightmode_pooler::replay::recording::{Recording, SharedByteCount};
+use flightmode_pooler::replay::replication_origin::OriginCheck;
+use flightmode_pooler::replay::xid_horizon::XidHorizon;
 use flightmode_pooler::statement::table_locks::{MARK_ALONE, MARK_INSIDE};
 
-use crate::config::Replay;
-pub use backend::{Backend, Place};
+use crate::config::ReplayMode;
+pub use backend::{BackendInfo, DataIdentity};
 
 /// A buffer up to this size serves the next request too.
 const REUSED: usize = 4 << 10;
 
 /// How a unit has sent its commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Committed {
+pub enum CommitSent {
     NotYet,
     WithToken,
     WithoutToken,
@@ -31,7 +31,7 @@ pub enum Committed {
 
 /// Where an exchange stands in its unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Position {
+pub enum ExchangePosition {
     /// The unit has run nothing.
     First,
     Later,
@@ -39,7 +39,7 @@ pub enum Position {
 
 /// Whether the unit has had its mark for a table lock (see `statement::table_locks`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mark {
+pub enum LockMark {
     Needless,
     Owed,
     /// It was set before the unit. A block that stays open needs another, which bears its own ID.
@@ -48,127 +48,137 @@ pub enum Mark {
 }
 
 pub struct Recorder {
-    pub backend: Backend,
-    pub tape: Tape,
-    pub commit: Commit,
+    pub backend: BackendInfo,
+    pub recording: Recording,
+    pub commit: TrackedCommit,
     /// The check whose answer comes first in the server's output.
-    pub check: Option<Check>,
+    pub check: Option<OriginCheck>,
     /// The client's settings when the unit began.
-    pub settings: Rc<Values>,
+    pub settings: Rc<SettingValues>,
     /// The bytes in the server's `unread` that `commit` has released.
     pub released: usize,
-    pub committed: Committed,
+    pub committed: CommitSent,
     /// The previous unit has committed without a token, so this one may too.
     pub follows_unmarked: bool,
     /// Where the exchange in flight stands in its unit, while its server has got none of it.
-    pub unsent: Option<Position>,
+    pub unsent: Option<ExchangePosition>,
     /// A check has run inside the unit's transaction.
     pub is_watched: bool,
     /// The ID of that transaction and what the check has seen, once it has answered.
     pub xid: Option<u64>,
-    pub horizon: Option<Horizon>,
-    pub mark: Mark,
+    pub horizon: Option<XidHorizon>,
+    pub mark: LockMark,
     /// Its pool has `replay = "off"`, so it only sets marks.
     pub only_marks: bool,
     scratch: Vec<u8>,
 }
 
 impl Recorder {
-    pub fn new(used: Used, mode: Replay) -> Box<Self> {
+    pub fn new(used: SharedByteCount, mode: ReplayMode) -> Box<Self> {
         Box::new(Self {
-            backend: Backend::UNKNOWN,
-            tape: Tape::new(used),
-            commit: Commit::default(),
+            backend: BackendInfo::UNKNOWN,
+            recording: Recording::new(used),
+            commit: TrackedCommit::default(),
             check: None,
             settings: Rc::default(),
             released: 0,
-            committed: Committed::NotYet,
+            committed: CommitSent::NotYet,
             follows_unmarked: false,
             unsent: None,
             is_watched: false,
             xid: None,
             horizon: None,
-            mark: Mark::Needless,
-            only_marks: mode == Replay::Off,
+            mark: LockMark::Needless,
+            only_marks: mode == ReplayMode::Off,
             scratch: Vec::new(),
         })
     }
 
-    pub fn on_sent(&mut self, bytes: &[u8], settings: &Rc<Values>) {
-        if self.tape.is_blank() {
+    pub fn on_sent(&mut self, bytes: &[u8], settings: &Rc<SettingValues>) {
+        if self.recording.is_empty() {
             if !Rc::ptr_eq(&self.settings, settings) {
                 self.settings = Rc::clone(settings);
             }
-            self.follows_unmarked = self.committed == Committed::WithoutToken;
-            (self.committed, self.is_watched) = (Committed::NotYet, false);
-            (self.xid, self.horizon, self.mark) = (None, None, Mark::Needless);
+            self.follows_unmarked = self.committed == CommitSent::WithoutToken;
+            (self.committed, self.is_watched) = (CommitSent::NotYet, false);
+            (self.xid, self.horizon, self.mark) = (None, None, LockMark::Needless);
         }
-        if self.tape.has_only_sent(0) {
-            self.unsent = Some(if self.tape.has_executed() {
-                Position::Later
+        if self.recording.has_only_sent(0) {
+            self.unsent = Some(if self.recording.has_executed() {
+                ExchangePosition::Later
             } else {
-                Position::First
+                ExchangePosition::First
             });
         }
-        self.tape.on_sent(bytes);
+        self.recording.on_sent(bytes);
     }
 
-    pub fn on_seen(&mut self, bytes: &[u8]) {
+    pub fn on_received(&mut self, bytes: &[u8]) {
         self.released = self.released.saturating_sub(bytes.len());
-        self.tape.on_seen(bytes);
+        self.recording.on_received(bytes);
     }
 
     /// Puts a token before the request in `unsent`, if the server has an origin.
-    pub fn mark(&mut self, kind: Kind, unsent: &mut BytesMut, prepared: &mut Prepared) {
+    pub fn add_commit_token(
+        &mut self,
+        kind: CommitKind,
+        unsent: &mut BytesMut,
+        prepared: &mut ServerStatements,
+    ) {
         let Ok(origin) = self.backend.origin else {
-            self.committed = Committed::WithoutToken;
+            self.committed = CommitSent::WithoutToken;
             return;
         };
-        let token = Token {
+        let token = CommitToken {
             micros: next_token(),
             origin,
             // If its Parse fails, the server is given up.
             is_prepared: std::mem::replace(&mut prepared.own.has_token, true),
         };
-        self.commit.send(kind, token, unsent, &mut self.scratch);
-        self.replace(unsent);
-        (self.released, self.committed) = (0, Committed::WithToken);
+        self.commit
+            .write_request(kind, token, unsent, &mut self.scratch);
+        self.replace_unsent(unsent);
+        (self.released, self.committed) = (0, CommitSent::WithToken);
     }
 
     /// Ends the exchange in flight, because no reply is outstanding.
-    pub fn on_rest(&mut self) {
-        self.tape.on_rest();
+    pub fn end_exchange(&mut self) {
+        self.recording.end_exchange();
     }
 
     /// Puts a check before the messages in `unsent`. `marks` adds the mark for a table lock.
-    pub fn check_first(
+    pub fn prepend_check(
         &mut self,
-        at: Position,
+        at: ExchangePosition,
         marks: bool,
         unsent: &mut BytesMut,
-        prepared: &mut Prepared,
+        prepared: &mut ServerStatements,
     ) {
-        let is_inside = at == Position::Later;
+        let is_inside = at == ExchangePosition::Later;
         let check = match self.backend.origin {
-            Ok(_) => Check::Watch {
+            Ok(_) => OriginCheck::Watch {
                 micros: next_token(),
                 is_inside,
                 is_prepared: std::mem::replace(&mut prepared.own.has_watch, true),
             },
-            Err(_) if marks => Check::Mark,
-            Err(_) => Check::Take,
+            Err(_) if marks => OriginCheck::Mark,
+            Err(_) => OriginCheck::Take,
         };
         let mark = if is_inside { MARK_INSIDE } else { MARK_ALONE };
         check.write(marks.then_some(mark), &mut self.scratch);
         self.scratch.extend_from_slice(unsent);
-        self.replace(unsent);
+        self.replace_unsent(unsent);
         (self.check, self.is_watched) = (Some(check), is_inside);
         if marks {
-            self.mark = if is_inside { Mark::Set } else { Mark::Early };
+            self.mark = if is_inside {
+                LockMark::Set
+            } else {
+                LockMark::Early
+            };
         }
     }
 
-    fn replace(&mut self, unsent: &mut BytesMut) {
+    fn replace_unsent(&mut self, unsent: &mut BytesMut) {
         unsent.clear();
         unsent.extend_from_slice(&self.scratch);
         self.scratch.clear();
@@ -181,11 +191,11 @@ fn next_token() -> i64 {
     static LAST: AtomicI64 = AtomicI64::new(0);
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = since.unwrap_or_default().as_micros() as i64 - 946_684_800_000_000;
-    after(&LAST, now)
+    token_after(&LAST, now)
 }
 
 /// The next token is even, because the odd number after it has a meaning (see `replay::commit`).
-fn after(last: &AtomicI64, now: i64) -> i64 {
+fn token_after(last: &AtomicI64, now: i64) -> i64 {
     last.fetch_max((now & !1) - 2, Ordering::Relaxed);
     last.fetch_add(2, Ordering::Relaxed) + 2
 }
@@ -197,7 +207,7 @@ mod tests {
     #[test]
     fn a_token_is_even_and_never_repeats_when_the_clock_steps() {
         let last = AtomicI64::new(0);
-        let tokens = [101, 101, 102, 7, 7, 5000].map(|now| after(&last, now));
+        let tokens = [101, 101, 102, 7, 7, 5000].map(|now| token_after(&last, now));
         assert_eq!(tokens, [100, 102, 104, 106, 108, 5000]);
     }
 }

@@ -3,11 +3,11 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use flightmode_pooler::replay::horizon::Witnesses;
-use flightmode_pooler::replay::reason::Reason;
+use flightmode_pooler::replay::reason::NoReplayReason;
+use flightmode_pooler::replay::xid_horizon::SeenCommits;
 use serde::{Serialize, Serializer};
 
-use crate::config::{Config, Database, Replay};
+use crate::config::{Config, DatabaseConfig, ReplayMode};
 
 /// Each of a pool's first units is judged. After them, one in `EVERY` is. A prime number does not
 /// fall into step with an application's cycle.
@@ -18,7 +18,7 @@ const BARRED_S: f64 = 60.0;
 
 /// What became of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fate {
+pub enum ReplayOutcome {
     /// It has ended normally. It would have run again after the loss of its server, or not.
     Covered,
     NotCovered,
@@ -31,9 +31,9 @@ pub enum Fate {
     Unknown,
 }
 
-impl Fate {
+impl ReplayOutcome {
     /// Its name, and what it means for a user.
-    pub fn words(self) -> (&'static str, &'static str) {
+    pub fn name_and_meaning(self) -> (&'static str, &'static str) {
         match self {
             Self::Covered => ("covered", "it would run again after a failover"),
             Self::NotCovered => ("not_covered", "it would not run again"),
@@ -53,9 +53,9 @@ impl Fate {
 
 /// How many transactions had each fate, and why it was no better.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Fates(pub BTreeMap<(Fate, Option<Reason>), u64>);
+pub struct OutcomeCounts(pub BTreeMap<(ReplayOutcome, Option<NoReplayReason>), u64>);
 
-impl Fates {
+impl OutcomeCounts {
     pub fn add(&mut self, other: &Self) {
         for (key, more) in &other.0 {
             *self.0.entry(*key).or_default() += more;
@@ -63,23 +63,24 @@ impl Fates {
     }
 }
 
-impl Serialize for Fates {
+impl Serialize for OutcomeCounts {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.0.iter().map(|((fate, reason), count)| {
-            let reason = reason.map_or("", |reason| reason.words().0);
-            serde_json::json!({"result": fate.words().0, "reason": reason, "count": count})
+            let reason = reason.map_or("", |reason| reason.name_and_meaning().0);
+            serde_json::json!({"result": fate.name_and_meaning().0, "reason": reason, "count": count})
         }))
     }
 }
 
 #[derive(Default)]
 pub struct ReplayState {
-    pub mode: Cell<Replay>,
-    pub fates: RefCell<Fates>,
+    pub mode: Cell<ReplayMode>,
+    pub fates: RefCell<OutcomeCounts>,
     /// A sample needs a newer reading of the catalog.
     pub wants_routines: Cell<bool>,
-    pub witnesses: RefCell<Witnesses>,
-    /// Its servers get a recorder. A pool without replay needs one to mark its locks for the others.
+    pub witnesses: RefCell<SeenCommits>,
+    /// Its servers get a recorder. A pool without replay needs one to mark its locks for the
+    /// others.
     pub records: Cell<bool>,
     units: Cell<u64>,
     barred_until_s: Cell<Option<f64>>,
@@ -87,18 +88,18 @@ pub struct ReplayState {
 
 impl ReplayState {
     /// Takes the pool's settings. Returns whether its servers must be replaced.
-    pub fn configure(&self, config: &Config, database: &Database, user: &str) -> bool {
-        let mode = config.replay_of(database, user);
-        let records = mode != Replay::Off || config.replays_anywhere();
+    pub fn configure(&self, config: &Config, database: &DatabaseConfig, user: &str) -> bool {
+        let mode = config.replay_mode_for(database, user);
+        let records = mode != ReplayMode::Off || config.is_replay_enabled();
         (self.mode.replace(mode), self.records.replace(records)) != (mode, records)
     }
 
-    pub fn count(&self, fate: Fate, reason: Option<Reason>, more: u64) {
+    pub fn record(&self, fate: ReplayOutcome, reason: Option<NoReplayReason>, more: u64) {
         *self.fates.borrow_mut().0.entry((fate, reason)).or_default() += more;
     }
 
     /// Notes the end of a unit. If it is to be judged, returns how many units it stands for.
-    pub fn on_unit(&self) -> Option<u64> {
+    pub fn sample_unit(&self) -> Option<u64> {
         let before = self.units.replace(self.units.get() + 1);
         match before.checked_sub(FIRST) {
             None => Some(1),
@@ -106,12 +107,12 @@ impl ReplayState {
         }
     }
 
-    pub fn bar_origins(&self, now_s: f64) {
+    pub fn suspend_origins(&self, now_s: f64) {
         self.barred_until_s.set(Some(now_s + BARRED_S));
     }
 
-    pub fn takes_origins(&self, now_s: f64) -> bool {
-        self.mode.get() != Replay::Off
+    pub fn allows_origins(&self, now_s: f64) -> bool {
+        self.mode.get() != ReplayMode::Off
             && (self.barred_until_s.get()).is_none_or(|until_s| now_s >= until_s)
     }
 }
@@ -124,7 +125,7 @@ mod tests {
     fn the_samples_stand_for_all_units() {
         let state = ReplayState::default();
         let units = FIRST + 5 * EVERY;
-        let weights: Vec<u64> = (0..units).filter_map(|_| state.on_unit()).collect();
+        let weights: Vec<u64> = (0..units).filter_map(|_| state.sample_unit()).collect();
         assert_eq!(weights.len() as u64, FIRST + 5);
         assert_eq!(weights.iter().sum::<u64>(), units);
     }

@@ -12,30 +12,30 @@ use flightmode_wire::server::{Authentication, FromServer, TxStatus};
 use flightmode_wire::startup::CancelKey;
 use tokio::io::{copy_bidirectional, AsyncWriteExt};
 
-use crate::client_event::Event;
+use crate::client_event::ClientEvent;
 use crate::config::Config;
-use crate::hub::{refuse, Entry, Hub, PoolOf, Whereabouts};
 use crate::inbox;
-use crate::login::{Caller, Guest};
+use crate::login::{LoggedInClient, LoginAttempt};
 use crate::login_refusal::ConnectError;
-use crate::relay::about;
-use crate::server::{self, connect, Identity, Server, Target, CANCEL_WITHIN};
+use crate::relay::client_details;
+use crate::server::{self, connect, Endpoint, LoginIdentity, ServerConn, CANCEL_WITHIN};
+use crate::shard_state::{refuse_client, ClientEntry, ClientStatus, ServerPool, ShardState};
 
 /// Serves a client that is already counted, until a side closes, the term ends, or it is
 /// disconnected. `known_by` is its id and its cancel key's secret.
-pub async fn replicate(
-    guest: Guest,
-    hub: &Rc<Hub>,
+pub async fn serve_replication(
+    guest: LoggedInClient,
+    shard: &Rc<ShardState>,
     config: &Config,
-    pool: Rc<PoolOf>,
+    pool: Rc<ServerPool>,
     address: Option<SocketAddr>,
     known_by: (ClientId, Vec<u8>),
 ) {
     let (id, secret) = known_by;
     let own_key = CancelKey::new(id.0 as u32, &secret);
-    let (sender, events) = inbox::inbox();
-    let at = Whereabouts::new(hub.now_s());
-    let entry = Entry {
+    let (sender, events) = inbox::channel();
+    let at = ClientStatus::new(shard.now_s());
+    let entry = ClientEntry {
         secret,
         pool: Rc::clone(&pool),
         at: Rc::clone(&at),
@@ -43,12 +43,12 @@ pub async fn replicate(
             .map(|address| address.ip().to_string())
             .unwrap_or_default(),
         events: sender,
-        about: about(&guest, hub, address),
+        about: client_details(&guest, shard, address),
         replicates: true,
     };
-    hub.clients.borrow_mut().insert(id, Box::new(entry));
-    let who = Caller::new(address, guest.asker());
-    let replica = Replica {
+    shard.clients.borrow_mut().insert(id, Box::new(entry));
+    let who = LoginAttempt::new(address, guest.kind());
+    let replica = ReplicationRelay {
         guest,
         pool,
         own_key,
@@ -56,36 +56,38 @@ pub async fn replicate(
         events,
         who,
     };
-    replica.run(hub, config).await;
-    hub.on_left(id);
+    replica.run(shard, config).await;
+    shard.on_client_left(id);
 }
 
-struct Replica {
-    guest: Guest,
-    pool: Rc<PoolOf>,
+struct ReplicationRelay {
+    guest: LoggedInClient,
+    pool: Rc<ServerPool>,
     own_key: Option<CancelKey>,
-    at: Rc<Whereabouts>,
-    events: inbox::Receiver<Event>,
-    who: Caller,
+    at: Rc<ClientStatus>,
+    events: inbox::Receiver<ClientEvent>,
+    who: LoginAttempt,
 }
 
-impl Replica {
-    async fn run(mut self, hub: &Rc<Hub>, config: &Config) {
-        let target = match self.primary(hub, config).await {
+impl ReplicationRelay {
+    async fn run(mut self, shard: &Rc<ShardState>, config: &Config) {
+        let target = match self.wait_for_primary(shard, config).await {
             Ok(found) => found,
-            Err(words) => return refuse(self.guest.stream, hub, "57P03", &words, &self.who).await,
+            Err(words) => {
+                return refuse_client(self.guest.stream, shard, "57P03", &words, &self.who).await
+            }
         };
-        let mut terms = hub.term.subscribe();
-        let mut server = match own_server(&self.guest, &self.pool, &target, config).await {
+        let mut terms = shard.term.subscribe();
+        let mut server = match connect_dedicated(&self.guest, &self.pool, &target, config).await {
             Ok(server) => server,
             Err(wrong) => {
                 let words = wrong.to_string();
-                return refuse(self.guest.stream, hub, "57P03", &words, &self.who).await;
+                return refuse_client(self.guest.stream, shard, "57P03", &words, &self.who).await;
             }
         };
         let key = server.key.clone();
         self.at.key.borrow_mut().clone_from(&key);
-        let (greeting, who) = (self.greeting(&server), self.who.address);
+        let (greeting, who) = (self.build_login_reply(&server), self.who.address);
         let guest = &mut self.guest;
         let mut relayed = std::pin::pin!(async {
             guest.stream.write_all(&greeting).await?;
@@ -107,9 +109,9 @@ impl Replica {
                     return;
                 }
                 event = self.events.recv() => match event {
-                    Some(Event::Cancelled) => strike(target.clone(), key.clone()),
+                    Some(ClientEvent::Cancelled) => spawn_cancel(target.clone(), key.clone()),
                     // The stream may be inside a message, so no error can be sent.
-                    Some(Event::Leave { at_once: true, words, .. }) => {
+                    Some(ClientEvent::Leave { at_once: true, words, .. }) => {
                         tracing::info!(client = who, "replication ends: {words}");
                         return;
                     }
@@ -123,13 +125,17 @@ impl Replica {
 
     /// Waits for a primary, for up to `hold_for_s`. Fails on a timeout, or if the client is told to
     /// leave.
-    async fn primary(&mut self, hub: &Rc<Hub>, config: &Config) -> Result<Target, String> {
+    async fn wait_for_primary(
+        &mut self,
+        shard: &Rc<ShardState>,
+        config: &Config,
+    ) -> Result<Endpoint, String> {
         let hold_for = Duration::from_secs_f64(config.times.hold_for_s);
-        let mut serving = hub.serving.subscribe();
+        let mut serving = shard.serving.subscribe();
         let mut held = std::pin::pin!(tokio::time::timeout(hold_for, async {
             loop {
                 let node = *serving.borrow_and_update();
-                let target = node.and_then(|node| hub.target_of(node));
+                let target = node.and_then(|node| shard.node_endpoint(node));
                 if target.is_some() || serving.changed().await.is_err() {
                     return target;
                 }
@@ -142,7 +148,7 @@ impl Replica {
                     return found.ok().flatten().ok_or_else(|| none.to_owned());
                 }
                 event = self.events.recv() => match event {
-                    Some(Event::Leave { words, .. }) => return Err(words.to_owned()),
+                    Some(ClientEvent::Leave { words, .. }) => return Err(words.to_owned()),
                     // Other events do not apply, because nothing is in flight.
                     Some(_) => (),
                     None => return Err("the proxy is shutting down".to_owned()),
@@ -151,7 +157,7 @@ impl Replica {
         }
     }
 
-    fn greeting(&self, server: &Server) -> Vec<u8> {
+    fn build_login_reply(&self, server: &ServerConn) -> Vec<u8> {
         let mut bytes = Vec::new();
         FromServer::Authentication(Authentication::Ok).write(&mut bytes);
         for (name, value) in &*server.reported {
@@ -166,21 +172,21 @@ impl Replica {
     }
 }
 
-fn strike(target: Target, key: Option<Rc<CancelKey>>) {
+fn spawn_cancel(target: Endpoint, key: Option<Rc<CancelKey>>) {
     let Some(key) = key else { return };
     tokio::task::spawn_local(async move {
-        if let Err(wrong) = server::cancel(&target, &key, CANCEL_WITHIN).await {
+        if let Err(wrong) = server::send_cancel(&target, &key, CANCEL_WITHIN).await {
             tracing::warn!("a cancel request failed: {wrong}");
         }
     });
 }
 
-async fn own_server(
-    guest: &Guest,
-    pool: &PoolOf,
-    target: &Target,
+async fn connect_dedicated(
+    guest: &LoggedInClient,
+    pool: &ServerPool,
+    target: &Endpoint,
     config: &Config,
-) -> Result<Server, ConnectError> {
+) -> Result<ServerConn, ConnectError> {
     let is_forced = {
         let database = config.database(&guest.database);
         database.is_some_and(|database| database.user.is_some())
@@ -191,7 +197,7 @@ async fn own_server(
         guest.replication.clone().unwrap_or_default(),
     ));
     let known = pool.identity.borrow().clone();
-    let identity = Identity {
+    let identity = LoginIdentity {
         credential: if is_forced {
             known.credential
         } else {
@@ -200,6 +206,6 @@ async fn own_server(
         startup,
         ..known
     };
-    let within = config.times.server_connect();
+    let within = config.times.connect_timeout();
     connect(target, &identity, within, 1).await
 }

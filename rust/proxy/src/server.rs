@@ -3,8 +3,9 @@
 //! Rules: every wait has a deadline, and no message from a server makes the proxy buffer more than
 //! the table in `wire::frame` allows.
 
-pub mod origin;
 mod own_query;
+mod random;
+pub mod replication_origin;
 
 use std::future::poll_fn;
 use std::io;
@@ -15,42 +16,43 @@ use std::task::Context;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use flightmode_pooler::guc::Values;
+use flightmode_pooler::guc::SettingValues;
 use flightmode_pooler::pool::ClientId;
-use flightmode_pooler::prepared::Prepared;
-use flightmode_wire::frame::{Rules, Stage, Talker};
-use flightmode_wire::scram::{Binding, Client as Scram, Credential};
+use flightmode_pooler::prepared::ServerStatements;
+use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer};
+use flightmode_wire::scram::{ChannelBinding, Credential, ScramClient as Scram};
 use flightmode_wire::server::{Authentication, FromServer};
-use flightmode_wire::startup::{CancelKey, Opening, Startup, V3_0};
-use flightmode_wire::{client, report::Report};
+use flightmode_wire::startup::{CancelKey, StartupMessage, StartupPacket, V3_0};
+use flightmode_wire::{client, error_fields::ErrorFields};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
-use crate::login_backoff::Patience;
+use crate::login_backoff::LoginTimeout;
 use crate::login_refusal::ConnectError;
-use crate::net::buffers::lend;
+use crate::net::buffers::acquire_buffer;
 use crate::net::stream::{read, read_now, write_now, Stream};
 use crate::recorder::Recorder;
-use crate::session_baseline::{self, Ground};
+use crate::session_baseline::{self, Baseline};
 pub use own_query::AS_LOGIN;
+pub use random::{fill_random, generate_nonce};
 
 /// A node's address and TLS settings.
 #[derive(Clone)]
-pub struct Target {
+pub struct Endpoint {
     /// A host name or address. With a leading `/`, the directory of a Unix socket.
     pub host: String,
     pub port: u16,
     pub tls: Option<Arc<rustls::ClientConfig>>,
     /// Continue without TLS if the server does not offer it.
     pub tls_optional: bool,
-    pub patience: Arc<Patience>,
+    pub patience: Arc<LoginTimeout>,
 }
 
 /// The user, database, credential and startup settings of a login.
 #[derive(Clone)]
-pub struct Identity {
+pub struct LoginIdentity {
     pub user: Vec<u8>,
     pub database: Vec<u8>,
     pub credential: Option<Credential>,
@@ -58,27 +60,27 @@ pub struct Identity {
 }
 
 /// A connection that has logged in.
-pub struct Server {
+pub struct ServerConn {
     pub stream: Stream,
     /// Bytes that were received and not processed yet.
     pub unread: BytesMut,
     /// Bytes that are waiting to be sent.
     pub unsent: BytesMut,
-    pub reported: Rc<Values>,
+    pub reported: Rc<SettingValues>,
     /// The last reported value of `in_hot_standby`.
     pub is_standby: bool,
     /// It has announced an immediate shutdown. Its socket may stay open for a moment.
     pub ends: bool,
     pub key: Option<Rc<CancelKey>>,
     /// The client settings that are in effect on it.
-    pub settings: Rc<Values>,
-    pub prepared: Prepared,
+    pub settings: Rc<SettingValues>,
+    pub prepared: ServerStatements,
     /// The client that used it last.
     pub last_client: Option<ClientId>,
     /// Its baseline at login (see `session_baseline`). `None` if it could not be asked.
-    pub ground: Option<Box<Ground>>,
+    pub baseline: Option<Box<Baseline>>,
     /// The defaults of its role turn warnings off. A pool's server sends them all the same.
-    pub is_deaf_by_default: bool,
+    pub is_muted_by_default: bool,
     /// Set unless replay is off.
     pub recorder: Option<Box<Recorder>>,
     /// The notifications that came during own queries.
@@ -88,71 +90,71 @@ pub struct Server {
 /// Connects and logs in. `usual` is the timeout for connecting, and also for the login unless the
 /// server is known to be slow.
 pub async fn connect(
-    target: &Target,
-    identity: &Identity,
+    target: &Endpoint,
+    identity: &LoginIdentity,
     usual: Duration,
     most_prepared: usize,
-) -> Result<Server, ConnectError> {
-    with_either_password(identity, async |identity| {
-        let way = reach_within(usual, target).await?;
-        let login = enter(way, target, identity, most_prepared);
-        target.patience.with(usual, login).await
+) -> Result<ServerConn, ConnectError> {
+    try_both_passwords(identity, async |identity| {
+        let way = open_with_timeout(usual, target).await?;
+        let login = start_session(way, target, identity, most_prepared);
+        target.patience.run_login(usual, login).await
     })
     .await
 }
 
 /// Like `connect`, and also asks for the server's baseline.
 ///
-/// If the role's defaults turn warnings off, it logs in again with them (see `pooler::notices`).
-/// Only a setting of the login outlasts RESET and DISCARD.
+/// If the role's defaults turn warnings off, it logs in again with them (see
+/// `pooler::keep_warnings`). Only a setting of the login outlasts RESET and DISCARD.
 pub async fn connect_for_pool(
-    target: &Target,
-    identity: &Identity,
+    target: &Endpoint,
+    identity: &LoginIdentity,
     usual: Duration,
     most_prepared: usize,
-) -> Result<Server, ConnectError> {
+) -> Result<ServerConn, ConnectError> {
     let server = connect_with_baseline(target, identity, usual, most_prepared).await?;
-    if !server.is_deaf_by_default {
+    if !server.is_muted_by_default {
         return Ok(server);
     }
     drop(server);
     let mut louder = identity.clone();
     (louder.startup).push((b"client_min_messages".to_vec(), b"warning".to_vec()));
     let mut server = connect_with_baseline(target, &louder, usual, most_prepared).await?;
-    server.is_deaf_by_default = true;
+    server.is_muted_by_default = true;
     Ok(server)
 }
 
 async fn connect_with_baseline(
-    target: &Target,
-    identity: &Identity,
+    target: &Endpoint,
+    identity: &LoginIdentity,
     usual: Duration,
     most_prepared: usize,
-) -> Result<Server, ConnectError> {
-    with_either_password(identity, async |identity| {
-        let way = reach_within(usual, target).await?;
+) -> Result<ServerConn, ConnectError> {
+    try_both_passwords(identity, async |identity| {
+        let way = open_with_timeout(usual, target).await?;
         let login = async {
-            let mut server = enter(way, target, identity, most_prepared).await?;
-            server.ground = server.ask_for_ground().await.map(Box::new);
+            let mut server = start_session(way, target, identity, most_prepared).await?;
+            server.baseline = server.query_baseline().await.map(Box::new);
             Ok(server)
         };
-        target.patience.with(usual, login).await
+        target.patience.run_login(usual, login).await
     })
     .await
 }
 
 /// Logs in. Of two passwords it tries the first, the second, and the first again, because the role
 /// may get the first one between two attempts.
-async fn with_either_password(
-    identity: &Identity,
-    attempt: impl AsyncFn(&Identity) -> Result<Server, ConnectError>,
-) -> Result<Server, ConnectError> {
+async fn try_both_passwords(
+    identity: &LoginIdentity,
+    attempt: impl AsyncFn(&LoginIdentity) -> Result<ServerConn, ConnectError>,
+) -> Result<ServerConn, ConnectError> {
     if let Some(Credential::Either(first, second)) = &identity.credential {
         for word in [first, second] {
             let mut with_one = identity.clone();
             with_one.credential = Some(Credential::Password(word.clone()));
             match attempt(&with_one).await {
-                Err(wrong) if matches!(wrong.verdict(), Some(("28P01", _))) => (),
+                Err(wrong) if matches!(wrong.permanent_error(), Some(("28P01", _))) => (),
                 outcome => return outcome,
             }
         }
@@ -160,19 +162,19 @@ async fn with_either_password(
     attempt(identity).await
 }
 
-async fn reach_within(usual: Duration, target: &Target) -> Result<Stream, ConnectError> {
-    let way = tokio::time::timeout(usual, reach(target)).await;
+async fn open_with_timeout(usual: Duration, target: &Endpoint) -> Result<Stream, ConnectError> {
+    let way = tokio::time::timeout(usual, open_socket(target)).await;
     way.unwrap_or(Err(ConnectError::Timeout))
 }
 
-async fn enter(
+async fn start_session(
     way: Stream,
-    target: &Target,
-    identity: &Identity,
+    target: &Endpoint,
+    identity: &LoginIdentity,
     most_prepared: usize,
-) -> Result<Server, ConnectError> {
-    let mut stream = secure(way, target).await?;
-    let binding = binding_of(&stream);
+) -> Result<ServerConn, ConnectError> {
+    let mut stream = start_tls(way, target).await?;
+    let binding = channel_binding(&stream);
     send_startup(&mut stream, identity).await?;
     log_in(stream, identity, binding, most_prepared).await
 }
@@ -182,15 +184,15 @@ pub const CANCEL_WITHIN: Duration = Duration::from_secs(5);
 
 /// Sends a cancel request. Returns when the server has closed that connection, so that the request
 /// can have no further effect.
-pub async fn cancel(
-    target: &Target,
+pub async fn send_cancel(
+    target: &Endpoint,
     key: &CancelKey,
     within: Duration,
 ) -> Result<(), ConnectError> {
     let ask = async {
-        let mut stream = open(target).await?;
+        let mut stream = open_stream(target).await?;
         let mut request = Vec::new();
-        Opening::Cancel(key.clone()).write(&mut request);
+        StartupPacket::Cancel(key.clone()).write(&mut request);
         stream.write_all(&request).await?;
         stream.flush().await?;
         let mut nothing = [0; 64];
@@ -203,10 +205,10 @@ pub async fn cancel(
 
 /// Whether the server accepts logins now. It does if it asks for authentication, or refuses for a
 /// reason other than a startup or shutdown.
-pub async fn lets_in(target: &Target, within: Duration) -> bool {
+pub async fn accepts_logins(target: &Endpoint, within: Duration) -> bool {
     let ask = async {
-        let mut stream = open(target).await?;
-        let nobody = Identity {
+        let mut stream = open_stream(target).await?;
+        let nobody = LoginIdentity {
             user: b"flightmode".to_vec(),
             database: b"postgres".to_vec(),
             credential: None,
@@ -214,13 +216,16 @@ pub async fn lets_in(target: &Target, within: Duration) -> bool {
         };
         send_startup(&mut stream, &nobody).await?;
         let mut answer = BytesMut::with_capacity(512);
-        let rules = Rules::new(Talker::Server, Stage::Login);
+        let rules = FrameRules::new(Peer::Server, ConnectionStage::Login);
         loop {
-            match rules.peek(&answer).map_err(|wrong| protocol(&wrong))? {
+            match rules
+                .peek_header(&answer)
+                .map_err(|wrong| protocol_error(&wrong))?
+            {
                 Some(frame) if frame.tag != b'E' => return Ok(true),
                 Some(frame) if answer.len() >= frame.len => {
-                    let report = Report::read(&answer[5..frame.len]);
-                    let report = report.map_err(|wrong| protocol(&wrong))?;
+                    let report = ErrorFields::read(&answer[5..frame.len]);
+                    let report = report.map_err(|wrong| protocol_error(&wrong))?;
                     let code = report.sqlstate().unwrap_or("57");
                     return Ok(!code.starts_with("57"));
                 }
@@ -234,18 +239,18 @@ pub async fn lets_in(target: &Target, within: Duration) -> bool {
 }
 
 /// Opens a connection, with TLS if it is configured.
-pub async fn open(target: &Target) -> Result<Stream, ConnectError> {
-    secure(reach(target).await?, target).await
+pub async fn open_stream(target: &Endpoint) -> Result<Stream, ConnectError> {
+    start_tls(open_socket(target).await?, target).await
 }
 
 /// Opens the socket. The host's kernel accepts it, however busy the server is.
-async fn reach(target: &Target) -> Result<Stream, ConnectError> {
+async fn open_socket(target: &Endpoint) -> Result<Stream, ConnectError> {
     if target.host.starts_with('/') {
         let path = format!("{}/.s.PGSQL.{}", target.host, target.port);
         return Ok(Stream::Unix(UnixStream::connect(path).await?));
     }
     let stream = TcpStream::connect((target.host.as_str(), target.port)).await?;
-    tune(&stream)?;
+    set_keepalive(&stream)?;
     Ok(Stream::Tcp(stream))
 }
 
@@ -253,7 +258,7 @@ async fn reach(target: &Target) -> Result<Stream, ConnectError> {
 /// hour. `liveness` covers connections with unacknowledged data.
 ///
 /// With only two probes, 1 % of lost packets would end a quiet connection about once an hour.
-pub fn tune(stream: &TcpStream) -> io::Result<()> {
+pub fn set_keepalive(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(stream);
     let keepalive = socket2::TcpKeepalive::new()
@@ -264,13 +269,13 @@ pub fn tune(stream: &TcpStream) -> io::Result<()> {
 }
 
 /// Starts TLS, if it is configured.
-async fn secure(way: Stream, target: &Target) -> Result<Stream, ConnectError> {
+async fn start_tls(way: Stream, target: &Endpoint) -> Result<Stream, ConnectError> {
     let (mut stream, tls) = match (way, &target.tls) {
         (Stream::Tcp(stream), Some(tls)) => (stream, Arc::clone(tls)),
         (other, _) => return Ok(other),
     };
     let mut request = Vec::new();
-    Opening::Ssl.write(&mut request);
+    StartupPacket::Ssl.write(&mut request);
     stream.write_all(&request).await?;
     match stream.read_u8().await? {
         b'S' => (),
@@ -291,19 +296,19 @@ async fn secure(way: Stream, target: &Target) -> Result<Stream, ConnectError> {
     Ok(Stream::Tls(Box::new(secured)))
 }
 
-fn binding_of(stream: &Stream) -> Binding {
+fn channel_binding(stream: &Stream) -> ChannelBinding {
     let Stream::Tls(tls) = stream else {
-        return Binding::Impossible;
+        return ChannelBinding::Impossible;
     };
     let (_, connection) = tls.get_ref();
     let certificate = connection.peer_certificates().and_then(<[_]>::first);
     // Without a hash, do not claim to support channel binding. Postgres would suspect a downgrade
     // attack, and refuse.
-    let hash = certificate.and_then(|found| crate::tls::end_point(found));
-    hash.map_or(Binding::Impossible, Binding::EndPoint)
+    let hash = certificate.and_then(|found| crate::tls::channel_binding_hash(found));
+    hash.map_or(ChannelBinding::Impossible, ChannelBinding::EndPoint)
 }
 
-async fn send_startup(stream: &mut Stream, identity: &Identity) -> io::Result<()> {
+async fn send_startup(stream: &mut Stream, identity: &LoginIdentity) -> io::Result<()> {
     let mut parameters: Vec<(&[u8], &[u8])> =
         vec![(b"user", &identity.user), (b"database", &identity.database)];
     parameters.extend(
@@ -312,30 +317,33 @@ async fn send_startup(stream: &mut Stream, identity: &Identity) -> io::Result<()
             .iter()
             .map(|(name, value)| (&**name, &**value)),
     );
-    let startup = Startup {
+    let startup = StartupMessage {
         version: V3_0,
         parameters,
     };
     let mut bytes = Vec::new();
-    Opening::Startup(startup).write(&mut bytes);
+    StartupPacket::Startup(startup).write(&mut bytes);
     stream.write_all(&bytes).await?;
     stream.flush().await
 }
 
 async fn log_in(
     mut stream: Stream,
-    identity: &Identity,
-    binding: Binding,
+    identity: &LoginIdentity,
+    binding: ChannelBinding,
     most_prepared: usize,
-) -> Result<Server, ConnectError> {
+) -> Result<ServerConn, ConnectError> {
     let mut unread = BytesMut::with_capacity(4096);
-    let mut reported = Values::new();
+    let mut reported = SettingValues::new();
     let mut key = None;
     let mut exchange = None;
-    let rules = Rules::new(Talker::Server, Stage::Login);
+    let rules = FrameRules::new(Peer::Server, ConnectionStage::Login);
     loop {
         let frame = loop {
-            match rules.peek(&unread).map_err(|wrong| protocol(&wrong))? {
+            match rules
+                .peek_header(&unread)
+                .map_err(|wrong| protocol_error(&wrong))?
+            {
                 Some(frame) if unread.len() >= frame.len => break frame,
                 _ => (),
             }
@@ -345,7 +353,7 @@ async fn log_in(
         };
         let bytes = unread.split_to(frame.len);
         let body = &bytes[5..];
-        match FromServer::read(frame.tag, body).map_err(|wrong| protocol(&wrong))? {
+        match FromServer::read(frame.tag, body).map_err(|wrong| protocol_error(&wrong))? {
             FromServer::Authentication(request) => {
                 let mut answer = Vec::new();
                 authenticate(&request, identity, &binding, &mut exchange, &mut answer)?;
@@ -357,7 +365,7 @@ async fn log_in(
                 reported.insert(name.to_vec(), value.to_vec());
             }
             FromServer::ReadyForQuery(_) => break,
-            FromServer::Error(report) => return Err(ConnectError::said(&report)),
+            FromServer::Error(report) => return Err(ConnectError::from_error_response(&report)),
             FromServer::Notice(_) | FromServer::NegotiateProtocolVersion { .. } => (),
             other => {
                 return Err(ConnectError::Protocol(format!(
@@ -366,7 +374,7 @@ async fn log_in(
             }
         }
     }
-    Ok(Server {
+    Ok(ServerConn {
         stream,
         unread,
         unsent: BytesMut::new(),
@@ -374,11 +382,11 @@ async fn log_in(
         reported: Rc::new(reported),
         key,
         settings: Rc::default(),
-        prepared: Prepared::new(most_prepared),
+        prepared: ServerStatements::new(most_prepared),
         last_client: None,
         ends: false,
-        ground: None,
-        is_deaf_by_default: false,
+        baseline: None,
+        is_muted_by_default: false,
         recorder: None,
         notified: Vec::new(),
     })
@@ -386,25 +394,25 @@ async fn log_in(
 
 fn authenticate(
     request: &Authentication,
-    identity: &Identity,
-    binding: &Binding,
+    identity: &LoginIdentity,
+    binding: &ChannelBinding,
     exchange: &mut Option<Scram>,
     answer: &mut Vec<u8>,
 ) -> Result<(), ConnectError> {
     let lacking = || {
         let words = "the server requires a password, and the proxy has none for this user";
-        ConnectError::refused("28P01", words)
+        ConnectError::from_sqlstate("28P01", words)
     };
     match request {
         Authentication::Ok => (),
         Authentication::Sasl(offer) => {
             let credential = identity.credential.clone().ok_or_else(lacking)?;
-            let mechanism = Scram::choose(offer, binding).ok_or_else(|| {
+            let mechanism = Scram::choose_mechanism(offer, binding).ok_or_else(|| {
                 ConnectError::Protocol("the server does not offer SCRAM-SHA-256".to_owned())
             })?;
-            let started = Scram::new(mechanism, credential, binding.clone(), &nonce())
-                .map_err(|wrong| protocol(&wrong))?;
-            let first = started.first();
+            let started = Scram::new(mechanism, credential, binding.clone(), &generate_nonce())
+                .map_err(|wrong| protocol_error(&wrong))?;
+            let first = started.first_message();
             client::SaslInitialResponse {
                 mechanism: mechanism.as_bytes(),
                 data: Some(first.as_bytes()),
@@ -415,19 +423,21 @@ fn authenticate(
         Authentication::SaslContinue(challenge) => {
             let started = exchange.as_mut().ok_or_else(lacking)?;
             let last = started
-                .answer(challenge)
-                .map_err(|wrong| protocol(&wrong))?;
+                .answer_challenge(challenge)
+                .map_err(|wrong| protocol_error(&wrong))?;
             client::write_sasl_response(answer, last.as_bytes());
         }
         Authentication::SaslFinal(proof) => {
             let started = exchange.as_mut().ok_or_else(lacking)?;
-            started.finish(proof).map_err(|wrong| protocol(&wrong))?;
+            started
+                .verify_server(proof)
+                .map_err(|wrong| protocol_error(&wrong))?;
         }
         Authentication::CleartextPassword | Authentication::Md5Password(_) => {
             // Report it as a permanent error, because a retry would get the same request.
             let words =
                 "the server asks for a password in a form that is not safe; use scram-sha-256";
-            return Err(ConnectError::refused("28P01", words));
+            return Err(ConnectError::from_sqlstate("28P01", words));
         }
         Authentication::Other { number, .. } => {
             return Err(ConnectError::Protocol(format!(
@@ -438,31 +448,12 @@ fn authenticate(
     Ok(())
 }
 
-/// A SCRAM nonce: 18 random bytes, as 24 printable characters.
-pub fn nonce() -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut bytes = [0; 24];
-    fill(&mut bytes);
-    bytes
-        .iter()
-        .map(|byte| char::from(LETTERS[usize::from(byte & 63)]))
-        .collect()
-}
-
-/// Fills `bytes` from the system's random source.
-pub fn fill(bytes: &mut [u8]) {
-    // Without random bytes, no login can be made safe.
-    if getrandom::fill(bytes).is_err() {
-        std::process::abort();
-    }
-}
-
-pub fn protocol(wrong: &dyn std::error::Error) -> ConnectError {
+pub fn protocol_error(wrong: &dyn std::error::Error) -> ConnectError {
     ConnectError::Protocol(wrong.to_string())
 }
 
 /// Formats a client's address for the log.
-pub fn peer(address: Option<SocketAddr>) -> String {
+pub fn format_peer(address: Option<SocketAddr>) -> String {
     address.map_or_else(
         || "a local client".to_owned(),
         |address| address.to_string(),
@@ -472,26 +463,28 @@ pub fn peer(address: Option<SocketAddr>) -> String {
 /// Servers report this parameter since version 14.
 const STANDBY: &[u8] = b"in_hot_standby";
 
-impl Server {
+impl ServerConn {
     /// Asks a new server for its baseline. `None` if it can't say: then it is never checked.
-    pub async fn ask_for_ground(&mut self) -> Option<Ground> {
+    pub async fn query_baseline(&mut self) -> Option<Baseline> {
         let mut bytes = Vec::new();
-        client::FromClient::Query(session_baseline::question(&self.reported)?).write(&mut bytes);
+        client::FromClient::Query(session_baseline::build_query(&self.reported)?).write(&mut bytes);
         self.stream.write_all(&bytes).await.ok()?;
         self.stream.flush().await.ok()?;
-        let rules = Rules::new(Talker::Server, Stage::Session);
+        let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
         let mut found = None;
         loop {
-            match rules.peek(&self.unread).ok()? {
+            match rules.peek_header(&self.unread).ok()? {
                 Some(frame) if self.unread.len() >= frame.len => {
                     let message = self.unread.split_to(frame.len);
                     match FromServer::read(frame.tag, &message[5..]).ok()? {
                         FromServer::ReadyForQuery(_) => return found,
                         FromServer::DataRow(row) => {
-                            self.is_deaf_by_default = session_baseline::lacks_warnings(row);
-                            found = session_baseline::read(row);
+                            self.is_muted_by_default = session_baseline::lacks_warnings(row);
+                            found = session_baseline::parse_row(row);
                         }
-                        FromServer::ParameterStatus { name, value } => self.on_status(name, value),
+                        FromServer::ParameterStatus { name, value } => {
+                            self.on_parameter_status(name, value);
+                        }
                         _ => (),
                     }
                 }
@@ -502,7 +495,7 @@ impl Server {
     }
 
     /// Records a `ParameterStatus`.
-    pub fn on_status(&mut self, name: &[u8], value: &[u8]) {
+    pub fn on_parameter_status(&mut self, name: &[u8], value: &[u8]) {
         Rc::make_mut(&mut self.reported).insert(name.to_vec(), value.to_vec());
         if name == STANDBY {
             self.is_standby = value == b"on";
@@ -510,29 +503,30 @@ impl Server {
     }
 
     /// Whether all output has been written to the socket.
-    pub fn has_sent(&self) -> bool {
-        self.unsent.is_empty() && !self.stream.is_sending()
+    pub fn is_flushed(&self) -> bool {
+        self.unsent.is_empty() && !self.stream.has_buffered_tls()
     }
 
     /// Sends bytes, and queues in `unsent` what the socket does not take. `unsent` must be empty.
     pub fn send(&mut self, bytes: &[u8]) {
         let sent = write_now(&self.stream, bytes);
         if sent < bytes.len() {
-            lend(&mut self.unsent);
+            acquire_buffer(&mut self.unsent);
             self.unsent.extend_from_slice(&bytes[sent..]);
         }
     }
 
     /// Discards the server's output until it has sent `ready` more `ReadyForQuery`. `inside` is
     /// what remains of a partly processed message.
-    pub async fn finish(&mut self, inside: usize, ready: usize) -> io::Result<()> {
+    pub async fn discard_replies(&mut self, inside: usize, ready: usize) -> io::Result<()> {
         self.stream.write_all(&self.unsent).await?;
         self.stream.flush().await?;
         self.unsent.clear();
-        let rules = Rules::new(Talker::Server, Stage::Session);
+        let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
         let (mut left, mut owed) = (inside, ready);
         if let Some(recorder) = &mut self.recorder {
-            self.unread.extend_from_slice(&recorder.commit.take_raw());
+            self.unread
+                .extend_from_slice(&recorder.commit.take_unread());
             owed += usize::from(recorder.check.is_some());
             owed += usize::from(recorder.commit.owes_own_ready());
         }
@@ -544,7 +538,7 @@ impl Server {
                 return Ok(());
             }
             if left == 0 {
-                if let Some(frame) = rules.peek(&self.unread).map_err(io::Error::other)? {
+                if let Some(frame) = rules.peek_header(&self.unread).map_err(io::Error::other)? {
                     owed -= usize::from(frame.tag == b'Z');
                     left = frame.len;
                     continue;
@@ -559,30 +553,30 @@ impl Server {
 
     /// Whether an idle server is still usable. Parameters and notices are consumed. Any other
     /// message, or a closed socket, makes it unusable.
-    pub fn is_quiet(&mut self) -> bool {
+    pub fn is_usable(&mut self) -> bool {
         loop {
             match read_now(&mut self.stream, &mut self.unread) {
                 Ok(length) if length > 0 => (),
                 Err(wrong) if wrong.kind() == io::ErrorKind::WouldBlock => {
-                    return self.take_settings() && !self.ends;
+                    return self.consume_idle_messages() && !self.ends;
                 }
                 _ => return false,
             }
         }
     }
 
-    fn take_settings(&mut self) -> bool {
-        let rules = Rules::new(Talker::Server, Stage::Session);
-        while let Ok(Some(frame)) = rules.peek(&self.unread) {
+    fn consume_idle_messages(&mut self) -> bool {
+        let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
+        while let Ok(Some(frame)) = rules.peek_header(&self.unread) {
             if self.unread.len() < frame.len {
                 break;
             }
             let bytes = self.unread.split_to(frame.len);
             match FromServer::read(frame.tag, &bytes[5..]) {
                 Ok(FromServer::ParameterStatus { name, value }) => {
-                    self.on_status(name, value);
+                    self.on_parameter_status(name, value);
                 }
-                Ok(FromServer::Notice(report)) => self.ends |= report.is_quick_death(),
+                Ok(FromServer::Notice(report)) => self.ends |= report.is_immediate_shutdown(),
                 _ => return false,
             }
         }

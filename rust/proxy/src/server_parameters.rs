@@ -6,20 +6,20 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use flightmode_pooler::guc::Values;
+use flightmode_pooler::guc::SettingValues;
 
 /// How many different sets are kept. Beyond that, the oldest is no longer shared.
 const MOST: usize = 16;
 
 /// The distinct sets of values in one pool.
 #[derive(Default)]
-pub struct Variants {
-    known: RefCell<Vec<Rc<Values>>>,
+pub struct ParameterSets {
+    known: RefCell<Vec<Rc<SettingValues>>>,
 }
 
-impl Variants {
+impl ParameterSets {
     /// Returns the shared copy of these values.
-    pub fn shared(&self, values: &Rc<Values>) -> Rc<Values> {
+    pub fn intern(&self, values: &Rc<SettingValues>) -> Rc<SettingValues> {
         let mut known = self.known.borrow_mut();
         if let Some(found) = known.iter().find(|found| *found == values) {
             return Rc::clone(found);
@@ -36,20 +36,20 @@ impl Variants {
 mod tests {
     use super::*;
 
-    fn values(name: &str) -> Rc<Values> {
+    fn values(name: &str) -> Rc<SettingValues> {
         Rc::new([(b"application_name".to_vec(), name.into())].into())
     }
 
     #[test]
     fn who_says_the_same_shares_it_and_the_oldest_is_forgotten() {
-        let variants = Variants::default();
-        let first = variants.shared(&values("a"));
-        assert!(Rc::ptr_eq(&first, &variants.shared(&values("a"))));
-        assert!(!Rc::ptr_eq(&first, &variants.shared(&values("b"))));
+        let variants = ParameterSets::default();
+        let first = variants.intern(&values("a"));
+        assert!(Rc::ptr_eq(&first, &variants.intern(&values("a"))));
+        assert!(!Rc::ptr_eq(&first, &variants.intern(&values("b"))));
         for number in 0..MOST {
-            variants.shared(&values(&number.to_string()));
+            variants.intern(&values(&number.to_string()));
         }
-        assert!(!Rc::ptr_eq(&first, &variants.shared(&values("a"))));
+        assert!(!Rc::ptr_eq(&first, &variants.intern(&values("a"))));
         assert_eq!(variants.known.borrow().len(), MOST);
     }
 }

@@ -5,14 +5,14 @@
 //! asks each server for a *baseline* at its login, and again when it is the first server of a new
 //! client. Changes that pass through this proxy need no query (`pooler::invalidation`).
 
-use flightmode_pooler::guc::Values;
+use flightmode_pooler::guc::SettingValues;
 
 /// Clients that arrive within this time share one query.
 pub const ASKED_FOR_S: f64 = 0.002;
 
 /// A server's baseline: fingerprints of the default settings and the tables.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ground {
+pub struct Baseline {
     pub settings: Vec<u8>,
     /// Changes whenever a column is created, altered or dropped in the database.
     pub tables: Vec<u8>,
@@ -22,7 +22,7 @@ pub struct Ground {
 ///
 /// Tables are left out up to Postgres 14. Their statistics are in a file there, which a session may
 /// have to wait for.
-pub fn question(reported: &Values) -> Option<&'static [u8]> {
+pub fn build_query(reported: &SettingValues) -> Option<&'static [u8]> {
     reported.get(&b"session_authorization"[..])?;
     let version = reported.get(&b"server_version"[..])?;
     let digits = version.iter().take_while(|byte| byte.is_ascii_digit());
@@ -50,7 +50,7 @@ pub fn lacks_warnings(row: &[u8]) -> bool {
 }
 
 /// Parses the row of the baseline query. `None` if it has another form.
-pub fn read(row: &[u8]) -> Option<Ground> {
+pub fn parse_row(row: &[u8]) -> Option<Baseline> {
     let (columns, mut rest) = row.split_first_chunk()?;
     if u16::from_be_bytes(*columns) < 2 {
         return None;
@@ -62,7 +62,7 @@ pub fn read(row: &[u8]) -> Option<Ground> {
         rest = behind;
         Some(value.to_vec())
     };
-    Some(Ground {
+    Some(Baseline {
         settings: value()?,
         tables: value()?,
     })
@@ -75,12 +75,12 @@ mod tests {
     #[test]
     fn an_answer_has_two_values_of_which_one_may_be_null() {
         let row = b"\0\x02\xff\xff\xff\xff\0\0\0\x031 2";
-        let ground = read(row).expect("it is one");
+        let baseline = parse_row(row).expect("it is one");
         assert_eq!(
-            (&*ground.settings, &*ground.tables),
+            (&*baseline.settings, &*baseline.tables),
             (&b""[..], &b"1 2"[..])
         );
-        assert_eq!(read(b"\0\x01\0\0\0\x01x"), None);
-        assert_eq!(read(b"\0\x02\0\0\0\x09x"), None);
+        assert_eq!(parse_row(b"\0\x01\0\0\0\x01x"), None);
+        assert_eq!(parse_row(b"\0\x02\0\0\0\x09x"), None);
     }
 }

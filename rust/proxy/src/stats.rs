@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+pub use crate::client_holds::Pauses;
 use crate::config::PoolMode;
 pub use crate::error_counts::{ErrorCount, ErrorCounts};
-pub use crate::pauses::Pauses;
-pub use crate::replay_state::Fates;
+pub use crate::replay_state::OutcomeCounts;
 use crate::stats_periods::Totals;
 
 /// The upper bounds of the histogram buckets, in seconds. One more bucket holds longer times.
@@ -32,7 +32,7 @@ pub struct Histogram {
 
 /// One pool's counters. They are `Cell`s, because only one thread uses them.
 #[derive(Default)]
-pub struct Counts {
+pub struct PoolCounters {
     transactions: Cell<u64>,
     /// The transactions in which the client got an error.
     failed: Cell<u64>,
@@ -50,66 +50,66 @@ pub struct Counts {
     lasted: [Cell<u64>; KINDS],
 }
 
-fn add(cell: &Cell<u64>, more: u64) {
+fn add_count(cell: &Cell<u64>, more: u64) {
     cell.set(cell.get() + more);
 }
 
-fn add_s(cell: &Cell<f64>, more_s: f64) {
+fn add_seconds(cell: &Cell<f64>, more_s: f64) {
     cell.set(cell.get() + more_s);
 }
 
 /// Finds the bucket by a linear search, because most times fall into the first ones.
-fn kind(s: f64) -> usize {
+fn find_bucket(s: f64) -> usize {
     let is_within = |bound: &f64| s <= *bound;
     BOUNDS_S.iter().position(is_within).unwrap_or(KINDS - 1)
 }
 
-impl Counts {
+impl PoolCounters {
     pub fn on_query(&self, s: f64) {
-        add(&self.queries, 1);
-        add_s(&self.query_s, s);
+        add_count(&self.queries, 1);
+        add_seconds(&self.query_s, s);
     }
 
     pub fn on_transaction(&self, s: f64, failed: bool) {
-        add(&self.transactions, 1);
-        add(&self.failed, u64::from(failed));
-        add_s(&self.transaction_s, s);
-        add(&self.lasted[kind(s)], 1);
+        add_count(&self.transactions, 1);
+        add_count(&self.failed, u64::from(failed));
+        add_seconds(&self.transaction_s, s);
+        add_count(&self.lasted[find_bucket(s)], 1);
     }
 
     pub fn on_waited(&self, s: f64) {
-        add_s(&self.wait_s, s);
-        add(&self.waits[kind(s)], 1);
+        add_seconds(&self.wait_s, s);
+        add_count(&self.waits[find_bucket(s)], 1);
     }
 
     /// Counts a client's Parse of a named statement.
     pub fn on_client_parse(&self) {
-        add(&self.client_parses, 1);
+        add_count(&self.client_parses, 1);
     }
 
     /// Counts a Parse that a server had to run.
     pub fn on_server_parse(&self) {
-        add(&self.server_parses, 1);
+        add_count(&self.server_parses, 1);
     }
 
     /// Counts a Bind of a named statement.
     pub fn on_bind(&self) {
-        add(&self.binds, 1);
+        add_count(&self.binds, 1);
     }
 
     pub fn on_received(&self, bytes: usize) {
-        add(&self.received, bytes as u64);
+        add_count(&self.received, bytes as u64);
     }
 
     pub fn on_sent(&self, bytes: usize) {
-        add(&self.sent, bytes as u64);
+        add_count(&self.sent, bytes as u64);
     }
 
-    pub fn sums(&self) -> Sums {
+    pub fn snapshot(&self) -> CounterTotals {
         let told = |cells: &[Cell<u64>; KINDS]| Histogram {
             counts: std::array::from_fn(|at| cells[at].get()),
         };
-        Sums {
+        CounterTotals {
             transactions: self.transactions.get(),
             succeeded: self.transactions.get() - self.failed.get(),
             queries: self.queries.get(),
@@ -129,7 +129,7 @@ impl Counts {
 
 /// Sums since the start.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Sums {
+pub struct CounterTotals {
     pub transactions: u64,
     /// The transactions in which the client got no error.
     pub succeeded: u64,
@@ -153,7 +153,7 @@ pub struct Sums {
     pub lasted: Histogram,
 }
 
-impl Sums {
+impl CounterTotals {
     /// The sums in the order of `stats_periods::KINDS`.
     pub fn totals(&self) -> Totals {
         let micros = |s: f64| (s * 1e6) as u64;
@@ -248,12 +248,12 @@ pub struct PoolStats {
     pub oldest_statement_s: f64,
     /// The errors that clients got after their login.
     pub errors: ErrorCounts,
-    pub replay: Fates,
+    pub replay: OutcomeCounts,
     pub paused: bool,
     /// Why the last login to a server failed, if it did.
     pub failure: Option<String>,
     #[serde(flatten)]
-    pub sums: Sums,
+    pub sums: CounterTotals,
     /// The length of the recent period in seconds, and its counts.
     #[serde(skip)]
     pub recent_s: f64,
@@ -265,7 +265,7 @@ pub struct PoolStats {
 
 impl PoolStats {
     /// All servers that are open or being opened, including listeners.
-    pub fn servers(&self) -> usize {
+    pub fn server_count(&self) -> usize {
         self.listener.listeners
             + self.servers_active
             + self.servers_idle
@@ -273,7 +273,7 @@ impl PoolStats {
             + self.servers_login
     }
 
-    pub fn clients(&self) -> usize {
+    pub fn client_count(&self) -> usize {
         self.clients_active + self.clients_idle + self.clients_waiting
     }
 
@@ -289,7 +289,7 @@ impl PoolStats {
         self.longest_wait_s = self.longest_wait_s.max(other.longest_wait_s);
         self.clients_stalled += other.clients_stalled;
         self.oldest_statement_s = self.oldest_statement_s.max(other.oldest_statement_s);
-        self.errors.add(&other.errors);
+        self.errors.add_shard(&other.errors);
         self.replay.add(&other.replay);
         self.paused |= other.paused;
         if other.failure.is_some() {
@@ -325,7 +325,7 @@ pub struct TopologyStats {
 
 /// Logins of clients.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Logins {
+pub struct LoginStats {
     pub accepted: u64,
     /// By SQLSTATE.
     pub refused: BTreeMap<String, u64>,
@@ -335,7 +335,7 @@ pub struct Logins {
 
 /// The waits that a missing primary has caused.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Holds {
+pub struct HoldStats {
     /// Clients held now.
     pub now: usize,
     /// Waits that ended with a server.
@@ -358,8 +358,8 @@ pub struct Stats {
     pub draining: bool,
     pub bounds_s: Vec<f64>,
     pub topology: TopologyStats,
-    pub logins: Logins,
-    pub holds: Holds,
+    pub logins: LoginStats,
+    pub holds: HoldStats,
     pub pools: Vec<PoolStats>,
 }
 
@@ -384,12 +384,12 @@ impl Stats {
             for (reason, count) in one.logins.refused {
                 *sum.logins.refused.entry(reason).or_default() += count;
             }
-            sum.logins.failed.add(&one.logins.failed);
+            sum.logins.failed.add_shard(&one.logins.failed);
             sum.holds.now += one.holds.now;
             sum.holds.resumed += one.holds.resumed;
             sum.holds.expired += one.holds.expired;
             sum.holds.longest_s = sum.holds.longest_s.max(one.holds.longest_s);
-            sum.holds.pauses.add(one.holds.pauses);
+            sum.holds.pauses.add_shard(one.holds.pauses);
             for pool in one.pools {
                 sum.add_pool(pool);
             }
@@ -414,10 +414,10 @@ mod tests {
         Stats {
             shards: 1,
             clients: 2,
-            logins: Logins {
+            logins: LoginStats {
                 accepted: 1,
                 refused: [("28P01".to_owned(), refused)].into(),
-                ..Logins::default()
+                ..LoginStats::default()
             },
             pools: vec![PoolStats {
                 database: "app".to_owned(),
@@ -426,10 +426,10 @@ mod tests {
                 clients_stalled: 1,
                 oldest_statement_s: transactions as f64,
                 oldest_wait_s: transactions as f64,
-                sums: Sums {
+                sums: CounterTotals {
                     transactions,
                     succeeded: transactions - 1,
-                    ..Sums::default()
+                    ..CounterTotals::default()
                 },
                 ..PoolStats::default()
             }],
@@ -462,11 +462,11 @@ mod tests {
 
     #[test]
     fn a_time_is_counted_under_the_first_bound_that_it_does_not_pass() {
-        let counts = Counts::default();
+        let counts = PoolCounters::default();
         for s in [0.0, 0.000_5, 0.000_6, 61.0] {
             counts.on_waited(s);
         }
-        let told = counts.sums().waits.counts;
+        let told = counts.snapshot().waits.counts;
         assert_eq!((told[0], told[1], told[KINDS - 1]), (2, 1, 1));
         assert_eq!(told.iter().sum::<u64>(), 4);
     }

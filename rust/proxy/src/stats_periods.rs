@@ -23,12 +23,12 @@ pub const KINDS: [&str; 10] = [
 ];
 
 /// The start of a period, and the totals at that time.
-type Mark = (f64, Totals);
+type PeriodStart = (f64, Totals);
 
 /// The starts of the current and the previous period.
 pub struct Periods {
-    newer: Cell<Mark>,
-    older: Cell<Mark>,
+    newer: Cell<PeriodStart>,
+    older: Cell<PeriodStart>,
 }
 
 impl Periods {
@@ -41,14 +41,14 @@ impl Periods {
     }
 
     /// Begins a new period if the current one is over. Call it regularly.
-    pub fn turn(&self, now_s: f64, totals: impl FnOnce() -> Totals) {
+    pub fn rotate(&self, now_s: f64, totals: impl FnOnce() -> Totals) {
         if now_s - self.newer.get().0 >= PERIOD_S {
             self.older.set(self.newer.replace((now_s, totals())));
         }
     }
 
     /// The recent time span in seconds (one to two periods), and the counts within it.
-    pub fn recent(&self, now_s: f64, totals: Totals) -> (f64, Totals) {
+    pub fn recent_counts(&self, now_s: f64, totals: Totals) -> (f64, Totals) {
         let (since_s, before) = self.older.get();
         let mut recent = totals;
         for (total, before) in recent.iter_mut().zip(before) {
@@ -66,11 +66,11 @@ mod tests {
     fn what_is_older_than_two_periods_is_forgotten() {
         let periods = Periods::new(0.0);
         let done = |count: u64| [count; KINDS.len()];
-        periods.turn(59.0, || panic!("it is not over"));
-        assert_eq!(periods.recent(30.0, done(3)), (30.0, done(3)));
-        periods.turn(60.0, || done(10));
-        assert_eq!(periods.recent(90.0, done(15)), (90.0, done(15)));
-        periods.turn(120.0, || done(18));
-        assert_eq!(periods.recent(130.0, done(20)), (70.0, done(10)));
+        periods.rotate(59.0, || panic!("it is not over"));
+        assert_eq!(periods.recent_counts(30.0, done(3)), (30.0, done(3)));
+        periods.rotate(60.0, || done(10));
+        assert_eq!(periods.recent_counts(90.0, done(15)), (90.0, done(15)));
+        periods.rotate(120.0, || done(18));
+        assert_eq!(periods.recent_counts(130.0, done(20)), (70.0, done(10)));
     }
 }

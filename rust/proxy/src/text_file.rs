@@ -4,15 +4,15 @@
 use std::io::{Error, ErrorKind};
 
 /// Decodes a file's bytes, and converts its line ends to `\n`.
-pub fn decoded(data: &[u8]) -> Result<String, Error> {
+pub fn decode(data: &[u8]) -> Result<String, Error> {
     let text = match data {
-        [0xEF, 0xBB, 0xBF, rest @ ..] => utf8(rest)?,
-        [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        plain => utf8(plain)?,
+        [0xEF, 0xBB, 0xBF, rest @ ..] => decode_utf8(rest)?,
+        [0xFF, 0xFE, rest @ ..] => decode_utf16(rest, u16::from_le_bytes)?,
+        [0xFE, 0xFF, rest @ ..] => decode_utf16(rest, u16::from_be_bytes)?,
+        plain => decode_utf8(plain)?,
     };
     if text.contains('\0') {
-        return Err(wrong("it is not a text file: it contains NUL bytes"));
+        return Err(decode_error("it is not a text file: it contains NUL bytes"));
     }
     if !text.contains('\r') {
         return Ok(text);
@@ -20,14 +20,14 @@ pub fn decoded(data: &[u8]) -> Result<String, Error> {
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-fn utf8(data: &[u8]) -> Result<String, Error> {
+fn decode_utf8(data: &[u8]) -> Result<String, Error> {
     let text = std::str::from_utf8(data);
     text.map(str::to_owned)
-        .map_err(|_| wrong("it is not in UTF-8: save it as UTF-8"))
+        .map_err(|_| decode_error("it is not in UTF-8: save it as UTF-8"))
 }
 
-fn utf16(data: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Error> {
-    let damaged = || wrong("it looks like UTF-16 but is damaged: save it as UTF-8");
+fn decode_utf16(data: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Error> {
+    let damaged = || decode_error("it looks like UTF-16 but is damaged: save it as UTF-8");
     let (pairs, left) = (data.chunks_exact(2), data.len() % 2);
     if left != 0 {
         return Err(damaged());
@@ -38,7 +38,7 @@ fn utf16(data: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Error> {
         .map_err(|_| damaged())
 }
 
-fn wrong(why: &str) -> Error {
+fn decode_error(why: &str) -> Error {
     Error::new(ErrorKind::InvalidData, why)
 }
 
@@ -60,7 +60,7 @@ mod tests {
             list.replace('\n', "\r").into_bytes(),
         ];
         for data in saved {
-            assert_eq!(decoded(&data).unwrap(), list);
+            assert_eq!(decode(&data).unwrap(), list);
         }
     }
 
@@ -72,7 +72,7 @@ mod tests {
             (b"\xFF\xFEa", "damaged"),
         ];
         for (data, cause) in cases {
-            let told = decoded(data).unwrap_err().to_string();
+            let told = decode(data).unwrap_err().to_string();
             assert!(told.contains(cause), "{told}");
         }
     }

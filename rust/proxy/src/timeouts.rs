@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::activity::Doing;
-use crate::cancel::strike;
-use crate::client_event::Event;
-use crate::config::{Config, Times};
-use crate::events::Happened;
-use crate::hub::{Entry, Hub};
+use crate::activity::ClientState;
+use crate::cancel::cancel_on_server;
+use crate::client_event::ClientEvent;
+use crate::config::{Config, Timeouts};
+use crate::events::ProxyEvent;
+use crate::shard_state::{ClientEntry, ShardState};
 
 use flightmode_pooler::pool::ClientId;
 
 /// The scan's interval, which suits the shortest timeout. `None` if no timeout is set.
-fn period(config: &Config) -> Option<Duration> {
-    let of_users = config.users.keys().map(|user| config.times_of(user));
+fn scan_interval(config: &Config) -> Option<Duration> {
+    let of_users = config.users.keys().map(|user| config.timeouts_for(user));
     let limits = of_users.chain([config.times.clone()]).flat_map(|times| {
         [
             times.client_idle_s,
@@ -28,70 +28,72 @@ fn period(config: &Config) -> Option<Duration> {
 }
 
 /// Scans the clients for as long as the shard runs.
-pub async fn keep(hub: Rc<Hub>) {
+pub async fn run_scans(shard: Rc<ShardState>) {
     loop {
-        match period(&hub.config()) {
-            None => hub.timed.notified().await,
+        match scan_interval(&shard.config()) {
+            None => shard.timed.notified().await,
             Some(period) => {
                 tokio::time::sleep(period).await;
-                look(&hub);
+                scan_clients(&shard);
             }
         }
     }
 }
 
-fn look(hub: &Rc<Hub>) {
-    let (config, now_s) = (hub.config(), hub.now_s());
+fn scan_clients(shard: &Rc<ShardState>) {
+    let (config, now_s) = (shard.config(), shard.now_s());
     let of_users = config.users.keys();
-    let of_users: BTreeMap<&str, Times> = of_users
-        .map(|user| (user.as_str(), config.times_of(user)))
+    let of_users: BTreeMap<&str, Timeouts> = of_users
+        .map(|user| (user.as_str(), config.timeouts_for(user)))
         .collect();
     let is_over = |limit_s: f64, for_s: f64| limit_s > 0.0 && for_s >= limit_s;
-    let tell = |id: ClientId, entry: &Entry, words: &str| {
-        hub.sink.tell(Happened::LimitOfTime {
+    let tell = |id: ClientId, entry: &ClientEntry, words: &str| {
+        shard.sink.send(ProxyEvent::LimitOfTime {
             client: id.0,
             user: entry.about.user.clone(),
             database: entry.pool.key.database.clone(),
             reason: words.to_owned(),
         });
     };
-    let leave = |id: ClientId, entry: &Entry, sqlstate, words| {
+    let leave = |id: ClientId, entry: &ClientEntry, sqlstate, words| {
         let at_once = true;
         tell(id, entry, words);
         // The client may already be disconnecting.
-        let _ = entry.events.send(Event::Leave {
+        let _ = entry.events.send(ClientEvent::Leave {
             sqlstate,
             words,
             at_once,
         });
     };
-    let clients = hub.clients.borrow();
+    let clients = shard.clients.borrow();
     for (id, entry) in clients.iter().filter(|(_, entry)| !entry.replicates) {
-        let for_s = entry.at.pace.for_s(now_s);
+        let for_s = entry.at.activity.state_age_s(now_s);
         let own = of_users.get(entry.about.user.as_str());
         let times = own.unwrap_or(&config.times);
-        match entry.at.pace.doing() {
-            Doing::Idle if is_over(times.client_idle_s, for_s) => {
+        match entry.at.activity.state() {
+            ClientState::Idle if is_over(times.client_idle_s, for_s) => {
                 let words = "terminating connection: idle for client_idle_s";
                 leave(*id, entry, "57P05", words);
             }
-            Doing::InTransaction if is_over(times.idle_in_transaction_s, for_s) => {
+            ClientState::InTransaction if is_over(times.idle_in_transaction_s, for_s) => {
                 let words = "terminating connection: idle in a transaction for \
                              idle_in_transaction_s";
                 leave(*id, entry, "25P03", words);
             }
-            Doing::Running if is_over(times.query_s, for_s) && entry.at.pace.strike() => {
+            ClientState::Running
+                if is_over(times.query_s, for_s) && entry.at.activity.on_cancel() =>
+            {
                 entry.at.is_cancelled.set(true);
                 let key = entry.at.key.borrow().clone();
                 if let (Some(server), Some(key)) = (entry.at.server.get(), key) {
-                    let (hub, id, pool) = (Rc::clone(hub), *id, Rc::clone(&entry.pool));
+                    let (shard, id, pool) = (Rc::clone(shard), *id, Rc::clone(&entry.pool));
                     tell(
                         id,
                         entry,
                         "cancelled: the statement ran longer than query_s",
                     );
                     tokio::task::spawn_local(async move {
-                        strike(&hub, id, &pool, server, &key).await;
+                        cancel_on_server(&shard, id, &pool, server, &key).await;
                     });
                 }
             }
@@ -112,14 +114,23 @@ mod tests {
             );
             serde_json::from_str::<Config>(&text).unwrap()
         };
-        assert_eq!(period(&times(0.0, 0.0)), None);
-        assert_eq!(period(&times(60.0, 0.8)), Some(Duration::from_millis(100)));
-        assert_eq!(period(&times(600.0, 0.0)), Some(Duration::from_secs(1)));
-        assert_eq!(period(&times(0.01, 0.0)), Some(Duration::from_millis(20)));
+        assert_eq!(scan_interval(&times(0.0, 0.0)), None);
+        assert_eq!(
+            scan_interval(&times(60.0, 0.8)),
+            Some(Duration::from_millis(100))
+        );
+        assert_eq!(
+            scan_interval(&times(600.0, 0.0)),
+            Some(Duration::from_secs(1))
+        );
+        assert_eq!(
+            scan_interval(&times(0.01, 0.0)),
+            Some(Duration::from_millis(20))
+        );
         let mut own = times(0.0, 0.0);
         own.users.entry("ada".to_owned()).or_default().query_s = Some(0.8);
-        assert_eq!(period(&own), Some(Duration::from_millis(100)));
-        assert!((own.times_of("ada").query_s - 0.8).abs() < 1e-9);
-        assert!(own.times_of("bob").query_s.abs() < 1e-9);
+        assert_eq!(scan_interval(&own), Some(Duration::from_millis(100)));
+        assert!((own.timeouts_for("ada").query_s - 0.8).abs() < 1e-9);
+        assert!(own.timeouts_for("bob").query_s.abs() < 1e-9);
     }
 }

@@ -20,7 +20,7 @@ use x509_parser::x509::AlgorithmIdentifier;
 
 use crate::config::{ClientTls, ServerTls, ServerTlsMode};
 
-fn wrong(path: &Path, words: impl std::fmt::Display) -> io::Error {
+fn file_error(path: &Path, words: impl std::fmt::Display) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
         format!("{}: {words}", path.display()),
@@ -29,7 +29,7 @@ fn wrong(path: &Path, words: impl std::fmt::Display) -> io::Error {
 
 /// Prefers the cipher suites with SHA-256. A login hashes more than it encrypts, and processors
 /// accelerate that hash.
-fn provider() -> Arc<CryptoProvider> {
+fn crypto_provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     provider.cipher_suites.sort_by_key(|suite| {
         let common = match suite {
@@ -42,49 +42,51 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 /// Reads a certificate chain. The proxy's own certificate comes first.
-pub fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
+pub fn read_certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path)
-        .map_err(|why| wrong(path, why))?
+        .map_err(|why| file_error(path, why))?
         .collect();
-    let found = found.map_err(|why| wrong(path, why))?;
+    let found = found.map_err(|why| file_error(path, why))?;
     if found.is_empty() {
-        return Err(wrong(path, "contains no certificate"));
+        return Err(file_error(path, "contains no certificate"));
     }
     Ok(found)
 }
 
-fn roots(path: &Path) -> io::Result<RootCertStore> {
+fn read_root_store(path: &Path) -> io::Result<RootCertStore> {
     let mut store = RootCertStore::empty();
-    for certificate in certificates(path)? {
-        store.add(certificate).map_err(|why| wrong(path, why))?;
+    for certificate in read_certificates(path)? {
+        store
+            .add(certificate)
+            .map_err(|why| file_error(path, why))?;
     }
     Ok(store)
 }
 
 /// The TLS configuration for client connections.
-pub fn server_settings(
+pub fn build_server_config(
     chain: Vec<CertificateDer<'static>>,
     key: &Path,
     client_ca: Option<&Path>,
 ) -> io::Result<ServerConfig> {
-    let private = PrivateKeyDer::from_pem_file(key).map_err(|why| wrong(key, why))?;
-    let builder = ServerConfig::builder_with_provider(provider())
+    let private = PrivateKeyDer::from_pem_file(key).map_err(|why| file_error(key, why))?;
+    let builder = ServerConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
-        .map_err(|why| wrong(key, why))?;
+        .map_err(|why| file_error(key, why))?;
     let builder = match client_ca {
         None => builder.with_no_client_auth(),
         Some(path) => {
-            let roots = Arc::new(roots(path)?);
-            let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider())
+            let roots = Arc::new(read_root_store(path)?);
+            let verifier = WebPkiClientVerifier::builder_with_provider(roots, crypto_provider())
                 .allow_unauthenticated()
                 .build()
-                .map_err(|why| wrong(path, why))?;
+                .map_err(|why| file_error(path, why))?;
             builder.with_client_cert_verifier(verifier)
         }
     };
     let mut settings = builder
         .with_single_cert(chain, private)
-        .map_err(|why| wrong(key, why))?;
+        .map_err(|why| file_error(key, why))?;
     settings.alpn_protocols = vec![b"postgresql".to_vec()];
     settings.ignore_client_order = true;
     // Disable session resumption, like Postgres (be-secure-openssl.c). No client uses it, and each
@@ -96,40 +98,42 @@ pub fn server_settings(
 
 /// Builds the acceptor for clients, and the certificate's digest for channel binding. An error
 /// names the file.
-pub fn acceptor(tls: &ClientTls) -> io::Result<(Option<TlsAcceptor>, Option<Vec<u8>>)> {
+pub fn build_acceptor(tls: &ClientTls) -> io::Result<(Option<TlsAcceptor>, Option<Vec<u8>>)> {
     let (Some(cert), Some(key)) = (&tls.cert, &tls.key) else {
         return Ok((None, None));
     };
-    let chain = certificates(cert)?;
-    let end_point = chain.first().and_then(|found| end_point(found));
-    let settings = server_settings(chain, key, tls.client_ca.as_deref())?;
+    let chain = read_certificates(cert)?;
+    let end_point = chain.first().and_then(|found| channel_binding_hash(found));
+    let settings = build_server_config(chain, key, tls.client_ca.as_deref())?;
     Ok((Some(TlsAcceptor::from(Arc::new(settings))), end_point))
 }
 
 /// The TLS configuration for server connections. `None` if TLS is disabled.
-pub fn client_settings(tls: &ServerTls) -> io::Result<Option<Arc<ClientConfig>>> {
+pub fn build_client_config(tls: &ServerTls) -> io::Result<Option<Arc<ClientConfig>>> {
     if tls.mode == ServerTlsMode::Disable {
         return Ok(None);
     }
     let anywhere = Path::new("server_tls");
-    let builder = ClientConfig::builder_with_provider(provider())
+    let builder = ClientConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
-        .map_err(|why| wrong(anywhere, why))?;
+        .map_err(|why| file_error(anywhere, why))?;
     let builder = match (tls.mode, &tls.ca) {
         (ServerTlsMode::VerifyFull, None) => {
-            return Err(wrong(anywhere, "verify-full needs `ca`"));
+            return Err(file_error(anywhere, "verify-full needs `ca`"));
         }
-        (ServerTlsMode::VerifyFull, Some(path)) => builder.with_root_certificates(roots(path)?),
+        (ServerTlsMode::VerifyFull, Some(path)) => {
+            builder.with_root_certificates(read_root_store(path)?)
+        }
         _ => builder
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Encrypted(provider()))),
+            .with_custom_certificate_verifier(Arc::new(AnyCertVerifier(crypto_provider()))),
     };
     let settings = match (&tls.cert, &tls.key) {
         (Some(cert), Some(key)) => {
-            let private = PrivateKeyDer::from_pem_file(key).map_err(|why| wrong(key, why))?;
+            let private = PrivateKeyDer::from_pem_file(key).map_err(|why| file_error(key, why))?;
             builder
-                .with_client_auth_cert(certificates(cert)?, private)
-                .map_err(|why| wrong(key, why))?
+                .with_client_auth_cert(read_certificates(cert)?, private)
+                .map_err(|why| file_error(key, why))?
         }
         _ => builder.with_no_client_auth(),
     };
@@ -138,29 +142,29 @@ pub fn client_settings(tls: &ServerTls) -> io::Result<Option<Arc<ClientConfig>>>
 
 /// The channel binding value: the server's certificate, hashed with its signature's hash (RFC 5929,
 /// 4.1). `None` if the signature names no hash (Ed25519), so that binding is impossible.
-pub fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
+pub fn channel_binding_hash(certificate: &[u8]) -> Option<Vec<u8>> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
-    let hash = signed_with(&parsed.signature_algorithm)?;
-    Some(hash.of(certificate))
+    let hash = signature_hash(&parsed.signature_algorithm)?;
+    Some(hash.hash_certificate(certificate))
 }
 
-fn signed_with(algorithm: &AlgorithmIdentifier) -> Option<EndPointHash> {
+fn signature_hash(algorithm: &AlgorithmIdentifier) -> Option<EndPointHash> {
     const PSS: &str = "1.2.840.113549.1.1.10";
     let name = algorithm.algorithm.to_id_string();
     if name != PSS {
-        return hash_named(&name);
+        return hash_for_oid(&name);
     }
     // With RSA-PSS, the hash is a parameter.
     match SignatureAlgorithm::try_from(algorithm).ok()? {
         SignatureAlgorithm::RSASSA_PSS(more) => {
-            hash_named(&more.hash_algorithm_oid().to_id_string())
+            hash_for_oid(&more.hash_algorithm_oid().to_id_string())
         }
         _ => None,
     }
 }
 
 /// The hash for the OID of an RSA signature, an ECDSA signature or a hash.
-fn hash_named(name: &str) -> Option<EndPointHash> {
+fn hash_for_oid(name: &str) -> Option<EndPointHash> {
     Some(match name {
         "1.2.840.113549.1.1.11" | "1.2.840.10045.4.3.2" | "2.16.840.1.101.3.4.2.1" => {
             EndPointHash::Sha256
@@ -186,9 +190,9 @@ fn hash_named(name: &str) -> Option<EndPointHash> {
 
 /// Accepts any certificate, like libpq's `prefer` and `require`: encryption without authentication.
 #[derive(Debug)]
-struct Encrypted(Arc<CryptoProvider>);
+struct AnyCertVerifier(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Encrypted {
+impl ServerCertVerifier for AnyCertVerifier {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer,

@@ -5,12 +5,12 @@ use std::net::{TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
-use flightmode_proxy::commands::Command;
+use flightmode_proxy::commands::AdminCommand;
 use flightmode_proxy::{config, Proxy};
-use flightmode_wire::startup::{Opening, Startup, V3_0};
+use flightmode_wire::startup::{StartupMessage, StartupPacket, V3_0};
 
 const PATIENCE: Duration = Duration::from_secs(10);
-const DRAIN: Command = Command::Drain { within_s: 0.0 };
+const DRAIN: AdminCommand = AdminCommand::Drain { within_s: 0.0 };
 
 fn proxy_at(port: u16, passed: Vec<OwnedFd>) -> Proxy {
     let text = format!(
@@ -33,7 +33,7 @@ fn log_in(port: u16) -> TcpStream {
     let mut visitor = TcpStream::connect(("127.0.0.1", port)).expect("the port is open");
     visitor.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let mut said = Vec::new();
-    Opening::Startup(Startup {
+    StartupPacket::Startup(StartupMessage {
         version: V3_0,
         parameters: vec![(b"user", b"ada"), (b"database", b"db")],
     })
@@ -58,15 +58,15 @@ fn assert_is_sent_away(mut visitor: TcpStream) {
 fn who_comes_by_a_port_that_somebody_else_holds_is_told_that_the_proxy_drains() {
     let (held, port, passed) = held();
     let proxy = proxy_at(port, passed);
-    assert_eq!(proxy.command(&DRAIN).wrong, None);
+    assert_eq!(proxy.start_command(&DRAIN).wrong, None);
     for _ in 0..4 {
         assert_is_sent_away(log_in(port));
     }
-    let next = proxy.sockets().expect("copies");
+    let next = proxy.duplicate_sockets().expect("copies");
     let words = "for the one that takes over: once, although each shard has it";
     assert_eq!(next.len(), 1, "{words}");
     drop(next);
-    proxy.wind_down(PATIENCE);
+    proxy.begin_drain(PATIENCE);
     let _waits = log_in(port);
     let until = Instant::now() + PATIENCE;
     while held.accept().is_err() {
@@ -79,7 +79,7 @@ fn a_drained_proxy_closes_a_port_of_its_own() {
     let (held, port, passed) = held();
     drop((held, passed));
     let proxy = proxy_at(port, Vec::new());
-    assert_eq!(proxy.command(&DRAIN).wrong, None);
+    assert_eq!(proxy.start_command(&DRAIN).wrong, None);
     let until = Instant::now() + PATIENCE;
     loop {
         match TcpStream::connect(("127.0.0.1", port)).map_err(|wrong| wrong.kind()) {
@@ -91,5 +91,5 @@ fn a_drained_proxy_closes_a_port_of_its_own() {
             Err(other) => panic!("the port is neither open nor closed: {other}"),
         }
     }
-    assert!(proxy.sockets().expect("copies").is_empty());
+    assert!(proxy.duplicate_sockets().expect("copies").is_empty());
 }

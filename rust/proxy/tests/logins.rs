@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use flightmode_proxy::{config, Proxy};
-use flightmode_wire::startup::{Opening, Startup, V3_0};
+use flightmode_wire::startup::{StartupMessage, StartupPacket, V3_0};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -23,7 +23,7 @@ fn proxy_with_a_visitor() -> (Proxy, TcpStream) {
     let mut visitor = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
     visitor.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let mut asks = Vec::new();
-    Opening::Ssl.write(&mut asks);
+    StartupPacket::Ssl.write(&mut asks);
     visitor.write_all(&asks).expect("it reads");
     let mut answer = [0];
     visitor.read_exact(&mut answer).expect("it answers");
@@ -34,7 +34,7 @@ fn proxy_with_a_visitor() -> (Proxy, TcpStream) {
 fn log_in(visitor: &mut TcpStream) {
     let parameters = vec![(&b"user"[..], &b"ada"[..]), (b"database", b"db")];
     let mut said = Vec::new();
-    Opening::Startup(Startup {
+    StartupPacket::Startup(StartupMessage {
         version: V3_0,
         parameters,
     })
@@ -45,7 +45,7 @@ fn log_in(visitor: &mut TcpStream) {
 #[test]
 fn who_logs_in_while_the_proxy_stops_is_told_so() {
     let (proxy, mut visitor) = proxy_with_a_visitor();
-    let stops = std::thread::spawn(move || proxy.wind_down(PATIENCE));
+    let stops = std::thread::spawn(move || proxy.begin_drain(PATIENCE));
     // Once the port refuses connections, the stop has begun.
     let address = visitor.peer_addr().expect("its address");
     let until = Instant::now() + PATIENCE;
@@ -67,11 +67,11 @@ fn who_logs_in_while_the_proxy_stops_is_told_so() {
 #[test]
 fn a_proxy_is_not_given_away_while_somebody_logs_in() {
     let (proxy, visitor) = proxy_with_a_visitor();
-    proxy.give_away();
-    assert!(!proxy.is_given_away(), "somebody logs in");
+    proxy.begin_takeover();
+    assert!(!proxy.is_takeover_done(), "somebody logs in");
     drop(visitor);
     let until = Instant::now() + PATIENCE;
-    while !proxy.is_given_away() {
+    while !proxy.is_takeover_done() {
         assert!(Instant::now() < until, "nobody is here any more");
     }
 }

@@ -6,8 +6,8 @@ use std::os::fd::{FromRawFd, IntoRawFd, OwnedFd};
 use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
-use flightmode_proxy::commands::Command;
-use flightmode_proxy::{config, Parcel, Proxy as Shell, StartError};
+use flightmode_proxy::commands::AdminCommand;
+use flightmode_proxy::{config, PackedClient, Proxy as Shell, StartError};
 use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use serde::de::DeserializeOwned;
@@ -22,7 +22,11 @@ struct Proxy {
 
 impl Proxy {
     /// Runs a call without the interpreter's lock. Raises `RuntimeError` if the proxy was stopped.
-    fn with<T: Send>(&self, py: Python<'_>, run: impl FnOnce(&Shell) -> T + Send) -> PyResult<T> {
+    fn with_proxy<T: Send>(
+        &self,
+        py: Python<'_>,
+        run: impl FnOnce(&Shell) -> T + Send,
+    ) -> PyResult<T> {
         py.detach(|| {
             let shell = self.shell.read().unwrap_or_else(PoisonError::into_inner);
             shell.as_ref().map(run)
@@ -30,7 +34,7 @@ impl Proxy {
         .ok_or_else(|| PyRuntimeError::new_err("the proxy was stopped"))
     }
 
-    fn take(&self) -> Option<Shell> {
+    fn take_proxy(&self) -> Option<Shell> {
         let mut shell = self.shell.write().unwrap_or_else(PoisonError::into_inner);
         shell.take()
     }
@@ -44,13 +48,13 @@ impl Proxy {
     #[new]
     #[pyo3(signature = (settings, sockets = Vec::new()))]
     fn new(py: Python<'_>, settings: &str, sockets: Vec<i32>) -> PyResult<Self> {
-        let config: config::Config = read(settings)?;
+        let config: config::Config = from_json(settings)?;
         // SAFETY: the caller gives up ownership of the descriptors, as documented above.
         let owned = |fd| unsafe { OwnedFd::from_raw_fd(fd) };
         let sockets = sockets.into_iter().map(owned).collect();
         let shell = py
             .detach(|| Shell::start(&config, sockets))
-            .map_err(|wrong| not_started(&wrong))?;
+            .map_err(|wrong| to_python_error(&wrong))?;
         Ok(Self {
             shell: RwLock::new(Some(shell)),
         })
@@ -58,68 +62,68 @@ impl Proxy {
 
     /// Applies a topology update.
     fn topology(&self, py: Python<'_>, news: &str) -> PyResult<()> {
-        let news: config::News = read(news)?;
-        self.with(py, |shell| shell.topology(&news))
+        let news: config::TopologyUpdate = from_json(news)?;
+        self.with_proxy(py, |shell| shell.update_topology(&news))
     }
 
     /// Applies new settings, also to connected clients. Raises `ValueError` and changes nothing if
     /// they are invalid.
     fn reload(&self, py: Python<'_>, settings: &str) -> PyResult<()> {
-        let config: config::Config = read(settings)?;
-        self.with(py, |shell| shell.reload(&config))?
-            .map_err(|wrong| not_started(&wrong))
+        let config: config::Config = from_json(settings)?;
+        self.with_proxy(py, |shell| shell.reload(&config))?
+            .map_err(|wrong| to_python_error(&wrong))
     }
 
     /// Carries out a command, and returns its outcome.
     fn command(&self, py: Python<'_>, order: &str) -> PyResult<String> {
-        let command: Command = read(order)?;
-        self.with(py, |shell| write(&shell.command(&command)))?
+        let command: AdminCommand = from_json(order)?;
+        self.with_proxy(py, |shell| to_json(&shell.start_command(&command)))?
     }
 
     /// Returns the statistics. Takes less than a second.
     fn stats(&self, py: Python<'_>) -> PyResult<String> {
-        self.with(py, |shell| write(&shell.stats()))?
+        self.with_proxy(py, |shell| to_json(&shell.stats()))?
     }
 
     /// Tries a new connection to the primary, and returns the result within `within_s`.
     fn probe(&self, py: Python<'_>, login: &str, within_s: f64) -> PyResult<String> {
-        let (login, within) = (read(login)?, duration(within_s)?);
+        let (login, within) = (from_json(login)?, to_duration(within_s)?);
         // It runs outside the lock, so that it does not delay `stop`.
-        let probe = self.with(py, |shell| shell.probe(login))?;
-        write(&py.detach(|| probe.run(within)))
+        let probe = self.with_proxy(py, |shell| shell.prepare_probe(login))?;
+        to_json(&py.detach(|| probe.run(within)))
     }
 
     /// Returns the events since the last call. Waits up to `within_s` if there are none.
     fn events(&self, py: Python<'_>, within_s: f64) -> PyResult<String> {
-        let within = duration(within_s)?;
-        self.with(py, |shell| write(&shell.events(within)))?
+        let within = to_duration(within_s)?;
+        self.with_proxy(py, |shell| to_json(&shell.take_events(within)))?
     }
 
     /// Duplicates the listening sockets, for a takeover.
     fn sockets(&self, py: Python<'_>) -> PyResult<Vec<i32>> {
-        let sockets = self.with(py, Shell::sockets)??;
+        let sockets = self.with_proxy(py, Shell::duplicate_sockets)??;
         Ok(sockets.into_iter().map(IntoRawFd::into_raw_fd).collect())
     }
 
     /// Whether an operator has paused a database, or all of them.
     fn is_paused(&self, py: Python<'_>) -> PyResult<bool> {
-        self.with(py, Shell::is_paused)
+        self.with_proxy(py, Shell::is_paused)
     }
 
     /// Begins a takeover. Collect each client with `parcel`.
     fn give_away(&self, py: Python<'_>) -> PyResult<()> {
-        self.with(py, Shell::give_away)
+        self.with_proxy(py, Shell::begin_takeover)
     }
 
     /// Whether all clients have been packed. `parcel` may still have some.
     fn is_given_away(&self, py: Python<'_>) -> PyResult<bool> {
-        self.with(py, Shell::is_given_away)
+        self.with_proxy(py, Shell::is_takeover_done)
     }
 
     /// Takes the next packed client: its socket and its state.
     fn parcel(&self, py: Python<'_>, within_s: f64) -> PyResult<Option<(i32, Vec<u8>)>> {
-        let within = duration(within_s)?;
-        let parcel = self.with(py, |shell| shell.parcel(within))?;
+        let within = to_duration(within_s)?;
+        let parcel = self.with_proxy(py, |shell| shell.next_packed_client(within))?;
         Ok(parcel.map(|parcel| (parcel.socket.into_raw_fd(), parcel.state)))
     }
 
@@ -129,56 +133,56 @@ impl Proxy {
     fn adopt(&self, py: Python<'_>, socket: i32, state: Vec<u8>, stays: bool) -> PyResult<()> {
         // SAFETY: the caller gives up ownership of the descriptor, as documented above.
         let socket = unsafe { OwnedFd::from_raw_fd(socket) };
-        let parcel = Parcel { socket, state };
-        self.with(py, |shell| shell.adopt(parcel, stays))?
+        let parcel = PackedClient { socket, state };
+        self.with_proxy(py, |shell| shell.adopt_client(parcel, stays))?
             .map_err(PyValueError::new_err)
     }
 
     /// Cancels a client's statement, like a cancel request.
     fn cancel(&self, py: Python<'_>, client: u32, secret: &[u8]) -> PyResult<()> {
-        self.with(py, |shell| shell.cancel(client, secret))
+        self.with_proxy(py, |shell| shell.cancel_statement(client, secret))
     }
 
     /// Aborts a takeover: keeps the remaining clients, and listens again.
     fn keep(&self, py: Python<'_>, settings: &str) -> PyResult<()> {
-        let config: config::Config = read(settings)?;
-        self.with(py, |shell| shell.keep(&config))?
-            .map_err(|wrong| not_started(&wrong))
+        let config: config::Config = from_json(settings)?;
+        self.with_proxy(py, |shell| shell.abort_takeover(&config))?
+            .map_err(|wrong| to_python_error(&wrong))
     }
 
     /// Disconnects clients between transactions for up to `grace_s`, and then closes everything.
     /// Topology updates apply until then. It may be called again.
     #[pyo3(signature = (grace_s = 0.0))]
     fn stop(&self, py: Python<'_>, grace_s: f64) -> PyResult<()> {
-        let grace = duration(grace_s)?;
+        let grace = to_duration(grace_s)?;
         py.detach(|| {
             let held = self.shell.read().unwrap_or_else(PoisonError::into_inner);
             if let (Some(shell), false) = (held.as_ref(), grace.is_zero()) {
-                shell.wind_down(grace);
+                shell.begin_drain(grace);
             }
             drop(held);
-            drop(self.take());
+            drop(self.take_proxy());
         });
         Ok(())
     }
 }
 
-fn read<T: DeserializeOwned>(text: &str) -> PyResult<T> {
+fn from_json<T: DeserializeOwned>(text: &str) -> PyResult<T> {
     serde_json::from_str(text).map_err(|wrong| PyValueError::new_err(wrong.to_string()))
 }
 
-fn duration(seconds: f64) -> PyResult<Duration> {
+fn to_duration(seconds: f64) -> PyResult<Duration> {
     Duration::try_from_secs_f64(seconds).map_err(|wrong| PyValueError::new_err(wrong.to_string()))
 }
 
-fn write(value: &impl Serialize) -> PyResult<String> {
+fn to_json(value: &impl Serialize) -> PyResult<String> {
     serde_json::to_string(value).map_err(|wrong| PyRuntimeError::new_err(wrong.to_string()))
 }
 
 /// Checks that these settings can be parsed. Raises `ValueError` with the position.
 #[pyfunction]
 fn check(settings: &str) -> PyResult<()> {
-    read::<config::Config>(settings).map(drop)
+    from_json::<config::Config>(settings).map(drop)
 }
 
 /// Checks that a client's state can be adopted. Raises `ValueError` with the reason.
@@ -199,7 +203,7 @@ fn log_to_stderr(level: &str) {
         .try_init();
 }
 
-fn not_started(wrong: &StartError) -> PyErr {
+fn to_python_error(wrong: &StartError) -> PyErr {
     let words = wrong.to_string();
     match wrong {
         StartError::Listen { .. } => PyOSError::new_err(words),

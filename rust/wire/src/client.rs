@@ -3,11 +3,11 @@
 //! Names and SQL are borrowed from the buffer. A `Bind` keeps its values as one slice, so that its
 //! statement can be renamed without touching them.
 
-use crate::cursor::{message, text, Cursor, Malformed};
+use crate::cursor::{write_cstring, write_message, Cursor, Malformed};
 
 /// A prepared statement or a portal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Object<'a> {
+pub enum StatementOrPortal<'a> {
     /// `S` and its name; empty is the unnamed one.
     Statement(&'a [u8]),
     /// `P` and its name.
@@ -55,7 +55,7 @@ pub enum FromClient<'a> {
     /// Make a portal of a statement and values.
     Bind(Bind<'a>),
     /// Ask for the description of a statement or portal.
-    Describe(Object<'a>),
+    Describe(StatementOrPortal<'a>),
     /// Run a portal; at most `max_rows`, 0 for all.
     Execute {
         /// The portal's name.
@@ -64,7 +64,7 @@ pub enum FromClient<'a> {
         max_rows: i32,
     },
     /// Forget a statement or portal.
-    Close(Object<'a>),
+    Close(StatementOrPortal<'a>),
     /// End of a group: the server answers `ReadyForQuery`.
     Sync,
     /// Send the pending replies, without ending the group.
@@ -82,58 +82,58 @@ pub enum FromClient<'a> {
 }
 
 impl<'a> FromClient<'a> {
-    /// Read the body of a message; the frame was checked by [`crate::Rules`].
+    /// Read the body of a message; the frame was checked by [`crate::FrameRules`].
     pub fn read(tag: u8, body: &'a [u8]) -> Result<Self, Malformed> {
-        let mut at = Cursor::new(body, name_of(tag));
+        let mut at = Cursor::new(body, message_name(tag));
         let message = match tag {
-            b'Q' => Self::Query(at.text()?),
+            b'Q' => Self::Query(at.read_cstring()?),
             b'P' => Self::Parse(read_parse(&mut at)?),
             b'B' => Self::Bind(read_bind(&mut at)?),
             b'D' => Self::Describe(read_object(&mut at)?),
             b'C' => Self::Close(read_object(&mut at)?),
             b'E' => Self::Execute {
-                portal: at.text()?,
-                max_rows: at.i32()?,
+                portal: at.read_cstring()?,
+                max_rows: at.read_i32()?,
             },
             b'F' => Self::FunctionCall(read_function_call(&mut at)?),
             b'd' => return Ok(Self::CopyData(body)),
-            b'f' => Self::CopyFail(at.text()?),
+            b'f' => Self::CopyFail(at.read_cstring()?),
             b'S' => Self::Sync,
             b'H' => Self::Flush,
             b'c' => Self::CopyDone,
             b'X' => Self::Terminate,
-            _ => return Err(at.malformed()),
+            _ => return Err(at.malformed_error()),
         };
-        at.end()?;
+        at.expect_end()?;
         Ok(message)
     }
 
     /// Append the message.
     pub fn write(&self, out: &mut Vec<u8>) {
         match *self {
-            Self::Query(sql) => message(out, b'Q', |out| text(out, sql)),
+            Self::Query(sql) => write_message(out, b'Q', |out| write_cstring(out, sql)),
             Self::Parse(parse) => parse.write(out),
-            Self::Bind(bind) => message(out, b'B', |out| {
-                text(out, bind.portal);
-                text(out, bind.statement);
+            Self::Bind(bind) => write_message(out, b'B', |out| {
+                write_cstring(out, bind.portal);
+                write_cstring(out, bind.statement);
                 out.extend_from_slice(bind.values);
             }),
-            Self::Describe(object) => message(out, b'D', |out| write_object(out, object)),
-            Self::Close(object) => message(out, b'C', |out| write_object(out, object)),
-            Self::Execute { portal, max_rows } => message(out, b'E', |out| {
-                text(out, portal);
+            Self::Describe(object) => write_message(out, b'D', |out| write_object(out, object)),
+            Self::Close(object) => write_message(out, b'C', |out| write_object(out, object)),
+            Self::Execute { portal, max_rows } => write_message(out, b'E', |out| {
+                write_cstring(out, portal);
                 out.extend_from_slice(&max_rows.to_be_bytes());
             }),
-            Self::FunctionCall(call) => message(out, b'F', |out| {
+            Self::FunctionCall(call) => write_message(out, b'F', |out| {
                 out.extend_from_slice(&call.oid.to_be_bytes());
                 out.extend_from_slice(call.values);
             }),
-            Self::CopyData(rows) => message(out, b'd', |out| out.extend_from_slice(rows)),
-            Self::CopyFail(reason) => message(out, b'f', |out| text(out, reason)),
-            Self::Sync => message(out, b'S', |_| ()),
-            Self::Flush => message(out, b'H', |_| ()),
-            Self::CopyDone => message(out, b'c', |_| ()),
-            Self::Terminate => message(out, b'X', |_| ()),
+            Self::CopyData(rows) => write_message(out, b'd', |out| out.extend_from_slice(rows)),
+            Self::CopyFail(reason) => write_message(out, b'f', |out| write_cstring(out, reason)),
+            Self::Sync => write_message(out, b'S', |_| ()),
+            Self::Flush => write_message(out, b'H', |_| ()),
+            Self::CopyDone => write_message(out, b'c', |_| ()),
+            Self::Terminate => write_message(out, b'X', |_| ()),
         }
     }
 }
@@ -142,9 +142,9 @@ impl Parse<'_> {
     /// Append the message.
     pub fn write(&self, out: &mut Vec<u8>) {
         let count = u16::try_from(self.types.len() / 4).unwrap_or(u16::MAX);
-        message(out, b'P', |out| {
-            text(out, self.name);
-            text(out, self.sql);
+        write_message(out, b'P', |out| {
+            write_cstring(out, self.name);
+            write_cstring(out, self.sql);
             out.extend_from_slice(&count.to_be_bytes());
             out.extend_from_slice(&self.types[..usize::from(count) * 4]);
         });
@@ -156,9 +156,9 @@ impl Bind<'_> {
     /// values from their own buffer.
     pub fn write_head(&self, out: &mut Vec<u8>) {
         let at = out.len();
-        message(out, b'B', |out| {
-            text(out, self.portal);
-            text(out, self.statement);
+        write_message(out, b'B', |out| {
+            write_cstring(out, self.portal);
+            write_cstring(out, self.statement);
         });
         let length = u32::try_from(out.len() - at - 1 + self.values.len()).unwrap_or(u32::MAX);
         out[at + 1..at + 5].copy_from_slice(&length.to_be_bytes());
@@ -166,23 +166,23 @@ impl Bind<'_> {
 }
 
 /// Reads the portal and statement names of a `Bind` whose values may be incomplete.
-pub fn bind_names(body: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
-    let mut at = Cursor::new(body, name_of(b'B'));
-    Ok((at.text()?, at.text()?))
+pub fn read_bind_names(body: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
+    let mut at = Cursor::new(body, message_name(b'B'));
+    Ok((at.read_cstring()?, at.read_cstring()?))
 }
 
 fn read_parse<'a>(at: &mut Cursor<'a>) -> Result<Parse<'a>, Malformed> {
-    let (name, sql) = (at.text()?, at.text()?);
-    let count = at.count()?;
+    let (name, sql) = (at.read_cstring()?, at.read_cstring()?);
+    let count = at.read_count()?;
     Ok(Parse {
         name,
         sql,
-        types: at.take(count * 4)?,
+        types: at.read_bytes(count * 4)?,
     })
 }
 
 fn read_bind<'a>(at: &mut Cursor<'a>) -> Result<Bind<'a>, Malformed> {
-    let (portal, statement, values) = (at.text()?, at.text()?, at.rest());
+    let (portal, statement, values) = (at.read_cstring()?, at.read_cstring()?, at.remaining());
     skip_formats(at)?;
     skip_values(at)?;
     skip_formats(at)?;
@@ -194,43 +194,43 @@ fn read_bind<'a>(at: &mut Cursor<'a>) -> Result<Bind<'a>, Malformed> {
 }
 
 fn read_function_call<'a>(at: &mut Cursor<'a>) -> Result<FunctionCall<'a>, Malformed> {
-    let (oid, values) = (at.u32()?, at.rest());
+    let (oid, values) = (at.read_u32()?, at.remaining());
     skip_formats(at)?;
     skip_values(at)?;
-    at.take(2)?;
+    at.read_bytes(2)?;
     Ok(FunctionCall { oid, values })
 }
 
 fn skip_formats(at: &mut Cursor) -> Result<(), Malformed> {
-    let count = at.count()?;
-    at.take(count * 2).map(drop)
+    let count = at.read_count()?;
+    at.read_bytes(count * 2).map(drop)
 }
 
 fn skip_values(at: &mut Cursor) -> Result<(), Malformed> {
-    for _ in 0..at.count()? {
-        at.value()?;
+    for _ in 0..at.read_count()? {
+        at.read_value()?;
     }
     Ok(())
 }
 
-fn read_object<'a>(at: &mut Cursor<'a>) -> Result<Object<'a>, Malformed> {
-    match at.u8()? {
-        b'S' => Ok(Object::Statement(at.text()?)),
-        b'P' => Ok(Object::Portal(at.text()?)),
-        _ => Err(at.malformed()),
+fn read_object<'a>(at: &mut Cursor<'a>) -> Result<StatementOrPortal<'a>, Malformed> {
+    match at.read_u8()? {
+        b'S' => Ok(StatementOrPortal::Statement(at.read_cstring()?)),
+        b'P' => Ok(StatementOrPortal::Portal(at.read_cstring()?)),
+        _ => Err(at.malformed_error()),
     }
 }
 
-fn write_object(out: &mut Vec<u8>, object: Object) {
+fn write_object(out: &mut Vec<u8>, object: StatementOrPortal) {
     let (kind, name) = match object {
-        Object::Statement(name) => (b'S', name),
-        Object::Portal(name) => (b'P', name),
+        StatementOrPortal::Statement(name) => (b'S', name),
+        StatementOrPortal::Portal(name) => (b'P', name),
     };
     out.push(kind);
-    text(out, name);
+    write_cstring(out, name);
 }
 
-fn name_of(tag: u8) -> &'static str {
+fn message_name(tag: u8) -> &'static str {
     match tag {
         b'Q' => "Query",
         b'P' => "Parse",
@@ -263,10 +263,10 @@ impl<'a> SaslInitialResponse<'a> {
     pub fn read(body: &'a [u8]) -> Result<Self, Malformed> {
         let mut at = Cursor::new(body, "SASLInitialResponse");
         let response = Self {
-            mechanism: at.text()?,
-            data: at.value()?,
+            mechanism: at.read_cstring()?,
+            data: at.read_value()?,
         };
-        at.end()?;
+        at.expect_end()?;
         Ok(response)
     }
 
@@ -276,8 +276,8 @@ impl<'a> SaslInitialResponse<'a> {
             Some(data) => i32::try_from(data.len()).unwrap_or(i32::MAX),
             None => -1,
         };
-        message(out, b'p', |out| {
-            text(out, self.mechanism);
+        write_message(out, b'p', |out| {
+            write_cstring(out, self.mechanism);
             out.extend_from_slice(&length.to_be_bytes());
             out.extend_from_slice(self.data.unwrap_or_default());
         });
@@ -286,5 +286,5 @@ impl<'a> SaslInitialResponse<'a> {
 
 /// Append a later `p` of a SASL exchange.
 pub fn write_sasl_response(out: &mut Vec<u8>, data: &[u8]) {
-    message(out, b'p', |out| out.extend_from_slice(data));
+    write_message(out, b'p', |out| out.extend_from_slice(data));
 }

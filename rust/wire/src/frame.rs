@@ -27,7 +27,7 @@ const CANCEL_KEY: std::ops::RangeInclusive<usize> = 8..=4 + 256;
 
 /// The side that sends a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Talker {
+pub enum Peer {
     /// What a client sends.
     Client,
     /// What a server sends.
@@ -36,7 +36,7 @@ pub enum Talker {
 
 /// The phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum ConnectionStage {
     /// From the start-up packet to the first `ReadyForQuery`.
     Login,
     /// After the login.
@@ -45,11 +45,11 @@ pub enum Stage {
 
 /// The allowed types and lengths of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rules {
+pub struct FrameRules {
     /// The sending side.
-    pub talker: Talker,
+    pub talker: Peer,
     /// The connection's phase.
-    pub stage: Stage,
+    pub stage: ConnectionStage,
     /// The longest body of a type that may be long, in bytes. Capped at [`LARGEST`].
     pub longest: usize,
 }
@@ -93,9 +93,9 @@ pub enum FrameError {
     },
 }
 
-impl Rules {
+impl FrameRules {
     /// The rules for one side at one stage, with Postgres' own limit for long messages.
-    pub fn new(talker: Talker, stage: Stage) -> Self {
+    pub fn new(talker: Peer, stage: ConnectionStage) -> Self {
         Self {
             talker,
             stage,
@@ -107,7 +107,7 @@ impl Rules {
     ///
     /// An invalid type is reported as soon as its byte is there.
     #[inline]
-    pub fn peek(&self, bytes: &[u8]) -> Result<Option<Frame>, FrameError> {
+    pub fn peek_header(&self, bytes: &[u8]) -> Result<Option<Frame>, FrameError> {
         let Some(&tag) = bytes.first() else {
             return Ok(None);
         };
@@ -132,15 +132,15 @@ impl Rules {
     fn body_range(&self, tag: u8) -> Option<(usize, usize)> {
         let longest = self.longest.min(LARGEST);
         match (self.talker, self.stage) {
-            (Talker::Client, Stage::Login) => (tag == b'p').then_some((1, PASSWORD)),
-            (Talker::Client, Stage::Session) => from_client(tag, longest),
-            (Talker::Server, Stage::Login) => in_servers_login(tag),
-            (Talker::Server, Stage::Session) => from_server(tag, longest),
+            (Peer::Client, ConnectionStage::Login) => (tag == b'p').then_some((1, PASSWORD)),
+            (Peer::Client, ConnectionStage::Session) => client_body_range(tag, longest),
+            (Peer::Server, ConnectionStage::Login) => login_body_range(tag),
+            (Peer::Server, ConnectionStage::Session) => server_body_range(tag, longest),
         }
     }
 }
 
-fn from_client(tag: u8, longest: usize) -> Option<(usize, usize)> {
+fn client_body_range(tag: u8, longest: usize) -> Option<(usize, usize)> {
     Some(match tag {
         b'S' | b'H' | b'X' | b'c' => (0, 0),
         b'D' | b'C' => (2, SMALL_FROM_CLIENT),
@@ -155,7 +155,7 @@ fn from_client(tag: u8, longest: usize) -> Option<(usize, usize)> {
     })
 }
 
-fn in_servers_login(tag: u8) -> Option<(usize, usize)> {
+fn login_body_range(tag: u8) -> Option<(usize, usize)> {
     Some(match tag {
         b'R' => (4, SMALL_FROM_SERVER),
         b'K' => (*CANCEL_KEY.start(), *CANCEL_KEY.end()),
@@ -167,7 +167,7 @@ fn in_servers_login(tag: u8) -> Option<(usize, usize)> {
     })
 }
 
-fn from_server(tag: u8, longest: usize) -> Option<(usize, usize)> {
+fn server_body_range(tag: u8, longest: usize) -> Option<(usize, usize)> {
     Some(match tag {
         b'1' | b'2' | b'3' | b'n' | b'I' | b's' | b'c' => (0, 0),
         b'Z' => (1, 1),
@@ -188,7 +188,7 @@ fn from_server(tag: u8, longest: usize) -> Option<(usize, usize)> {
 
 /// What comes next in the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scan {
+pub enum ScanResult {
     /// At least this many more bytes are needed.
     Need(usize),
     /// A complete message. Consume `len` bytes.
@@ -210,16 +210,16 @@ pub enum Scan {
 ///
 /// The caller passes the bytes that it has not consumed, and consumes what each result says.
 #[derive(Clone, Debug)]
-pub struct Scanner {
-    rules: Rules,
+pub struct FrameScanner {
+    rules: FrameRules,
     whole_up_to: usize,
     under_way: Option<(Frame, usize)>,
 }
 
-impl Scanner {
+impl FrameScanner {
     /// A message longer than `whole_up_to` comes in parts. The first part has at least that length,
     /// so that the names at its start can be read.
-    pub fn new(rules: Rules, whole_up_to: usize) -> Self {
+    pub fn new(rules: FrameRules, whole_up_to: usize) -> Self {
         Self {
             rules,
             whole_up_to: whole_up_to.max(HEADER),
@@ -228,41 +228,41 @@ impl Scanner {
     }
 
     /// Changes the rules from the next message on, for example after the login.
-    pub fn set_rules(&mut self, rules: Rules) {
+    pub fn set_rules(&mut self, rules: FrameRules) {
         self.rules = rules;
     }
 
     /// Whether a long message has begun and not ended.
-    pub fn is_inside(&self) -> bool {
+    pub fn is_mid_message(&self) -> bool {
         self.under_way.is_some()
     }
 
     /// Classifies the start of `bytes`. After an error, the stream must be closed.
-    pub fn scan(&mut self, bytes: &[u8]) -> Result<Scan, FrameError> {
+    pub fn scan(&mut self, bytes: &[u8]) -> Result<ScanResult, FrameError> {
         if let Some((frame, left)) = self.under_way {
-            return Ok(self.part(frame, left, bytes.len(), false));
+            return Ok(self.scan_part(frame, left, bytes.len(), false));
         }
-        let Some(frame) = self.rules.peek(bytes)? else {
-            return Ok(Scan::Need(HEADER - bytes.len()));
+        let Some(frame) = self.rules.peek_header(bytes)? else {
+            return Ok(ScanResult::Need(HEADER - bytes.len()));
         };
         let wanted = frame.len.min(self.whole_up_to);
         Ok(if bytes.len() < wanted {
-            Scan::Need(wanted - bytes.len())
+            ScanResult::Need(wanted - bytes.len())
         } else if frame.len <= self.whole_up_to {
-            Scan::Whole(frame)
+            ScanResult::Whole(frame)
         } else {
-            self.part(frame, frame.len, bytes.len(), true)
+            self.scan_part(frame, frame.len, bytes.len(), true)
         })
     }
 
-    fn part(&mut self, frame: Frame, left: usize, at_hand: usize, first: bool) -> Scan {
+    fn scan_part(&mut self, frame: Frame, left: usize, at_hand: usize, first: bool) -> ScanResult {
         if at_hand == 0 {
-            return Scan::Need(1);
+            return ScanResult::Need(1);
         }
         let ready = left.min(at_hand);
         let left = left - ready;
         self.under_way = (left > 0).then_some((frame, left));
-        Scan::Part {
+        ScanResult::Part {
             frame,
             ready,
             left,

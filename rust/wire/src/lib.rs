@@ -7,10 +7,10 @@
 //!
 //! - [`frame`]: message boundaries, with a hard limit for each type; copies nothing
 //! - [`startup`]: the packets before the first typed message: TLS, GSS, cancel, parameters
-//! - [`greeting`]: the allowed order of those packets, and the answer to each
+//! - [`handshake`]: the allowed order of those packets, and the answer to each
 //! - [`client`]: clients' messages
 //! - [`server`]: servers' messages
-//! - [`report`]: the fields of errors and notices
+//! - [`error_fields`]: the fields of errors and notices
 //! - [`row`]: the values and descriptions of a result
 //! - [`round`]: recognises the most common requests and answers as a whole
 //! - [`scram`]: both sides of SCRAM-SHA-256 and -PLUS, from passwords or from keys
@@ -24,9 +24,9 @@
 mod cursor;
 
 pub mod client;
+pub mod error_fields;
 pub mod frame;
-pub mod greeting;
-pub mod report;
+pub mod handshake;
 pub mod round;
 pub mod row;
 pub mod scram;
@@ -34,4 +34,4 @@ pub mod server;
 pub mod startup;
 
 pub use cursor::Malformed;
-pub use frame::{Frame, FrameError, Rules, Scan, Scanner, Stage, Talker};
+pub use frame::{ConnectionStage, Frame, FrameError, FrameRules, FrameScanner, Peer, ScanResult};

@@ -10,7 +10,7 @@
 use std::ops::Range;
 
 use crate::client::FromClient;
-use crate::frame::{Rules, HEADER};
+use crate::frame::{FrameRules, HEADER};
 use crate::server::TxStatus;
 
 /// `ReadyForQuery`, without its status byte.
@@ -26,7 +26,7 @@ const SYNC: &[u8] = b"S\0\0\0\x04";
 
 /// The form of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum RequestForm {
     /// A simple query.
     Query,
     /// An unnamed statement. The number is the length of its `Parse`, with the header.
@@ -37,35 +37,35 @@ pub enum Way {
 
 /// The request of a round.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct RoundRequest {
     /// Its form.
-    pub way: Way,
+    pub way: RequestForm,
     /// The position of the SQL in the request, or of the name of a prepared statement.
     pub words: Range<usize>,
 }
 
-impl Asked {
+impl RoundRequest {
     /// Recognises a request. `None` if it is no round, or is incomplete.
-    pub fn read(rules: Rules, bytes: &[u8]) -> Option<Self> {
-        let (first, rest) = split(rules, bytes)?;
+    pub fn read(rules: FrameRules, bytes: &[u8]) -> Option<Self> {
+        let (first, rest) = split_first_message(rules, bytes)?;
         match first {
             FromClient::Query(sql) => rest.is_empty().then_some(Self {
-                way: Way::Query,
+                way: RequestForm::Query,
                 words: HEADER..HEADER + sql.len(),
             }),
             // The SQL follows the NUL of the empty statement name.
             FromClient::Parse(parse) if parse.name.is_empty() => {
-                let (second, behind) = split(rules, rest)?;
+                let (second, behind) = split_first_message(rules, rest)?;
                 let is_its = matches!(second, FromClient::Bind(bind) if bind.statement.is_empty());
-                (is_its && is_run(second, behind)).then_some(Self {
-                    way: Way::Unnamed(bytes.len() - rest.len()),
+                (is_its && is_bind_execute_sync(second, behind)).then_some(Self {
+                    way: RequestForm::Unnamed(bytes.len() - rest.len()),
                     words: HEADER + 1..HEADER + 1 + parse.sql.len(),
                 })
             }
             // The statement's name follows the NUL of the empty portal name.
             FromClient::Bind(bind) if !bind.statement.is_empty() => {
-                is_run(first, rest).then_some(Self {
-                    way: Way::Named,
+                is_bind_execute_sync(first, rest).then_some(Self {
+                    way: RequestForm::Named,
                     words: HEADER + 1..HEADER + 1 + bind.statement.len(),
                 })
             }
@@ -76,7 +76,11 @@ impl Asked {
 
 /// Renames the statement of a round that begins with a `Bind`. Returns the bytes before the new
 /// name, and those after it. `words` is the position of the old name.
-pub fn renamed<'a>(bytes: &'a [u8], words: &Range<usize>, name: &[u8]) -> ([u8; 6], &'a [u8]) {
+pub fn rename_statement<'a>(
+    bytes: &'a [u8],
+    words: &Range<usize>,
+    name: &[u8],
+) -> ([u8; 6], &'a [u8]) {
     let length = bytes
         .get(1..HEADER)
         .and_then(|length| length.try_into().ok());
@@ -89,15 +93,15 @@ pub fn renamed<'a>(bytes: &'a [u8], words: &Range<usize>, name: &[u8]) -> ([u8; 
 }
 
 /// Splits off the first message.
-fn split(rules: Rules, bytes: &[u8]) -> Option<(FromClient<'_>, &[u8])> {
-    let frame = rules.peek(bytes).ok()??;
+fn split_first_message(rules: FrameRules, bytes: &[u8]) -> Option<(FromClient<'_>, &[u8])> {
+    let frame = rules.peek_header(bytes).ok()??;
     let message = FromClient::read(frame.tag, frame.body(bytes)?).ok()?;
     Some((message, &bytes[frame.len..]))
 }
 
 /// Whether `bind` creates the unnamed portal, and `behind` is exactly an optional Describe, an
 /// Execute and a Sync for it.
-fn is_run(bind: FromClient, behind: &[u8]) -> bool {
+fn is_bind_execute_sync(bind: FromClient, behind: &[u8]) -> bool {
     let rest = behind.strip_prefix(DESCRIBED).unwrap_or(behind);
     let rest = rest.strip_prefix(EXECUTED);
     let ends = rest.is_some_and(|rest| rest.get(4..) == Some(SYNC));
@@ -106,24 +110,29 @@ fn is_run(bind: FromClient, behind: &[u8]) -> bool {
 
 /// The command tag, if `bytes` are the complete answer to a round: any rows, one tag, and
 /// `ReadyForQuery` with the status `after`.
-pub fn tag_of(rules: Rules, bytes: &[u8], way: Way, after: TxStatus) -> Option<&[u8]> {
+pub fn find_command_tag(
+    rules: FrameRules,
+    bytes: &[u8],
+    way: RequestForm,
+    after: TxStatus,
+) -> Option<&[u8]> {
     let opening: &[&[u8]] = match way {
-        Way::Query => &[],
-        Way::Unnamed(_) => &[PARSED, BOUND],
-        Way::Named => &[BOUND],
+        RequestForm::Query => &[],
+        RequestForm::Unnamed(_) => &[PARSED, BOUND],
+        RequestForm::Named => &[BOUND],
     };
     let (last, bytes) = bytes.split_last()?;
     let mut bytes = bytes.strip_suffix(READY)?;
-    if *last != after.letter() {
+    if *last != after.as_byte() {
         return None;
     }
     for message in opening {
         bytes = bytes.strip_prefix(*message)?;
     }
-    let is_query = way == Way::Query;
+    let is_query = way == RequestForm::Query;
     // Without a Describe, rows come without a `RowDescription`.
     let (mut is_first, mut has_rows) = (true, !is_query);
-    while let Ok(Some(frame)) = rules.peek(bytes) {
+    while let Ok(Some(frame)) = rules.peek_header(bytes) {
         let body = frame.body(bytes)?;
         bytes = &bytes[frame.len..];
         match frame.tag {
@@ -146,9 +155,9 @@ pub fn tag_of(rules: Rules, bytes: &[u8], way: Way, after: TxStatus) -> Option<&
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::{Bind, Object, Parse};
-    use crate::frame::{Stage, Talker};
-    use crate::report::Report;
+    use crate::client::{Bind, Parse, StatementOrPortal};
+    use crate::error_fields::ErrorFields;
+    use crate::frame::{ConnectionStage, Peer};
     use crate::server::{FromServer, TxStatus};
 
     const SQL: &[u8] = b"select 1";
@@ -176,7 +185,7 @@ mod tests {
         }
     }
 
-    const PORTAL: FromClient = FromClient::Describe(Object::Portal(b""));
+    const PORTAL: FromClient = FromClient::Describe(StatementOrPortal::Portal(b""));
 
     fn said(messages: &[FromClient]) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -186,8 +195,11 @@ mod tests {
         bytes
     }
 
-    fn asked(bytes: &[u8]) -> Option<Asked> {
-        Asked::read(Rules::new(Talker::Client, Stage::Session), bytes)
+    fn asked(bytes: &[u8]) -> Option<RoundRequest> {
+        RoundRequest::read(
+            FrameRules::new(Peer::Client, ConnectionStage::Session),
+            bytes,
+        )
     }
 
     /// The messages that run the statement `name`, with or without its `Parse`.
@@ -209,9 +221,9 @@ mod tests {
         let named = said(&group(false, b"name"));
         let parsed = said(&[parse(b"")]).len();
         let rounds = [
-            (query, Way::Query, SQL),
-            (unnamed, Way::Unnamed(parsed), SQL),
-            (named, Way::Named, b"name"),
+            (query, RequestForm::Query, SQL),
+            (unnamed, RequestForm::Unnamed(parsed), SQL),
+            (named, RequestForm::Named, b"name"),
         ];
         for (whole, way, words) in rounds {
             let found = asked(&whole).unwrap();
@@ -230,8 +242,8 @@ mod tests {
             (0, parse(b"s")),
             (1, bind(b"p", b"")),
             (1, bind(b"", b"s")),
-            (2, FromClient::Describe(Object::Statement(b""))),
-            (2, FromClient::Describe(Object::Portal(b"p"))),
+            (2, FromClient::Describe(StatementOrPortal::Statement(b""))),
+            (2, FromClient::Describe(StatementOrPortal::Portal(b"p"))),
             (3, execute(b"p")),
             (4, FromClient::Flush),
         ];
@@ -255,7 +267,7 @@ mod tests {
         for name in [&b"fm_1_1"[..], b"x"] {
             let round = said(&group(false, b"mine"));
             let words = asked(&round).unwrap().words;
-            let (head, rest) = renamed(&round, &words, name);
+            let (head, rest) = rename_statement(&round, &words, name);
             let expected = [bind(b"", name), PORTAL, execute(b""), FromClient::Sync];
             assert_eq!([&head, name, rest].concat(), said(&expected));
         }
@@ -266,21 +278,21 @@ mod tests {
     const DONE: FromServer = FromServer::CommandComplete(b"SELECT 1");
     const READY: FromServer = FromServer::ReadyForQuery(TxStatus::Idle);
 
-    const UNNAMED: Way = Way::Unnamed(20);
+    const UNNAMED: RequestForm = RequestForm::Unnamed(20);
 
-    fn is_answer_of(messages: &[FromServer], way: Way) -> bool {
+    fn is_answer_of(messages: &[FromServer], way: RequestForm) -> bool {
         is_answer_before(messages, way, TxStatus::Idle)
     }
 
-    fn is_answer_before(messages: &[FromServer], way: Way, after: TxStatus) -> bool {
+    fn is_answer_before(messages: &[FromServer], way: RequestForm, after: TxStatus) -> bool {
         let mut bytes = Vec::new();
         for message in messages {
             message.write(&mut bytes);
         }
-        let rules = Rules::new(Talker::Server, Stage::Session);
-        let found = tag_of(rules, &bytes, way, after).is_some();
+        let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
+        let found = find_command_tag(rules, &bytes, way, after).is_some();
         for end in 0..bytes.len() {
-            let is_part = found && tag_of(rules, &bytes[..end], way, after).is_some();
+            let is_part = found && find_command_tag(rules, &bytes[..end], way, after).is_some();
             assert!(!is_part, "{end} bytes of it are another one");
         }
         found
@@ -294,20 +306,24 @@ mod tests {
             let query = [vec![ROWS], rows(), vec![DONE, READY]].concat();
             let named = [vec![two.clone()], query.clone()].concat();
             let unnamed = [vec![one.clone()], named.clone()].concat();
-            let answers = [(query, Way::Query), (unnamed, UNNAMED), (named, Way::Named)];
+            let answers = [
+                (query, RequestForm::Query),
+                (unnamed, UNNAMED),
+                (named, RequestForm::Named),
+            ];
             for (answer, way) in &answers {
                 for (_, other) in &answers {
                     assert_eq!(is_answer_of(answer, *other), way == other, "{answer:?}");
                 }
             }
             let undescribed = [vec![two.clone()], rows(), vec![DONE, READY]].concat();
-            assert!(is_answer_of(&undescribed, Way::Named));
+            assert!(is_answer_of(&undescribed, RequestForm::Named));
         }
-        assert!(is_answer_of(&[DONE, READY], Way::Query));
+        assert!(is_answer_of(&[DONE, READY], RequestForm::Query));
         let nothing = [one, two, FromServer::NoData, DONE, READY];
         assert!(is_answer_of(&nothing, UNNAMED));
-        assert!(is_answer_of(&nothing[1..], Way::Named));
-        assert!(!is_answer_of(&nothing[2..], Way::Query));
+        assert!(is_answer_of(&nothing[1..], RequestForm::Named));
+        assert!(!is_answer_of(&nothing[2..], RequestForm::Query));
     }
 
     #[test]
@@ -316,7 +332,7 @@ mod tests {
         for status in all {
             let answer = [DONE, FromServer::ReadyForQuery(status)];
             for after in all {
-                let found = is_answer_before(&answer, Way::Query, after);
+                let found = is_answer_before(&answer, RequestForm::Query, after);
                 assert_eq!(found, status == after, "{status:?}");
             }
         }
@@ -324,14 +340,14 @@ mod tests {
         for message in [ROWS, ROW, DONE, READY] {
             message.write(&mut bytes);
         }
-        let rules = Rules::new(Talker::Server, Stage::Session);
-        let tag = tag_of(rules, &bytes, Way::Query, TxStatus::Idle);
+        let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
+        let tag = find_command_tag(rules, &bytes, RequestForm::Query, TxStatus::Idle);
         assert_eq!(tag, Some(&b"SELECT 1"[..]));
     }
 
     #[test]
     fn whatever_else_a_server_says_is_for_the_long_way() {
-        let report = || Report::new("ERROR", "22012", "words");
+        let report = || ErrorFields::new("ERROR", "22012", "words");
         let status = |status| FromServer::ReadyForQuery(status);
         for other in [
             vec![],
@@ -346,15 +362,18 @@ mod tests {
             vec![DONE, status(TxStatus::Open)],
             vec![DONE, status(TxStatus::Failed)],
         ] {
-            assert!(!is_answer_of(&other, Way::Query), "{other:?}");
+            assert!(!is_answer_of(&other, RequestForm::Query), "{other:?}");
             let named = [vec![FromServer::BindComplete], other].concat();
-            assert!(!is_answer_of(&named, Way::Named), "{named:?}");
+            assert!(!is_answer_of(&named, RequestForm::Named), "{named:?}");
             let unnamed = [vec![FromServer::ParseComplete], named].concat();
             assert!(!is_answer_of(&unnamed, UNNAMED), "{unnamed:?}");
         }
-        assert!(!is_answer_of(&[ROW, DONE, READY], Way::Query));
-        let rules = Rules::new(Talker::Server, Stage::Session);
+        assert!(!is_answer_of(&[ROW, DONE, READY], RequestForm::Query));
+        let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
         let unended = b"C\0\0\0\x05xZ\0\0\0\x05I";
-        assert_eq!(tag_of(rules, unended, Way::Query, TxStatus::Idle), None);
+        assert_eq!(
+            find_command_tag(rules, unended, RequestForm::Query, TxStatus::Idle),
+            None
+        );
     }
 }

@@ -3,8 +3,8 @@
 //! Rows and their descriptions stay unparsed slices, because the proxy nearly always just forwards
 //! them.
 
-use crate::cursor::{message, text, Cursor, Malformed};
-use crate::report::Report;
+use crate::cursor::{write_cstring, write_message, Cursor, Malformed};
+use crate::error_fields::ErrorFields;
 use crate::startup::CancelKey;
 
 /// The transaction status in `ReadyForQuery`.
@@ -21,7 +21,7 @@ pub enum TxStatus {
 
 impl TxStatus {
     /// The letter on the wire.
-    pub fn letter(self) -> u8 {
+    pub fn as_byte(self) -> u8 {
         match self {
             Self::Idle => b'I',
             Self::Open => b'T',
@@ -80,9 +80,9 @@ pub enum FromServer<'a> {
     /// `C`: the tag, as `INSERT 0 1`.
     CommandComplete(&'a [u8]),
     /// `E`.
-    Error(Report<'a>),
+    Error(ErrorFields<'a>),
     /// `N`.
-    Notice(Report<'a>),
+    Notice(ErrorFields<'a>),
     /// `A`.
     Notification {
         /// The process that notifies.
@@ -125,9 +125,9 @@ pub enum FromServer<'a> {
 }
 
 impl<'a> FromServer<'a> {
-    /// Read the body of a message; the frame was checked by [`crate::Rules`].
+    /// Read the body of a message; the frame was checked by [`crate::FrameRules`].
     pub fn read(tag: u8, body: &'a [u8]) -> Result<Self, Malformed> {
-        let mut at = Cursor::new(body, name_of(tag));
+        let mut at = Cursor::new(body, message_name(tag));
         let message = match tag {
             b'1' => Self::ParseComplete,
             b'2' => Self::BindComplete,
@@ -144,25 +144,25 @@ impl<'a> FromServer<'a> {
             b'H' => return Ok(Self::CopyOut(body)),
             b'W' => return Ok(Self::CopyBoth(body)),
             b'd' => return Ok(Self::CopyData(body)),
-            b'E' => return Report::read(body).map(Self::Error),
-            b'N' => return Report::read(body).map(Self::Notice),
+            b'E' => return ErrorFields::read(body).map(Self::Error),
+            b'N' => return ErrorFields::read(body).map(Self::Notice),
             b'R' => return read_authentication(at).map(Self::Authentication),
             b'K' => return CancelKey::read(body).map(Self::BackendKeyData),
             b'S' => Self::ParameterStatus {
-                name: at.text()?,
-                value: at.text()?,
+                name: at.read_cstring()?,
+                value: at.read_cstring()?,
             },
             b'Z' => Self::ReadyForQuery(read_status(&mut at)?),
-            b'C' => Self::CommandComplete(at.text()?),
+            b'C' => Self::CommandComplete(at.read_cstring()?),
             b'A' => Self::Notification {
-                pid: at.u32()?,
-                channel: at.text()?,
-                payload: at.text()?,
+                pid: at.read_u32()?,
+                channel: at.read_cstring()?,
+                payload: at.read_cstring()?,
             },
             b'v' => read_negotiation(&mut at)?,
-            _ => return Err(at.malformed()),
+            _ => return Err(at.malformed_error()),
         };
-        at.end()?;
+        at.expect_end()?;
         Ok(message)
     }
 
@@ -170,102 +170,106 @@ impl<'a> FromServer<'a> {
     pub fn write(&self, out: &mut Vec<u8>) {
         match self {
             Self::Authentication(request) => write_authentication(out, request),
-            Self::BackendKeyData(key) => message(out, b'K', |out| key.write_fields(out)),
-            Self::ParameterStatus { name, value } => message(out, b'S', |out| {
-                text(out, name);
-                text(out, value);
+            Self::BackendKeyData(key) => write_message(out, b'K', |out| key.write_fields(out)),
+            Self::ParameterStatus { name, value } => write_message(out, b'S', |out| {
+                write_cstring(out, name);
+                write_cstring(out, value);
             }),
-            Self::NegotiateProtocolVersion { version, unknown } => message(out, b'v', |out| {
-                out.extend_from_slice(&version.to_be_bytes());
-                let count = u32::try_from(unknown.len()).unwrap_or(u32::MAX);
-                out.extend_from_slice(&count.to_be_bytes());
-                for name in unknown {
-                    text(out, name);
-                }
-            }),
-            Self::ReadyForQuery(status) => message(out, b'Z', |out| out.push(status.letter())),
-            Self::CommandComplete(tag) => message(out, b'C', |out| text(out, tag)),
+            Self::NegotiateProtocolVersion { version, unknown } => {
+                write_message(out, b'v', |out| {
+                    out.extend_from_slice(&version.to_be_bytes());
+                    let count = u32::try_from(unknown.len()).unwrap_or(u32::MAX);
+                    out.extend_from_slice(&count.to_be_bytes());
+                    for name in unknown {
+                        write_cstring(out, name);
+                    }
+                });
+            }
+            Self::ReadyForQuery(status) => {
+                write_message(out, b'Z', |out| out.push(status.as_byte()));
+            }
+            Self::CommandComplete(tag) => write_message(out, b'C', |out| write_cstring(out, tag)),
             Self::Error(report) => report.write_error(out),
             Self::Notice(report) => report.write_notice(out),
             Self::Notification {
                 pid,
                 channel,
                 payload,
-            } => message(out, b'A', |out| {
+            } => write_message(out, b'A', |out| {
                 out.extend_from_slice(&pid.to_be_bytes());
-                text(out, channel);
-                text(out, payload);
+                write_cstring(out, channel);
+                write_cstring(out, payload);
             }),
-            Self::ParseComplete => message(out, b'1', |_| ()),
-            Self::BindComplete => message(out, b'2', |_| ()),
-            Self::CloseComplete => message(out, b'3', |_| ()),
-            Self::NoData => message(out, b'n', |_| ()),
-            Self::PortalSuspended => message(out, b's', |_| ()),
-            Self::EmptyQueryResponse => message(out, b'I', |_| ()),
-            Self::CopyDone => message(out, b'c', |_| ()),
-            Self::RowDescription(body) => raw(out, b'T', body),
-            Self::ParameterDescription(body) => raw(out, b't', body),
-            Self::DataRow(body) => raw(out, b'D', body),
-            Self::FunctionCallResponse(body) => raw(out, b'V', body),
-            Self::CopyIn(body) => raw(out, b'G', body),
-            Self::CopyOut(body) => raw(out, b'H', body),
-            Self::CopyBoth(body) => raw(out, b'W', body),
-            Self::CopyData(body) => raw(out, b'd', body),
+            Self::ParseComplete => write_message(out, b'1', |_| ()),
+            Self::BindComplete => write_message(out, b'2', |_| ()),
+            Self::CloseComplete => write_message(out, b'3', |_| ()),
+            Self::NoData => write_message(out, b'n', |_| ()),
+            Self::PortalSuspended => write_message(out, b's', |_| ()),
+            Self::EmptyQueryResponse => write_message(out, b'I', |_| ()),
+            Self::CopyDone => write_message(out, b'c', |_| ()),
+            Self::RowDescription(body) => write_raw(out, b'T', body),
+            Self::ParameterDescription(body) => write_raw(out, b't', body),
+            Self::DataRow(body) => write_raw(out, b'D', body),
+            Self::FunctionCallResponse(body) => write_raw(out, b'V', body),
+            Self::CopyIn(body) => write_raw(out, b'G', body),
+            Self::CopyOut(body) => write_raw(out, b'H', body),
+            Self::CopyBoth(body) => write_raw(out, b'W', body),
+            Self::CopyData(body) => write_raw(out, b'd', body),
         }
     }
 }
 
-fn raw(out: &mut Vec<u8>, tag: u8, body: &[u8]) {
-    message(out, tag, |out| out.extend_from_slice(body));
+fn write_raw(out: &mut Vec<u8>, tag: u8, body: &[u8]) {
+    write_message(out, tag, |out| out.extend_from_slice(body));
 }
 
 fn read_status(at: &mut Cursor) -> Result<TxStatus, Malformed> {
-    match at.u8()? {
+    match at.read_u8()? {
         b'I' => Ok(TxStatus::Idle),
         b'T' => Ok(TxStatus::Open),
         b'E' => Ok(TxStatus::Failed),
-        _ => Err(at.malformed()),
+        _ => Err(at.malformed_error()),
     }
 }
 
 fn read_negotiation<'a>(at: &mut Cursor<'a>) -> Result<FromServer<'a>, Malformed> {
-    let version = at.u32()?;
-    let count = at.u32()?;
+    let version = at.read_u32()?;
+    let count = at.read_u32()?;
     let mut unknown = Vec::new();
     for _ in 0..count {
         // Each name has at least one byte, so a wrong count fails at the end of the body.
-        unknown.push(at.text()?);
+        unknown.push(at.read_cstring()?);
     }
     Ok(FromServer::NegotiateProtocolVersion { version, unknown })
 }
 
 fn read_authentication(mut at: Cursor) -> Result<Authentication, Malformed> {
-    let request = match at.u32()? {
+    let request = match at.read_u32()? {
         0 => Authentication::Ok,
         3 => Authentication::CleartextPassword,
         5 => {
             let mut salt = [0; 4];
-            salt.copy_from_slice(at.take(4)?);
+            salt.copy_from_slice(at.read_bytes(4)?);
             Authentication::Md5Password(salt)
         }
         10 => Authentication::Sasl(read_mechanisms(&mut at)?),
-        11 => return Ok(Authentication::SaslContinue(at.rest())),
-        12 => return Ok(Authentication::SaslFinal(at.rest())),
+        11 => return Ok(Authentication::SaslContinue(at.remaining())),
+        12 => return Ok(Authentication::SaslFinal(at.remaining())),
         number => {
             return Ok(Authentication::Other {
                 number,
-                data: at.rest(),
+                data: at.remaining(),
             })
         }
     };
-    at.end()?;
+    at.expect_end()?;
     Ok(request)
 }
 
 fn read_mechanisms<'a>(at: &mut Cursor<'a>) -> Result<Vec<&'a [u8]>, Malformed> {
     let mut mechanisms = Vec::new();
     loop {
-        match at.text()? {
+        match at.read_cstring()? {
             b"" => return Ok(mechanisms),
             name => mechanisms.push(name),
         }
@@ -273,7 +277,7 @@ fn read_mechanisms<'a>(at: &mut Cursor<'a>) -> Result<Vec<&'a [u8]>, Malformed> 
 }
 
 fn write_authentication(out: &mut Vec<u8>, request: &Authentication) {
-    message(out, b'R', |out| {
+    write_message(out, b'R', |out| {
         let number: u32 = match request {
             Authentication::Ok => 0,
             Authentication::CleartextPassword => 3,
@@ -288,7 +292,7 @@ fn write_authentication(out: &mut Vec<u8>, request: &Authentication) {
             Authentication::Md5Password(salt) => out.extend_from_slice(salt),
             Authentication::Sasl(mechanisms) => {
                 for name in mechanisms {
-                    text(out, name);
+                    write_cstring(out, name);
                 }
                 out.push(0);
             }
@@ -302,7 +306,7 @@ fn write_authentication(out: &mut Vec<u8>, request: &Authentication) {
     });
 }
 
-fn name_of(tag: u8) -> &'static str {
+fn message_name(tag: u8) -> &'static str {
     match tag {
         b'R' => "Authentication",
         b'S' => "ParameterStatus",

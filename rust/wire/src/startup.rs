@@ -10,7 +10,7 @@ use std::fmt;
 
 use subtle::ConstantTimeEq;
 
-use crate::cursor::{text, untyped, Cursor, Malformed};
+use crate::cursor::{write_cstring, write_untyped, Cursor, Malformed};
 
 /// Protocol 3.0.
 pub const V3_0: u32 = 3 << 16;
@@ -61,8 +61,8 @@ impl CancelKey {
 
     pub(crate) fn read(body: &[u8]) -> Result<Self, Malformed> {
         let mut at = Cursor::new(body, "cancel key");
-        let pid = at.u32()?;
-        Self::new(pid, at.rest()).ok_or(at.malformed())
+        let pid = at.read_u32()?;
+        Self::new(pid, at.remaining()).ok_or(at.malformed_error())
     }
 
     pub(crate) fn write_fields(&self, out: &mut Vec<u8>) {
@@ -90,7 +90,7 @@ pub type Setting = (Vec<u8>, Vec<u8>);
 
 /// A packet before the login.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Opening<'a> {
+pub enum StartupPacket<'a> {
     /// `SSLRequest`.
     Ssl,
     /// `GSSENCRequest`.
@@ -98,12 +98,12 @@ pub enum Opening<'a> {
     /// `CancelRequest`: cancel the statement of this key's session.
     Cancel(CancelKey),
     /// `StartupMessage`.
-    Startup(Startup<'a>),
+    Startup(StartupMessage<'a>),
 }
 
 /// The protocol version and parameters of a startup packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Startup<'a> {
+pub struct StartupMessage<'a> {
     /// Major version in the upper sixteen bits, minor in the lower.
     pub version: u32,
     /// Names and values, in their order.
@@ -112,7 +112,7 @@ pub struct Startup<'a> {
 
 /// Why a connection's first packet is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OpeningError {
+pub enum StartupError {
     /// The length is impossible. HTTP, SSH and TLS fail here.
     #[error("invalid length of startup packet: {0}")]
     Length(u32),
@@ -127,10 +127,10 @@ pub enum OpeningError {
     NoUser,
 }
 
-impl<'a> Opening<'a> {
+impl<'a> StartupPacket<'a> {
     /// Reads the packet at the start of `bytes`, and returns it with its length. `None` while it is
     /// incomplete.
-    pub fn read(bytes: &'a [u8]) -> Result<Option<(Self, usize)>, OpeningError> {
+    pub fn read(bytes: &'a [u8]) -> Result<Option<(Self, usize)>, StartupError> {
         let Some(&[a, b, c, d]) = bytes.get(..4) else {
             return Ok(None);
         };
@@ -138,31 +138,31 @@ impl<'a> Opening<'a> {
         let length = usize::try_from(declared)
             .ok()
             .filter(|length| (8..=LONGEST).contains(length))
-            .ok_or(OpeningError::Length(declared))?;
+            .ok_or(StartupError::Length(declared))?;
         let Some(body) = bytes.get(4..length) else {
             return Ok(None);
         };
         Self::read_body(body).map(|opening| Some((opening, length)))
     }
 
-    fn read_body(body: &'a [u8]) -> Result<Self, OpeningError> {
+    fn read_body(body: &'a [u8]) -> Result<Self, StartupError> {
         let mut at = Cursor::new(body, "startup packet");
-        let opening = match at.u32()? {
+        let opening = match at.read_u32()? {
             SSL => Self::Ssl,
             GSS => Self::Gss,
-            CANCEL => return Ok(Self::Cancel(CancelKey::read(at.rest())?)),
+            CANCEL => return Ok(Self::Cancel(CancelKey::read(at.remaining())?)),
             version if version >> 16 == 3 => {
-                return Startup::read(version, at).map(Self::Startup);
+                return StartupMessage::read(version, at).map(Self::Startup);
             }
-            version => return Err(OpeningError::Version(version)),
+            version => return Err(StartupError::Version(version)),
         };
-        at.end()?;
+        at.expect_end()?;
         Ok(opening)
     }
 
     /// Append the packet.
     pub fn write(&self, out: &mut Vec<u8>) {
-        untyped(out, |out| match self {
+        write_untyped(out, |out| match self {
             Self::Ssl => out.extend_from_slice(&SSL.to_be_bytes()),
             Self::Gss => out.extend_from_slice(&GSS.to_be_bytes()),
             Self::Cancel(key) => {
@@ -172,8 +172,8 @@ impl<'a> Opening<'a> {
             Self::Startup(startup) => {
                 out.extend_from_slice(&startup.version.to_be_bytes());
                 for (name, value) in &startup.parameters {
-                    text(out, name);
-                    text(out, value);
+                    write_cstring(out, name);
+                    write_cstring(out, value);
                 }
                 out.push(0);
             }
@@ -181,22 +181,22 @@ impl<'a> Opening<'a> {
     }
 }
 
-impl<'a> Startup<'a> {
-    fn read(version: u32, mut at: Cursor<'a>) -> Result<Self, OpeningError> {
+impl<'a> StartupMessage<'a> {
+    fn read(version: u32, mut at: Cursor<'a>) -> Result<Self, StartupError> {
         let mut parameters = Vec::new();
         loop {
-            match at.text()? {
+            match at.read_cstring()? {
                 b"" => break,
-                name => parameters.push((name, at.text()?)),
+                name => parameters.push((name, at.read_cstring()?)),
             }
         }
-        at.end()?;
+        at.expect_end()?;
         let startup = Self {
             version,
             parameters,
         };
         match startup.parameter(b"user") {
-            None | Some(b"") => Err(OpeningError::NoUser),
+            None | Some(b"") => Err(StartupError::NoUser),
             Some(_) => Ok(startup),
         }
     }
@@ -223,14 +223,14 @@ impl<'a> Startup<'a> {
     }
 
     /// Chooses the protocol version, and says whether the client must be told about it.
-    pub fn negotiate(&self) -> Negotiated<'a> {
+    pub fn negotiate_version(&self) -> NegotiatedVersion<'a> {
         let unknown: Vec<_> = self
             .parameters
             .iter()
             .map(|(name, _)| *name)
             .filter(|name| name.starts_with(b"_pq_."))
             .collect();
-        Negotiated {
+        NegotiatedVersion {
             version: self.version.min(V3_2),
             must_answer: self.version > V3_2 || !unknown.is_empty(),
             unknown,
@@ -241,14 +241,14 @@ impl<'a> Startup<'a> {
     /// switches that a client may give (manual, "postgres").
     ///
     /// Treat the results as data. Never put them into SQL unquoted.
-    pub fn options(&self) -> Result<Vec<Setting>, Malformed> {
+    pub fn parse_options(&self) -> Result<Vec<Setting>, Malformed> {
         read_options(self.parameter(b"options").unwrap_or_default())
     }
 }
 
-/// The outcome of [`Startup::negotiate`].
+/// The outcome of [`StartupMessage::negotiate_version`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Negotiated<'a> {
+pub struct NegotiatedVersion<'a> {
     /// The version that both sides support.
     pub version: u32,
     /// Whether a `NegotiateProtocolVersion` with `version` and `unknown` is due, before anything
@@ -258,7 +258,7 @@ pub struct Negotiated<'a> {
     pub unknown: Vec<&'a [u8]>,
 }
 
-impl Negotiated<'_> {
+impl NegotiatedVersion<'_> {
     /// The length of the cancel key's secret that this client can store, in bytes.
     pub fn secret_len(&self) -> usize {
         if self.version >= V3_2 {
@@ -277,7 +277,7 @@ fn read_options(options: &[u8]) -> Result<Vec<Setting>, Malformed> {
     let mut words = split_words(options).into_iter();
     while let Some(word) = words.next() {
         if let Some(setting) = word.strip_prefix(b"--") {
-            settings.push(long(setting).ok_or(BAD)?);
+            settings.push(parse_long_option(setting).ok_or(BAD)?);
             continue;
         }
         let mut letters = word.strip_prefix(b"-").ok_or(BAD)?;
@@ -289,13 +289,13 @@ fn read_options(options: &[u8]) -> Result<Vec<Setting>, Malformed> {
                 rest => Ok(rest.to_vec()),
             };
             settings.push(match letter {
-                b'c' => long(&argument()?).ok_or(BAD)?,
-                b'B' | b'S' | b'W' => (named(*letter).to_vec(), argument()?),
-                b'd' => debug(&argument()?),
-                b'f' | b't' => chosen(*letter, &argument()?).ok_or(BAD)?,
+                b'c' => parse_long_option(&argument()?).ok_or(BAD)?,
+                b'B' | b'S' | b'W' => (setting_for_switch(*letter).to_vec(), argument()?),
+                b'd' => debug_log_level(&argument()?),
+                b'f' | b't' => parse_plan_or_stats_switch(*letter, &argument()?).ok_or(BAD)?,
                 b'e' => (b"datestyle".to_vec(), b"euro".to_vec()),
                 b'F' => (b"fsync".to_vec(), b"false".to_vec()),
-                b'O' | b'P' | b's' => (named(*letter).to_vec(), b"true".to_vec()),
+                b'O' | b'P' | b's' => (setting_for_switch(*letter).to_vec(), b"true".to_vec()),
                 _ => return Err(BAD),
             });
         }
@@ -304,7 +304,7 @@ fn read_options(options: &[u8]) -> Result<Vec<Setting>, Malformed> {
 }
 
 /// Parses `name=value`.
-fn long(setting: &[u8]) -> Option<Setting> {
+fn parse_long_option(setting: &[u8]) -> Option<Setting> {
     let equals = setting.iter().position(|byte| *byte == b'=')?;
     // Postgres reads `-` in a name as `_` (guc.c, ParseLongOption).
     let name: Vec<u8> = setting[..equals]
@@ -315,7 +315,7 @@ fn long(setting: &[u8]) -> Option<Setting> {
 }
 
 /// The setting that a switch stands for (`process_postgres_switches`).
-fn named(letter: u8) -> &'static [u8] {
+fn setting_for_switch(letter: u8) -> &'static [u8] {
     match letter {
         b'B' => b"shared_buffers",
         b'S' => b"work_mem",
@@ -327,7 +327,7 @@ fn named(letter: u8) -> &'static [u8] {
 }
 
 /// Converts `-d 2` to a level of `log_min_messages`.
-fn debug(level: &[u8]) -> Setting {
+fn debug_log_level(level: &[u8]) -> Setting {
     let value = match level {
         b"0" => b"notice".to_vec(),
         level => [b"debug", level].concat(),
@@ -336,7 +336,7 @@ fn debug(level: &[u8]) -> Setting {
 }
 
 /// Converts `-fs`, which disables a kind of plan, or `-tpa`, which logs statistics.
-fn chosen(letter: u8, what: &[u8]) -> Option<Setting> {
+fn parse_plan_or_stats_switch(letter: u8, what: &[u8]) -> Option<Setting> {
     let (name, value): (&[u8], &[u8]) = match (letter, what) {
         (b'f', b"s") => (b"enable_seqscan", b"false"),
         (b'f', b"i") => (b"enable_indexscan", b"false"),

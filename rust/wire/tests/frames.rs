@@ -2,11 +2,13 @@
 //! anywhere.
 
 use flightmode_wire::client::FromClient;
-use flightmode_wire::frame::{Frame, FrameError, Rules, Scan, Scanner, Stage, Talker};
+use flightmode_wire::frame::{
+    ConnectionStage, Frame, FrameError, FrameRules, FrameScanner, Peer, ScanResult,
+};
 use proptest::prelude::*;
 
-fn session(talker: Talker) -> Rules {
-    Rules::new(talker, Stage::Session)
+fn session(talker: Peer) -> FrameRules {
+    FrameRules::new(talker, ConnectionStage::Session)
 }
 
 fn header(tag: u8, len: u32) -> Vec<u8> {
@@ -16,21 +18,21 @@ fn header(tag: u8, len: u32) -> Vec<u8> {
 /// The frames of a stream that arrives in `pieces`. A long message is listed once, with its parts'
 /// lengths checked.
 fn frames(pieces: &[&[u8]], whole_up_to: usize) -> Result<Vec<Frame>, FrameError> {
-    let mut scanner = Scanner::new(session(Talker::Client), whole_up_to);
+    let mut scanner = FrameScanner::new(session(Peer::Client), whole_up_to);
     let (mut buffer, mut found) = (Vec::new(), Vec::new());
     for piece in pieces {
         buffer.extend_from_slice(piece);
         loop {
             let step = match scanner.scan(&buffer)? {
-                Scan::Need(count) => {
+                ScanResult::Need(count) => {
                     assert!(count > 0);
                     break;
                 }
-                Scan::Whole(frame) => {
+                ScanResult::Whole(frame) => {
                     found.push(frame);
                     frame.len
                 }
-                Scan::Part {
+                ScanResult::Part {
                     frame,
                     ready,
                     left,
@@ -40,7 +42,7 @@ fn frames(pieces: &[&[u8]], whole_up_to: usize) -> Result<Vec<Frame>, FrameError
                         assert!(ready >= whole_up_to.min(frame.len));
                         found.push(frame);
                     }
-                    assert_eq!(scanner.is_inside(), left > 0);
+                    assert_eq!(scanner.is_mid_message(), left > 0);
                     ready
                 }
             };
@@ -52,115 +54,119 @@ fn frames(pieces: &[&[u8]], whole_up_to: usize) -> Result<Vec<Frame>, FrameError
 
 #[test]
 fn a_header_in_pieces_is_waited_for() {
-    let rules = session(Talker::Client);
+    let rules = session(Peer::Client);
     for cut in 0..5 {
-        assert_eq!(rules.peek(&header(b'S', 4)[..cut]), Ok(None));
+        assert_eq!(rules.peek_header(&header(b'S', 4)[..cut]), Ok(None));
     }
     assert_eq!(
-        rules.peek(&header(b'S', 4)),
+        rules.peek_header(&header(b'S', 4)),
         Ok(Some(Frame { tag: b'S', len: 5 }))
     );
 }
 
 #[test]
 fn pitfall_34_nothing_but_a_short_password_may_come_before_the_login() {
-    let rules = Rules::new(Talker::Client, Stage::Login);
+    let rules = FrameRules::new(Peer::Client, ConnectionStage::Login);
     for tag in 0..=u8::MAX {
-        let seen = rules.peek(&[tag]);
+        let seen = rules.peek_header(&[tag]);
         assert_eq!(seen.is_ok(), tag == b'p', "{tag}");
     }
-    assert!(rules.peek(&header(b'p', 8_196)).is_ok());
+    assert!(rules.peek_header(&header(b'p', 8_196)).is_ok());
     assert!(matches!(
-        rules.peek(&header(b'p', 8_197)),
+        rules.peek_header(&header(b'p', 8_197)),
         Err(FrameError::Length { .. })
     ));
 }
 
 #[test]
 fn pitfall_34_a_password_is_refused_after_the_login() {
-    let seen = session(Talker::Client).peek(&header(b'p', 20));
+    let seen = session(Peer::Client).peek_header(&header(b'p', 20));
     assert_eq!(seen, Err(FrameError::Unexpected { tag: b'p' }));
 }
 
 #[test]
 fn pitfall_47_a_length_is_checked_by_type_before_its_body_is_waited_for() {
-    let client = session(Talker::Client);
+    let client = session(Peer::Client);
     for len in [0, 3, u32::MAX, 0x8000_0000, 0x4000_0003] {
-        assert!(client.peek(&header(b'Q', len)).is_err(), "{len}");
+        assert!(client.peek_header(&header(b'Q', len)).is_err(), "{len}");
     }
-    assert!(client.peek(&header(b'S', 5)).is_err());
-    assert!(client.peek(&header(b'D', 10_001)).is_err());
-    assert!(client.peek(&header(b'd', 0x3fff_ffff)).is_ok());
-    let server = session(Talker::Server);
-    assert!(server.peek(&header(b'Z', 6)).is_err());
-    assert!(server.peek(&header(b'Z', 4)).is_err());
-    assert!(server.peek(&header(b'C', 40_000)).is_err());
-    assert!(server.peek(&header(b'D', 40_000)).is_ok());
+    assert!(client.peek_header(&header(b'S', 5)).is_err());
+    assert!(client.peek_header(&header(b'D', 10_001)).is_err());
+    assert!(client.peek_header(&header(b'd', 0x3fff_ffff)).is_ok());
+    let server = session(Peer::Server);
+    assert!(server.peek_header(&header(b'Z', 6)).is_err());
+    assert!(server.peek_header(&header(b'Z', 4)).is_err());
+    assert!(server.peek_header(&header(b'C', 40_000)).is_err());
+    assert!(server.peek_header(&header(b'D', 40_000)).is_ok());
 }
 
 #[test]
 fn pitfall_47_what_a_server_says_that_has_to_be_whole_has_an_end() {
-    let server = session(Talker::Server);
+    let server = session(Peer::Server);
     for tag in *b"ET" {
-        assert!(server.peek(&header(tag, 1 << 20)).is_ok());
-        assert!(server.peek(&header(tag, (1 << 20) + 5)).is_err());
+        assert!(server.peek_header(&header(tag, 1 << 20)).is_ok());
+        assert!(server.peek_header(&header(tag, (1 << 20) + 5)).is_err());
     }
-    assert!(server.peek(&header(b'A', 8_100)).is_ok());
-    assert!(server.peek(&header(b'A', 40_000)).is_err());
+    assert!(server.peek_header(&header(b'A', 8_100)).is_ok());
+    assert!(server.peek_header(&header(b'A', 40_000)).is_err());
     for in_parts in *b"DdVN" {
-        assert!(server.peek(&header(in_parts, 0x3000_0000)).is_ok());
+        assert!(server.peek_header(&header(in_parts, 0x3000_0000)).is_ok());
     }
 }
 
 #[test]
 fn a_limit_of_ours_can_only_lower_that_of_postgres() {
-    let low = Rules {
+    let low = FrameRules {
         longest: 100,
-        ..session(Talker::Client)
+        ..session(Peer::Client)
     };
-    assert!(low.peek(&header(b'Q', 104)).is_ok());
-    assert!(low.peek(&header(b'Q', 105)).is_err());
-    let high = Rules {
+    assert!(low.peek_header(&header(b'Q', 104)).is_ok());
+    assert!(low.peek_header(&header(b'Q', 105)).is_err());
+    let high = FrameRules {
         longest: usize::MAX,
         ..low
     };
-    assert!(high.peek(&header(b'Q', 0x7fff_ffff)).is_err());
+    assert!(high.peek_header(&header(b'Q', 0x7fff_ffff)).is_err());
 }
 
 #[test]
 fn pitfall_38_a_server_can_say_nothing_but_its_own_messages() {
-    let rules = session(Talker::Server);
+    let rules = session(Peer::Server);
     let known = b"123nIscZCStGHWTDdVENA";
     for tag in 0..=u8::MAX {
-        assert_eq!(rules.peek(&[tag]).is_ok(), known.contains(&tag), "{tag}");
+        assert_eq!(
+            rules.peek_header(&[tag]).is_ok(),
+            known.contains(&tag),
+            "{tag}"
+        );
     }
 }
 
 #[test]
 fn pitfall_47_a_long_message_goes_on_in_parts_without_being_kept() {
-    let mut scanner = Scanner::new(session(Talker::Client), 16);
+    let mut scanner = FrameScanner::new(session(Peer::Client), 16);
     let mut stream = header(b'd', 4 + 100);
     stream.extend_from_slice(&[7; 100]);
-    assert_eq!(scanner.scan(&stream[..10]), Ok(Scan::Need(6)));
+    assert_eq!(scanner.scan(&stream[..10]), Ok(ScanResult::Need(6)));
     let frame = Frame {
         tag: b'd',
         len: 105,
     };
-    let first = Scan::Part {
+    let first = ScanResult::Part {
         frame,
         ready: 40,
         left: 65,
         first: true,
     };
     assert_eq!(scanner.scan(&stream[..40]), Ok(first));
-    let last = Scan::Part {
+    let last = ScanResult::Part {
         frame,
         ready: 65,
         left: 0,
         first: false,
     };
     assert_eq!(scanner.scan(&stream[40..]), Ok(last));
-    assert!(!scanner.is_inside());
+    assert!(!scanner.is_mid_message());
 }
 
 fn any_message() -> impl Strategy<Value = Vec<u8>> {

@@ -1,16 +1,21 @@
 //! Tests that messages of both sides are read back as written, and that invalid ones are refused.
 
-use flightmode_wire::client::{bind_names, Bind, FromClient, FunctionCall, Object, Parse};
+use flightmode_wire::client::{
+    read_bind_names, Bind, FromClient, FunctionCall, Parse, StatementOrPortal,
+};
 use flightmode_wire::client::{write_sasl_response, SaslInitialResponse};
-use flightmode_wire::report::Report;
+use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::{Authentication, FromServer, TxStatus};
 use flightmode_wire::startup::CancelKey;
-use flightmode_wire::{Frame, Rules, Stage, Talker};
+use flightmode_wire::{ConnectionStage, Frame, FrameRules, Peer};
 use proptest::prelude::*;
 
 /// Checks that `bytes` are exactly one valid frame, and returns it with its body.
-fn framed(bytes: &[u8], talker: Talker, stage: Stage) -> (Frame, &[u8]) {
-    let frame = Rules::new(talker, stage).peek(bytes).unwrap().unwrap();
+fn framed(bytes: &[u8], talker: Peer, stage: ConnectionStage) -> (Frame, &[u8]) {
+    let frame = FrameRules::new(talker, stage)
+        .peek_header(bytes)
+        .unwrap()
+        .unwrap();
     assert_eq!(frame.len, bytes.len());
     (frame, frame.body(bytes).unwrap())
 }
@@ -18,14 +23,14 @@ fn framed(bytes: &[u8], talker: Talker, stage: Stage) -> (Frame, &[u8]) {
 fn client_round(message: FromClient) {
     let mut out = Vec::new();
     message.write(&mut out);
-    let (frame, body) = framed(&out, Talker::Client, Stage::Session);
+    let (frame, body) = framed(&out, Peer::Client, ConnectionStage::Session);
     assert_eq!(FromClient::read(frame.tag, body), Ok(message));
 }
 
-fn server_round(message: &FromServer, stage: Stage) {
+fn server_round(message: &FromServer, stage: ConnectionStage) {
     let mut out = Vec::new();
     message.write(&mut out);
-    let (frame, body) = framed(&out, Talker::Server, stage);
+    let (frame, body) = framed(&out, Peer::Server, stage);
     assert_eq!(FromServer::read(frame.tag, body).as_ref(), Ok(message));
 }
 
@@ -49,13 +54,13 @@ fn every_message_of_a_client_is_read_as_it_was_written() {
             statement: b"s",
             values: VALUES,
         }),
-        FromClient::Describe(Object::Statement(b"s")),
-        FromClient::Describe(Object::Portal(b"")),
+        FromClient::Describe(StatementOrPortal::Statement(b"s")),
+        FromClient::Describe(StatementOrPortal::Portal(b"")),
         FromClient::Execute {
             portal: b"p",
             max_rows: 10,
         },
-        FromClient::Close(Object::Portal(b"p")),
+        FromClient::Close(StatementOrPortal::Portal(b"p")),
         FromClient::Sync,
         FromClient::Flush,
         FromClient::CopyData(b"1\t\0"),
@@ -78,7 +83,8 @@ fn pitfall_45_a_function_call_is_read_and_written() {
 
 #[test]
 fn every_message_of_a_server_is_read_as_it_was_written() {
-    let report = Report::new("ERROR", "40001", "rolled back by a failover").with(b'H', "retry");
+    let report =
+        ErrorFields::new("ERROR", "40001", "rolled back by a failover").with_field(b'H', "retry");
     for message in [
         FromServer::ParameterStatus {
             name: b"TimeZone",
@@ -109,7 +115,7 @@ fn every_message_of_a_server_is_read_as_it_was_written() {
         FromServer::CopyBoth(&[0, 0, 0]),
         FromServer::CopyData(b"x"),
     ] {
-        server_round(&message, Stage::Session);
+        server_round(&message, ConnectionStage::Session);
     }
     for message in [
         FromServer::Authentication(Authentication::Ok),
@@ -128,7 +134,7 @@ fn every_message_of_a_server_is_read_as_it_was_written() {
             unknown: vec![b"_pq_.x"],
         },
     ] {
-        server_round(&message, Stage::Login);
+        server_round(&message, ConnectionStage::Login);
     }
 }
 
@@ -151,20 +157,20 @@ fn pitfall_33_keys_do_not_show_their_secret() {
 
 #[test]
 fn pitfall_38_a_report_may_lack_every_field() {
-    let report = Report::read(&[0]).unwrap();
+    let report = ErrorFields::read(&[0]).unwrap();
     assert_eq!((report.sqlstate(), report.is_fatal()), (None, false));
-    let odd = Report::read(b"Cno\0Vx\0\0").unwrap();
+    let odd = ErrorFields::read(b"Cno\0Vx\0\0").unwrap();
     assert_eq!(odd.sqlstate(), None);
-    assert!(Report::read(b"C00000\0").is_err(), "no end");
-    assert!(Report::read(b"").is_err());
-    assert!(Report::read(b"\0more").is_err());
+    assert!(ErrorFields::read(b"C00000\0").is_err(), "no end");
+    assert!(ErrorFields::read(b"").is_err());
+    assert!(ErrorFields::read(b"\0more").is_err());
 }
 
 #[test]
 fn a_commit_that_did_not_wait_is_known_in_any_language() {
     let notice = b"SWARNUNG\0VWARNING\0C01000\0Mabgebrochen\0Fsyncrep.c\0RSyncRepWaitForLSN\0\0";
-    assert!(Report::read(notice).unwrap().is_unconfirmed_commit());
-    assert!(!Report::new("WARNING", "01000", "SyncRepWaitForLSN").is_unconfirmed_commit());
+    assert!(ErrorFields::read(notice).unwrap().is_unconfirmed_commit());
+    assert!(!ErrorFields::new("WARNING", "01000", "SyncRepWaitForLSN").is_unconfirmed_commit());
 }
 
 #[test]
@@ -178,7 +184,10 @@ fn pitfall_09_a_bind_is_renamed_without_touching_its_values() {
     FromClient::Bind(bind).write(&mut whole);
     bind.write_head(&mut head);
     assert_eq!([&head[..], VALUES].concat(), whole);
-    assert_eq!(bind_names(&whole[5..16]), Ok((&b"p"[..], &b"renamed"[..])));
+    assert_eq!(
+        read_bind_names(&whole[5..16]),
+        Ok((&b"p"[..], &b"renamed"[..]))
+    );
 }
 
 #[test]
@@ -212,12 +221,15 @@ fn a_sasl_answer_is_read_as_it_was_written() {
         };
         let mut out = Vec::new();
         answer.write(&mut out);
-        let (_, body) = framed(&out, Talker::Client, Stage::Login);
+        let (_, body) = framed(&out, Peer::Client, ConnectionStage::Login);
         assert_eq!(SaslInitialResponse::read(body), Ok(answer));
     }
     let mut out = Vec::new();
     write_sasl_response(&mut out, b"c=biws");
-    assert_eq!(framed(&out, Talker::Client, Stage::Login).1, b"c=biws");
+    assert_eq!(
+        framed(&out, Peer::Client, ConnectionStage::Login).1,
+        b"c=biws"
+    );
 }
 
 proptest! {

@@ -2,11 +2,11 @@
 //!
 //! A failure prints its seed. `FLIGHTMODE_FUZZ_ROUNDS` or `_SECONDS` makes it run longer.
 
-use flightmode_wire::client::{Bind, FromClient, Object, Parse};
-use flightmode_wire::report::Report;
+use flightmode_wire::client::{Bind, FromClient, Parse, StatementOrPortal};
+use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::{Authentication, FromServer, TxStatus};
-use flightmode_wire::startup::{CancelKey, Opening, Startup, V3_2};
-use flightmode_wire::{Rules, Scan, Scanner, Stage, Talker};
+use flightmode_wire::startup::{CancelKey, StartupMessage, StartupPacket, V3_2};
+use flightmode_wire::{ConnectionStage, FrameRules, FrameScanner, Peer, ScanResult};
 
 /// xorshift64*: good enough to corrupt bytes, and the same on every machine.
 struct Dice(u64);
@@ -35,13 +35,13 @@ fn client_talk() -> Vec<u8> {
             statement: b"s1",
             values: &[0, 0, 0, 1, 0, 0, 0, 1, 55, 0, 0],
         }),
-        FromClient::Describe(Object::Portal(b"")),
+        FromClient::Describe(StatementOrPortal::Portal(b"")),
         FromClient::Execute {
             portal: b"",
             max_rows: 0,
         },
         FromClient::Flush,
-        FromClient::Close(Object::Statement(b"s1")),
+        FromClient::Close(StatementOrPortal::Statement(b"s1")),
         FromClient::Sync,
         FromClient::CopyData(&[9; 90]),
         FromClient::CopyDone,
@@ -59,7 +59,7 @@ fn server_talk() -> Vec<u8> {
         FromServer::RowDescription(&[0, 0]),
         FromServer::DataRow(&[0, 1, 0, 0, 0, 1, 55]),
         FromServer::CommandComplete(b"SELECT 1"),
-        FromServer::Notice(Report::new("NOTICE", "00000", "careful")),
+        FromServer::Notice(ErrorFields::new("NOTICE", "00000", "careful")),
         FromServer::ParameterStatus {
             name: b"TimeZone",
             value: b"UTC",
@@ -69,7 +69,7 @@ fn server_talk() -> Vec<u8> {
             channel: b"c",
             payload: b"p",
         },
-        FromServer::Error(Report::new("ERROR", "40001", "again")),
+        FromServer::Error(ErrorFields::new("ERROR", "40001", "again")),
         FromServer::ReadyForQuery(TxStatus::Idle),
     ] {
         message.write(&mut out);
@@ -100,10 +100,10 @@ fn login_talk() -> Vec<u8> {
 
 fn opening_talk() -> Vec<u8> {
     let mut out = Vec::new();
-    Opening::Gss.write(&mut out);
-    Opening::Cancel(CancelKey::new(1, &[2; 4]).unwrap()).write(&mut out);
+    StartupPacket::Gss.write(&mut out);
+    StartupPacket::Cancel(CancelKey::new(1, &[2; 4]).unwrap()).write(&mut out);
     let parameters = vec![(&b"user"[..], &b"ada"[..]), (b"options", b"-c a=b")];
-    Opening::Startup(Startup {
+    StartupPacket::Startup(StartupMessage {
         version: V3_2,
         parameters,
     })
@@ -131,22 +131,22 @@ fn spoil(talk: &[u8], dice: &mut Dice) -> Vec<u8> {
 }
 
 /// Walks a stream to its end or first error, and reads every whole message.
-fn walk(bytes: &[u8], rules: Rules) -> usize {
-    let mut scanner = Scanner::new(rules, 48);
+fn walk(bytes: &[u8], rules: FrameRules) -> usize {
+    let mut scanner = FrameScanner::new(rules, 48);
     let (mut rest, mut read) = (bytes, 0);
     while let Ok(scan) = scanner.scan(rest) {
         let step = match scan {
-            Scan::Need(_) => break,
-            Scan::Whole(frame) => {
+            ScanResult::Need(_) => break,
+            ScanResult::Whole(frame) => {
                 let body = frame.body(rest).unwrap();
                 let is_message = match rules.talker {
-                    Talker::Client => FromClient::read(frame.tag, body).is_ok(),
-                    Talker::Server => FromServer::read(frame.tag, body).is_ok(),
+                    Peer::Client => FromClient::read(frame.tag, body).is_ok(),
+                    Peer::Server => FromServer::read(frame.tag, body).is_ok(),
                 };
                 read += usize::from(is_message);
                 frame.len
             }
-            Scan::Part { ready, .. } => ready,
+            ScanResult::Part { ready, .. } => ready,
         };
         assert!(step > 0 && step <= rest.len());
         rest = &rest[step..];
@@ -155,9 +155,9 @@ fn walk(bytes: &[u8], rules: Rules) -> usize {
 }
 
 fn walk_openings(mut rest: &[u8]) {
-    while let Ok(Some((opening, length))) = Opening::read(rest) {
-        if let Opening::Startup(startup) = opening {
-            let _ = (startup.options(), startup.negotiate());
+    while let Ok(Some((opening, length))) = StartupPacket::read(rest) {
+        if let StartupPacket::Startup(startup) = opening {
+            let _ = (startup.parse_options(), startup.negotiate_version());
         }
         rest = &rest[length..];
     }
@@ -165,18 +165,24 @@ fn walk_openings(mut rest: &[u8]) {
 
 #[test]
 fn unspoiled_conversations_are_read_to_their_end() {
-    let client = Rules::new(Talker::Client, Stage::Session);
+    let client = FrameRules::new(Peer::Client, ConnectionStage::Session);
     assert_eq!(
         walk(&client_talk(), client),
         10,
         "one of eleven comes in parts"
     );
     assert_eq!(
-        walk(&server_talk(), Rules::new(Talker::Server, Stage::Session)),
+        walk(
+            &server_talk(),
+            FrameRules::new(Peer::Server, ConnectionStage::Session)
+        ),
         9
     );
     assert_eq!(
-        walk(&login_talk(), Rules::new(Talker::Server, Stage::Login)),
+        walk(
+            &login_talk(),
+            FrameRules::new(Peer::Server, ConnectionStage::Login)
+        ),
         6
     );
 }
@@ -192,9 +198,18 @@ fn spoiled_conversations_never_panic_or_stand_still() {
     });
     let began = std::time::Instant::now();
     let talks = [
-        (client_talk(), Rules::new(Talker::Client, Stage::Session)),
-        (server_talk(), Rules::new(Talker::Server, Stage::Session)),
-        (login_talk(), Rules::new(Talker::Server, Stage::Login)),
+        (
+            client_talk(),
+            FrameRules::new(Peer::Client, ConnectionStage::Session),
+        ),
+        (
+            server_talk(),
+            FrameRules::new(Peer::Server, ConnectionStage::Session),
+        ),
+        (
+            login_talk(),
+            FrameRules::new(Peer::Server, ConnectionStage::Login),
+        ),
     ];
     let openings = opening_talk();
     let mut seed = 0;

@@ -4,7 +4,8 @@ use std::str::FromStr;
 use std::sync::LazyLock;
 
 use flightmode_wire::scram::{
-    Binding, Client, Credential, EndPointHash, KeyPair, ScramError, Secret, Server, PLAIN, PLUS,
+    ChannelBinding, Credential, EndPointHash, KeyPair, ScramClient, ScramError, ScramServer,
+    ScramVerifier, PLAIN, PLUS,
 };
 use postgres_protocol::authentication::sasl;
 use proptest::prelude::*;
@@ -12,9 +13,9 @@ use proptest::prelude::*;
 const NONCE: &str = "fixedservernonce";
 
 /// Derived once, because 4096 rounds are slow in an unoptimised build.
-fn secret() -> Secret {
-    static SECRET: LazyLock<Secret> =
-        LazyLock::new(|| Secret::from_password(b"pencil", b"saltsaltsaltsalt", 4096));
+fn secret() -> ScramVerifier {
+    static SECRET: LazyLock<ScramVerifier> =
+        LazyLock::new(|| ScramVerifier::from_password(b"pencil", b"saltsaltsaltsalt", 4096));
     SECRET.clone()
 }
 
@@ -22,21 +23,22 @@ fn password(word: &[u8]) -> Credential {
     Credential::Password(word.to_vec().into())
 }
 
-fn end_point() -> Binding {
-    Binding::EndPoint(EndPointHash::Sha256.of(b"a certificate"))
+fn end_point() -> ChannelBinding {
+    ChannelBinding::EndPoint(EndPointHash::Sha256.hash_certificate(b"a certificate"))
 }
 
 fn run(
     mechanism: &str,
     credential: Credential,
-    of_client: Binding,
-    of_server: Binding,
+    of_client: ChannelBinding,
+    of_server: ChannelBinding,
 ) -> Result<KeyPair, ScramError> {
-    let mut client = Client::new(mechanism, credential, of_client, "clientnonce")?;
-    let mut server = Server::new(secret(), of_server, NONCE)?;
-    let challenge = server.challenge(mechanism.as_bytes(), client.first().as_bytes())?;
-    let proven = server.check(client.answer(challenge.as_bytes())?.as_bytes())?;
-    client.finish(proven.last.as_bytes())?;
+    let mut client = ScramClient::new(mechanism, credential, of_client, "clientnonce")?;
+    let mut server = ScramServer::new(secret(), of_server, NONCE)?;
+    let challenge =
+        server.build_challenge(mechanism.as_bytes(), client.first_message().as_bytes())?;
+    let proven = server.verify_proof(client.answer_challenge(challenge.as_bytes())?.as_bytes())?;
+    client.verify_server(proven.last.as_bytes())?;
     Ok(proven.keys.clone())
 }
 
@@ -46,18 +48,18 @@ fn the_example_of_rfc_7677_is_met_to_the_letter() {
     let salt = [
         91, 109, 153, 104, 157, 18, 53, 142, 236, 160, 75, 20, 18, 54, 250, 129,
     ];
-    let secret = Secret::from_password(b"pencil", &salt, 4096);
+    let secret = ScramVerifier::from_password(b"pencil", &salt, 4096);
     let nonce = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-    let mut server = Server::new(secret, Binding::Impossible, nonce).unwrap();
+    let mut server = ScramServer::new(secret, ChannelBinding::Impossible, nonce).unwrap();
     let challenge = server
-        .challenge(b"SCRAM-SHA-256", b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO")
+        .build_challenge(b"SCRAM-SHA-256", b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO")
         .unwrap();
     assert_eq!(
         challenge,
         "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"
     );
     let proven = server
-        .check(
+        .verify_proof(
             b"c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
               p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
         )
@@ -68,31 +70,36 @@ fn the_example_of_rfc_7677_is_met_to_the_letter() {
     );
 }
 
-fn against_their_client(word: &[u8], theirs: sasl::ChannelBinding, ours: Binding, mechanism: &str) {
-    let secret = Secret::from_password(word, b"saltsaltsaltsalt", 4096);
+fn against_their_client(
+    word: &[u8],
+    theirs: sasl::ChannelBinding,
+    ours: ChannelBinding,
+    mechanism: &str,
+) {
+    let secret = ScramVerifier::from_password(word, b"saltsaltsaltsalt", 4096);
     let mut client = sasl::ScramSha256::new(word, theirs);
-    let mut server = Server::new(secret, ours, NONCE).unwrap();
+    let mut server = ScramServer::new(secret, ours, NONCE).unwrap();
     let challenge = server
-        .challenge(mechanism.as_bytes(), client.message())
+        .build_challenge(mechanism.as_bytes(), client.message())
         .unwrap();
     client.update(challenge.as_bytes()).unwrap();
-    let proven = server.check(client.message()).unwrap();
+    let proven = server.verify_proof(client.message()).unwrap();
     client.finish(proven.last.as_bytes()).unwrap();
 }
 
 #[test]
 fn a_client_that_others_wrote_is_let_in() {
-    let hash = EndPointHash::Sha384.of(b"a certificate");
+    let hash = EndPointHash::Sha384.hash_certificate(b"a certificate");
     for word in ["pencil", "I\u{ad}X", "\u{7}bell", "p\u{e4}ss"] {
         let plain = sasl::ChannelBinding::unsupported();
         against_their_client(word.as_bytes(), plain, end_point(), PLAIN);
         let unasked = sasl::ChannelBinding::unrequested();
-        against_their_client(word.as_bytes(), unasked, Binding::Impossible, PLAIN);
+        against_their_client(word.as_bytes(), unasked, ChannelBinding::Impossible, PLAIN);
         let bound = sasl::ChannelBinding::tls_server_end_point(hash.clone());
         against_their_client(
             word.as_bytes(),
             bound,
-            Binding::EndPoint(hash.clone()),
+            ChannelBinding::EndPoint(hash.clone()),
             PLUS,
         );
     }
@@ -106,12 +113,24 @@ fn a_client_that_others_wrote_is_let_in() {
 
 #[test]
 fn pitfall_32_plus_is_offered_where_the_channel_can_be_bound() {
-    assert_eq!(Server::offer(&end_point()), [PLUS, PLAIN]);
-    assert_eq!(Server::offer(&Binding::Impossible), [PLAIN]);
+    assert_eq!(ScramServer::mechanisms(&end_point()), [PLUS, PLAIN]);
+    assert_eq!(
+        ScramServer::mechanisms(&ChannelBinding::Impossible),
+        [PLAIN]
+    );
     let both: [&[u8]; 2] = [PLUS.as_bytes(), PLAIN.as_bytes()];
-    assert_eq!(Client::choose(&both, &end_point()), Some(PLUS));
-    assert_eq!(Client::choose(&both, &Binding::Impossible), Some(PLAIN));
-    assert_eq!(Client::choose(&[b"OAUTHBEARER"], &end_point()), None);
+    assert_eq!(
+        ScramClient::choose_mechanism(&both, &end_point()),
+        Some(PLUS)
+    );
+    assert_eq!(
+        ScramClient::choose_mechanism(&both, &ChannelBinding::Impossible),
+        Some(PLAIN)
+    );
+    assert_eq!(
+        ScramClient::choose_mechanism(&[b"OAUTHBEARER"], &end_point()),
+        None
+    );
     assert!(run(PLUS, password(b"pencil"), end_point(), end_point()).is_ok());
 }
 
@@ -120,15 +139,27 @@ fn pitfall_32_an_offer_without_plus_that_we_did_not_make_is_a_downgrade() {
     // A man in the middle has removed PLUS. A client that could bind says so with "y".
     let seen = run(PLAIN, password(b"pencil"), end_point(), end_point());
     assert_eq!(seen, Err(ScramError::Downgrade));
-    assert!(run(PLAIN, password(b"pencil"), end_point(), Binding::Impossible).is_ok());
+    assert!(run(
+        PLAIN,
+        password(b"pencil"),
+        end_point(),
+        ChannelBinding::Impossible
+    )
+    .is_ok());
 }
 
 #[test]
 fn pitfall_32_two_certificates_are_not_one_channel() {
-    let other = Binding::EndPoint(EndPointHash::Sha256.of(b"another certificate"));
+    let other =
+        ChannelBinding::EndPoint(EndPointHash::Sha256.hash_certificate(b"another certificate"));
     let seen = run(PLUS, password(b"pencil"), other, end_point());
     assert_eq!(seen, Err(ScramError::Binding));
-    let seen = run(PLUS, password(b"pencil"), end_point(), Binding::Impossible);
+    let seen = run(
+        PLUS,
+        password(b"pencil"),
+        end_point(),
+        ChannelBinding::Impossible,
+    );
     assert_eq!(seen, Err(ScramError::Mechanism));
 }
 
@@ -137,24 +168,31 @@ fn pitfall_33_the_keys_that_a_proof_reveals_log_in_to_the_server() {
     let keys = run(
         PLAIN,
         password(b"pencil"),
-        Binding::Impossible,
-        Binding::Impossible,
+        ChannelBinding::Impossible,
+        ChannelBinding::Impossible,
     )
     .unwrap();
-    assert!(secret().fits(&keys));
+    assert!(secret().matches_keys(&keys));
     let again = Credential::Keys(keys.clone());
     assert_eq!(run(PLUS, again, end_point(), end_point()), Ok(keys));
 }
 
 #[test]
 fn a_secret_with_a_second_password_accepts_both_and_no_other() {
-    let both = secret().or_password(b"crayon");
+    let both = secret().with_second_password(b"crayon");
     let accepts = |word: &[u8]| -> Result<(), ScramError> {
-        let mut client = Client::new(PLAIN, password(word), Binding::Impossible, "clientnonce")?;
-        let mut server = Server::new(both.clone(), Binding::Impossible, NONCE)?;
-        let challenge = server.challenge(PLAIN.as_bytes(), client.first().as_bytes())?;
-        let proven = server.check(client.answer(challenge.as_bytes())?.as_bytes())?;
-        client.finish(proven.last.as_bytes())
+        let mut client = ScramClient::new(
+            PLAIN,
+            password(word),
+            ChannelBinding::Impossible,
+            "clientnonce",
+        )?;
+        let mut server = ScramServer::new(both.clone(), ChannelBinding::Impossible, NONCE)?;
+        let challenge =
+            server.build_challenge(PLAIN.as_bytes(), client.first_message().as_bytes())?;
+        let proven =
+            server.verify_proof(client.answer_challenge(challenge.as_bytes())?.as_bytes())?;
+        client.verify_server(proven.last.as_bytes())
     };
     assert_eq!(accepts(b"pencil"), Ok(()));
     assert_eq!(accepts(b"crayon"), Ok(()));
@@ -164,15 +202,15 @@ fn a_secret_with_a_second_password_accepts_both_and_no_other() {
 #[test]
 fn pitfall_33_keys_of_an_old_password_no_longer_fit() {
     let old = KeyPair::from_password(b"pencil", b"saltsaltsaltsalt", 4096);
-    let new = Secret::from_password(b"crayon", b"saltsaltsaltsalt", 4096);
-    assert!(!new.fits(&old));
-    let salted_anew = Secret::from_password(b"pencil", b"anothersaltanoth", 4096);
-    assert!(!salted_anew.fits(&old));
+    let new = ScramVerifier::from_password(b"crayon", b"saltsaltsaltsalt", 4096);
+    assert!(!new.matches_keys(&old));
+    let salted_anew = ScramVerifier::from_password(b"pencil", b"anothersaltanoth", 4096);
+    assert!(!salted_anew.matches_keys(&old));
     let seen = run(
         PLAIN,
         password(b"crayon"),
-        Binding::Impossible,
-        Binding::Impossible,
+        ChannelBinding::Impossible,
+        ChannelBinding::Impossible,
     );
     assert_eq!(seen, Err(ScramError::Proof));
 }
@@ -186,9 +224,9 @@ fn pitfall_33_secrets_do_not_show_themselves() {
 
 #[test]
 fn a_line_of_pg_authid_is_read_as_it_was_written() {
-    let line = secret().to_line();
+    let line = secret().to_rolpassword();
     assert!(line.starts_with("SCRAM-SHA-256$4096:c2FsdHNhbHRzYWx0c2FsdA==$"));
-    assert_eq!(Secret::from_str(&line), Ok(secret()));
+    assert_eq!(ScramVerifier::from_str(&line), Ok(secret()));
     let bad = [
         "",
         "md5abc",
@@ -196,49 +234,64 @@ fn a_line_of_pg_authid_is_read_as_it_was_written() {
         "SCRAM-SHA-256$4096:c2Fs$AA==:AA==",
     ];
     for line in bad {
-        assert_eq!(Secret::from_str(line), Err(ScramError::Malformed), "{line}");
+        assert_eq!(
+            ScramVerifier::from_str(line),
+            Err(ScramError::Malformed),
+            "{line}"
+        );
     }
     let endless = line.replace("$4096:", "$4000000000:");
-    assert_eq!(Secret::from_str(&endless), Err(ScramError::Iterations));
+    assert_eq!(
+        ScramVerifier::from_str(&endless),
+        Err(ScramError::Iterations)
+    );
 }
 
 #[test]
 fn a_user_that_does_not_exist_is_asked_like_one_who_does() {
-    let mock = || Secret::mock(b"nobody", b"key of this process");
-    let mut exchange = Server::new(mock(), Binding::Impossible, NONCE).unwrap();
+    let mock = || ScramVerifier::mock(b"nobody", b"key of this process");
+    let mut exchange = ScramServer::new(mock(), ChannelBinding::Impossible, NONCE).unwrap();
     let first = exchange
-        .challenge(PLAIN.as_bytes(), b"n,,n=,r=abc")
+        .build_challenge(PLAIN.as_bytes(), b"n,,n=,r=abc")
         .unwrap();
-    let mut again = Server::new(mock(), Binding::Impossible, NONCE).unwrap();
+    let mut again = ScramServer::new(mock(), ChannelBinding::Impossible, NONCE).unwrap();
     assert_eq!(
-        again.challenge(PLAIN.as_bytes(), b"n,,n=,r=abc").unwrap(),
+        again
+            .build_challenge(PLAIN.as_bytes(), b"n,,n=,r=abc")
+            .unwrap(),
         first
     );
-    assert_ne!(mock(), Secret::mock(b"somebody", b"key of this process"));
-    let mut client = Client::new(PLAIN, password(b""), Binding::Impossible, "abc").unwrap();
-    let answer = client.answer(first.as_bytes()).unwrap();
+    assert_ne!(
+        mock(),
+        ScramVerifier::mock(b"somebody", b"key of this process")
+    );
+    let mut client =
+        ScramClient::new(PLAIN, password(b""), ChannelBinding::Impossible, "abc").unwrap();
+    let answer = client.answer_challenge(first.as_bytes()).unwrap();
     assert_eq!(
-        exchange.check(answer.as_bytes()).unwrap_err(),
+        exchange.verify_proof(answer.as_bytes()).unwrap_err(),
         ScramError::Proof
     );
 }
 
 #[test]
 fn a_server_that_does_not_know_the_secret_is_not_believed() {
-    let mut client = Client::new(PLAIN, password(b"x"), Binding::Impossible, "abc").unwrap();
-    client.answer(b"r=abcdef,s=c2FsdA==,i=1").unwrap();
+    let mut client =
+        ScramClient::new(PLAIN, password(b"x"), ChannelBinding::Impossible, "abc").unwrap();
+    client.answer_challenge(b"r=abcdef,s=c2FsdA==,i=1").unwrap();
     let last = b"v=AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
-    assert_eq!(client.finish(last), Err(ScramError::ServerSignature));
-    let mut early = Client::new(PLAIN, password(b"x"), Binding::Impossible, "abc").unwrap();
-    assert_eq!(early.finish(last), Err(ScramError::Malformed));
+    assert_eq!(client.verify_server(last), Err(ScramError::ServerSignature));
+    let mut early =
+        ScramClient::new(PLAIN, password(b"x"), ChannelBinding::Impossible, "abc").unwrap();
+    assert_eq!(early.verify_server(last), Err(ScramError::Malformed));
 }
 
 #[test]
 fn challenges_of_other_exchanges_and_endless_counts_are_refused() {
     let answer = |challenge: &[u8]| {
-        Client::new(PLAIN, password(b"x"), Binding::Impossible, "abc")
+        ScramClient::new(PLAIN, password(b"x"), ChannelBinding::Impossible, "abc")
             .unwrap()
-            .answer(challenge)
+            .answer_challenge(challenge)
     };
     assert_eq!(answer(b"r=xyzabc,s=c2FsdA==,i=1"), Err(ScramError::Nonce));
     assert_eq!(answer(b"r=abc,s=c2FsdA==,i=1"), Err(ScramError::Nonce));
@@ -255,11 +308,15 @@ fn challenges_of_other_exchanges_and_endless_counts_are_refused() {
 
 #[test]
 fn an_exchange_goes_forward_only() {
-    let mut server = Server::new(secret(), Binding::Impossible, NONCE).unwrap();
-    assert!(server.check(b"c=biws,r=x,p=AAAA").is_err());
-    let mut server = Server::new(secret(), Binding::Impossible, NONCE).unwrap();
-    server.challenge(PLAIN.as_bytes(), b"n,,n=,r=abc").unwrap();
-    assert!(server.challenge(PLAIN.as_bytes(), b"n,,n=,r=abc").is_err());
+    let mut server = ScramServer::new(secret(), ChannelBinding::Impossible, NONCE).unwrap();
+    assert!(server.verify_proof(b"c=biws,r=x,p=AAAA").is_err());
+    let mut server = ScramServer::new(secret(), ChannelBinding::Impossible, NONCE).unwrap();
+    server
+        .build_challenge(PLAIN.as_bytes(), b"n,,n=,r=abc")
+        .unwrap();
+    assert!(server
+        .build_challenge(PLAIN.as_bytes(), b"n,,n=,r=abc")
+        .is_err());
 }
 
 proptest! {
@@ -269,15 +326,15 @@ proptest! {
         last in "c=[a-zA-Z0-9=]{0,9},r=[a-z]{0,20},?(p=[a-zA-Z0-9=+/]{0,60})?",
         challenge in "r=abc[!-~]{0,9},s=[a-zA-Z=]{0,8},i=[0-9]{0,1}",
     ) {
-        let mut server = Server::new(secret(), end_point(), NONCE).unwrap();
-        if server.challenge(PLAIN.as_bytes(), &first).is_err() {
-            server = Server::new(secret(), end_point(), NONCE).unwrap();
-            server.challenge(PLAIN.as_bytes(), b"n,,n=,r=abc").unwrap();
+        let mut server = ScramServer::new(secret(), end_point(), NONCE).unwrap();
+        if server.build_challenge(PLAIN.as_bytes(), &first).is_err() {
+            server = ScramServer::new(secret(), end_point(), NONCE).unwrap();
+            server.build_challenge(PLAIN.as_bytes(), b"n,,n=,r=abc").unwrap();
         }
-        prop_assert!(server.check(last.as_bytes()).is_err());
-        let mut client = Client::new(PLAIN, password(b"x"), Binding::Impossible, "abc").unwrap();
-        if client.answer(challenge.as_bytes()).is_ok() {
-            prop_assert!(client.finish(last.as_bytes()).is_err());
+        prop_assert!(server.verify_proof(last.as_bytes()).is_err());
+        let mut client = ScramClient::new(PLAIN, password(b"x"), ChannelBinding::Impossible, "abc").unwrap();
+        if client.answer_challenge(challenge.as_bytes()).is_ok() {
+            prop_assert!(client.verify_server(last.as_bytes()).is_err());
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Operator commands for a pool: show its state, change its limits, and close its servers.
 
-use super::{Act, ClientId, Limits, Pool, ServerId, State};
+use super::{ClientId, Pool, PoolAction, PoolLimits, ServerId, ServerState};
 use crate::topology::NodeId;
 
 /// How many servers are in which state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Census {
+pub struct ServerCounts {
     /// Serving a client.
     pub active: usize,
     /// Free.
@@ -18,7 +18,7 @@ pub struct Census {
 
 /// A server as an operator sees it.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Seen {
+pub struct ServerInfo {
     pub server: ServerId,
     pub node: NodeId,
     pub client: Option<ClientId>,
@@ -36,39 +36,39 @@ impl Pool {
     }
 
     /// Moves a waiting client to the head of the queue, because its transaction has begun already.
-    pub fn put_first(&mut self, client: ClientId) {
+    pub fn move_to_queue_front(&mut self, client: ClientId) {
         let at = self.queue.iter().rposition(|one| one.client == client);
         if let Some(waiter) = at.and_then(|at| self.queue.remove(at)) {
             self.queue.push_front(waiter);
         }
     }
 
-    pub fn census(&self) -> Census {
-        let mut census = Census::default();
+    pub fn count_servers(&self) -> ServerCounts {
+        let mut census = ServerCounts::default();
         for server in self.servers.values() {
             match server.state {
-                State::Busy(_) => census.active += 1,
-                State::Idle => census.idle += 1,
-                State::Shielded => census.shielded += 1,
-                State::Connecting => census.connecting += 1,
+                ServerState::Busy(_) => census.active += 1,
+                ServerState::Idle => census.idle += 1,
+                ServerState::Shielded => census.shielded += 1,
+                ServerState::Connecting => census.connecting += 1,
             }
         }
         census
     }
 
     /// Lists the servers, oldest first.
-    pub fn seen(&self) -> Vec<Seen> {
+    pub fn list_servers(&self) -> Vec<ServerInfo> {
         let mut seen: Vec<_> = self
             .servers
             .iter()
-            .map(|(id, server)| Seen {
+            .map(|(id, server)| ServerInfo {
                 server: *id,
                 node: server.node,
                 client: match server.state {
-                    State::Busy(client) => Some(client),
+                    ServerState::Busy(client) => Some(client),
                     _ => None,
                 },
-                connecting: server.state == State::Connecting,
+                connecting: server.state == ServerState::Connecting,
                 closing: server.closing,
                 idle_since_s: server.idle_since_s,
             })
@@ -87,16 +87,16 @@ impl Pool {
     }
 
     /// Changes the limits. A pool that is now too large shrinks as its servers are checked in.
-    pub fn set_limits(&mut self, limits: Limits, now_s: f64) -> Vec<Act> {
+    pub fn set_limits(&mut self, limits: PoolLimits, now_s: f64) -> Vec<PoolAction> {
         self.limits = limits;
         let mut acts = Vec::new();
-        for node in self.nodes() {
-            let mut surplus = self.count(node).saturating_sub(limits.size);
+        for node in self.nodes_in_use() {
+            let mut surplus = self.count_on_node(node).saturating_sub(limits.size);
             let of_node = |idle: bool| {
-                self.sorted(|server| {
+                self.find_servers(|server| {
                     server.node == node
                         && !server.closing
-                        && matches!(server.state, State::Idle) == idle
+                        && matches!(server.state, ServerState::Idle) == idle
                 })
             };
             let (idle, others) = (of_node(true), of_node(false));
@@ -112,19 +112,19 @@ impl Pool {
                 }
             }
         }
-        self.serve(&mut acts);
-        self.open(now_s, &mut acts);
+        self.serve_waiters(&mut acts);
+        self.open_needed_servers(now_s, &mut acts);
         acts
     }
 
     /// Closes one server: at once if it is free, and otherwise at its checkin.
-    pub fn retire(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
+    pub fn retire_server(&mut self, server: ServerId, now_s: f64) -> Vec<PoolAction> {
         let mut acts = Vec::new();
         match self.servers.get_mut(&server) {
-            Some(found) if matches!(found.state, State::Busy(_)) => found.closing = true,
+            Some(found) if matches!(found.state, ServerState::Busy(_)) => found.closing = true,
             Some(_) => {
                 self.drop_server(server, &mut acts);
-                self.open(now_s, &mut acts);
+                self.open_needed_servers(now_s, &mut acts);
             }
             None => (),
         }
@@ -133,28 +133,28 @@ impl Pool {
 
     /// Closes a server to make room for another pool. No server is kept warm on that node until the
     /// next client comes: it would take the place back before the other pool tries again.
-    pub fn give_up(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
+    pub fn evict_server(&mut self, server: ServerId, now_s: f64) -> Vec<PoolAction> {
         let node = self.servers.get(&server).map(|found| found.node);
         self.gave_way.extend(node);
-        self.retire(server, now_s)
+        self.retire_server(server, now_s)
     }
 
     /// Closes every server at once, even a busy one. Waiting clients stay in the queue.
-    pub fn kill(&mut self, now_s: f64) -> Vec<Act> {
+    pub fn kill_servers(&mut self, now_s: f64) -> Vec<PoolAction> {
         let mut acts = Vec::new();
-        for server in self.sorted(|_| true) {
+        for server in self.find_servers(|_| true) {
             self.drop_server(server, &mut acts);
         }
-        self.open(now_s, &mut acts);
+        self.open_needed_servers(now_s, &mut acts);
         acts
     }
 
     /// Marks the primary of this term as unusable, because another pool has found it in recovery.
-    pub fn doubt(&mut self, term: u64) -> bool {
-        self.topology.doubt(term)
+    pub fn mark_primary_unusable(&mut self, term: u64) -> bool {
+        self.topology.mark_primary_unusable(term)
     }
 
-    fn nodes(&self) -> Vec<NodeId> {
+    fn nodes_in_use(&self) -> Vec<NodeId> {
         let mut nodes: Vec<_> = self.servers.values().map(|server| server.node).collect();
         nodes.sort_unstable();
         nodes.dedup();
@@ -165,20 +165,20 @@ impl Pool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::route::{Target, Wish};
+    use crate::route::{RouteOptions, TargetRole};
     use crate::topology::{Lsn, Topology};
 
-    const WRITER: Wish = Wish {
-        target: Target::Primary,
+    const WRITER: RouteOptions = RouteOptions {
+        target: TargetRole::Primary,
         seen: Lsn(0),
         stale_ok: false,
     };
 
     fn pool(size: usize) -> Pool {
-        let limits = Limits {
+        let limits = PoolLimits {
             size,
             warm: 0,
-            ..Limits::default()
+            ..PoolLimits::default()
         };
         let topology = Topology {
             term: 1,
@@ -195,10 +195,10 @@ mod tests {
         let mut servers = Vec::new();
         for client in 1..=count {
             let acts = pool.checkout(ClientId(client), WRITER, 0.0, 60.0);
-            let [Act::Connect { server, .. }] = acts[..] else {
+            let [PoolAction::Connect { server, .. }] = acts[..] else {
                 panic!("{acts:?}");
             };
-            pool.connected(server, 0.0);
+            pool.on_connected(server, 0.0);
             servers.push(server);
         }
         (pool, servers)
@@ -208,68 +208,68 @@ mod tests {
     fn a_census_counts_each_server_once() {
         let (mut pool, servers) = busy(5, 3);
         pool.checkin(servers[0], 1.0);
-        assert!(pool.cancel_begins(servers[1], ClientId(2)));
+        assert!(pool.on_cancel_begin(servers[1], ClientId(2)));
         pool.checkin(servers[1], 1.0);
-        let expected = Census {
+        let expected = ServerCounts {
             active: 1,
             idle: 1,
             shielded: 1,
             connecting: 0,
         };
-        assert_eq!(pool.census(), expected);
-        assert_eq!(pool.seen()[2].client, Some(ClientId(3)));
+        assert_eq!(pool.count_servers(), expected);
+        assert_eq!(pool.list_servers()[2].client, Some(ClientId(3)));
     }
 
     #[test]
     fn a_smaller_pool_closes_the_idle_and_takes_nothing_from_those_who_work() {
         let (mut pool, servers) = busy(4, 3);
         pool.checkin(servers[2], 1.0);
-        let limits = Limits {
+        let limits = PoolLimits {
             size: 1,
             warm: 0,
-            ..Limits::default()
+            ..PoolLimits::default()
         };
         let acts = pool.set_limits(limits, 2.0);
-        assert_eq!(acts, [Act::Close { server: servers[2] }]);
-        assert_eq!(pool.census().active, 2);
+        assert_eq!(acts, [PoolAction::Close { server: servers[2] }]);
+        assert_eq!(pool.count_servers().active, 2);
         let acts = pool.checkin(servers[0], 3.0);
-        assert_eq!(acts, [Act::Close { server: servers[0] }]);
+        assert_eq!(acts, [PoolAction::Close { server: servers[0] }]);
         assert_eq!(pool.checkin(servers[1], 3.0), []);
-        assert_eq!(pool.census().idle, 1);
+        assert_eq!(pool.count_servers().idle, 1);
     }
 
     #[test]
     fn a_larger_pool_serves_at_once_who_waits() {
         let (mut pool, _) = busy(1, 1);
         assert_eq!(pool.checkout(ClientId(9), WRITER, 1.0, 60.0), []);
-        let limits = Limits {
+        let limits = PoolLimits {
             size: 2,
             warm: 0,
-            ..Limits::default()
+            ..PoolLimits::default()
         };
         let acts = pool.set_limits(limits, 2.0);
-        assert!(matches!(acts[..], [Act::Connect { .. }]), "{acts:?}");
+        assert!(matches!(acts[..], [PoolAction::Connect { .. }]), "{acts:?}");
     }
 
     #[test]
     fn killing_closes_also_what_is_used_and_its_client_hears_of_it() {
         let (mut pool, servers) = busy(2, 1);
-        let acts = pool.kill(1.0);
+        let acts = pool.kill_servers(1.0);
         let server = servers[0];
-        let lost = Act::Lost {
+        let lost = PoolAction::Lost {
             client: ClientId(1),
             server,
         };
-        assert_eq!(acts, [Act::Close { server }, lost]);
+        assert_eq!(acts, [PoolAction::Close { server }, lost]);
         assert!(pool.is_empty());
     }
 
     #[test]
     fn a_paused_pool_opens_nothing_not_even_what_is_to_be_kept_warm() {
         let mut pool = Pool::new(
-            Limits {
+            PoolLimits {
                 warm: 2,
-                ..Limits::default()
+                ..PoolLimits::default()
             },
             pool(5).topology().clone(),
         );
@@ -284,11 +284,11 @@ mod tests {
         let (mut pool, servers) = busy(2, 2);
         pool.checkin(servers[0], 1.0);
         assert_eq!(
-            pool.retire(servers[0], 2.0),
-            [Act::Close { server: servers[0] }]
+            pool.retire_server(servers[0], 2.0),
+            [PoolAction::Close { server: servers[0] }]
         );
-        assert_eq!(pool.retire(servers[1], 2.0), []);
+        assert_eq!(pool.retire_server(servers[1], 2.0), []);
         let acts = pool.checkin(servers[1], 3.0);
-        assert_eq!(acts, [Act::Close { server: servers[1] }]);
+        assert_eq!(acts, [PoolAction::Close { server: servers[1] }]);
     }
 }

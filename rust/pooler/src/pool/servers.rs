@@ -1,6 +1,6 @@
 //! Counts a pool's servers, and decides which of them to close.
 
-use super::{Act, NodeId, Pool, Server, ServerId, State};
+use super::{NodeId, Pool, PoolAction, PooledServer, ServerId, ServerState};
 
 impl Pool {
     /// Servers that are open or being opened.
@@ -16,15 +16,15 @@ impl Pool {
     ///
     /// A standby has no role between its claim and the end of its promotion. So while there is no
     /// primary, the idle servers of former standbys stay: held clients then need no new login.
-    pub(super) fn close_void(&mut self, acts: &mut Vec<Act>) {
-        let (term, writable) = (self.topology.term, self.topology.writable());
+    pub(super) fn close_wrong_role(&mut self, acts: &mut Vec<PoolAction>) {
+        let (term, writable) = (self.topology.term, self.topology.writable_node());
         let topology = &self.topology;
         let mut void = Vec::new();
         for (id, server) in &mut self.servers {
             let is_primarys = writable == Some(server.node);
             let stays = match server.primary_in {
                 Some(born) => is_primarys && born == term,
-                None if writable.is_none() && server.state == State::Idle => true,
+                None if writable.is_none() && server.state == ServerState::Idle => true,
                 None => is_primarys || topology.is_standby(server.node),
             };
             if !stays {
@@ -42,19 +42,19 @@ impl Pool {
     /// Cancels a login, because the pools that share a limit have reached it. If clients are
     /// waiting, the login is retried soon. A server that was only to be kept warm waits for a later
     /// tick.
-    pub fn no_room(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
+    pub fn cancel_login(&mut self, server: ServerId, now_s: f64) -> Vec<PoolAction> {
         let mut acts = Vec::new();
-        let gone = self.forget(server);
+        let gone = self.remove_server(server);
         if let (Some(gone), false) = (gone, self.queue.is_empty()) {
             let again_s = now_s + self.limits.retry_s;
             self.retry_at_s.insert(gone.node, again_s);
-            self.open(now_s, &mut acts);
+            self.open_needed_servers(now_s, &mut acts);
         }
         acts
     }
 
     /// How many servers of each node are kept open.
-    pub(super) fn kept(&mut self, now_s: f64) -> usize {
+    pub(super) fn min_servers(&mut self, now_s: f64) -> usize {
         let used_at_s = *self.used_at_s.get_or_insert(now_s);
         if now_s < used_at_s + self.limits.idle_s {
             self.limits.warm.max(self.limits.always)
@@ -64,10 +64,10 @@ impl Pool {
     }
 
     /// When the node's next unused server is due to be closed, if nothing happens before.
-    pub(super) fn unused_at_s(&self, node: NodeId) -> Option<f64> {
+    pub(super) fn idle_timeout_at_s(&self, node: NodeId) -> Option<f64> {
         let longest = self.idle.get(&node)?.first()?;
         let idle_since_s = self.servers.get(longest)?.idle_since_s;
-        let count = self.count(node);
+        let count = self.count_on_node(node);
         let since_s = if count > self.limits.warm.max(self.limits.always) {
             idle_since_s
         } else if count > self.limits.always {
@@ -78,17 +78,18 @@ impl Pool {
         Some(since_s + self.limits.idle_s)
     }
 
-    pub(super) fn close_unused(&mut self, now_s: f64, acts: &mut Vec<Act>) {
-        let is_busy = |found: &Server| matches!(found.state, State::Busy(_));
+    pub(super) fn close_unused(&mut self, now_s: f64, acts: &mut Vec<PoolAction>) {
+        let is_busy = |found: &PooledServer| matches!(found.state, ServerState::Busy(_));
         if !self.queue.is_empty() || self.servers.values().any(is_busy) {
             self.used_at_s = Some(now_s);
         }
-        let (kept, idle_s) = (self.kept(now_s), self.limits.idle_s);
-        let is_unused =
-            |found: &Server| found.state == State::Idle && found.idle_since_s + idle_s <= now_s;
-        for server in self.sorted(is_unused) {
+        let (kept, idle_s) = (self.min_servers(now_s), self.limits.idle_s);
+        let is_unused = |found: &PooledServer| {
+            found.state == ServerState::Idle && found.idle_since_s + idle_s <= now_s
+        };
+        for server in self.find_servers(is_unused) {
             let node = self.servers[&server].node;
-            if self.count(node) > kept {
+            if self.count_on_node(node) > kept {
                 self.drop_server(server, acts);
             }
         }
@@ -96,25 +97,25 @@ impl Pool {
 
     /// Closes all servers that are not busy, and opens none until a client needs one. This is for
     /// statements that need a database without sessions.
-    pub fn give_up_idle(&mut self) -> Vec<Act> {
+    pub fn close_all_idle(&mut self) -> Vec<PoolAction> {
         let mut acts = Vec::new();
         self.used_at_s = Some(f64::NEG_INFINITY);
-        for server in self.sorted(|found| !matches!(found.state, State::Busy(_))) {
+        for server in self.find_servers(|found| !matches!(found.state, ServerState::Busy(_))) {
             self.drop_server(server, &mut acts);
         }
         acts
     }
 
-    pub(super) fn drop_server(&mut self, server: ServerId, acts: &mut Vec<Act>) {
-        if let Some(gone) = self.forget(server) {
-            acts.push(Act::Close { server });
-            if let State::Busy(client) = gone.state {
-                acts.push(Act::Lost { client, server });
+    pub(super) fn drop_server(&mut self, server: ServerId, acts: &mut Vec<PoolAction>) {
+        if let Some(gone) = self.remove_server(server) {
+            acts.push(PoolAction::Close { server });
+            if let ServerState::Busy(client) = gone.state {
+                acts.push(PoolAction::Lost { client, server });
             }
         }
     }
 
-    pub(super) fn forget(&mut self, server: ServerId) -> Option<Server> {
+    pub(super) fn remove_server(&mut self, server: ServerId) -> Option<PooledServer> {
         let gone = self.servers.remove(&server)?;
         if let Some(count) = self.counts.get_mut(&gone.node) {
             *count -= 1;
@@ -125,7 +126,7 @@ impl Pool {
         Some(gone)
     }
 
-    pub(super) fn sorted(&self, wanted: impl Fn(&Server) -> bool) -> Vec<ServerId> {
+    pub(super) fn find_servers(&self, wanted: impl Fn(&PooledServer) -> bool) -> Vec<ServerId> {
         let mut found: Vec<_> = self
             .servers
             .iter()
@@ -137,16 +138,17 @@ impl Pool {
     }
 
     /// The number of servers on a node that are open or being opened.
-    pub fn sessions_at(&self, node: NodeId) -> usize {
-        self.count(node)
+    pub fn sessions_on_node(&self, node: NodeId) -> usize {
+        self.count_on_node(node)
     }
 
-    pub(super) fn count(&self, node: NodeId) -> usize {
+    pub(super) fn count_on_node(&self, node: NodeId) -> usize {
         self.counts.get(&node).copied().unwrap_or(0)
     }
 
-    pub(super) fn connecting(&self, node: NodeId) -> usize {
-        let is = |server: &&Server| server.node == node && server.state == State::Connecting;
+    pub(super) fn count_connecting(&self, node: NodeId) -> usize {
+        let is =
+            |server: &&PooledServer| server.node == node && server.state == ServerState::Connecting;
         self.servers.values().filter(is).count()
     }
 }

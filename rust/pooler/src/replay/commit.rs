@@ -10,13 +10,13 @@
 //! because the extended protocol drops the rows that a rule adds.
 
 use bytes::BytesMut;
-use flightmode_wire::client::{FromClient, Object, Parse};
-use flightmode_wire::frame::{Rules, Stage, Talker, HEADER};
-use flightmode_wire::report::Report;
+use flightmode_wire::client::{FromClient, Parse, StatementOrPortal};
+use flightmode_wire::error_fields::ErrorFields;
+use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
 use flightmode_wire::server::{FromServer, TxStatus};
 
-use super::origin::{execute, prepare};
-use super::requests;
+use super::replication_origin::{write_execute, write_prepare};
+use super::split_requests;
 
 /// The name of the token's statement and portal.
 const NAME: &[u8] = b"fm_token";
@@ -39,7 +39,7 @@ const REUSED: usize = 4 << 10;
 
 /// The kind of request that commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum CommitKind {
     /// The COMMIT of a transaction block.
     Commit,
     /// Statements outside a transaction block.
@@ -48,7 +48,7 @@ pub enum Kind {
 
 /// What the token's statement needs.
 #[derive(Clone, Copy, Debug)]
-pub struct Token {
+pub struct CommitToken {
     /// An even number.
     pub micros: i64,
     pub origin: u32,
@@ -56,28 +56,28 @@ pub struct Token {
     pub is_prepared: bool,
 }
 
-impl Token {
+impl CommitToken {
     /// The time that a server with temporary objects sets instead. When such a server ends, it
-    /// drops them in a commit of its own, which carries its last token. So this time proves nothing,
-    /// but its absence does.
-    pub fn blurred(self) -> i64 {
+    /// drops them in a commit of its own, which carries its last token. So this time proves
+    /// nothing, but its absence does.
+    pub fn inexact_time(self) -> i64 {
         self.micros + 1
     }
 }
 
 /// The state after some of the server's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub enum CommitProgress {
     Waits,
     /// The whole answer is released.
     Over,
     /// The token's statement has failed, so the request did not run.
-    Refused(Refusal),
+    Refused(TokenRefusal),
 }
 
 /// Why the token's statement has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum TokenRefusal {
     /// It was cancelled, or this server no longer has its origin.
     Once,
     /// It would fail on the next server too.
@@ -86,7 +86,7 @@ pub enum Refusal {
 
 /// Whose replies the server sends next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Part {
+enum ReplySection {
     #[default]
     Token,
     /// The BEGIN before a lone simple query.
@@ -95,7 +95,7 @@ enum Part {
     /// The COMMIT after it.
     End,
     /// The token's statement has failed. The Sync's reply is still to come.
-    Skipped(Refusal),
+    Skipped(TokenRefusal),
     /// Nothing has committed, and no reply is outstanding.
     Refused,
 }
@@ -103,15 +103,15 @@ enum Part {
 /// A request that commits, from when it is sent until it is answered.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
-pub struct Commit {
+pub struct TrackedCommit {
     /// Its kind and token. `None` if no such request is in flight.
-    sent: Option<(Kind, Token)>,
+    sent: Option<(CommitKind, CommitToken)>,
     is_query: bool,
     /// The request as the session has sent it.
     request: Vec<u8>,
     /// How many of the request's messages have no complete reply yet.
     unanswered: usize,
-    part: Part,
+    part: ReplySection,
     /// The client wants no warnings, and the token's statement has turned them on.
     hides_warnings: bool,
     has_failed: bool,
@@ -126,34 +126,44 @@ pub struct Commit {
     passing: usize,
 }
 
-impl Commit {
+impl TrackedCommit {
     /// The kind and token of the request in flight.
-    pub fn in_flight(&self) -> Option<(Kind, Token)> {
+    pub fn in_flight(&self) -> Option<(CommitKind, CommitToken)> {
         self.sent
     }
 
     /// Whether the client has received a part of the answer.
-    pub fn is_partly_seen(&self) -> bool {
+    pub fn is_partly_forwarded(&self) -> bool {
         self.is_streaming
     }
 
     /// Whether the server has refused the token, so that the request has surely not committed.
     pub fn is_refused(&self) -> bool {
-        matches!(self.part, Part::Skipped(_) | Part::Refused)
+        matches!(self.part, ReplySection::Skipped(_) | ReplySection::Refused)
     }
 
     /// Whether the server still sends a `ReadyForQuery` that the session does not expect.
     pub fn owes_own_ready(&self) -> bool {
-        self.is_wrapped() && matches!(self.part, Part::Token | Part::Begin | Part::Request)
+        self.is_wrapped()
+            && matches!(
+                self.part,
+                ReplySection::Token | ReplySection::Begin | ReplySection::Request
+            )
     }
 
     /// Whether the request is a simple query between the proxy's BEGIN and COMMIT.
     fn is_wrapped(&self) -> bool {
-        self.is_query && matches!(self.sent, Some((Kind::Alone, _)))
+        self.is_query && matches!(self.sent, Some((CommitKind::Alone, _)))
     }
 
     /// Appends what the server gets in place of `request`, which is one query or one whole group.
-    pub fn send(&mut self, kind: Kind, token: Token, request: &[u8], out: &mut Vec<u8>) {
+    pub fn write_request(
+        &mut self,
+        kind: CommitKind,
+        token: CommitToken,
+        request: &[u8],
+        out: &mut Vec<u8>,
+    ) {
         self.reset();
         self.sent = Some((kind, token));
         self.is_query = request.first() == Some(&b'Q');
@@ -167,9 +177,9 @@ impl Commit {
             write_as_group(&request[HEADER..request.len() - 1], out);
         } else {
             out.extend_from_slice(&request[..request.len() - SYNC.len()]);
-            let all = super::messages(Talker::Client, request);
+            let all = super::split_messages(Peer::Client, request);
             self.unanswered = all.filter(|raw| !matches!(raw[0], b'H' | b'S')).count();
-            if kind == Kind::Alone {
+            if kind == CommitKind::Alone {
                 out.extend_from_slice(FLUSH);
             }
         }
@@ -177,19 +187,19 @@ impl Commit {
     }
 
     /// Takes the server's output from `unread[from..]`, and puts back what the session may see.
-    pub fn sift(&mut self, unread: &mut BytesMut, from: usize) -> Progress {
+    pub fn filter_output(&mut self, unread: &mut BytesMut, from: usize) -> CommitProgress {
         let mut raw = std::mem::take(&mut self.raw);
         raw.extend_from_slice(&unread[from..]);
         unread.truncate(from);
-        let (mut at, mut progress) = (0, Progress::Waits);
-        while progress == Progress::Waits && at < raw.len() {
-            let Some((length, next)) = self.take(&raw[at..], unread) else {
+        let (mut at, mut progress) = (0, CommitProgress::Waits);
+        while progress == CommitProgress::Waits && at < raw.len() {
+            let Some((length, next)) = self.consume_message(&raw[at..], unread) else {
                 break;
             };
             (at, progress) = (at + length, next);
         }
         raw.drain(..at);
-        if progress == Progress::Over {
+        if progress == CommitProgress::Over {
             unread.extend_from_slice(&raw);
             raw.clear();
             self.reset();
@@ -204,27 +214,27 @@ impl Commit {
         let mut raw = std::mem::take(&mut self.raw);
         raw.extend_from_slice(output);
         let mut unseen = BytesMut::new();
-        for message in super::messages(Talker::Server, &raw) {
+        for message in super::split_messages(Peer::Server, &raw) {
             let is_last = message[0] == b'Z' && !self.owes_own_ready();
             if is_last || self.is_streaming || self.held.len() + message.len() > MOST_HELD {
                 return;
             }
-            self.take(message, &mut unseen);
+            self.consume_message(message, &mut unseen);
         }
     }
 
     /// Gives up the output that was not read, for a caller that discards the answer.
-    pub fn take_raw(&mut self) -> Vec<u8> {
+    pub fn take_unread(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.raw)
     }
 
     /// The whole answer, given that the request has committed. `None` if a part of it was lost.
-    pub fn answer(&self) -> Option<Vec<u8>> {
-        if matches!(self.sent, Some((Kind::Commit, _))) {
-            return Some(answer_to(&self.request, b"COMMIT"));
+    pub fn build_success_answer(&self) -> Option<Vec<u8>> {
+        if matches!(self.sent, Some((CommitKind::Commit, _))) {
+            return Some(build_end_answer(&self.request, b"COMMIT"));
         }
         let has_all = if self.is_query {
-            let last = super::messages(Talker::Server, &self.held).last();
+            let last = super::split_messages(Peer::Server, &self.held).last();
             last.is_some_and(|last| last[0] == b'C')
         } else {
             self.unanswered == 0
@@ -236,36 +246,41 @@ impl Commit {
     }
 
     /// Handles the first message of `rest`, and returns the bytes used. `None` if it is incomplete.
-    fn take(&mut self, rest: &[u8], out: &mut BytesMut) -> Option<(usize, Progress)> {
+    fn consume_message(
+        &mut self,
+        rest: &[u8],
+        out: &mut BytesMut,
+    ) -> Option<(usize, CommitProgress)> {
         if self.passing > 0 {
             let length = self.passing.min(rest.len());
             out.extend_from_slice(&rest[..length]);
             self.passing -= length;
-            return Some((length, Progress::Waits));
+            return Some((length, CommitProgress::Waits));
         }
-        let Ok(frame) = Rules::new(Talker::Server, Stage::Session).peek(rest) else {
+        let Ok(frame) = FrameRules::new(Peer::Server, ConnectionStage::Session).peek_header(rest)
+        else {
             // The session reports it, and gives the server up.
             out.extend_from_slice(rest);
-            return Some((rest.len(), Progress::Waits));
+            return Some((rest.len(), CommitProgress::Waits));
         };
         let frame = frame?;
-        let is_bulk = self.part == Part::Request && matches!(frame.tag, b'D' | b'N');
+        let is_bulk = self.part == ReplySection::Request && matches!(frame.tag, b'D' | b'N');
         if is_bulk && (self.is_streaming || self.held.len() + frame.len > MOST_HELD) {
             self.is_streaming = true;
             out.extend_from_slice(&self.held);
             self.held.clear();
             if frame.tag == b'D' || frame.len > MOST_HELD {
                 self.passing = frame.len;
-                return Some((0, Progress::Waits));
+                return Some((0, CommitProgress::Waits));
             }
         }
         let message = rest.get(..frame.len)?;
         Some((frame.len, self.on_message(message, out)))
     }
 
-    fn on_message(&mut self, message: &[u8], out: &mut BytesMut) -> Progress {
+    fn on_message(&mut self, message: &[u8], out: &mut BytesMut) -> CommitProgress {
         let (tag, body) = (message[0], &message[HEADER..]);
-        let report = matches!(tag, b'E' | b'N').then(|| Report::read(body).ok());
+        let report = matches!(tag, b'E' | b'N').then(|| ErrorFields::read(body).ok());
         match (tag, report.flatten()) {
             // If the server is lost next, the commit is confirmed on the new primary.
             (b'N', Some(report)) if report.is_unconfirmed_commit() => {
@@ -274,61 +289,62 @@ impl Commit {
             (b'E', Some(report)) if report.is_fatal() => out.extend_from_slice(message),
             (b'N', Some(report)) if self.hides_warnings && is_warning(&report) => (),
             (b'N' | b'S' | b'A', _) => out.extend_from_slice(message),
-            (b'E', report) if matches!(self.part, Part::Token | Part::Begin) => {
-                self.part = Part::Skipped(match report.as_ref().and_then(Report::sqlstate) {
-                    Some("57014" | "55000") => Refusal::Once,
-                    _ => Refusal::Lasting,
-                });
+            (b'E', report) if matches!(self.part, ReplySection::Token | ReplySection::Begin) => {
+                self.part =
+                    ReplySection::Skipped(match report.as_ref().and_then(ErrorFields::sqlstate) {
+                        Some("57014" | "55000") => TokenRefusal::Once,
+                        _ => TokenRefusal::Lasting,
+                    });
             }
             (b'Z', _) => return self.on_ready(message, out),
             _ => self.on_reply(message),
         }
-        Progress::Waits
+        CommitProgress::Waits
     }
 
-    fn on_ready(&mut self, message: &[u8], out: &mut BytesMut) -> Progress {
+    fn on_ready(&mut self, message: &[u8], out: &mut BytesMut) -> CommitProgress {
         let is_idle = message.last() == Some(&b'I');
         match self.part {
-            Part::Skipped(refusal) => {
-                self.part = Part::Refused;
-                Progress::Refused(refusal)
+            ReplySection::Skipped(refusal) => {
+                self.part = ReplySection::Refused;
+                CommitProgress::Refused(refusal)
             }
-            Part::Request if self.is_wrapped() => {
-                self.part = Part::End;
-                Progress::Waits
+            ReplySection::Request if self.is_wrapped() => {
+                self.part = ReplySection::End;
+                CommitProgress::Waits
             }
             // A cancel request has hit the proxy's COMMIT before it ran.
-            Part::End if !is_idle => {
-                self.part = Part::Refused;
-                Progress::Refused(Refusal::Once)
+            ReplySection::End if !is_idle => {
+                self.part = ReplySection::Refused;
+                CommitProgress::Refused(TokenRefusal::Once)
             }
             _ => {
                 for part in [&self.warning[..], &self.held, message] {
                     out.extend_from_slice(part);
                 }
-                Progress::Over
+                CommitProgress::Over
             }
         }
     }
 
     fn on_reply(&mut self, message: &[u8]) {
         match (self.part, message[0]) {
-            (Part::Token, b'D') => self.hides_warnings = message.ends_with(b"warning"),
-            (Part::Token, b'C') if self.is_wrapped() => self.part = Part::Begin,
-            (Part::Token | Part::Begin, b'C') => self.part = Part::Request,
-            (Part::Request, _) => self.hold(message),
-            (Part::End, b'E') if !self.has_failed => {
+            (ReplySection::Token, b'D') => self.hides_warnings = message.ends_with(b"warning"),
+            (ReplySection::Token, b'C') if self.is_wrapped() => self.part = ReplySection::Begin,
+            (ReplySection::Token | ReplySection::Begin, b'C') => self.part = ReplySection::Request,
+            (ReplySection::Request, _) => self.hold_back(message),
+            (ReplySection::End, b'E') if !self.has_failed => {
                 // The commit has failed. A simple query gets no tag then.
-                let last = super::messages(Talker::Server, &self.held).last();
+                let last = super::split_messages(Peer::Server, &self.held).last();
                 let length = self.held.len() - last.map_or(0, <[u8]>::len);
                 self.held.truncate(length);
-                self.hold(message);
+                self.hold_back(message);
             }
             _ => (),
         }
     }
 
-    fn hold(&mut self, message: &[u8]) {
+    fn hold_back(&mut self, message: &[u8]) {
         let tag = message[0];
         if matches!(tag, b'1' | b'2' | b'3' | b'n' | b'T' | b'C' | b's' | b'I') {
             self.unanswered = self.unanswered.saturating_sub(1);
@@ -344,23 +360,23 @@ impl Commit {
             buffer.clear();
             buffer.shrink_to(REUSED);
         }
-        (self.sent, self.part) = (None, Part::Token);
+        (self.sent, self.part) = (None, ReplySection::Token);
         (self.hides_warnings, self.has_failed, self.is_streaming) = (false, false, false);
     }
 }
 
-fn is_warning(report: &Report) -> bool {
+fn is_warning(report: &ErrorFields) -> bool {
     report.field(b'V') == Some(b"WARNING")
 }
 
-fn write_token(token: Token, out: &mut Vec<u8>) {
+fn write_token(token: CommitToken, out: &mut Vec<u8>) {
     if !token.is_prepared {
-        prepare(NAME, SQL, TYPES, out);
+        write_prepare(NAME, SQL, TYPES, out);
     }
     // One format, binary, for the value and for the results.
     let mut values = *b"\0\x01\0\x01\0\x01\0\0\0\x08........\0\x01\0\x01";
     values[10..18].copy_from_slice(&token.micros.to_be_bytes());
-    execute(NAME, &values, out);
+    write_execute(NAME, &values, out);
 }
 
 fn write_as_group(sql: &[u8], out: &mut Vec<u8>) {
@@ -372,20 +388,20 @@ fn write_as_group(sql: &[u8], out: &mut Vec<u8>) {
 }
 
 /// The answer of a server to a request that only ends a transaction, with this command tag.
-pub fn answer_to(request: &[u8], tag: &[u8]) -> Vec<u8> {
+pub fn build_end_answer(request: &[u8], tag: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     let (done, ready) = (
         FromServer::CommandComplete(tag),
         FromServer::ReadyForQuery(TxStatus::Idle),
     );
-    for message in requests(request) {
+    for message in split_requests(request) {
         let replies: &[FromServer] = match message {
             FromClient::Query(_) => &[done.clone(), ready.clone()],
             FromClient::Parse(_) => &[FromServer::ParseComplete],
             FromClient::Bind(_) => &[FromServer::BindComplete],
             FromClient::Close(_) => &[FromServer::CloseComplete],
-            FromClient::Describe(Object::Portal(_)) => &[FromServer::NoData],
-            FromClient::Describe(Object::Statement(_)) => &[
+            FromClient::Describe(StatementOrPortal::Portal(_)) => &[FromServer::NoData],
+            FromClient::Describe(StatementOrPortal::Statement(_)) => &[
                 FromServer::ParameterDescription(&[0, 0]),
                 FromServer::NoData,
             ],
@@ -400,16 +416,18 @@ pub fn answer_to(request: &[u8], tag: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Whether `Commit::send` takes these messages: one query, or one group with its Sync.
+/// Whether `TrackedCommit::write_request` takes these messages: one query, or one group with its
+/// Sync.
 pub fn is_one_request(request: &[u8]) -> bool {
-    let mut tags = super::messages(Talker::Client, request).map(|raw| raw[0]);
+    let mut tags = super::split_messages(Peer::Client, request).map(|raw| raw[0]);
     let end = tags.find(|tag| matches!(tag, b'Q' | b'S' | b'F'));
     (end == Some(b'S') || (end == Some(b'Q') && request[0] == b'Q')) && tags.next().is_none()
 }
 
-/// Whether `answer_to` fits this request: it has one statement, and ends with its query or Sync.
+/// Whether `build_end_answer` fits this request: it has one statement, and ends with its query or
+/// Sync.
 pub fn is_one_statement(request: &[u8]) -> bool {
-    let tags = super::messages(Talker::Client, request).map(|raw| raw[0]);
+    let tags = super::split_messages(Peer::Client, request).map(|raw| raw[0]);
     // A Close makes room for a statement. It may come anywhere.
     let tags: Vec<u8> = tags.filter(|tag| *tag != b'C').collect();
     let forms: [&[u8]; 7] = [

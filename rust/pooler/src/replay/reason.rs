@@ -2,7 +2,7 @@
 
 /// Why a transaction is not replayed, or its outcome is not known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reason {
+pub enum NoReplayReason {
     OutcomeOnly,
     OptedOut,
     TooLarge,
@@ -25,9 +25,9 @@ pub enum Reason {
     Strict,
 }
 
-impl Reason {
+impl NoReplayReason {
     /// Its name, and what it means for a user.
-    pub fn words(self) -> (&'static str, &'static str) {
+    pub fn name_and_meaning(self) -> (&'static str, &'static str) {
         match self {
             Self::OutcomeOnly => ("outcome_only", "proxy.replay is \"outcome\""),
             Self::OptedOut => ("opted_out", "the client has set flightmode.replay"),

@@ -1,19 +1,19 @@
-//! Reads the statements of a tape, and decides whether they may run again.
+//! Reads the statements of a recording, and decides whether they may run again.
 //!
 //! The SQL is read only after a server is lost, or for a sample. So this costs a transaction
 //! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use flightmode_wire::client::{FromClient, Object};
+use flightmode_wire::client::{FromClient, StatementOrPortal};
 
 use super::commit::is_one_statement;
-use super::reason::Reason;
-use super::tape::{Exchange, Tape};
-use super::{requests, SETTING};
-use crate::lexer::{tokens, Token};
-use crate::routines::{names_setting, truncates_unnamed, Routines};
-use crate::statement::{pieces, read_one, Said, Statement};
+use super::reason::NoReplayReason;
+use super::recording::{Exchange, Recording};
+use super::{split_requests, SETTING};
+use crate::lexer::{tokenize, Token};
+use crate::routines::{mentions_replay_setting, truncates_unnamed, Routines};
+use crate::statement::{classify_statement, split_statements, Statement, StatementKind};
 use crate::transaction::Effect;
 
 /// The first words of the statements that stay inside their transaction.
@@ -58,17 +58,17 @@ const FLEETING: [&str; 10] = [
 
 /// The SQL and the parameter types of a prepared statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Source {
+pub struct PreparedSql {
     pub sql: Vec<u8>,
     pub types: Vec<u8>,
 }
 
 /// Prepared statements, by their names on the server.
-pub type Sources = BTreeMap<Vec<u8>, Source>;
+pub type PreparedSqlMap = BTreeMap<Vec<u8>, PreparedSql>;
 
-/// A tape that was read.
+/// A recording that was read.
 #[derive(Debug)]
-pub struct Script<'a> {
+pub struct ReplayScript<'a> {
     pub exchanges: Vec<Exchange<'a>>,
     /// Each statement that was sent to run, with the number of its exchange.
     pub(super) statements: Vec<(usize, Statement, Vec<Token<'a>>)>,
@@ -78,36 +78,42 @@ pub struct Script<'a> {
     pub(super) parsed_words: Vec<(usize, Token<'a>)>,
 }
 
-impl<'a> Script<'a> {
-    /// Reads a tape. `prepared` has the statements that the server had before.
-    pub fn read(tape: &'a Tape, prepared: &'a Sources, standard: bool) -> Result<Self, Reason> {
-        let exchanges = tape.exchanges().ok_or(Reason::TooLarge)?;
+impl<'a> ReplayScript<'a> {
+    /// Reads a recording. `prepared` has the statements that the server had before.
+    pub fn from_recording(
+        recording: &'a Recording,
+        prepared: &'a PreparedSqlMap,
+        standard: bool,
+    ) -> Result<Self, NoReplayReason> {
+        let exchanges = recording.exchanges().ok_or(NoReplayReason::TooLarge)?;
         let mut parsed: BTreeMap<&[u8], &[u8]> = BTreeMap::new();
         let (mut statements, mut parsed_words) = (Vec::new(), Vec::new());
         let mut with_several = BTreeSet::new();
         for (at, exchange) in exchanges.iter().enumerate() {
-            for message in requests(exchange.sent) {
+            for message in split_requests(exchange.sent) {
                 let sql = match message {
                     FromClient::Query(sql) => sql,
                     FromClient::Parse(parse) => {
                         parsed.insert(parse.name, parse.sql);
-                        let words = tokens(parse.sql, standard).unwrap_or_default();
+                        let words = tokenize(parse.sql, standard).unwrap_or_default();
                         parsed_words.extend(words.into_iter().next().map(|first| (at, first)));
                         continue;
                     }
                     FromClient::Bind(bind) => {
                         let before = prepared.get(bind.statement).map(|one| &one.sql[..]);
                         let found = parsed.get(bind.statement).copied().or(before);
-                        found.ok_or(Reason::Statement)?
+                        found.ok_or(NoReplayReason::Statement)?
                     }
-                    FromClient::FunctionCall(_) => return Err(Reason::Statement),
+                    FromClient::FunctionCall(_) => return Err(NoReplayReason::Statement),
                     _ => continue,
                 };
-                let words = tokens(sql, standard).map_err(|_| Reason::Statement)?;
-                if pieces(&words).count() > 1 {
+                let words = tokenize(sql, standard).map_err(|_| NoReplayReason::Statement)?;
+                if split_statements(&words).count() > 1 {
                     with_several.insert(at);
                 }
-                statements.extend(pieces(&words).map(|one| (at, read_one(one), one.to_vec())));
+                statements.extend(
+                    split_statements(&words).map(|one| (at, classify_statement(one), one.to_vec())),
+                );
             }
         }
         Ok(Self {
@@ -120,19 +126,19 @@ impl<'a> Script<'a> {
 
     /// The last request, if it only rolls back and has no reply yet. No server is needed to answer
     /// it. The COMMIT of a failed transaction rolls back too.
-    pub fn rollback(&self) -> Option<&'a [u8]> {
+    pub fn pending_rollback(&self) -> Option<&'a [u8]> {
         let last = self.exchanges.last()?;
         let is_plain = !last.is_over && last.answers().count() == 0 && is_one_statement(last.sent);
         let answers = self.exchanges.iter().flat_map(Exchange::answers);
         let ready = answers.filter(|message| message[0] == b'Z').last();
         let has_failed = ready.is_some_and(|ready| ready.last() == Some(&b'E'));
-        let rolls_back =
-            self.ends_with(&Said::Rollback) || (has_failed && self.ends_with(&Said::Commit));
+        let rolls_back = self.ends_with(&StatementKind::Rollback)
+            || (has_failed && self.ends_with(&StatementKind::Commit));
         (is_plain && rolls_back && self.is_in_one_block()).then_some(last.sent)
     }
 
     /// Whether the last exchange has one statement, which ends the transaction in this way.
-    fn ends_with(&self, said: &Said) -> bool {
+    fn ends_with(&self, said: &StatementKind) -> bool {
         let last = self.exchanges.len().saturating_sub(1);
         let mut all = self.statements.iter().filter(|(at, ..)| *at == last);
         let is_it = |one: &Statement| one.said == *said && !one.chains;
@@ -144,14 +150,14 @@ impl<'a> Script<'a> {
         let ends = |(_, one, _): &&(usize, Statement, _)| {
             matches!(
                 one.said,
-                Said::Commit | Said::Rollback | Said::PrepareTransaction
+                StatementKind::Commit | StatementKind::Rollback | StatementKind::PrepareTransaction
             )
         };
-        let ends_last = self.ends_with(&Said::Commit) || self.ends_with(&Said::Rollback);
-        let begins = self
-            .statements
-            .first()
-            .is_some_and(|(_, one, _)| one.said == Said::Begin && one.effect == Effect::ReadOnly);
+        let ends_last =
+            self.ends_with(&StatementKind::Commit) || self.ends_with(&StatementKind::Rollback);
+        let begins = self.statements.first().is_some_and(|(_, one, _)| {
+            one.said == StatementKind::Begin && one.effect == Effect::ReadOnly
+        });
         begins
             && self.statements.iter().filter(ends).count() == usize::from(ends_last)
             && self.has_surely_begun()
@@ -164,25 +170,32 @@ impl<'a> Script<'a> {
         if let Some(first) = ready.next() {
             return first.last() != Some(&b'I');
         }
-        let sent = self.exchanges.iter().flat_map(|one| requests(one.sent));
+        let sent = self
+            .exchanges
+            .iter()
+            .flat_map(|one| split_requests(one.sent));
         let ends_group = |one: &FromClient| matches!(one, FromClient::Sync | FromClient::Query(_));
         sent.skip_while(|one| !ends_group(one)).count() <= 1
     }
 
     /// Whether a COMMIT is among the statements.
-    pub fn commits(&self) -> bool {
+    pub fn has_commit(&self) -> bool {
         let mut all = self.statements.iter();
-        all.any(|(_, one, _)| one.said == Said::Commit)
+        all.any(|(_, one, _)| one.said == StatementKind::Commit)
     }
 
     /// Why the statements must not run again, judging by their SQL.
-    pub fn exclusion(&self) -> Option<Reason> {
+    pub fn find_exclusion(&self) -> Option<NoReplayReason> {
         let is_allowed = |(_, one, words): &(usize, Statement, Vec<Token>)| match one.said {
-            Said::Commit | Said::Rollback | Said::RollbackTo(_) | Said::Deallocate(None) => true,
-            Said::Pins(_) | Said::Unpins(_) | Said::Listen(_) => false,
+            StatementKind::Commit
+            | StatementKind::Rollback
+            | StatementKind::RollbackTo(_)
+            | StatementKind::Deallocate(None) => true,
+            StatementKind::Pins(_) | StatementKind::Unpins(_) | StatementKind::Listen(_) => false,
             _ => {
                 let first = words.iter().find(|token| **token != Token::Sign(b'('));
-                first.is_some_and(|first| first.is_any(&ALLOWED)) && !truncates_unnamed(words)
+                first.is_some_and(|first| first.is_any_keyword(&ALLOWED))
+                    && !truncates_unnamed(words)
             }
         };
         // This finds the name also where it is a parameter of `set_config`.
@@ -190,67 +203,72 @@ impl<'a> Script<'a> {
             let mut all = exchange.sent.windows(SETTING.len());
             all.any(|part| part.eq_ignore_ascii_case(SETTING.as_bytes()))
         };
-        let in_words = |(.., words): &(usize, Statement, Vec<Token>)| names_setting(words);
+        let in_words =
+            |(.., words): &(usize, Statement, Vec<Token>)| mentions_replay_setting(words);
         if self.exchanges.iter().any(in_bytes) || self.statements.iter().any(in_words) {
-            Some(Reason::OptedOut)
+            Some(NoReplayReason::OptedOut)
         } else {
-            (!self.statements.iter().all(is_allowed)).then_some(Reason::Statement)
+            (!self.statements.iter().all(is_allowed)).then_some(NoReplayReason::Statement)
         }
     }
 
     /// The functions and tables that the statements may use.
-    pub fn uses(&self) -> Uses {
+    pub fn used_objects(&self) -> UsedObjects {
         let mut names = BTreeSet::new();
         for (_, one, words) in &self.statements {
-            if words[0].is_any(&["do", "execute"]) {
-                return Uses::Anything;
-            } else if one.effect != Effect::ReadOnly || matches!(one.said, Said::SetConfig(_)) {
+            if words[0].is_any_keyword(&["do", "execute"]) {
+                return UsedObjects::Anything;
+            } else if one.effect != Effect::ReadOnly
+                || matches!(one.said, StatementKind::SetConfig(_))
+            {
                 names.extend(words.iter().filter_map(Token::name));
             }
         }
-        Uses::Names(names)
+        UsedObjects::Names(names)
     }
 
     /// Whether a statement in a transaction block seems to return a value that never repeats. Only
     /// a sample relies on that, because a replay compares the answers.
-    pub fn returns_fleeting(&self) -> bool {
+    pub fn returns_volatile(&self) -> bool {
         let returns = |(.., words): &(usize, Statement, Vec<Token>)| {
-            let from = match words.iter().position(|word| word.is("returning")) {
+            let from = match words.iter().position(|word| word.is_keyword("returning")) {
                 // It returns a key from a sequence, as a rule.
-                Some(_) if words[0].is("insert") => return true,
-                Some(_) if words[0].is("update") => 0,
+                Some(_) if words[0].is_keyword("insert") => return true,
+                Some(_) if words[0].is_keyword("update") => 0,
                 Some(at) => at,
-                None if words[0].is("select") => 0,
+                None if words[0].is_keyword("select") => 0,
                 None => return false,
             };
-            let mut columns = words[from..].iter().take_while(|word| !word.is("from"));
-            columns.any(|word| word.is_any(&FLEETING))
+            let mut columns = words[from..]
+                .iter()
+                .take_while(|word| !word.is_keyword("from"));
+            columns.any(|word| word.is_any_keyword(&FLEETING))
         };
         self.is_in_one_block() && self.statements.iter().any(returns)
     }
 
     /// Whether no statement reads or changes a table.
-    pub fn touches_nothing(&self) -> bool {
+    pub fn touches_no_table(&self) -> bool {
         let mut all = self.statements.iter();
-        all.all(|(_, one, _)| one.effect == Effect::ReadOnly || one.said == Said::Commit)
+        all.all(|(_, one, _)| one.effect == Effect::ReadOnly || one.said == StatementKind::Commit)
     }
 
     /// Whether the statements only seem to read, outside of a transaction block.
     pub fn is_lone_read(&self) -> bool {
         let mut all = self.statements.iter();
-        all.all(|(_, one, _)| one.effect != Effect::MayWrite && one.said != Said::Begin)
+        all.all(|(_, one, _)| one.effect != Effect::MayWrite && one.said != StatementKind::Begin)
     }
 }
 
 /// The functions and tables that some statements may use.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Uses {
+pub enum UsedObjects {
     /// The statements hide what they run, as DO does, or could not be read.
     Anything,
     Names(BTreeSet<Vec<u8>>),
 }
 
-impl Uses {
+impl UsedObjects {
     pub const NOTHING: Self = Self::Names(BTreeSet::new());
 
     /// Whether they may have an effect that no rollback undoes.
@@ -263,16 +281,16 @@ impl Uses {
 }
 
 /// The prepared statements that `sent` uses without parsing them first.
-pub fn unparsed(sent: &[u8]) -> Vec<&[u8]> {
+pub fn find_unparsed_names(sent: &[u8]) -> Vec<&[u8]> {
     let (mut parsed, mut used) = (Vec::new(), Vec::new());
-    for message in requests(sent) {
+    for message in split_requests(sent) {
         let name = match message {
             FromClient::Parse(parse) => {
                 parsed.push(parse.name);
                 continue;
             }
             FromClient::Bind(bind) => bind.statement,
-            FromClient::Describe(Object::Statement(name)) => name,
+            FromClient::Describe(StatementOrPortal::Statement(name)) => name,
             _ => continue,
         };
         if !parsed.contains(&name) && !used.contains(&name) {

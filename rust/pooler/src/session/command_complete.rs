@@ -2,38 +2,40 @@
 
 use flightmode_wire::server::TxStatus;
 
-use super::{Deallocated, Pins, Session, Step, ENCODING};
-use crate::invalidation::Touch;
-use crate::listen_client::Listening;
-use crate::startup_parameters::{in_words_of_server, is_as, DATE_STYLE};
-use crate::statement::{Pin, Said, Statement};
+use super::{Deallocated, PinSet, RequestKind, Session, ENCODING};
+use crate::invalidation::Invalidation;
+use crate::listen_client::ListenState;
+use crate::startup_parameters::{is_reported_as, predict_reported_value, DATE_STYLE};
+use crate::statement::{Pin, Statement, StatementKind};
 
 impl Session {
     /// Completes the current statement, with this command tag.
-    pub(super) fn on_tag(&mut self, tag: &[u8]) -> Option<Deallocated> {
+    pub(super) fn on_command_tag(&mut self, tag: &[u8]) -> Option<Deallocated> {
         let running = self.running.front_mut();
         let done = running.and_then(|running| {
-            let is_query = running.step == Step::Query;
+            let is_query = running.step == RequestKind::Query;
             // Most statements do not affect the session, and are not copied.
-            let done = running.pop().filter(|done| done.said != Said::Other);
+            let done = running
+                .pop()
+                .filter(|done| done.said != StatementKind::Other);
             let done = done.cloned();
             // A simple query's last tag comes after its commit (`exec_simple_query`).
-            self.has_ended = is_query && running.left().is_empty();
+            self.has_ended = is_query && running.remaining().is_empty();
             done
         });
-        done.and_then(|done| self.on_done(done, tag))
+        done.and_then(|done| self.on_statement_done(done, tag))
     }
 
-    pub(super) fn on_done(&mut self, done: Statement, tag: &[u8]) -> Option<Deallocated> {
+    pub(super) fn on_statement_done(&mut self, done: Statement, tag: &[u8]) -> Option<Deallocated> {
         match done.said {
             // Outside a transaction block, the server warns, sends this tag, and commits.
-            Said::PrepareTransaction
-                if tag == b"ROLLBACK" && self.flow.status() != TxStatus::Failed =>
+            StatementKind::PrepareTransaction
+                if tag == b"ROLLBACK" && self.replies.tx_status() != TxStatus::Failed =>
             {
                 self.on_committed();
             }
             // COMMIT of a failed transaction is a ROLLBACK, and its tag says so.
-            Said::Commit | Said::Rollback | Said::PrepareTransaction => {
+            StatementKind::Commit | StatementKind::Rollback | StatementKind::PrepareTransaction => {
                 if tag == b"ROLLBACK" {
                     self.on_rolled_back();
                 } else {
@@ -43,91 +45,97 @@ impl Session {
                 self.opened = Some(done.chains);
                 self.has_ended = true;
             }
-            Said::Savepoint(name) => {
-                self.settings.savepoint(&name);
-                self.on_listening(|listening| listening.savepoint(&name));
+            StatementKind::Savepoint(name) => {
+                self.settings.add_savepoint(&name);
+                self.update_listen_state(|listening| listening.add_savepoint(&name));
             }
-            Said::RollbackTo(name) => {
+            StatementKind::RollbackTo(name) => {
                 self.settings.rollback_to(&name);
-                self.on_listening(|listening| listening.rollback_to(&name));
+                self.update_listen_state(|listening| listening.rollback_to(&name));
                 // The proxy does not record which unpins came after the savepoint, so all pins
                 // stay.
-                self.unpinned = Pins::default();
+                self.unpinned = PinSet::default();
             }
-            Said::Release(name) => {
-                self.settings.release(&name);
-                self.on_listening(|listening| listening.release(&name));
+            StatementKind::Release(name) => {
+                self.settings.release_savepoint(&name);
+                self.update_listen_state(|listening| listening.release_savepoint(&name));
             }
-            said @ (Said::Set { .. } | Said::SetLocal { .. }) => self.on_set(said),
-            Said::SetConfig(calls) => self.on_set_config(&calls),
-            Said::SetLocalUnseen => self.settings.set_local_unseen(),
-            Said::Sets(all) => {
+            said @ (StatementKind::Set { .. } | StatementKind::SetLocal { .. }) => {
+                self.on_set(said);
+            }
+            StatementKind::SetConfig(calls) => self.on_set_config(&calls),
+            StatementKind::SetLocalUnseen => self.settings.set_unknown_local(),
+            StatementKind::Sets(all) => {
                 for said in all {
                     self.on_set(said);
                 }
             }
-            Said::ResetAll => self.settings.reset_all(),
-            Said::Pins(pin) => {
+            StatementKind::ResetAll => self.settings.reset_all(),
+            StatementKind::Pins(pin) => {
                 // This statement overrides an earlier one that would end the same pin.
                 self.unpinned.remove(pin);
             }
-            Said::Unpins(Pin::Temporary) => self.unpinned.insert(Pin::Temporary),
-            Said::Listen(channel) => {
+            StatementKind::Unpins(Pin::Temporary) => self.unpinned.insert(Pin::Temporary),
+            StatementKind::Listen(channel) => {
                 self.unpinned.remove(Pin::Listen);
-                self.on_listening(|listening| listening.listen(channel));
+                self.update_listen_state(|listening| listening.listen(channel));
             }
-            Said::Unlisten(Some(channel)) => {
-                self.on_listening(|listening| listening.unlisten(channel));
+            StatementKind::Unlisten(Some(channel)) => {
+                self.update_listen_state(|listening| listening.unlisten(channel));
             }
-            Said::Unlisten(None) => {
+            StatementKind::Unlisten(None) => {
                 self.unpinned.insert(Pin::Listen);
-                self.on_listening(Listening::unlisten_all);
+                self.update_listen_state(ListenState::unlisten_all);
             }
             // No ROLLBACK brings back a lock or a cursor.
-            Said::Unpins(pin) => self.unpin(pin),
-            Said::MayUnpin(pin) => {
-                self.doubt(pin);
+            StatementKind::Unpins(pin) => self.unpin(pin),
+            StatementKind::MayUnpin(pin) => {
+                self.schedule_pin_check(pin);
                 if pin == Pin::Temporary {
-                    self.touched.get_or_insert_default().add(&Touch::Plans);
+                    self.touched
+                        .get_or_insert_default()
+                        .add(&Invalidation::Plans);
                 }
             }
-            Said::Touches(touch @ (Touch::Plans | Touch::Routines | Touch::Settings)) => {
+            StatementKind::Touches(
+                touch @ (Invalidation::Plans | Invalidation::Routines | Invalidation::Settings),
+            ) => {
                 self.touched.get_or_insert_default().add(&touch);
             }
-            Said::Deallocate(name) => {
+            StatementKind::Deallocate(name) => {
                 let Some(name) = name else {
                     return Some(self.forget_statements());
                 };
                 self.statements.remove(&name);
-                self.doubt(Pin::SqlPrepare);
+                self.schedule_pin_check(Pin::SqlPrepare);
                 return Some(Deallocated::One(name));
             }
-            Said::DiscardAll => {
+            StatementKind::DiscardAll => {
                 self.settings.discard_all();
                 self.unpinned.extend(self.pins);
                 self.portals.clear();
-                self.on_listening(Listening::unlisten_all);
+                self.update_listen_state(ListenState::unlisten_all);
                 return Some(self.forget_statements());
             }
-            Said::Begin => self.opened = Some(true),
-            Said::SetTransaction
-            | Said::Touches(Touch::Database(_))
-            | Said::Notify
-            | Said::Other => (),
+            StatementKind::Begin => self.opened = Some(true),
+            StatementKind::SetTransaction
+            | StatementKind::Touches(Invalidation::Database(_))
+            | StatementKind::Notify
+            | StatementKind::Other => (),
         }
         None
     }
 
     /// Records a setting that the server has changed, or pins the client if no other server could
     /// be given the same value.
-    pub(super) fn on_set(&mut self, said: Said) {
+    pub(super) fn on_set(&mut self, said: StatementKind) {
         let (name, value, is_local) = match said {
-            Said::Set { name, value } => (name, value, false),
-            Said::SetLocal { name, value } => (name, value, true),
-            Said::Pins(_) => return self.pin_for_setting(),
+            StatementKind::Set { name, value } => (name, value, false),
+            StatementKind::SetLocal { name, value } => (name, value, true),
+            StatementKind::Pins(_) => return self.pin_for_setting(),
             _ => return,
         };
-        let value = value.map(|value| self.in_full(&name, value));
+        let value = value.map(|value| self.complete_date_style(&name, value));
         if let (ENCODING, Some(encoding)) = (name.as_slice(), &value) {
             self.on_encoding(encoding);
         }
@@ -135,8 +143,9 @@ impl Session {
             return self.settings.set_local(&name, value.as_deref());
         }
         // The proxy repeats a value as a quoted literal, in the client's encoding of that moment.
-        let knows_encoding =
-            self.reading.is_possible && !self.has_changed_encoding && !self.settings.has_unseen();
+        let knows_encoding = self.reading.is_possible
+            && !self.has_changed_encoding
+            && !self.settings.has_unknown_locals();
         if !knows_encoding && value.as_ref().is_some_and(|value| !value.is_ascii()) {
             self.pin_for_setting();
         }
@@ -146,7 +155,7 @@ impl Session {
     /// Notes the client's encoding. If it changes, the recorded bytes of a value that is not ASCII
     /// would be another text on the next server, so the client is pinned.
     pub(super) fn on_encoding(&mut self, encoding: &[u8]) {
-        if !is_as(&self.reported, ENCODING, encoding) {
+        if !is_reported_as(&self.reported, ENCODING, encoding) {
             self.has_changed_encoding = true;
             if self.settings.depends_on_encoding() {
                 self.pin_for_setting();
@@ -166,21 +175,25 @@ impl Session {
 
     /// Completes a partial `DateStyle`. `SET DateStyle = 'SQL'` keeps the previous order of day and
     /// month, and the next server may have another order.
-    fn in_full(&self, name: &[u8], value: Vec<u8>) -> Vec<u8> {
+    fn complete_date_style(&self, name: &[u8], value: Vec<u8>) -> Vec<u8> {
         if name != DATE_STYLE {
             return value;
         }
-        let held = self.settings.holding(name);
-        let told = self.told.told().get(&b"DateStyle"[..]).map(Vec::as_slice);
+        let held = self.settings.effective_value(name);
+        let told = self
+            .told
+            .client_values()
+            .get(&b"DateStyle"[..])
+            .map(Vec::as_slice);
         let mut before = held.into_iter().chain(told);
-        let full = before.find_map(|said| in_words_of_server(name, &value, said));
+        let full = before.find_map(|said| predict_reported_value(name, &value, said));
         full.unwrap_or(value)
     }
 
     pub(super) fn on_committed(&mut self) {
         self.settings.commit();
         self.forget_replaced();
-        self.on_listening(Listening::commit);
+        self.update_listen_state(ListenState::commit);
         for pin in std::mem::take(&mut self.unpinned).iter() {
             self.unpin(pin);
         }
@@ -188,8 +201,8 @@ impl Session {
 
     pub(super) fn on_rolled_back(&mut self) {
         self.settings.rollback();
-        self.on_listening(Listening::rollback);
-        self.unpinned = Pins::default();
+        self.update_listen_state(ListenState::rollback);
+        self.unpinned = PinSet::default();
     }
 
     fn forget_statements(&mut self) -> Deallocated {

@@ -4,13 +4,13 @@
 //! function with a built-in function's name. So it is rerun read-only. If it then tries to write,
 //! it may have done so on the lost server, and the client is told that the outcome is unknown.
 
-use super::{Session, Step};
-use crate::statement::Said;
+use super::{RequestKind, Session};
+use crate::statement::StatementKind;
 use crate::transaction::Effect;
 
 /// How statements that look like reads may be rerun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Again {
+pub(super) enum RerunMode {
     /// Unchanged, because nothing can have been committed.
     Same,
     /// In read-only mode.
@@ -20,12 +20,12 @@ pub(super) enum Again {
 }
 
 /// Whether the statement changes the read-only mode, or another mode of its transaction.
-fn gives_right(said: &Said) -> bool {
+fn changes_transaction_mode(said: &StatementKind) -> bool {
     match said {
-        Said::Set { name, .. } | Said::SetLocal { name, .. } => {
+        StatementKind::Set { name, .. } | StatementKind::SetLocal { name, .. } => {
             name == b"default_transaction_read_only"
         }
-        Said::SetConfig(calls) => calls.arguments().any(|(name, _)| {
+        StatementKind::SetConfig(calls) => calls.arguments().any(|(name, _)| {
             name == b"default_transaction_read_only" || name.starts_with(b"transaction_")
         }),
         _ => false,
@@ -37,48 +37,50 @@ impl Session {
     /// they don't tell.
     pub(super) fn may_have_written(&self) -> bool {
         // Nothing commits before the end of a query or group.
-        self.unit.effect() == Effect::LooksRead && self.flow.ready_owed() > 0
+        self.unit.effect() == Effect::LooksRead && self.replies.pending_ready_count() > 0
     }
 
     /// How the statements in flight may be rerun.
-    pub(super) fn again(&self) -> Again {
+    pub(super) fn rerun_mode(&self) -> RerunMode {
         // Nothing commits before the end of a query or group.
-        if self.unit.effect() != Effect::LooksRead || self.flow.ready_owed() == 0 {
-            return Again::Same;
+        if self.unit.effect() != Effect::LooksRead || self.replies.pending_ready_count() == 0 {
+            return RerunMode::Same;
         }
         // Read-only mode is unsuitable if the transaction or group continues and may write later,
         // or if a statement changes or shows that mode.
-        let mut needs_right = self.flow.is_in_group();
+        let mut needs_right = self.replies.is_in_group();
         let (mut is_open, mut is_alone) = (false, false);
         // An error skips the rest of its own query, but not the pipelined queries after it.
-        let is_one_text = self.flow.ready_owed() == 1;
+        let is_one_text = self.replies.pending_ready_count() == 1;
         let all = self.running.iter().flat_map(|running| {
-            let all = running.left().iter().enumerate();
-            all.map(|(at, one)| (at == 0 && running.step == Step::Query, one))
+            let all = running.remaining().iter().enumerate();
+            all.map(|(at, one)| (at == 0 && running.step == RequestKind::Query, one))
         });
         for (is_first, one) in all {
             match &one.said {
-                Said::Begin => {
+                StatementKind::Begin => {
                     is_open = is_one_text || (is_first && one.effect == Effect::ReadOnly);
                     needs_right = true;
                 }
-                Said::Rollback => is_open = false,
-                Said::ResetAll | Said::DiscardAll | Said::SetTransaction => needs_right = true,
-                said @ (Said::Set { .. }
-                | Said::SetLocal { .. }
-                | Said::Sets(_)
-                | Said::SetConfig(_)) => {
-                    needs_right |= said.parts().iter().any(gives_right);
+                StatementKind::Rollback => is_open = false,
+                StatementKind::ResetAll
+                | StatementKind::DiscardAll
+                | StatementKind::SetTransaction => needs_right = true,
+                said @ (StatementKind::Set { .. }
+                | StatementKind::SetLocal { .. }
+                | StatementKind::Sets(_)
+                | StatementKind::SetConfig(_)) => {
+                    needs_right |= said.parts().iter().any(changes_transaction_mode);
                 }
                 // This is SHOW.
-                Said::Other if one.effect == Effect::ReadOnly => needs_right = true,
+                StatementKind::Other if one.effect == Effect::ReadOnly => needs_right = true,
                 _ => is_alone |= !is_open && one.effect == Effect::LooksRead,
             }
         }
         match is_alone {
-            false => Again::Same,
-            true if needs_right => Again::Never,
-            true => Again::Reading,
+            false => RerunMode::Same,
+            true if needs_right => RerunMode::Never,
+            true => RerunMode::Reading,
         }
     }
 }

@@ -1,26 +1,26 @@
 //! Maps client messages to steps, and server messages to their tags.
 
-use flightmode_wire::client::{FromClient, Object};
+use flightmode_wire::client::{FromClient, StatementOrPortal};
 use flightmode_wire::server::{FromServer, TxStatus};
 
-use crate::pending_replies::Step;
+use crate::pending_replies::RequestKind;
 
 /// Whether this step waits in `naming` for its answer.
-pub fn names(step: Step) -> bool {
-    matches!(step, Step::Parse | Step::Close)
+pub fn is_parse_or_close(step: RequestKind) -> bool {
+    matches!(step, RequestKind::Parse | RequestKind::Close)
 }
 
-pub fn step_of(message: &FromClient) -> Option<Step> {
+pub fn step_of(message: &FromClient) -> Option<RequestKind> {
     Some(match message {
-        FromClient::Query(_) => Step::Query,
-        FromClient::Parse(_) => Step::Parse,
-        FromClient::Bind(_) => Step::Bind,
-        FromClient::Describe(Object::Statement(_)) => Step::DescribeStatement,
-        FromClient::Describe(Object::Portal(_)) => Step::DescribePortal,
-        FromClient::Execute { .. } => Step::Execute,
-        FromClient::Close(_) => Step::Close,
-        FromClient::Sync => Step::Sync,
-        FromClient::FunctionCall(_) => Step::FunctionCall,
+        FromClient::Query(_) => RequestKind::Query,
+        FromClient::Parse(_) => RequestKind::Parse,
+        FromClient::Bind(_) => RequestKind::Bind,
+        FromClient::Describe(StatementOrPortal::Statement(_)) => RequestKind::DescribeStatement,
+        FromClient::Describe(StatementOrPortal::Portal(_)) => RequestKind::DescribePortal,
+        FromClient::Execute { .. } => RequestKind::Execute,
+        FromClient::Close(_) => RequestKind::Close,
+        FromClient::Sync => RequestKind::Sync,
+        FromClient::FunctionCall(_) => RequestKind::FunctionCall,
         _ => return None,
     })
 }

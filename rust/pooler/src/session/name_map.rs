@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 /// A map in which the empty name needs no allocation.
 #[derive(Debug)]
-pub(super) struct Named<T> {
+pub(super) struct NameMap<T> {
     unnamed: Option<T>,
     named: BTreeMap<Box<[u8]>, T>,
 }
 
-impl<T> Default for Named<T> {
+impl<T> Default for NameMap<T> {
     fn default() -> Self {
         Self {
             unnamed: None,
@@ -19,7 +19,7 @@ impl<T> Default for Named<T> {
     }
 }
 
-impl<T> Named<T> {
+impl<T> NameMap<T> {
     pub fn get(&self, name: &[u8]) -> Option<&T> {
         if name.is_empty() {
             self.unnamed.as_ref()
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn what_has_no_name_is_replaced_and_listed_like_the_others() {
-        let mut named = Named::default();
+        let mut named = NameMap::default();
         for (name, thing) in [(&b""[..], 1), (b"a", 2), (b"", 3)] {
             named.insert(name, thing);
         }

@@ -16,39 +16,39 @@ const ALL: [Pin; 9] = [
 
 /// A set of pins, one bit each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Pins(u16);
+pub struct PinSet(u16);
 
-fn bit(pin: Pin) -> u16 {
+fn pin_bit(pin: Pin) -> u16 {
     1 << pin as u8
 }
 
-impl Pins {
+impl PinSet {
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 
     pub fn contains(self, pin: Pin) -> bool {
-        self.0 & bit(pin) != 0
+        self.0 & pin_bit(pin) != 0
     }
 
     pub fn insert(&mut self, pin: Pin) {
-        self.0 |= bit(pin);
+        self.0 |= pin_bit(pin);
     }
 
     pub fn remove(&mut self, pin: Pin) {
-        self.0 &= !bit(pin);
+        self.0 &= !pin_bit(pin);
     }
 
     pub fn extend(&mut self, others: Self) {
         self.0 |= others.0;
     }
 
-    pub fn without(self, others: Self) -> Self {
+    pub fn difference(self, others: Self) -> Self {
         Self(self.0 & !others.0)
     }
 
     /// The pins that are in both sets.
-    pub fn and(self, others: Self) -> Self {
+    pub fn intersection(self, others: Self) -> Self {
         Self(self.0 & others.0)
     }
 
@@ -65,10 +65,10 @@ mod tests {
     fn each_pin_has_its_place() {
         for (at, pin) in ALL.into_iter().enumerate() {
             assert_eq!(pin as usize, at);
-            let mut pins = Pins::default();
+            let mut pins = PinSet::default();
             pins.insert(pin);
             assert_eq!(pins.iter().collect::<Vec<_>>(), [pin]);
-            let mut more = Pins::default();
+            let mut more = PinSet::default();
             more.extend(pins);
             pins.remove(pin);
             assert!(pins.is_empty() && more.contains(pin));

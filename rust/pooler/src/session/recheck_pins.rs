@@ -6,7 +6,7 @@
 //! The proxy asks only between transactions, only for a pinned client, and only after a statement
 //! that may have changed the answer. Other clients pay nothing.
 
-use super::{Mode, Pins, Session};
+use super::{PinSet, ReleaseMode, Session};
 use crate::statement::Pin;
 
 /// For each pin, a query that has rows while the pin is needed. Operators are schema-qualified,
@@ -31,33 +31,36 @@ const SIGNS: [(Pin, &str); 4] = [
     ),
 ];
 
-fn can_be_asked(pin: Pin) -> bool {
+fn can_recheck(pin: Pin) -> bool {
     SIGNS.iter().any(|(known, _)| *known == pin)
 }
 
 impl Session {
     /// Notes that this pin may no longer be needed, or may never have been.
-    pub(super) fn doubt(&mut self, pin: Pin) {
-        if can_be_asked(pin) && self.pins.contains(pin) {
+    pub(super) fn schedule_pin_check(&mut self, pin: Pin) {
+        if can_recheck(pin) && self.pins.contains(pin) {
             self.doubted.insert(pin);
         }
     }
 
     /// Whether any pin is waiting for a check.
-    pub fn is_in_doubt(&self) -> bool {
+    pub fn needs_pin_check(&self) -> bool {
         !self.doubted.is_empty()
     }
 
     /// The simple query that checks the pins now. `None` if another pin would remain anyway.
-    pub fn question(&mut self) -> Option<Vec<u8>> {
-        if self.doubted.is_empty() || self.mode == Mode::Session || !self.flow.is_free() {
+    pub fn pin_check_query(&mut self) -> Option<Vec<u8>> {
+        if self.doubted.is_empty()
+            || self.mode == ReleaseMode::Session
+            || !self.replies.can_release_server()
+        {
             return None;
         }
-        let doubted = self.doubted.and(self.pins);
+        let doubted = self.doubted.intersection(self.pins);
         if doubted.is_empty() || doubted != self.pins {
             return None;
         }
-        self.doubted = Pins::default();
+        self.doubted = PinSet::default();
         self.asked = doubted;
         // The row count has one bit for each pin that is still needed.
         let parts = SIGNS
@@ -77,12 +80,12 @@ impl Session {
     }
 
     /// Whether such a query is in flight.
-    pub fn is_asking(&self) -> bool {
+    pub fn is_checking_pins(&self) -> bool {
         !self.asked.is_empty()
     }
 
     /// Removes the pins that the answer's command tag shows to be unneeded.
-    pub(super) fn on_told_what_is_left(&mut self, tag: &[u8]) {
+    pub(super) fn on_pin_check_result(&mut self, tag: &[u8]) {
         let rows = tag.strip_prefix(b"SELECT ").map(String::from_utf8_lossy);
         let Some(Ok(left)) = rows.map(|rows| rows.parse::<u32>()) else {
             return;
@@ -95,7 +98,7 @@ impl Session {
     }
 
     /// Ends the check, whether or not it succeeded.
-    pub(super) fn on_answer_over(&mut self) {
-        self.asked = Pins::default();
+    pub(super) fn end_pin_check(&mut self) {
+        self.asked = PinSet::default();
     }
 }

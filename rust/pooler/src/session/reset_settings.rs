@@ -1,56 +1,60 @@
 //! Restores a client's startup settings after a RESET has set the server's defaults (see `guc`).
 
 use super::Session;
-use crate::guc::Change;
-use crate::startup_parameters::is_as;
+use crate::guc::SettingChange;
+use crate::startup_parameters::is_reported_as;
 use crate::statement::set_config::Argument;
-use crate::statement::{Said, Statement};
+use crate::statement::{Statement, StatementKind};
 
 impl Session {
     /// The startup settings that must be applied again. Apply them between transactions, because a
     /// ROLLBACK would undo them.
-    pub fn strays(&self) -> Vec<Change> {
-        let is_there = |(name, value): &Change| {
+    pub fn settings_to_reapply(&self) -> Vec<SettingChange> {
+        let is_there = |(name, value): &SettingChange| {
             let value = value.as_deref();
-            value.is_some_and(|value| is_as(&self.reported, name, value))
+            value.is_some_and(|value| is_reported_as(&self.reported, name, value))
         };
-        let mut changes = self.settings.strays();
-        changes.retain(|stray| !is_there(stray));
+        let mut changes = self.settings.to_reapply();
+        changes.retain(|listed| !is_there(listed));
         changes
     }
 
     /// Whether a statement in flight resets startup settings or removes prepared statements. Later
     /// messages must wait, because their meaning depends on its outcome.
-    pub fn takes_back(&self) -> bool {
-        let start = self.settings.start();
-        let takes = |said: &Said| match said {
-            Said::ResetAll => !start.is_empty(),
-            Said::Set { name, value: None } => start.contains_key(name),
-            Said::SetConfig(calls) => calls
+    pub fn has_reset_in_flight(&self) -> bool {
+        let start = self.settings.startup_values();
+        let takes = |said: &StatementKind| match said {
+            StatementKind::ResetAll => !start.is_empty(),
+            StatementKind::Set { name, value: None } => start.contains_key(name),
+            StatementKind::SetConfig(calls) => calls
                 .arguments()
                 .any(|(name, value)| *value == Argument::Null && start.contains_key(name)),
             _ => false,
         };
         let takes_settings = |statement: &Statement| statement.said.parts().iter().any(takes);
-        self.takes_names() || self.left().any(takes_settings)
+        self.is_deallocating() || self.statements_in_flight().any(takes_settings)
     }
 
     /// Whether a statement in flight removes prepared statements.
-    pub fn takes_names(&self) -> bool {
-        self.left()
-            .any(|one| matches!(one.said, Said::DiscardAll | Said::Deallocate(_)))
+    pub fn is_deallocating(&self) -> bool {
+        self.statements_in_flight().any(|one| {
+            matches!(
+                one.said,
+                StatementKind::DiscardAll | StatementKind::Deallocate(_)
+            )
+        })
     }
 
     /// The name that an Execute of this portal deallocates.
-    pub fn deallocated_by(&self, portal: &[u8]) -> Option<&[u8]> {
+    pub fn name_to_deallocate(&self, portal: &[u8]) -> Option<&[u8]> {
         match &self.portals.get(portal)?.statements.first()?.said {
-            Said::Deallocate(name) => name.as_deref(),
+            StatementKind::Deallocate(name) => name.as_deref(),
             _ => None,
         }
     }
 
-    /// Forgets the strays, after they were applied again or the client got another server.
-    pub fn on_put_back(&mut self) {
-        self.settings.on_put_back();
+    /// Empties `to_reapply`, after it was applied or the client got another server.
+    pub fn on_reapplied(&mut self) {
+        self.settings.on_reapplied();
     }
 }

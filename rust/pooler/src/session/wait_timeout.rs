@@ -7,12 +7,12 @@
 use flightmode_wire::client::FromClient;
 use flightmode_wire::server::TxStatus;
 
-use super::server_lost::leaves_open;
+use super::server_lost::leaves_transaction_open;
 use super::Session;
 
 /// Whether the client is waiting for the error that it is about to get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waits {
+pub enum AwaitsError {
     /// It has sent nothing more for a while.
     Yes,
     /// It has already sent more.
@@ -23,10 +23,10 @@ pub enum Waits {
 
 impl Session {
     /// Notes whether a message that reaches no server would have opened a transaction.
-    pub fn on_unserved(&mut self, message: &FromClient) {
+    pub fn on_unserved_message(&mut self, message: &FromClient) {
         let text = match *message {
-            FromClient::Query(sql) => self.read(sql),
-            FromClient::Parse(parse) => self.read_prepared(parse.sql, parse.types),
+            FromClient::Query(sql) => self.classify_query(sql),
+            FromClient::Parse(parse) => self.classify_parse(parse.sql, parse.types),
             // The unnamed statement was handled at its Parse.
             FromClient::Bind(bind) if !bind.statement.is_empty() => {
                 match self.statements.get(bind.statement) {
@@ -36,7 +36,8 @@ impl Session {
             }
             _ => return,
         };
-        self.begins_unserved = leaves_open(self.begins_unserved, text.statements.iter());
+        self.begins_unserved =
+            leaves_transaction_open(self.begins_unserved, text.statements.iter());
     }
 
     /// Ends the failed query or group, and returns the client's transaction status. `None`: no
@@ -45,15 +46,15 @@ impl Session {
     /// A client that waits for the answer is left idle: some drivers send no ROLLBACK after a
     /// failed BEGIN, and would stay in a failed transaction for ever. A pipelining client is put
     /// into a failed transaction, or its later statements would run on their own.
-    pub fn on_unserved_over(&mut self, waits: Waits) -> Option<TxStatus> {
+    pub fn end_unserved_request(&mut self, waits: AwaitsError) -> Option<TxStatus> {
         match (std::mem::take(&mut self.begins_unserved), waits) {
-            (false, _) | (true, Waits::Yes) => Some(TxStatus::Idle),
-            (true, Waits::No) => {
-                self.flow.set_status(TxStatus::Failed);
-                self.begin_aftermath(None);
+            (false, _) | (true, AwaitsError::Yes) => Some(TxStatus::Idle),
+            (true, AwaitsError::No) => {
+                self.replies.set_status(TxStatus::Failed);
+                self.enter_aborted_state(None);
                 Some(TxStatus::Failed)
             }
-            (true, Waits::Unknown) => None,
+            (true, AwaitsError::Unknown) => None,
         }
     }
 }

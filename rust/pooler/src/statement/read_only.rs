@@ -11,13 +11,13 @@ use crate::transaction::Effect;
 
 /// What the statement can do. Writes that its SQL does not show are missed: see
 /// [`Effect::LooksRead`].
-pub fn effect(words: &[Token]) -> Effect {
-    if words[0].is("show") {
+pub fn classify_effect(words: &[Token]) -> Effect {
+    if words[0].is_keyword("show") {
         return Effect::ReadOnly;
     }
-    let begins = words[0].is_any(&["select", "values", "table", "with"]);
+    let begins = words[0].is_any_keyword(&["select", "values", "table", "with"]);
     let writes = words.iter().any(|token| {
-        token.is_any(&[
+        token.is_any_keyword(&[
             "insert", "update", "delete", "merge", "into", "call", "nextval", "setval",
             // `FOR SHARE` writes into the rows that it locks.
             "share",
@@ -30,9 +30,9 @@ pub fn effect(words: &[Token]) -> Effect {
     }
 }
 
-/// Like `effect`, for a SELECT whose `set_config` calls the proxy follows. Those calls write
-/// nothing.
-pub fn effect_of_setting(words: &[Token]) -> Effect {
+/// Like `classify_effect`, for a SELECT whose `set_config` calls the proxy follows. Those calls
+/// write nothing.
+pub fn effect_of_set_config(words: &[Token]) -> Effect {
     let is_harmless = |at: usize| words[at].is_name("set_config") || is_harmless_call(words, at);
     if (0..words.len()).all(is_harmless) {
         Effect::ReadOnly
@@ -47,24 +47,24 @@ pub(super) fn is_harmless_call(words: &[Token], at: usize) -> bool {
     if !is_called {
         return true;
     }
-    if asks_for_right(&words[at..]) {
+    if may_read_transaction_mode(&words[at..]) {
         return false;
     }
     match (&words[at], &words[..at]) {
         (Token::Word(name), [.., Token::Word(schema), Token::Sign(b'.')]) => {
-            schema.eq_ignore_ascii_case(b"pg_catalog") && is_known(name)
+            schema.eq_ignore_ascii_case(b"pg_catalog") && is_harmless_builtin(name)
         }
         (Token::Word(_) | Token::Quoted(_), [.., Token::Sign(b'.')]) | (Token::Quoted(_), _) => {
             false
         }
-        (Token::Word(name), _) => is_key_word(words, at) || is_known(name),
+        (Token::Word(name), _) => is_key_word(words, at) || is_harmless_builtin(name),
         _ => true,
     }
 }
 
 /// Whether this call may read a setting like `transaction_read_only`. A read-only rerun would
 /// change its result.
-fn asks_for_right(call: &[Token]) -> bool {
+fn may_read_transaction_mode(call: &[Token]) -> bool {
     match call {
         [function, _, argument, ..] if function.is_name("current_setting") => match argument {
             Token::Text(setting) => setting.to_ascii_lowercase().ends_with(b"read_only"),
@@ -74,7 +74,7 @@ fn asks_for_right(call: &[Token]) -> bool {
     }
 }
 
-fn is_known(name: &[u8]) -> bool {
+fn is_harmless_builtin(name: &[u8]) -> bool {
     let name = name.to_ascii_lowercase();
     FUNCTIONS
         .binary_search_by(|known| known.as_bytes().cmp(&name))
@@ -90,22 +90,22 @@ static FUNCTIONS: LazyLock<Vec<&str>> =
 /// Whether the word before a parenthesis is part of the grammar, and not a function.
 fn is_key_word(words: &[Token], at: usize) -> bool {
     let (word, before) = (&words[at], at.checked_sub(1).map(|at| &words[at]));
-    let follows = |names: &[&str]| before.is_some_and(|before| before.is_any(names));
-    word.is_any(NEVER_FUNCTIONS)
-        || (word.is_any(&["filter", "over"]) && before == Some(&Token::Sign(b')')))
-        || (word.is("by") && follows(&["group", "order", "partition"]))
-        || (word.is_any(&["rollup", "cube"]) && follows(&["by"]))
-        || (word.is("sets") && follows(&["grouping"]))
-        || (word.is("materialized") && follows(&["as", "not"]))
-        || (word.is("timestamptz") && before == Some(&Token::Sign(b':')))
-        || (word.is_any(&["like", "ilike", "join"]) && before.is_some_and(ends_operand))
+    let follows = |names: &[&str]| before.is_some_and(|before| before.is_any_keyword(names));
+    word.is_any_keyword(NEVER_FUNCTIONS)
+        || (word.is_any_keyword(&["filter", "over"]) && before == Some(&Token::Sign(b')')))
+        || (word.is_keyword("by") && follows(&["group", "order", "partition"]))
+        || (word.is_any_keyword(&["rollup", "cube"]) && follows(&["by"]))
+        || (word.is_keyword("sets") && follows(&["grouping"]))
+        || (word.is_keyword("materialized") && follows(&["as", "not"]))
+        || (word.is_keyword("timestamptz") && before == Some(&Token::Sign(b':')))
+        || (word.is_any_keyword(&["like", "ilike", "join"]) && before.is_some_and(ends_operand))
 }
 
 /// Whether this token ends an operand, so that the next word can't be a function's name.
 fn ends_operand(token: &Token) -> bool {
     match token {
         Token::Sign(sign) => matches!(sign, b')' | b']'),
-        Token::Word(_) => token.is("not") || !token.is_any(NEVER_FUNCTIONS),
+        Token::Word(_) => token.is_keyword("not") || !token.is_any_keyword(NEVER_FUNCTIONS),
         Token::Values => false,
         _ => true,
     }

@@ -1,68 +1,78 @@
 //! Reads the name and value from every form of SET and RESET.
 
-use super::transaction_modes::characteristics;
-use super::{may_be_truncated, set_to, until_the_end, Pin, Said};
+use super::transaction_modes::parse_characteristics;
+use super::{classify_setting, make_local, may_be_truncated, Pin, StatementKind};
 use crate::lexer::Token;
 
-pub(super) fn set(rest: &[Token]) -> Said {
+pub(super) fn parse_set(rest: &[Token]) -> StatementKind {
     match rest {
-        [first, rest @ ..] if first.is("local") => until_the_end(set_rest(rest)),
-        rest => set_rest(rest),
+        [first, rest @ ..] if first.is_keyword("local") => make_local(parse_set_target(rest)),
+        rest => parse_set_target(rest),
     }
 }
 
-/// Reads what follows `SET [LOCAL]`. It is separate from `set`, so that a repeated LOCAL can't
-/// cause deep recursion.
-fn set_rest(rest: &[Token]) -> Said {
+/// Reads what follows `SET [LOCAL]`. It is separate from `parse_set`, so that a repeated LOCAL
+/// can't cause deep recursion.
+fn parse_set_target(rest: &[Token]) -> StatementKind {
     match rest {
-        [first, ..] if first.is_any(&["transaction", "constraints"]) => Said::SetTransaction,
-        [first, second, rest @ ..] if first.is("session") && second.is("characteristics") => {
-            characteristics(rest)
+        [first, ..] if first.is_any_keyword(&["transaction", "constraints"]) => {
+            StatementKind::SetTransaction
         }
-        [first, second, value @ ..] if first.is("session") && second.is("authorization") => {
-            set_value(b"session_authorization", value)
+        [first, second, rest @ ..]
+            if first.is_keyword("session") && second.is_keyword("characteristics") =>
+        {
+            parse_characteristics(rest)
         }
-        [first, rest @ ..] if first.is("session") => set_session(rest),
-        rest => set_session(rest),
+        [first, second, value @ ..]
+            if first.is_keyword("session") && second.is_keyword("authorization") =>
+        {
+            parse_set_value(b"session_authorization", value)
+        }
+        [first, rest @ ..] if first.is_keyword("session") => parse_set_session(rest),
+        rest => parse_set_session(rest),
     }
 }
 
-fn set_session(rest: &[Token]) -> Said {
+fn parse_set_session(rest: &[Token]) -> StatementKind {
     match rest {
-        [first, second, value @ ..] if first.is("time") && second.is("zone") => {
-            set_time_zone(value)
+        [first, second, value @ ..] if first.is_keyword("time") && second.is_keyword("zone") => {
+            parse_time_zone(value)
         }
-        [first, value @ ..] if first.is("names") => set_value(b"client_encoding", value),
-        [first, value @ ..] if first.is("role") && !is_equals(value) => set_value(b"role", value),
-        [first, value @ ..] if first.is("schema") => set_value(b"search_path", value),
+        [first, value @ ..] if first.is_keyword("names") => {
+            parse_set_value(b"client_encoding", value)
+        }
+        [first, value @ ..] if first.is_keyword("role") && !is_to_or_equals(value) => {
+            parse_set_value(b"role", value)
+        }
+        [first, value @ ..] if first.is_keyword("schema") => parse_set_value(b"search_path", value),
         rest => {
             let end = rest
                 .iter()
-                .position(|token| is_equals(std::slice::from_ref(token)));
-            match end.and_then(|end| Some((dotted(&rest[..end])?, &rest[end + 1..]))) {
-                Some((name, value)) => set_value(&name, value),
-                None => Said::Pins(Pin::Setting),
+                .position(|token| is_to_or_equals(std::slice::from_ref(token)));
+            match end.and_then(|end| Some((parse_setting_name(&rest[..end])?, &rest[end + 1..]))) {
+                Some((name, value)) => parse_set_value(&name, value),
+                None => StatementKind::Pins(Pin::Setting),
             }
         }
     }
 }
 
-fn set_time_zone(value: &[Token]) -> Said {
+fn parse_time_zone(value: &[Token]) -> StatementKind {
     match value {
-        [local] if local.is("local") => set_to(b"timezone".to_vec(), None),
+        [local] if local.is_keyword("local") => classify_setting(b"timezone".to_vec(), None),
         [interval, Token::Text(offset), unit @ ..]
-            if interval.is("interval") && is_offset(offset) && is_hours(unit) =>
+            if interval.is_keyword("interval") && is_utc_offset(offset) && is_hours(unit) =>
         {
             // The server builds the same text (`flatten_set_variable_args`).
             let value = [b"INTERVAL '", &offset[..], b"'"].concat();
-            set_to(b"timezone".to_vec(), Some(value))
+            classify_setting(b"timezone".to_vec(), Some(value))
         }
-        value => set_value(b"timezone", value),
+        value => parse_set_value(b"timezone", value),
     }
 }
 
 /// Whether this is an offset in hours and minutes, such as `+01:00`.
-fn is_offset(text: &[u8]) -> bool {
+fn is_utc_offset(text: &[u8]) -> bool {
     let signed = text.strip_prefix(b"+").or(text.strip_prefix(b"-"));
     match signed.unwrap_or(text) {
         [hours @ .., b':', ten, one] => {
@@ -75,19 +85,21 @@ fn is_offset(text: &[u8]) -> bool {
 fn is_hours(unit: &[Token]) -> bool {
     match unit {
         [] => true,
-        [hour, to, minute] => hour.is("hour") && to.is("to") && minute.is("minute"),
+        [hour, to, minute] => {
+            hour.is_keyword("hour") && to.is_keyword("to") && minute.is_keyword("minute")
+        }
         _ => false,
     }
 }
 
-fn is_equals(tokens: &[Token]) -> bool {
+fn is_to_or_equals(tokens: &[Token]) -> bool {
     tokens
         .first()
-        .is_some_and(|token| token.is("to") || *token == Token::Sign(b'='))
+        .is_some_and(|token| token.is_keyword("to") || *token == Token::Sign(b'='))
 }
 
 /// Reads `name` or `name.name`, in lower case, because setting names ignore case.
-fn dotted(tokens: &[Token]) -> Option<Vec<u8>> {
+fn parse_setting_name(tokens: &[Token]) -> Option<Vec<u8>> {
     match tokens {
         [name] => Some(name.name()?.to_ascii_lowercase()),
         [class, Token::Sign(b'.'), name] => Some(
@@ -99,19 +111,19 @@ fn dotted(tokens: &[Token]) -> Option<Vec<u8>> {
     }
 }
 
-fn set_value(name: &[u8], value: &[Token]) -> Said {
+fn parse_set_value(name: &[u8], value: &[Token]) -> StatementKind {
     let name = name.to_vec();
-    if matches!(value, [token] if token.is("default")) {
-        return set_to(name, None);
+    if matches!(value, [token] if token.is_keyword("default")) {
+        return classify_setting(name, None);
     }
-    match flatten(&name, value) {
-        Some(flat) => set_to(name, Some(flat)),
-        None => Said::Pins(Pin::Setting),
+    match flatten_values(&name, value) {
+        Some(flat) => classify_setting(name, Some(flat)),
+        None => StatementKind::Pins(Pin::Setting),
     }
 }
 
 /// Joins a list of values into the text that `set_config` takes (`flatten_set_variable_args`).
-fn flatten(name: &[u8], value: &[Token]) -> Option<Vec<u8>> {
+fn flatten_values(name: &[u8], value: &[Token]) -> Option<Vec<u8>> {
     const QUOTED_LISTS: [&[u8]; 4] = [
         b"search_path",
         b"temp_tablespaces",
@@ -122,17 +134,17 @@ fn flatten(name: &[u8], value: &[Token]) -> Option<Vec<u8>> {
     let elements = value.split(|token| *token == Token::Sign(b','));
     let texts: Option<Vec<Vec<u8>>> = elements
         .map(|element| match element {
-            [Token::Sign(b'-'), Token::Number(digits)] => match number(digits) {
+            [Token::Sign(b'-'), Token::Number(digits)] => match normalize_integer(digits) {
                 zero if zero == b"0" => Some(zero),
                 digits => Some([b"-", &digits[..]].concat()),
             },
             [Token::Number(digits)] | [Token::Sign(b'+'), Token::Number(digits)] => {
-                Some(number(digits))
+                Some(normalize_integer(digits))
             }
             [Token::Text(text)] if is_quoted => Some(quote_name(text)),
             [Token::Text(text)] => Some(text.clone()),
-            [word] if is_quoted => identifier(word).map(|name| quote_name(&name)),
-            [word] => identifier(word),
+            [word] if is_quoted => identifier_text(word).map(|name| quote_name(&name)),
+            [word] => identifier_text(word),
             _ => None,
         })
         .collect();
@@ -141,7 +153,7 @@ fn flatten(name: &[u8], value: &[Token]) -> Option<Vec<u8>> {
 
 /// The text of an identifier. `None`: the server may truncate it, or fold a capital letter that is
 /// not ASCII, which depends on its encoding and locale.
-fn identifier(token: &Token) -> Option<Vec<u8>> {
+fn identifier_text(token: &Token) -> Option<Vec<u8>> {
     let name = token.name()?;
     let is_folded = std::str::from_utf8(&name).is_ok_and(|text| text.to_lowercase() == text);
     let is_exact = is_folded || matches!(token, Token::Quoted(_));
@@ -150,7 +162,7 @@ fn identifier(token: &Token) -> Option<Vec<u8>> {
 
 /// Normalises an integer as the server does: `60_000` is 60000, and `010` is 10. As the text of a
 /// value, they would mean something else. A fraction, or a number beyond 32 bits, stays as written.
-fn number(written: &[u8]) -> Vec<u8> {
+fn normalize_integer(written: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(written)
         .replace('_', "")
         .to_ascii_lowercase();
@@ -179,23 +191,24 @@ fn quote_name(name: &[u8]) -> Vec<u8> {
     quoted
 }
 
-pub(super) fn reset(rest: &[Token]) -> Said {
-    let default = |name: &[u8]| set_to(name.to_vec(), None);
+pub(super) fn parse_reset(rest: &[Token]) -> StatementKind {
+    let default = |name: &[u8]| classify_setting(name.to_vec(), None);
     match rest {
-        [all] if all.is("all") => Said::ResetAll,
-        [time, zone] if time.is("time") && zone.is("zone") => default(b"timezone"),
-        [first, second] if first.is("session") && second.is("authorization") => {
+        [all] if all.is_keyword("all") => StatementKind::ResetAll,
+        [time, zone] if time.is_keyword("time") && zone.is_keyword("zone") => default(b"timezone"),
+        [first, second] if first.is_keyword("session") && second.is_keyword("authorization") => {
             default(b"session_authorization")
         }
-        [first, ..] if first.is("transaction") => Said::SetTransaction,
-        rest => dotted(rest).map_or(Said::Pins(Pin::Setting), |name| default(&name)),
+        [first, ..] if first.is_keyword("transaction") => StatementKind::SetTransaction,
+        rest => parse_setting_name(rest)
+            .map_or(StatementKind::Pins(Pin::Setting), |name| default(&name)),
     }
 }
 
 /// Whether each `set_config` has a literal `true` as its last argument, so that its effect ends
 /// with the transaction. Applications select a tenant for row-level security in this way, and that
 /// must not pin.
-pub(super) fn sets_until_the_end(words: &[Token]) -> bool {
+pub(super) fn sets_only_locally(words: &[Token]) -> bool {
     // For each open parenthesis, whether it belongs to a `set_config`.
     let mut open = Vec::new();
     for (at, token) in words.iter().enumerate() {
@@ -204,10 +217,10 @@ pub(super) fn sets_until_the_end(words: &[Token]) -> bool {
             Token::Sign(b'(') => {
                 let sets = before.last().is_some_and(|name| name.is_name("set_config"));
                 open.push(sets);
-                !(sets && is_seed(behind))
+                !(sets && is_seed_setting(behind))
             }
             Token::Sign(b')') if open.pop() == Some(true) => {
-                matches!(before, [.., Token::Sign(b','), last] if last.is("true"))
+                matches!(before, [.., Token::Sign(b','), last] if last.is_keyword("true"))
             }
             name if name.is_name("set_config") => behind.first() == Some(&Token::Sign(b'(')),
             name => !name.is_name("setseed"),
@@ -220,14 +233,14 @@ pub(super) fn sets_until_the_end(words: &[Token]) -> bool {
 }
 
 /// Whether the first argument is `seed`, the one setting that outlasts its transaction anyway.
-fn is_seed(arguments: &[Token]) -> bool {
+fn is_seed_setting(arguments: &[Token]) -> bool {
     matches!(arguments, [Token::Text(name), ..] if name.eq_ignore_ascii_case(b"seed"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Pin, Said};
-    use crate::statement::read;
+    use super::{Pin, StatementKind};
+    use crate::statement::classify_statements;
     use crate::transaction::Effect;
 
     #[test]
@@ -245,10 +258,10 @@ mod tests {
             "SELECT set_config('x', $1, true), pg_notify('a', 'b')",
             "SELECT set_config, true",
         ];
-        let local = local.map(|sql| (sql, Said::SetLocalUnseen));
-        let pinning = pinning.map(|sql| (sql, Said::Pins(Pin::Setting)));
+        let local = local.map(|sql| (sql, StatementKind::SetLocalUnseen));
+        let pinning = pinning.map(|sql| (sql, StatementKind::Pins(Pin::Setting)));
         for (sql, said) in local.into_iter().chain(pinning) {
-            let all = read(sql.as_bytes(), true).unwrap();
+            let all = classify_statements(sql.as_bytes(), true).unwrap();
             assert_eq!(all[0].said, said, "{sql}");
             assert_eq!(all[0].effect, Effect::MayWrite, "{sql}");
         }
@@ -276,8 +289,8 @@ mod tests {
             let value = Some(value.into());
             let name = name.into();
             assert_eq!(
-                read(sql.as_bytes(), true).unwrap()[0].said,
-                Said::Set { name, value }
+                classify_statements(sql.as_bytes(), true).unwrap()[0].said,
+                StatementKind::Set { name, value }
             );
         }
     }

@@ -1,9 +1,9 @@
 //! Recognises `SELECT set_config(…)`, which drivers and libraries send instead of SET.
 //!
 //! Rules
-//! - The value comes from the row that the server answers with, because `set_config` returns the new
-//!   value. The client's bytes do not tell it: types, formats and casts change them. The integer
-//!   12594 in binary is the two bytes of the text `12`.
+//! - The value comes from the row that the server answers with, because `set_config` returns the
+//!   new value. The client's bytes do not tell it: types, formats and casts change them. The
+//!   integer 12594 in binary is the two bytes of the text `12`.
 //! - The row has neither the name nor `is_local`. These two are read only where the server converts
 //!   nothing: from a literal, or from a parameter of the argument's own type.
 //! - The other columns must not change the session, and there must be no FROM, WHERE or similar
@@ -11,9 +11,9 @@
 //!
 //! Every other use of `set_config` pins the client, unless it ends with the transaction.
 
-use super::{set_to, until_the_end, Pin, Said};
+use super::{classify_setting, make_local, Pin, StatementKind};
+use crate::keep_warnings::value_for_server;
 use crate::lexer::Token;
-use crate::notices::told;
 
 /// An argument of `set_config`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,14 +29,14 @@ pub enum Argument {
 
 /// A parameter's value in a Bind message.
 #[derive(Clone, Copy, Debug)]
-pub struct Parameter<'a> {
+pub struct BindValue<'a> {
     /// `None`: NULL.
     pub bytes: Option<&'a [u8]>,
     pub is_binary: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Call {
+struct SetConfigCall {
     /// The column of the answer that has the new value.
     column: usize,
     name: Argument,
@@ -46,8 +46,8 @@ struct Call {
 
 /// The `set_config` calls of one SELECT.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Calls {
-    list: Vec<Call>,
+pub struct SetConfigCalls {
+    list: Vec<SetConfigCall>,
     /// The number of columns of the SELECT.
     columns: usize,
     /// The portal was executed before. If it has no row now, the calls have not run again.
@@ -76,14 +76,14 @@ const CLAUSES: [&str; 14] = [
 const TEXT_TYPES: [u32; 4] = [0, 25, 705, 1043];
 const BOOL_TYPE: u32 = 16;
 
-impl Calls {
+impl SetConfigCalls {
     /// Reads the tokens after SELECT. `None`: the proxy can't follow this statement.
-    pub(super) fn read(tokens: &[Token]) -> Option<Self> {
+    pub(super) fn parse(tokens: &[Token]) -> Option<Self> {
         let mut calls = Vec::new();
         for (at, column) in split_at_commas(tokens).enumerate() {
-            match call(at, column) {
+            match parse_call(at, column) {
                 Some(call) => calls.push(call),
-                None if leaves_session_alone(column) => (),
+                None if is_stateless_column(column) => (),
                 None => return None,
             }
         }
@@ -97,7 +97,7 @@ impl Calls {
                 .filter(|one| **one == Token::Parameter(number));
             uses.count() > 1
         };
-        let is_unsure = |call: &Call| is_reused(&call.name) || is_reused(&call.is_local);
+        let is_unsure = |call: &SetConfigCall| is_reused(&call.name) || is_reused(&call.is_local);
         let columns = split_at_commas(tokens).count();
         (!calls.is_empty() && !calls.iter().any(is_unsure)).then_some(Self {
             list: calls,
@@ -108,15 +108,17 @@ impl Calls {
 
     /// Classifies the statement. A call that must pin does so before it runs, because an error
     /// later in the statement does not undo every setting (`seed`).
-    pub(super) fn into_said(self) -> Said {
-        let pins = |call: &Call| match &call.name {
-            Argument::Text(name) => matches!(set_to(name.clone(), None), Said::Pins(_)),
+    pub(super) fn into_kind(self) -> StatementKind {
+        let pins = |call: &SetConfigCall| match &call.name {
+            Argument::Text(name) => {
+                matches!(classify_setting(name.clone(), None), StatementKind::Pins(_))
+            }
             name => !matches!(name, Argument::Parameter(_)),
         };
         if self.list.iter().any(pins) {
-            return Said::Pins(Pin::Setting);
+            return StatementKind::Pins(Pin::Setting);
         }
-        Said::SetConfig(self)
+        StatementKind::SetConfig(self)
     }
 
     pub(super) fn has_parameters(&self) -> bool {
@@ -135,7 +137,7 @@ impl Calls {
 
     /// Whether every name and `is_local` can be read from parameters of these types. `types` are
     /// those of the Parse message, four bytes each.
-    pub fn accepts(&self, types: &[u8]) -> bool {
+    pub fn accepts_types(&self, types: &[u8]) -> bool {
         let type_of = |argument: &Argument| {
             let &Argument::Parameter(number) = argument else {
                 return 0;
@@ -154,9 +156,9 @@ impl Calls {
         })
     }
 
-    /// Classifies the statement with these parameters, whose types it [`accepts`](Self::accepts).
-    /// Of a value, it only reads whether it is NULL.
-    pub fn bind(&self, parameters: &[Parameter]) -> Said {
+    /// Classifies the statement with these parameters, whose types it
+    /// [`accepts_types`](Self::accepts_types). Of a value, it only reads whether it is NULL.
+    pub fn bind_parameters(&self, parameters: &[BindValue]) -> StatementKind {
         let bound = |argument: &Argument, read: fn(&[u8], bool) -> Argument| {
             let &Argument::Parameter(number) = argument else {
                 return argument.clone();
@@ -167,7 +169,7 @@ impl Calls {
             let read = |bytes| read(bytes, found.is_binary);
             found.bytes.map_or(Argument::Null, read)
         };
-        let calls = self.list.iter().map(|call| Call {
+        let calls = self.list.iter().map(|call| SetConfigCall {
             column: call.column,
             // A text has the same bytes in both formats.
             name: bound(&call.name, |name, _| {
@@ -182,30 +184,33 @@ impl Calls {
             }),
         });
         let list = calls.collect();
-        Self { list, ..*self }.into_said()
+        Self { list, ..*self }.into_kind()
     }
 
     /// What the calls have set, given the server's row. `None`: the proxy can't tell.
     ///
     /// The format of the row does not matter: the function returns `text`.
-    pub fn settings(&self, row: &[Option<&[u8]>]) -> Option<Vec<Said>> {
+    pub fn settings_from_row(&self, row: &[Option<&[u8]>]) -> Option<Vec<StatementKind>> {
         if row.len() != self.columns {
             return None;
         }
-        let setting = |call: &Call| {
+        let setting = |call: &SetConfigCall| {
             let Argument::Text(name) = &call.name else {
                 return None;
             };
             let value = match &call.value {
-                // This is a RESET. The row has the server's default, not the client's startup value.
+                // This is a RESET. The row has the server's default, not the client's startup
+                // value.
                 Argument::Null => None,
-                // The proxy has sent the server another value (see `notices`).
-                Argument::Text(wanted) if told(name, wanted) != wanted => Some(wanted.clone()),
+                // The proxy has sent the server another value (see `keep_warnings`).
+                Argument::Text(wanted) if value_for_server(name, wanted) != wanted => {
+                    Some(wanted.clone())
+                }
                 _ => Some(row[call.column]?.to_vec()),
             };
-            let said = set_to(name.clone(), value);
+            let said = classify_setting(name.clone(), value);
             let is_local = as_bool(&call.is_local)?;
-            Some(if is_local { until_the_end(said) } else { said })
+            Some(if is_local { make_local(said) } else { said })
         };
         self.list.iter().map(setting).collect()
     }
@@ -236,9 +241,9 @@ fn split_at_commas<'a, 'b>(tokens: &'a [Token<'b>]) -> impl Iterator<Item = &'a 
 }
 
 /// Reads the column `[pg_catalog.]set_config(…) [AS name]`.
-fn call(at: usize, column: &[Token]) -> Option<Call> {
+fn parse_call(at: usize, column: &[Token]) -> Option<SetConfigCall> {
     let column = match column {
-        [column @ .., named, _] if named.is("as") => column,
+        [column @ .., named, _] if named.is_keyword("as") => column,
         column => column,
     };
     let column = match column {
@@ -248,8 +253,8 @@ fn call(at: usize, column: &[Token]) -> Option<Call> {
     let [function, Token::Sign(b'('), arguments @ .., Token::Sign(b')')] = column else {
         return None;
     };
-    let mut arguments = split_at_commas(arguments).map(argument);
-    let call = Call {
+    let mut arguments = split_at_commas(arguments).map(parse_argument);
+    let call = SetConfigCall {
         column: at,
         name: match arguments.next()?? {
             Argument::Text(name) => Argument::Text(name.to_ascii_lowercase()),
@@ -263,10 +268,12 @@ fn call(at: usize, column: &[Token]) -> Option<Call> {
 
 /// Reads a literal or parameter, with at most one cast to the argument's own type. Any other
 /// expression could be NULL without the proxy knowing it, or change a name.
-fn argument(tokens: &[Token]) -> Option<Argument> {
+fn parse_argument(tokens: &[Token]) -> Option<Argument> {
     const COLON: Token = Token::Sign(b':');
     let value = match tokens {
-        [value, COLON, COLON, kind] if kind.is_any(&["text", "varchar", "bool", "boolean"]) => {
+        [value, COLON, COLON, kind]
+            if kind.is_any_keyword(&["text", "varchar", "bool", "boolean"]) =>
+        {
             value
         }
         [value] => value,
@@ -275,14 +282,14 @@ fn argument(tokens: &[Token]) -> Option<Argument> {
     match value {
         Token::Text(text) => Some(Argument::Text(text.clone())),
         Token::Parameter(number) => Some(Argument::Parameter(*number)),
-        word if word.is("null") => Some(Argument::Null),
-        word if word.is_any(&["true", "false"]) => word.name().map(Argument::Text),
+        word if word.is_keyword("null") => Some(Argument::Null),
+        word if word.is_any_keyword(&["true", "false"]) => word.name().map(Argument::Text),
         _ => None,
     }
 }
 
 /// Whether a column leaves no state in the session, and does not end the list of columns.
-fn leaves_session_alone(column: &[Token]) -> bool {
+fn is_stateless_column(column: &[Token]) -> bool {
     let mut depth = 0_usize;
     column.iter().all(|token| {
         match token {
@@ -290,32 +297,35 @@ fn leaves_session_alone(column: &[Token]) -> bool {
             Token::Sign(b')') => depth = depth.saturating_sub(1),
             _ => (),
         }
-        !(super::leaves_something(token) || (depth == 0 && token.is_any(&CLAUSES)))
+        !(super::may_change_session(token) || (depth == 0 && token.is_any_keyword(&CLAUSES)))
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::statement::read;
+    use crate::statement::classify_statements;
 
-    fn said(sql: &str) -> Said {
-        read(sql.as_bytes(), true).unwrap().remove(0).said
+    fn said(sql: &str) -> StatementKind {
+        classify_statements(sql.as_bytes(), true)
+            .unwrap()
+            .remove(0)
+            .said
     }
 
-    fn calls(said: Said) -> Calls {
+    fn calls(said: StatementKind) -> SetConfigCalls {
         match said {
-            Said::SetConfig(calls) => calls,
+            StatementKind::SetConfig(calls) => calls,
             other => panic!("{other:?} is not followed"),
         }
     }
 
-    fn set(name: &str, value: Option<&str>) -> Said {
-        set_to(name.into(), value.map(Into::into))
+    fn set(name: &str, value: Option<&str>) -> StatementKind {
+        classify_setting(name.into(), value.map(Into::into))
     }
 
-    fn binary(bytes: &[u8]) -> Parameter<'_> {
-        Parameter {
+    fn binary(bytes: &[u8]) -> BindValue<'_> {
+        BindValue {
             bytes: Some(bytes),
             is_binary: true,
         }
@@ -326,29 +336,36 @@ mod tests {
         let sql = "SELECT 1, set_config('A', 'b', false) AS new, set_config('c', NULL, true)";
         let calls = calls(said(sql));
         let row = [Some(&b"1"[..]), Some(b"shown"), Some(b"default")];
-        let expected = vec![set("a", Some("shown")), until_the_end(set("c", None))];
-        assert_eq!(calls.settings(&row), Some(expected));
-        assert_eq!(calls.settings(&row[1..]), None);
+        let expected = vec![set("a", Some("shown")), make_local(set("c", None))];
+        assert_eq!(calls.settings_from_row(&row), Some(expected));
+        assert_eq!(calls.settings_from_row(&row[1..]), None);
     }
 
     #[test]
     fn a_bound_value_comes_from_the_answer_and_not_from_its_bytes() {
         let prepared = calls(said("SELECT set_config($2, $1::text, $3)"));
-        let bound = calls(prepared.bind(&[binary(b"12"), binary(b"App.Tenant"), binary(&[0])]));
+        let bound =
+            calls(prepared.bind_parameters(&[binary(b"12"), binary(b"App.Tenant"), binary(&[0])]));
         let expected = vec![set("app.tenant", Some("12594"))];
-        assert_eq!(bound.settings(&[Some(b"12594")]), Some(expected));
-        assert_eq!(prepared.bind(&[]), Said::Pins(Pin::Setting));
+        assert_eq!(bound.settings_from_row(&[Some(b"12594")]), Some(expected));
+        assert_eq!(
+            prepared.bind_parameters(&[]),
+            StatementKind::Pins(Pin::Setting)
+        );
     }
 
     #[test]
     fn a_name_or_flag_is_read_only_where_the_server_converts_nothing() {
         let prepared = calls(said("SELECT set_config($1::text, 'x', $2::bool)"));
         let types = |oids: [u32; 2]| oids.map(u32::to_be_bytes).concat();
-        assert!(prepared.accepts(&[]) && prepared.accepts(&types([1043, 16])));
-        assert!(!prepared.accepts(&types([1042, 16])) && !prepared.accepts(&types([25, 23])));
+        assert!(prepared.accepts_types(&[]) && prepared.accepts_types(&types([1043, 16])));
+        assert!(
+            !prepared.accepts_types(&types([1042, 16]))
+                && !prepared.accepts_types(&types([25, 23]))
+        );
         // In binary, the letter `f` is a byte other than zero, and so it is true.
-        let bound = calls(prepared.bind(&[binary(b"a.b"), binary(b"f")]));
-        assert_eq!(bound.settings(&[Some(b"x")]), None);
+        let bound = calls(prepared.bind_parameters(&[binary(b"a.b"), binary(b"f")]));
+        assert_eq!(bound.settings_from_row(&[Some(b"x")]), None);
     }
 
     #[test]
@@ -366,7 +383,7 @@ mod tests {
             "SELECT set_config(N'x ', 'y', false)",
             &long_name,
         ] {
-            assert_eq!(said(sql), Said::Pins(Pin::Setting), "{sql}");
+            assert_eq!(said(sql), StatementKind::Pins(Pin::Setting), "{sql}");
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use super::*;
 
-fn read(pool: &mut Pool, client: u64, now_s: f64) -> Vec<Act> {
+fn read(pool: &mut Pool, client: u64, now_s: f64) -> Vec<PoolAction> {
     pool.checkout(ClientId(client), READER, now_s, now_s + LATER)
 }
 
-fn log_in_all(pool: &mut Pool, acts: &[Act], now_s: f64) -> Vec<(u64, ServerId)> {
+fn log_in_all(pool: &mut Pool, acts: &[PoolAction], now_s: f64) -> Vec<(u64, ServerId)> {
     let more = log_in(pool, acts, now_s);
     granted(&[acts, &more].concat())
 }
@@ -15,7 +15,7 @@ fn log_in_all(pool: &mut Pool, acts: &[Act], now_s: f64) -> Vec<(u64, ServerId)>
 #[test]
 fn thousands_who_were_held_are_served_without_looking_at_all_of_them_for_each() {
     let mut pool = Pool::new(
-        Limits {
+        PoolLimits {
             waiting: 100_000,
             ..limits(20, 1)
         },
@@ -80,7 +80,7 @@ fn readers_go_to_the_standby_that_has_room() {
 
 #[test]
 fn who_is_never_to_be_held_waits_for_a_login_and_nothing_is_looked_at_all_the_time() {
-    let limits = Limits {
+    let limits = PoolLimits {
         login_s: 1.0,
         full_s: 60.0,
         ..limits(1, 0)
@@ -103,7 +103,7 @@ fn who_is_never_to_be_held_waits_for_a_login_and_nothing_is_looked_at_all_the_ti
     assert!(looks < 30, "{looks}");
     let (_, acts) = pool.on_topology(topology(2, None, &[]), 11.0);
     let held = pool.checkout(ClientId(3), WRITER, 12.0, 12.0);
-    let expired = Act::Expired {
+    let expired = PoolAction::Expired {
         client: ClientId(3),
     };
     assert!(pool.tick(12.0).contains(&expired), "{acts:?} {held:?}");
@@ -114,14 +114,17 @@ fn a_place_that_was_given_up_is_not_taken_back_before_a_client_comes() {
     let mut pool = Pool::new(limits(4, 1), topology(1, Some(1), &[]));
     let acts = pool.tick(0.0);
     log_in(&mut pool, &acts, 0.0);
-    let server = pool.seen()[0].server;
-    assert_eq!(pool.give_up(server, 1.0), [Act::Close { server }]);
+    let server = pool.list_servers()[0].server;
+    assert_eq!(
+        pool.evict_server(server, 1.0),
+        [PoolAction::Close { server }]
+    );
     assert_eq!(pool.tick(5.0), []);
 
     let acts = checkout(&mut pool, 7, 6.0);
     let (_, next) = log_in_all(&mut pool, &acts, 6.0)[0];
     pool.checkin(next, 6.0);
-    let acts = pool.retire(next, 7.0);
-    let is_login = |act: &Act| matches!(act, Act::Connect { .. });
+    let acts = pool.retire_server(next, 7.0);
+    let is_login = |act: &PoolAction| matches!(act, PoolAction::Connect { .. });
     assert!(acts.iter().any(is_login), "it is kept warm again");
 }

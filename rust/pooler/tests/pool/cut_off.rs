@@ -7,17 +7,17 @@ fn reading(warm: usize) -> (Pool, ServerId) {
     let mut pool = Pool::new(limits(4, warm), topology(1, Some(1), &[2]));
     let acts = checkout(&mut pool, 1, 0.0);
     let at_primary = acts.iter().find_map(|act| match act {
-        Act::Connect { server, node } if *node == NodeId(1) => Some(*server),
+        PoolAction::Connect { server, node } if *node == NodeId(1) => Some(*server),
         _ => None,
     });
-    pool.connected(at_primary.expect("a login to the primary"), 0.0);
-    for seen in pool.seen() {
+    pool.on_connected(at_primary.expect("a login to the primary"), 0.0);
+    for seen in pool.list_servers() {
         if seen.connecting && seen.node == NodeId(1) {
-            pool.connected(seen.server, 0.0);
+            pool.on_connected(seen.server, 0.0);
         }
     }
     let writer = pool
-        .seen()
+        .list_servers()
         .iter()
         .find(|seen| seen.client.is_some())
         .unwrap()
@@ -25,12 +25,12 @@ fn reading(warm: usize) -> (Pool, ServerId) {
     (pool, writer)
 }
 
-fn read(pool: &mut Pool, client: u64, now_s: f64) -> Vec<Act> {
+fn read(pool: &mut Pool, client: u64, now_s: f64) -> Vec<PoolAction> {
     pool.checkout(ClientId(client), READER, now_s, now_s + LATER)
 }
 
 fn logins_to(pool: &Pool, node: u32) -> Vec<ServerId> {
-    let seen = pool.seen();
+    let seen = pool.list_servers();
     let logs_in = seen
         .iter()
         .filter(|seen| seen.connecting && seen.node == NodeId(node));
@@ -38,7 +38,7 @@ fn logins_to(pool: &Pool, node: u32) -> Vec<ServerId> {
 }
 
 fn node_of(pool: &Pool, server: ServerId) -> NodeId {
-    let seen = pool.seen();
+    let seen = pool.list_servers();
     seen.iter().find(|seen| seen.server == server).unwrap().node
 }
 
@@ -50,7 +50,7 @@ fn readers_go_to_the_primary_while_their_standby_is_out_of_reach_and_come_back()
         read(&mut pool, 7, 0.2);
         let mut acts = Vec::new();
         for login in logins_to(&pool, 2) {
-            acts.extend(pool.closed(login, 0.3));
+            acts.extend(pool.on_closed(login, 0.3));
         }
         let [(7, server)] = granted(&acts)[..] else {
             panic!("{acts:?}");
@@ -66,9 +66,9 @@ fn readers_go_to_the_primary_while_their_standby_is_out_of_reach_and_come_back()
         // The pool keeps retrying the standby.
         pool.tick(0.6);
         let [login] = logins_to(&pool, 2)[..] else {
-            panic!("{:?}", pool.seen());
+            panic!("{:?}", pool.list_servers());
         };
-        pool.connected(login, 0.7);
+        pool.on_connected(login, 0.7);
         let [(9, server)] = granted(&read(&mut pool, 9, 0.8))[..] else {
             panic!("there is a session at the standby");
         };
@@ -82,10 +82,10 @@ fn a_session_at_a_standby_that_takes_no_more_of_them_is_used_and_others_do_not_w
     pool.checkin(writer, 0.1);
     read(&mut pool, 7, 0.2);
     let first = logins_to(&pool, 2)[0];
-    assert_eq!(granted(&pool.connected(first, 0.3)), [(7, first)]);
+    assert_eq!(granted(&pool.on_connected(first, 0.3)), [(7, first)]);
     read(&mut pool, 8, 0.4);
     let login = logins_to(&pool, 2)[0];
-    assert_eq!(granted(&pool.closed(login, 0.5)), [(8, writer)]);
+    assert_eq!(granted(&pool.on_closed(login, 0.5)), [(8, writer)]);
     pool.checkin(first, 0.6);
     assert_eq!(granted(&read(&mut pool, 9, 0.7)), [(9, first)]);
 }
@@ -93,19 +93,19 @@ fn a_session_at_a_standby_that_takes_no_more_of_them_is_used_and_others_do_not_w
 #[test]
 fn readers_whom_the_primary_refuses_get_their_standby_back() {
     let (mut pool, writer) = reading(0);
-    pool.retire(writer, 0.1);
+    pool.retire_server(writer, 0.1);
     pool.checkin(writer, 0.1);
     let acts = read(&mut pool, 7, 0.2);
     assert!(!acts.is_empty());
-    pool.closed(logins_to(&pool, 2)[0], 0.3);
+    pool.on_closed(logins_to(&pool, 2)[0], 0.3);
     let mut now_s = 0.4;
     while granted(&pool.tick(now_s)).is_empty() {
-        assert!(now_s < 5.0, "{:?}", pool.seen());
+        assert!(now_s < 5.0, "{:?}", pool.list_servers());
         for refused in logins_to(&pool, 1) {
-            pool.denied(refused, now_s);
+            pool.on_login_denied(refused, now_s);
         }
         if let Some(login) = logins_to(&pool, 2).first() {
-            assert_eq!(granted(&pool.connected(*login, now_s)), [(7, *login)]);
+            assert_eq!(granted(&pool.on_connected(*login, now_s)), [(7, *login)]);
             return;
         }
         now_s += 0.1;
@@ -117,7 +117,7 @@ fn who_becomes_the_primary_is_out_of_nobodys_reach() {
     let (mut pool, _) = reading(0);
     read(&mut pool, 7, 0.2);
     for login in logins_to(&pool, 2) {
-        pool.closed(login, 0.3);
+        pool.on_closed(login, 0.3);
     }
     pool.on_topology(topology(2, Some(2), &[1]), 0.4);
     let acts = checkout(&mut pool, 8, 0.5);

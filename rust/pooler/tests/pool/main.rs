@@ -8,28 +8,28 @@ mod promotion;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use flightmode_pooler::pool::{Act, ClientId, Limits, Pool, ServerId};
-use flightmode_pooler::route::{Target, Wish};
-use flightmode_pooler::topology::{Change, Lsn, NodeId, Standby, Topology};
+use flightmode_pooler::pool::{ClientId, Pool, PoolAction, PoolLimits, ServerId};
+use flightmode_pooler::route::{RouteOptions, TargetRole};
+use flightmode_pooler::topology::{Lsn, NodeId, Standby, Topology, TopologyChange};
 use proptest::prelude::*;
 
-const WRITER: Wish = Wish {
-    target: Target::Primary,
+const WRITER: RouteOptions = RouteOptions {
+    target: TargetRole::Primary,
     seen: Lsn(0),
     stale_ok: false,
 };
-const READER: Wish = Wish {
-    target: Target::Standby { max_lag_s: 1.0 },
+const READER: RouteOptions = RouteOptions {
+    target: TargetRole::Standby { max_lag_s: 1.0 },
     ..WRITER
 };
 const LATER: f64 = 1_000.0;
 
-fn limits(size: usize, warm: usize) -> Limits {
-    Limits {
+fn limits(size: usize, warm: usize) -> PoolLimits {
+    PoolLimits {
         size,
         warm,
         waiting: 100,
-        ..Limits::default()
+        ..PoolLimits::default()
     }
 }
 
@@ -49,11 +49,11 @@ fn topology(term: u64, primary: Option<u32>, standbys: &[u32]) -> Topology {
 }
 
 /// Completes every login that the pool asks for.
-fn log_in(pool: &mut Pool, acts: &[Act], now_s: f64) -> Vec<Act> {
+fn log_in(pool: &mut Pool, acts: &[PoolAction], now_s: f64) -> Vec<PoolAction> {
     let mut more = Vec::new();
     for act in acts {
-        if let Act::Connect { server, .. } = act {
-            let next = pool.connected(*server, now_s);
+        if let PoolAction::Connect { server, .. } = act {
+            let next = pool.on_connected(*server, now_s);
             more.extend(log_in(pool, &next, now_s));
             more.extend(next);
         }
@@ -61,16 +61,16 @@ fn log_in(pool: &mut Pool, acts: &[Act], now_s: f64) -> Vec<Act> {
     more
 }
 
-fn granted(acts: &[Act]) -> Vec<(u64, ServerId)> {
+fn granted(acts: &[PoolAction]) -> Vec<(u64, ServerId)> {
     acts.iter()
         .filter_map(|act| match act {
-            Act::Grant { client, server, .. } => Some((client.0, *server)),
+            PoolAction::Grant { client, server, .. } => Some((client.0, *server)),
             _ => None,
         })
         .collect()
 }
 
-fn checkout(pool: &mut Pool, client: u64, now_s: f64) -> Vec<Act> {
+fn checkout(pool: &mut Pool, client: u64, now_s: f64) -> Vec<PoolAction> {
     pool.checkout(ClientId(client), WRITER, now_s, now_s + LATER)
 }
 
@@ -103,7 +103,7 @@ fn pitfall_55_a_freed_server_goes_to_the_first_who_waits() {
 #[test]
 fn a_pool_opens_no_more_than_its_size_and_its_logins() {
     let mut pool = Pool::new(
-        Limits {
+        PoolLimits {
             logins: 2,
             ..limits(3, 0)
         },
@@ -114,9 +114,9 @@ fn a_pool_opens_no_more_than_its_size_and_its_logins() {
     }
     assert_eq!(pool.len(), 2, "two logins at a time");
     for server in 0..3 {
-        pool.connected(ServerId(server), 0.0);
+        pool.on_connected(ServerId(server), 0.0);
     }
-    assert_eq!((pool.len(), pool.waiting()), (3, 7));
+    assert_eq!((pool.len(), pool.waiting_count()), (3, 7));
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn pitfall_51_clients_are_held_from_the_start_while_there_is_no_server() {
     let mut pool = Pool::new(limits(2, 0), Topology::default());
     assert_eq!(checkout(&mut pool, 1, 0.0), []);
     let (change, acts) = pool.on_topology(topology(1, Some(1), &[]), 5.0);
-    assert_eq!(change, Change::NewTerm);
+    assert_eq!(change, TopologyChange::NewTerm);
     assert_eq!(granted(&log_in(&mut pool, &acts, 5.0)).len(), 1);
 }
 
@@ -137,14 +137,14 @@ fn a_warm_standby_serves_writers_the_moment_it_is_promoted() {
     let on_old = granted(&checkout(&mut pool, 7, 1.0))[0].1;
 
     let (_, acts) = pool.on_topology(topology(2, None, &[2]), 2.0);
-    assert!(acts.contains(&Act::Close { server: on_old }));
-    assert!(acts.contains(&Act::Lost {
+    assert!(acts.contains(&PoolAction::Close { server: on_old }));
+    assert!(acts.contains(&PoolAction::Lost {
         client: ClientId(7),
         server: on_old
     }));
     assert_eq!(
         acts.iter()
-            .filter(|act| matches!(act, Act::Close { .. }))
+            .filter(|act| matches!(act, PoolAction::Close { .. }))
             .count(),
         2
     );
@@ -168,10 +168,10 @@ fn a_session_of_the_old_term_is_never_handed_out_even_if_the_node_leads_again() 
     assert!(matches!(
         acts[..],
         [
-            Act::Close {
+            PoolAction::Close {
                 server: ServerId(0)
             },
-            Act::Connect { .. }
+            PoolAction::Connect { .. }
         ]
     ));
 }
@@ -185,12 +185,12 @@ fn a_fenced_primary_loses_its_sessions_in_its_own_term() {
         ..topology(1, Some(1), &[])
     };
     let (change, acts) = pool.on_topology(fenced, 1.0);
-    assert_eq!(change, Change::PrimaryGone);
-    let lost = Act::Lost {
+    assert_eq!(change, TopologyChange::PrimaryGone);
+    let lost = PoolAction::Lost {
         client: ClientId(0),
         server: servers[0],
     };
-    assert_eq!(acts, [Act::Close { server: servers[0] }, lost]);
+    assert_eq!(acts, [PoolAction::Close { server: servers[0] }, lost]);
 }
 
 #[test]
@@ -198,43 +198,43 @@ fn a_login_to_a_dead_primary_is_given_up_when_the_news_come() {
     let mut pool = Pool::new(limits(1, 0), topology(1, Some(1), &[]));
     assert!(matches!(
         checkout(&mut pool, 1, 0.0)[..],
-        [Act::Connect { .. }]
+        [PoolAction::Connect { .. }]
     ));
     let (_, acts) = pool.on_topology(topology(2, Some(2), &[]), 0.5);
     assert!(matches!(
         acts[..],
         [
-            Act::Close {
+            PoolAction::Close {
                 server: ServerId(0)
             },
-            Act::Connect {
+            PoolAction::Connect {
                 node: NodeId(2),
                 ..
             }
         ]
     ));
-    assert_eq!(pool.connected(ServerId(0), 0.6), [], "too late");
+    assert_eq!(pool.on_connected(ServerId(0), 0.6), [], "too late");
 }
 
 #[test]
 fn pitfall_42_a_server_that_died_idle_is_never_handed_out_and_nobody_is_told() {
     let (mut pool, servers) = busy(2);
     pool.checkin(servers[0], 1.0);
-    assert_eq!(pool.closed(servers[0], 2.0), []);
+    assert_eq!(pool.on_closed(servers[0], 2.0), []);
     let acts = checkout(&mut pool, 9, 3.0);
     assert!(granted(&acts).is_empty());
-    assert!(matches!(acts[..], [Act::Connect { .. }]));
+    assert!(matches!(acts[..], [PoolAction::Connect { .. }]));
 }
 
 #[test]
 fn a_failed_login_is_tried_again_after_a_moment_or_at_once_on_news() {
     let mut pool = Pool::new(limits(1, 0), topology(1, Some(1), &[]));
     checkout(&mut pool, 1, 0.0);
-    assert_eq!(pool.closed(ServerId(0), 0.0), []);
+    assert_eq!(pool.on_closed(ServerId(0), 0.0), []);
     assert_eq!(pool.next_tick_s(), Some(0.1));
     assert_eq!(pool.tick(0.05), []);
-    assert!(matches!(pool.tick(0.1)[..], [Act::Connect { .. }]));
-    pool.closed(ServerId(1), 0.1);
+    assert!(matches!(pool.tick(0.1)[..], [PoolAction::Connect { .. }]));
+    pool.on_closed(ServerId(1), 0.1);
     let (_, acts) = pool.on_topology(
         Topology {
             revision: 1,
@@ -242,13 +242,13 @@ fn a_failed_login_is_tried_again_after_a_moment_or_at_once_on_news() {
         },
         0.11,
     );
-    assert!(matches!(acts[..], [Act::Connect { .. }]));
+    assert!(matches!(acts[..], [PoolAction::Connect { .. }]));
 }
 
 #[test]
 fn pitfall_23_a_server_is_not_reused_while_a_cancel_for_it_is_under_way() {
     let (mut pool, servers) = busy(1);
-    assert!(pool.cancel_begins(servers[0], ClientId(0)));
+    assert!(pool.on_cancel_begin(servers[0], ClientId(0)));
     checkout(&mut pool, 5, 0.0);
     assert_eq!(
         pool.checkin(servers[0], 1.0),
@@ -256,7 +256,7 @@ fn pitfall_23_a_server_is_not_reused_while_a_cancel_for_it_is_under_way() {
         "the next client would be hit"
     );
     assert_eq!(
-        granted(&pool.cancel_ends(servers[0], 2.0)),
+        granted(&pool.on_cancel_end(servers[0], 2.0)),
         [(5, servers[0])]
     );
 }
@@ -266,14 +266,14 @@ fn pitfall_23_a_cancel_is_not_sent_to_a_server_that_serves_another() {
     let (mut pool, servers) = busy(1);
     checkout(&mut pool, 5, 0.0);
     pool.checkin(servers[0], 1.0);
-    assert!(!pool.cancel_begins(servers[0], ClientId(0)));
-    assert!(pool.cancel_begins(servers[0], ClientId(5)));
+    assert!(!pool.on_cancel_begin(servers[0], ClientId(0)));
+    assert!(pool.on_cancel_begin(servers[0], ClientId(5)));
 }
 
 #[test]
 fn pitfall_24_a_cancel_waits_for_no_login() {
     let mut pool = Pool::new(
-        Limits {
+        PoolLimits {
             logins: 1,
             ..limits(3, 0)
         },
@@ -284,7 +284,7 @@ fn pitfall_24_a_cancel_waits_for_no_login() {
     checkout(&mut pool, 1, 0.0);
     checkout(&mut pool, 2, 0.0);
     assert_eq!(pool.len(), 2, "the one login is under way");
-    assert!(pool.cancel_begins(server, ClientId(0)));
+    assert!(pool.on_cancel_begin(server, ClientId(0)));
 }
 
 #[test]
@@ -299,10 +299,10 @@ fn pitfall_52_a_primary_found_in_recovery_holds_everybody_until_there_are_news()
     );
     assert_eq!(
         pool.checkin(servers[0], 1.0),
-        [Act::Close { server: servers[0] }]
+        [PoolAction::Close { server: servers[0] }]
     );
     let (_, acts) = pool.on_topology(topology(2, Some(2), &[]), 2.0);
-    assert!(acts.contains(&Act::Close { server: servers[1] }));
+    assert!(acts.contains(&PoolAction::Close { server: servers[1] }));
     assert_eq!(granted(&log_in(&mut pool, &acts, 2.0)).len(), 1);
 }
 
@@ -312,7 +312,7 @@ fn pitfall_56_who_waits_long_is_told_once_how_many_are_ahead() {
     for client in [5, 6] {
         checkout(&mut pool, client, 0.0);
     }
-    let notice = |client, ahead| Act::Notice {
+    let notice = |client, ahead| PoolAction::Notice {
         client: ClientId(client),
         ahead,
     };
@@ -324,22 +324,22 @@ fn pitfall_56_who_waits_long_is_told_once_how_many_are_ahead() {
 fn a_budget_that_is_over_ends_the_wait_and_not_before() {
     let mut pool = Pool::new(limits(1, 0), Topology::default());
     pool.checkout(ClientId(1), WRITER, 0.0, 30.0);
-    assert!(!pool.tick(29.9).contains(&Act::Expired {
+    assert!(!pool.tick(29.9).contains(&PoolAction::Expired {
         client: ClientId(1)
     }));
     assert_eq!(
         pool.tick(30.0),
-        [Act::Expired {
+        [PoolAction::Expired {
             client: ClientId(1)
         }]
     );
-    assert_eq!(pool.waiting(), 0);
+    assert_eq!(pool.waiting_count(), 0);
 }
 
 #[test]
 fn a_full_queue_refuses_and_a_client_that_leaves_makes_room() {
     let mut pool = Pool::new(
-        Limits {
+        PoolLimits {
             waiting: 1,
             ..limits(1, 0)
         },
@@ -348,11 +348,11 @@ fn a_full_queue_refuses_and_a_client_that_leaves_makes_room() {
     checkout(&mut pool, 1, 0.0);
     assert_eq!(
         checkout(&mut pool, 2, 0.0),
-        [Act::Refuse {
+        [PoolAction::Refuse {
             client: ClientId(2)
         }]
     );
-    pool.leave(ClientId(1));
+    pool.dequeue_client(ClientId(1));
     assert_eq!(checkout(&mut pool, 2, 0.0), []);
 }
 
@@ -369,10 +369,13 @@ fn a_paused_pool_grants_nothing_until_it_is_resumed() {
 fn reconnect_closes_idle_servers_at_once_and_busy_ones_when_they_come_back() {
     let (mut pool, servers) = busy(2);
     pool.checkin(servers[1], 0.0);
-    assert_eq!(pool.reconnect(1.0), [Act::Close { server: servers[1] }]);
+    assert_eq!(
+        pool.reconnect(1.0),
+        [PoolAction::Close { server: servers[1] }]
+    );
     assert_eq!(
         pool.checkin(servers[0], 2.0),
-        [Act::Close { server: servers[0] }]
+        [PoolAction::Close { server: servers[0] }]
     );
     assert!(pool.is_empty());
 }
@@ -380,7 +383,7 @@ fn reconnect_closes_idle_servers_at_once_and_busy_ones_when_they_come_back() {
 #[test]
 fn servers_that_nobody_uses_are_closed_down_to_those_that_are_always_kept() {
     let mut pool = Pool::new(
-        Limits {
+        PoolLimits {
             always: 1,
             ..limits(3, 0)
         },
@@ -428,37 +431,37 @@ struct World {
 }
 
 impl World {
-    fn apply(&mut self, acts: &[Act], topology: &Topology) {
+    fn apply(&mut self, acts: &[PoolAction], topology: &Topology) {
         for act in acts {
             match *act {
-                Act::Connect { server, node } => {
+                PoolAction::Connect { server, node } => {
                     assert!(
                         self.node_of.insert(server, node).is_none(),
                         "a number used twice"
                     );
                     self.connecting.insert(server);
                 }
-                Act::Close { server } => {
+                PoolAction::Close { server } => {
                     assert!(self.node_of.remove(&server).is_some(), "closed twice");
                     self.connecting.remove(&server);
                 }
-                Act::Grant { client, server, .. } => {
+                PoolAction::Grant { client, server, .. } => {
                     assert!(!self.connecting.contains(&server), "not logged in");
                     let node = self.node_of[&server];
-                    assert_eq!(topology.serving(), Some(node), "not the primary");
+                    assert_eq!(topology.serving_primary(), Some(node), "not the primary");
                     assert!(self.held.insert(server, client).is_none(), "two clients");
                     if let Some(at) = self.waiting.iter().position(|waits| *waits == client) {
                         assert_eq!(at, 0, "{client:?} overtook {:?}", self.waiting);
                         self.waiting.remove(at);
                     }
                 }
-                Act::Lost { client, server } => {
+                PoolAction::Lost { client, server } => {
                     assert_eq!(self.held.remove(&server), Some(client));
                 }
-                Act::Expired { client } | Act::Refuse { client } => {
+                PoolAction::Expired { client } | PoolAction::Refuse { client } => {
                     self.waiting.retain(|waits| *waits != client);
                 }
-                Act::Notice { .. } => (),
+                PoolAction::Notice { .. } => (),
             }
         }
     }
@@ -538,7 +541,7 @@ proptest! {
                 Event::LoggedIn(at) => match pick(world.connecting.iter().copied(), at) {
                     Some(server) => {
                         world.connecting.remove(&server);
-                        pool.connected(server, now_s)
+                        pool.on_connected(server, now_s)
                     }
                     None => continue,
                 },
@@ -546,7 +549,7 @@ proptest! {
                     Some(server) => {
                         world.node_of.remove(&server);
                         world.connecting.remove(&server);
-                        pool.closed(server, now_s)
+                        pool.on_closed(server, now_s)
                     }
                     None => continue,
                 },
@@ -568,7 +571,7 @@ proptest! {
                 Event::Leave(at) => match pick(world.waiting.iter().copied(), at) {
                     Some(client) => {
                         world.waiting.retain(|waits| *waits != client);
-                        pool.leave(client);
+                        pool.dequeue_client(client);
                         Vec::new()
                     }
                     None => continue,
@@ -576,12 +579,12 @@ proptest! {
             };
             world.apply(&acts, pool.topology());
             prop_assert_eq!(pool.len(), world.node_of.len());
-            prop_assert_eq!(pool.waiting(), world.waiting.len());
+            prop_assert_eq!(pool.waiting_count(), world.waiting.len());
             for node in (0..3).map(NodeId) {
                 let open = world.node_of.values().filter(|on| **on == node).count();
                 prop_assert!(open <= size, "more than its size");
             }
-            if let Some(primary) = pool.topology().serving() {
+            if let Some(primary) = pool.topology().serving_primary() {
                 let strands = !world.waiting.is_empty() && world.any_idle_on(primary);
                 prop_assert!(!strands, "somebody waits beside an idle server");
                 let open = world.node_of.values().filter(|on| **on == primary).count();

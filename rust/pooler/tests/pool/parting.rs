@@ -14,7 +14,7 @@ fn what_is_under_way_at_a_primary_that_parts_may_end_and_whoever_comes_waits_for
     let (change, acts) = pool.on_topology(parting, 1.0);
     assert_eq!(
         (change, acts),
-        (Change::Updated, Vec::new()),
+        (TopologyChange::Updated, Vec::new()),
         "nobody is cut off"
     );
     assert_eq!(checkout(&mut pool, 7, 1.1), [], "beside an idle server");

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_full_pool_is_waited_for_longer_than_a_primary_that_is_not_there() {
-    let limits = Limits {
+    let limits = PoolLimits {
         full_s: 120.0,
         ..limits(1, 0)
     };
@@ -12,7 +12,7 @@ fn a_full_pool_is_waited_for_longer_than_a_primary_that_is_not_there() {
     let acts = checkout(&mut pool, 1, 0.0);
     log_in(&mut pool, &acts, 0.0);
     assert_eq!(pool.checkout(ClientId(2), WRITER, 0.0, 30.0), []);
-    let expired = Act::Expired {
+    let expired = PoolAction::Expired {
         client: ClientId(2),
     };
     let until = |pool: &mut Pool, end_s: f64| loop {
@@ -32,7 +32,7 @@ fn a_full_pool_is_waited_for_longer_than_a_primary_that_is_not_there() {
 
 #[test]
 fn a_full_pool_is_waited_for_to_the_end_of_that_patience_and_no_longer() {
-    let limits = Limits {
+    let limits = PoolLimits {
         full_s: 120.0,
         ..limits(1, 0)
     };
@@ -41,7 +41,7 @@ fn a_full_pool_is_waited_for_to_the_end_of_that_patience_and_no_longer() {
     log_in(&mut pool, &acts, 0.0);
     pool.checkout(ClientId(2), WRITER, 0.0, 30.0);
     let mut last_s = 0.0;
-    while pool.waiting() > 0 {
+    while pool.waiting_count() > 0 {
         last_s = pool.next_tick_s().expect("somebody waits");
         pool.tick(last_s);
     }
@@ -54,12 +54,12 @@ fn only_the_time_without_a_server_for_writers_counts_as_an_absence() {
     let acts = checkout(&mut pool, 1, 0.0);
     log_in(&mut pool, &acts, 2.0);
     checkout(&mut pool, 2, 3.0);
-    assert!((pool.absent_s(50.0) - 2.0).abs() < 1e-6, "it is full");
+    assert!((pool.outage_s(50.0) - 2.0).abs() < 1e-6, "it is full");
     pool.on_topology(topology(2, None, &[1]), 50.0);
-    assert!((pool.absent_s(53.0) - 5.0).abs() < 1e-6);
+    assert!((pool.outage_s(53.0) - 5.0).abs() < 1e-6);
     let (_, acts) = pool.on_topology(topology(3, Some(1), &[]), 60.0);
     log_in(&mut pool, &acts, 61.0);
-    assert!((pool.absent_s(99.0) - 13.0).abs() < 1e-6);
+    assert!((pool.outage_s(99.0) - 13.0).abs() < 1e-6);
 }
 
 #[test]
@@ -68,11 +68,11 @@ fn who_is_unknown_to_the_primary_is_asked_for_only_while_somebody_waits() {
     let acts = pool.tick(0.0);
     assert_eq!(acts.len(), 4, "two on each node");
     for act in acts {
-        if let Act::Connect { server, .. } = act {
-            pool.denied(server, 0.0);
+        if let PoolAction::Connect { server, .. } = act {
+            pool.on_login_denied(server, 0.0);
         }
     }
-    assert!(pool.is_unwelcome());
+    assert!(pool.is_login_denied());
     for step in 1..100 {
         assert_eq!(pool.tick(f64::from(step)), [], "nobody waits");
     }
@@ -80,7 +80,7 @@ fn who_is_unknown_to_the_primary_is_asked_for_only_while_somebody_waits() {
     assert!(
         matches!(
             acts[..],
-            [Act::Connect {
+            [PoolAction::Connect {
                 node: NodeId(1),
                 ..
             }]
@@ -88,7 +88,7 @@ fn who_is_unknown_to_the_primary_is_asked_for_only_while_somebody_waits() {
         "{acts:?}"
     );
     log_in(&mut pool, &acts, 100.0);
-    assert!(!pool.is_unwelcome());
+    assert!(!pool.is_login_denied());
     assert_eq!(pool.len(), 4, "warm again, here and there");
 }
 
@@ -98,18 +98,18 @@ fn a_standby_that_has_not_heard_of_a_user_is_asked_again_seldom() {
     let acts = pool.tick(0.0);
     for act in acts {
         match act {
-            Act::Connect {
+            PoolAction::Connect {
                 server,
                 node: NodeId(2),
-            } => drop(pool.denied(server, 0.0)),
-            Act::Connect { server, .. } => drop(pool.connected(server, 0.0)),
+            } => drop(pool.on_login_denied(server, 0.0)),
+            PoolAction::Connect { server, .. } => drop(pool.on_connected(server, 0.0)),
             _ => panic!("{act:?}"),
         }
     }
     assert_eq!(pool.tick(0.9), []);
     assert!(matches!(
         pool.tick(1.1)[..],
-        [Act::Connect {
+        [PoolAction::Connect {
             node: NodeId(2),
             ..
         }]
@@ -122,13 +122,13 @@ fn a_server_that_dies_before_it_serves_is_asked_with_pauses_whoever_else_comes_i
     let first = checkout(&mut pool, 1, 0.0);
     let second = checkout(&mut pool, 2, 0.0);
     log_in(&mut pool, &first, 0.0);
-    let [Act::Connect { server, .. }] = first[..] else {
+    let [PoolAction::Connect { server, .. }] = first[..] else {
         panic!("{first:?}");
     };
     checkout(&mut pool, 3, 0.0);
-    pool.closed_unused(server, 0.0);
+    pool.on_closed_unused(server, 0.0);
     let acts = log_in(&mut pool, &second, 0.0);
-    let connects = |act: &Act| matches!(act, Act::Connect { .. });
+    let connects = |act: &PoolAction| matches!(act, PoolAction::Connect { .. });
     assert!(!acts.iter().any(connects), "{acts:?}");
     checkout(&mut pool, 4, 0.0);
     assert!(pool.tick(0.2).iter().any(connects));
@@ -137,16 +137,17 @@ fn a_server_that_dies_before_it_serves_is_asked_with_pauses_whoever_else_comes_i
 #[test]
 fn a_client_that_each_server_dies_of_pauses_alone() {
     let mut pool = Pool::new(limits(4, 0), topology(1, Some(1), &[]));
-    let of = |acts: &[Act], client: u64| granted(acts).into_iter().find(|one| one.0 == client);
+    let of =
+        |acts: &[PoolAction], client: u64| granted(acts).into_iter().find(|one| one.0 == client);
     let mut acts = checkout(&mut pool, 1, 0.0);
     for now_s in [0.0, 0.2] {
         let (_, server) = of(&log_in(&mut pool, &acts, now_s), 1).expect("it has its turn");
-        pool.closed_unused(server, now_s);
+        pool.on_closed_unused(server, now_s);
         assert!(granted(&checkout(&mut pool, 1, now_s)).is_empty());
         acts = pool.tick(now_s + 0.2);
     }
     let (_, server) = of(&log_in(&mut pool, &acts, 0.4), 1).expect("it has its turn");
-    pool.closed_unused(server, 0.4);
+    pool.on_closed_unused(server, 0.4);
     checkout(&mut pool, 1, 0.4);
     let acts = checkout(&mut pool, 2, 0.4);
     let acts = log_in(&mut pool, &acts, 0.4);

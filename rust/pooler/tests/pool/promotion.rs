@@ -8,7 +8,7 @@ fn warm() -> (Pool, ServerId) {
     let acts = pool.tick(0.0);
     log_in(&mut pool, &acts, 0.0);
     let on_standby = acts.iter().find_map(|act| match act {
-        Act::Connect { server, node } if *node == NodeId(2) => Some(*server),
+        PoolAction::Connect { server, node } if *node == NodeId(2) => Some(*server),
         _ => None,
     });
     (pool, on_standby.expect("the standby is kept warm"))
@@ -34,5 +34,5 @@ fn it_is_closed_once_another_node_is_the_primary() {
     let (mut pool, server) = warm();
     pool.on_topology(topology(2, None, &[]), 1.0);
     let (_, acts) = pool.on_topology(topology(3, Some(1), &[]), 1.2);
-    assert!(acts.contains(&Act::Close { server }));
+    assert!(acts.contains(&PoolAction::Close { server }));
 }

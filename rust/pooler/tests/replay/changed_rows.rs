@@ -1,33 +1,33 @@
 //! The question about an UPDATE or DELETE chooses the same rows as the statement.
 
-use flightmode_pooler::replay::changed_rows::{find_count, Choice, Told};
-use flightmode_pooler::replay::generated::steps::steps;
-use flightmode_pooler::replay::horizon::{Bounds, Horizon};
+use flightmode_pooler::replay::changed_rows::{find_count, ReportedRows, RowFilter};
+use flightmode_pooler::replay::generated_uuids::steps::list_steps;
+use flightmode_pooler::replay::xid_horizon::{XidBounds, XidHorizon};
 use flightmode_wire::row::with_text_results;
 
-use crate::wire::{bare, done, error, group, query, ready, tape};
+use crate::wire::{bare, done, error, group, query, ready, recording};
 
-fn bound(xid: u64, unique_below: u64) -> Bounds {
-    let [first, last] = [700, 900].map(|xmin| Horizon {
+fn bound(xid: u64, unique_below: u64) -> XidBounds {
+    let [first, last] = [700, 900].map(|xmin| XidHorizon {
         xmin,
         last_commit: None,
     });
-    Bounds::new(first, last, Some(xid), unique_below)
+    XidBounds::new(first, last, Some(xid), unique_below)
 }
 
 #[test]
 fn an_id_counts_only_if_nobody_can_have_got_it_again() {
-    let list = |one: Bounds| (one.before_unit, one.before_loss, one.lost_xid);
+    let list = |one: XidBounds| (one.before_unit, one.before_loss, one.lost_xid);
     assert_eq!(list(bound(900, 901)), (700, 900, Some(900)));
     assert_eq!(list(bound(900, 900)), (700, 900, None));
     assert_eq!(list(bound(900, 600)), (600, 600, None));
-    assert!(bound(900, 901).write_key_question().ends_with("> '901'"));
-    assert!(bound(900, 900).write_key_question().ends_with("> '900'"));
-    assert!(bound(901, 902).write_key_question().ends_with("> '900'"));
+    assert!(bound(900, 901).build_key_query().ends_with("> '901'"));
+    assert!(bound(900, 900).build_key_query().ends_with("> '900'"));
+    assert!(bound(901, 902).build_key_query().ends_with("> '900'"));
 }
 
 fn ask(sql: &str) -> Option<String> {
-    let question = Choice::read(sql.as_bytes(), true)?.write_question(&bound(905, 906));
+    let question = RowFilter::parse(sql.as_bytes(), true)?.build_lock_query(&bound(905, 906));
     String::from_utf8(question).ok()
 }
 
@@ -61,14 +61,14 @@ fn the_question_has_the_table_and_the_filter_of_its_statement() {
 #[test]
 fn only_rows_that_the_client_was_told_of_are_asked_for() {
     for (answer, told) in [
-        (done("UPDATE 12"), Told::Count(b"12")),
-        (done("DELETE 0"), Told::Nothing),
-        (error("23505"), Told::Nothing),
-        (bare("s"), Told::NoCount),
+        (done("UPDATE 12"), ReportedRows::Count(b"12")),
+        (done("DELETE 0"), ReportedRows::Nothing),
+        (error("23505"), ReportedRows::Nothing),
+        (bare("s"), ReportedRows::NoCount),
     ] {
         let seen = [bare("12"), answer, ready(b'T')].concat();
-        let tape = tape(&[(query("BEGIN"), ready(b'T')), (group("x"), seen)], None);
-        let all = steps(&tape.exchanges().unwrap()).unwrap();
+        let recording = recording(&[(query("BEGIN"), ready(b'T')), (group("x"), seen)], None);
+        let all = list_steps(&recording.exchanges().unwrap()).unwrap();
         assert_eq!(find_count(&all[2..]), told);
     }
 }

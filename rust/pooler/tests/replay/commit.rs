@@ -2,27 +2,28 @@
 
 use bytes::BytesMut;
 use flightmode_pooler::replay::commit::{
-    answer_to, is_one_statement, Commit, Kind, Progress, Refusal, Token,
+    build_end_answer, is_one_statement, CommitKind, CommitProgress, CommitToken, TokenRefusal,
+    TrackedCommit,
 };
-use flightmode_wire::frame::Talker;
+use flightmode_wire::frame::Peer;
 
 use crate::wire::{bare, done, error, group, message, query, ready, report, row, tags};
 
 const MICROS: i64 = 0x0102_0304_0506_0708;
 
-fn sent(kind: Kind, request: &[u8], is_prepared: bool) -> (Commit, Vec<u8>) {
-    let (mut commit, mut out) = (Commit::default(), Vec::new());
-    let token = Token {
+fn sent(kind: CommitKind, request: &[u8], is_prepared: bool) -> (TrackedCommit, Vec<u8>) {
+    let (mut commit, mut out) = (TrackedCommit::default(), Vec::new());
+    let token = CommitToken {
         micros: MICROS,
         origin: 1,
         is_prepared,
     };
-    commit.send(kind, token, request, &mut out);
+    commit.write_request(kind, token, request, &mut out);
     (commit, out)
 }
 
-fn write() -> Commit {
-    sent(Kind::Alone, &query("INSERT"), true).0
+fn write() -> TrackedCommit {
+    sent(CommitKind::Alone, &query("INSERT"), true).0
 }
 
 /// The answer to the token's statement, and then `rest`.
@@ -30,13 +31,13 @@ fn output(rest: &[Vec<u8>]) -> Vec<u8> {
     [bare("2"), row(&[b""]), done("SELECT 1"), rest.concat()].concat()
 }
 
-fn feed(commit: &mut Commit, bytes: &[u8], seen: &mut BytesMut) -> Progress {
+fn feed(commit: &mut TrackedCommit, bytes: &[u8], seen: &mut BytesMut) -> CommitProgress {
     let from = seen.len();
     seen.extend_from_slice(bytes);
-    commit.sift(seen, from)
+    commit.filter_output(seen, from)
 }
 
-fn sifted(commit: &mut Commit, bytes: &[u8]) -> (Progress, Vec<u8>) {
+fn sifted(commit: &mut TrackedCommit, bytes: &[u8]) -> (CommitProgress, Vec<u8>) {
     let mut seen = BytesMut::new();
     (feed(commit, bytes, &mut seen), seen.to_vec())
 }
@@ -53,13 +54,13 @@ fn rows() -> Vec<u8> {
 #[test]
 fn the_token_comes_first_in_the_group_of_the_commit() {
     for (kind, request, is_prepared, expected) in [
-        (Kind::Commit, query("COMMIT"), false, "CCPBEPBES"),
-        (Kind::Commit, group("COMMIT"), true, "BEPBES"),
-        (Kind::Alone, query("INSERT"), true, "BEPBEQPBES"),
-        (Kind::Alone, group("INSERT"), true, "BEPBEHS"),
+        (CommitKind::Commit, query("COMMIT"), false, "CCPBEPBES"),
+        (CommitKind::Commit, group("COMMIT"), true, "BEPBES"),
+        (CommitKind::Alone, query("INSERT"), true, "BEPBEQPBES"),
+        (CommitKind::Alone, group("INSERT"), true, "BEPBEHS"),
     ] {
         let (commit, out) = sent(kind, &request, is_prepared);
-        assert_eq!(tags(Talker::Client, &out), expected);
+        assert_eq!(tags(Peer::Client, &out), expected);
         assert!(out.windows(8).any(|part| part == MICROS.to_be_bytes()));
         let (in_flight, token) = commit.in_flight().unwrap();
         assert_eq!((in_flight, token.micros), (kind, MICROS));
@@ -72,12 +73,19 @@ fn output_that_is_cut_at_any_byte_gives_the_same_answer() {
     let answer = [rows(), ready(b'I')].concat();
     for cut in 0..all.len() {
         let mut commit = write();
-        assert_eq!(sifted(&mut commit, &all[..cut]), (Progress::Waits, vec![]));
+        assert_eq!(
+            sifted(&mut commit, &all[..cut]),
+            (CommitProgress::Waits, vec![])
+        );
         let is_whole = cut >= output(&[bare("12"), done("BEGIN"), rows()]).len();
-        assert_eq!(commit.answer(), is_whole.then(|| answer.clone()), "{cut}");
+        assert_eq!(
+            commit.build_success_answer(),
+            is_whole.then(|| answer.clone()),
+            "{cut}"
+        );
         assert_eq!(
             sifted(&mut commit, &all[cut..]),
-            (Progress::Over, answer.clone())
+            (CommitProgress::Over, answer.clone())
         );
         assert!(commit.in_flight().is_none());
     }
@@ -90,18 +98,27 @@ fn the_last_output_of_a_lost_server_completes_the_answer() {
         let mut commit = write();
         sifted(&mut commit, &all[..cut]);
         commit.on_last_output(&all[cut..]);
-        assert_eq!(commit.answer(), Some([rows(), ready(b'I')].concat()));
+        assert_eq!(
+            commit.build_success_answer(),
+            Some([rows(), ready(b'I')].concat())
+        );
     }
 }
 
 #[test]
 fn a_refused_token_shows_the_session_nothing() {
-    for (code, why) in [("42501", Refusal::Lasting), ("57014", Refusal::Once)] {
+    for (code, why) in [
+        ("42501", TokenRefusal::Lasting),
+        ("57014", TokenRefusal::Once),
+    ] {
         let mut commit = write();
         let failed = [bare("2"), error(code)].concat();
-        assert_eq!(sifted(&mut commit, &failed), (Progress::Waits, vec![]));
+        assert_eq!(
+            sifted(&mut commit, &failed),
+            (CommitProgress::Waits, vec![])
+        );
         let found = sifted(&mut commit, &ready(b'I'));
-        assert_eq!(found, (Progress::Refused(why), vec![]));
+        assert_eq!(found, (CommitProgress::Refused(why), vec![]));
         assert!(commit.is_refused());
     }
 }
@@ -112,7 +129,7 @@ fn a_lone_query_that_fails_keeps_its_own_error() {
     let end = [ready(b'E'), bare("12"), done("ROLLBACK"), ready(b'I')];
     let all = [begun, error("22012"), end.concat()].concat();
     let answer = [error("22012"), ready(b'I')].concat();
-    assert_eq!(sifted(&mut write(), &all), (Progress::Over, answer));
+    assert_eq!(sifted(&mut write(), &all), (CommitProgress::Over, answer));
 }
 
 #[test]
@@ -122,7 +139,7 @@ fn the_client_is_never_left_in_the_block_of_the_proxy() {
     sifted(&mut commit, &wrapped(rows()));
     assert!(!commit.owes_own_ready());
     let found = sifted(&mut commit, &[error("57014"), ready(b'E')].concat());
-    assert_eq!(found, (Progress::Refused(Refusal::Once), vec![]));
+    assert_eq!(found, (CommitProgress::Refused(TokenRefusal::Once), vec![]));
 }
 
 #[test]
@@ -137,15 +154,15 @@ fn a_client_does_not_hear_the_warnings_that_its_token_has_turned_on() {
 #[test]
 fn a_failed_commit_takes_the_tag_from_a_query_but_not_from_a_group() {
     let (answer, end) = ([bare("12"), done("X")], [error("23503"), ready(b'I')]);
-    let mut commit = sent(Kind::Alone, &group("INSERT"), true).0;
+    let mut commit = sent(CommitKind::Alone, &group("INSERT"), true).0;
     sifted(&mut commit, &output(&[answer.concat(), end[0].clone()]));
-    assert_eq!(commit.answer(), None);
+    assert_eq!(commit.build_success_answer(), None);
     assert_eq!(
         sifted(&mut commit, &end[1]).1,
         [answer, end.clone()].concat().concat()
     );
     let seen = sifted(&mut write(), &[wrapped(rows()), end.concat()].concat()).1;
-    assert_eq!(tags(Talker::Server, &seen), "TDEZ");
+    assert_eq!(tags(Peer::Server, &seen), "TDEZ");
 }
 
 #[test]
@@ -154,7 +171,7 @@ fn a_notice_passes_at_once_and_what_follows_the_answer_stays() {
     let front = wrapped([notice.clone(), rows()].concat());
     assert_eq!(
         sifted(&mut commit, &front),
-        (Progress::Waits, notice.clone())
+        (CommitProgress::Waits, notice.clone())
     );
     let seen = sifted(&mut commit, &[ready(b'I'), notice[..7].to_vec()].concat()).1;
     assert_eq!(seen, [rows(), ready(b'I'), notice[..7].to_vec()].concat());
@@ -170,20 +187,30 @@ fn a_long_answer_flows_but_its_tag_waits_for_the_commit() {
         .concat();
         let (mut commit, mut seen) = (write(), BytesMut::new());
         for part in wrapped([front.clone(), done("X")].concat()).chunks(4099) {
-            assert_eq!(feed(&mut commit, part, &mut seen), Progress::Waits);
+            assert_eq!(feed(&mut commit, part, &mut seen), CommitProgress::Waits);
         }
-        assert!(seen == front && commit.is_partly_seen() && commit.answer().is_none());
+        assert!(
+            seen == front
+                && commit.is_partly_forwarded()
+                && commit.build_success_answer().is_none()
+        );
         let end = [done("X"), ready(b'I')].concat();
-        assert_eq!(sifted(&mut commit, &ready(b'I')), (Progress::Over, end));
+        assert_eq!(
+            sifted(&mut commit, &ready(b'I')),
+            (CommitProgress::Over, end)
+        );
     }
 }
 
 #[test]
 fn the_answer_to_a_commit_is_known_without_its_server() {
     let end = [done("COMMIT"), ready(b'I')].concat();
-    assert_eq!(answer_to(&query("END"), b"COMMIT"), end);
-    let commit = sent(Kind::Commit, &group("END"), true).0;
-    assert_eq!(commit.answer(), Some([bare("12"), end].concat()));
+    assert_eq!(build_end_answer(&query("END"), b"COMMIT"), end);
+    let commit = sent(CommitKind::Commit, &group("END"), true).0;
+    assert_eq!(
+        commit.build_success_answer(),
+        Some([bare("12"), end].concat())
+    );
     assert!(is_one_statement(&group("END")) && is_one_statement(&query("END")));
     assert!(!is_one_statement(&group("END").repeat(2)));
     assert!(!is_one_statement(

@@ -2,10 +2,10 @@
 
 mod changed_rows;
 mod commit;
-mod gap;
-mod generated;
+mod generated_uuids;
+mod obstacles;
+mod recording;
 mod routines;
 mod script;
 mod steps;
-mod tape;
 mod wire;

@@ -1,20 +1,23 @@
 //! What a function or table can do reaches every statement that names it.
 
-use flightmode_pooler::replay::script::{Script, Sources};
+use flightmode_pooler::replay::script::{PreparedSqlMap, ReplayScript};
 use flightmode_pooler::routines::Routines;
 use flightmode_pooler::statement::Pin;
 
-use crate::wire::{query, tape};
+use crate::wire::{query, recording};
 
 fn routines(rows: &[[&str; 3]]) -> Routines {
     Routines::new(rows.iter().map(|row| row.map(str::as_bytes)))
 }
 
 fn has_effects(routines: &Routines, sql: &str) -> bool {
-    let (tape, before) = (tape(&[], Some((query(sql), Vec::new()))), Sources::new());
-    Script::read(&tape, &before, true)
+    let (recording, before) = (
+        recording(&[], Some((query(sql), Vec::new()))),
+        PreparedSqlMap::new(),
+    );
+    ReplayScript::from_recording(&recording, &before, true)
         .unwrap()
-        .uses()
+        .used_objects()
         .has_effects(routines)
 }
 
@@ -79,8 +82,10 @@ fn a_function_or_a_trigger_that_may_turn_warnings_off_is_known() {
     let quiet = ["b", "quiet", "BEGIN SET client_min_messages = ERROR; END"];
     let loud = ["b", "loud", "BEGIN SET client_min_messages = notice; END"];
     let all = routines(&[quiet, loud, ["b", "outer", "SELECT quiet()"]]);
-    assert!(all.deafens(b"outer") && !all.deafens(b"loud") && !all.deafens_unseen());
-    assert!(routines(&[quiet, ["u", "t", "quiet"]]).deafens_unseen());
+    assert!(
+        all.mutes_warnings(b"outer") && !all.mutes_warnings(b"loud") && !all.may_mute_implicitly()
+    );
+    assert!(routines(&[quiet, ["u", "t", "quiet"]]).may_mute_implicitly());
 }
 
 #[test]
@@ -106,7 +111,7 @@ fn only_state_that_outlives_the_transaction_pins_a_caller() {
             "SELECT pg_advisory_xact_lock(1), set_config('a.b', 'c', true)",
         ],
     ]);
-    let pins = |name: &str| all.pins(name.as_bytes()).collect::<Vec<_>>();
+    let pins = |name: &str| all.pins_for_call(name.as_bytes()).collect::<Vec<_>>();
     assert_eq!(pins("take"), [Pin::AdvisoryLock]);
     assert_eq!(pins("outer"), [Pin::AdvisoryLock, Pin::Setting]);
     assert_eq!(pins("brief"), []);

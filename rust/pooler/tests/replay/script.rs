@@ -1,25 +1,27 @@
 //! Only one transaction block of known statements may run again.
 
-use flightmode_pooler::replay::reason::Reason;
-use flightmode_pooler::replay::script::{unparsed, Script, Source, Sources};
-use flightmode_pooler::replay::tape::Tape;
+use flightmode_pooler::replay::reason::NoReplayReason;
+use flightmode_pooler::replay::recording::Recording;
+use flightmode_pooler::replay::script::{
+    find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript,
+};
 
-use crate::wire::{bind, done, error, group, parse, query, ready, tape};
+use crate::wire::{bind, done, error, group, parse, query, ready, recording};
 
-/// A tape with answered queries, and perhaps a request in flight.
-fn unit(answered: &[&str], open: Option<Vec<u8>>) -> Tape {
+/// A recording with answered queries, and perhaps a request in flight.
+fn unit(answered: &[&str], open: Option<Vec<u8>>) -> Recording {
     let exchange = |sql: &&str| (query(sql), [done("X"), ready(b'T')].concat());
     let over: Vec<_> = answered.iter().map(exchange).collect();
-    tape(&over, open.map(|sent| (sent, Vec::new())))
+    recording(&over, open.map(|sent| (sent, Vec::new())))
 }
 
-fn read(tape: &Tape) -> Script<'_> {
-    static NONE: Sources = Sources::new();
-    Script::read(tape, &NONE, true).unwrap()
+fn read(recording: &Recording) -> ReplayScript<'_> {
+    static NONE: PreparedSqlMap = PreparedSqlMap::new();
+    ReplayScript::from_recording(recording, &NONE, true).unwrap()
 }
 
-fn exclusion(sql: &str) -> Option<Reason> {
-    read(&unit(&["BEGIN", sql], None)).exclusion()
+fn exclusion(sql: &str) -> Option<NoReplayReason> {
+    read(&unit(&["BEGIN", sql], None)).find_exclusion()
 }
 
 #[test]
@@ -45,7 +47,7 @@ fn any_other_statement_is_excluded_wherever_it_stands() {
         "SELECT pg_advisory_lock(1)",
         "DECLARE c CURSOR WITH HOLD FOR SELECT 1",
     ] {
-        assert_eq!(exclusion(sql), Some(Reason::Statement), "{sql}");
+        assert_eq!(exclusion(sql), Some(NoReplayReason::Statement), "{sql}");
     }
 }
 
@@ -56,7 +58,7 @@ fn a_transaction_opts_out_however_it_spells_the_setting() {
         "SET LOCAL \"flightmode\" . replay = off",
         "SELECT set_config('flightmode.replay', 'off', true)",
     ] {
-        assert_eq!(exclusion(sql), Some(Reason::OptedOut), "{sql}");
+        assert_eq!(exclusion(sql), Some(NoReplayReason::OptedOut), "{sql}");
     }
 }
 
@@ -78,8 +80,8 @@ fn a_write_after_a_begin_that_may_have_failed_is_in_no_block() {
     let write = query("DELETE FROM t");
     let unanswered = unit(&[], Some([query("BEGIN"), write.clone()].concat()));
     let failed = (query("BEGIN"), [error("57014"), ready(b'I')].concat());
-    for tape in [unanswered, tape(&[failed], Some((write, Vec::new())))] {
-        assert!(!read(&tape).is_in_one_block());
+    for recording in [unanswered, recording(&[failed], Some((write, Vec::new())))] {
+        assert!(!read(&recording).is_in_one_block());
     }
 }
 
@@ -87,7 +89,7 @@ fn a_write_after_a_begin_that_may_have_failed_is_in_no_block() {
 fn only_a_plain_rollback_is_answered_without_a_server() {
     let is_plain = |sql| {
         read(&unit(&["BEGIN"], Some(query(sql))))
-            .rollback()
+            .pending_rollback()
             .is_some()
     };
     assert!(is_plain("ROLLBACK") && is_plain("abort"));
@@ -104,18 +106,21 @@ fn only_a_plain_rollback_is_answered_without_a_server() {
 #[test]
 fn a_bind_runs_the_latest_statement_of_its_name() {
     let (sql, types) = (b"COMMIT".to_vec(), Vec::new());
-    let before = Sources::from([(b"s".to_vec(), Source { sql, types })]);
+    let before = PreparedSqlMap::from([(b"s".to_vec(), PreparedSql { sql, types })]);
     let commits = |sent| {
-        let tape = unit(&[], Some(sent));
-        Script::read(&tape, &before, true).map(|one| one.commits())
+        let recording = unit(&[], Some(sent));
+        ReplayScript::from_recording(&recording, &before, true).map(|one| one.has_commit())
     };
     assert_eq!(commits(bind("", "s")), Ok(true));
     assert_eq!(
         commits([parse("s", "SELECT"), bind("", "s")].concat()),
         Ok(false)
     );
-    assert_eq!(commits(bind("", "other")), Err(Reason::Statement));
-    assert_eq!(commits(query("SELECT 'open")), Err(Reason::Statement));
+    assert_eq!(commits(bind("", "other")), Err(NoReplayReason::Statement));
+    assert_eq!(
+        commits(query("SELECT 'open")),
+        Err(NoReplayReason::Statement)
+    );
 }
 
 #[test]
@@ -127,5 +132,5 @@ fn a_statement_is_unparsed_if_its_use_comes_first() {
         bind("", "b"),
         bind("", "a"),
     ];
-    assert_eq!(unparsed(&sent.concat()), [b"a"]);
+    assert_eq!(find_unparsed_names(&sent.concat()), [b"a"]);
 }

@@ -1,8 +1,8 @@
 //! Writes the messages of the tests.
 
-use flightmode_pooler::replay::messages;
-use flightmode_pooler::replay::tape::{Tape, Used};
-use flightmode_wire::frame::Talker;
+use flightmode_pooler::replay::recording::{Recording, SharedByteCount};
+use flightmode_pooler::replay::split_messages;
+use flightmode_wire::frame::Peer;
 
 pub fn message(tag: u8, body: &[u8]) -> Vec<u8> {
     [&[tag], &(body.len() as u32 + 4).to_be_bytes()[..], body].concat()
@@ -60,21 +60,23 @@ pub fn error(code: &str) -> Vec<u8> {
     report(b'E', "ERROR", code, "no")
 }
 
-pub fn tags(talker: Talker, bytes: &[u8]) -> String {
-    messages(talker, bytes).map(|raw| raw[0] as char).collect()
+pub fn tags(talker: Peer, bytes: &[u8]) -> String {
+    split_messages(talker, bytes)
+        .map(|raw| raw[0] as char)
+        .collect()
 }
 
-/// A tape with these complete exchanges, and perhaps one in flight.
-pub fn tape(over: &[(Vec<u8>, Vec<u8>)], open: Option<(Vec<u8>, Vec<u8>)>) -> Tape {
-    let mut tape = Tape::new(Used::default());
+/// A recording with these complete exchanges, and perhaps one in flight.
+pub fn recording(over: &[(Vec<u8>, Vec<u8>)], open: Option<(Vec<u8>, Vec<u8>)>) -> Recording {
+    let mut recording = Recording::new(SharedByteCount::default());
     for (sent, seen) in over {
-        tape.on_sent(sent);
-        tape.on_seen(seen);
-        tape.on_rest();
+        recording.on_sent(sent);
+        recording.on_received(seen);
+        recording.end_exchange();
     }
     if let Some((sent, seen)) = open {
-        tape.on_sent(&sent);
-        tape.on_seen(&seen);
+        recording.on_sent(&sent);
+        recording.on_received(&seen);
     }
-    tape
+    recording
 }

@@ -1,26 +1,26 @@
 //! Tests that pipelined statements never run outside the transaction that their client assumes.
 
-use flightmode_pooler::session::{Lost, Waits};
+use flightmode_pooler::session::{AwaitsError, LossAction};
 use flightmode_wire::client::{Bind, FromClient, Parse};
 use flightmode_wire::server::{FromServer, TxStatus};
 
 use crate::client::{words, Client};
 
 /// Fails a query that got no server in time, and returns the client's status.
-fn is_refused(client: &mut Client, sql: &str, waits: Waits) -> Option<TxStatus> {
+fn is_refused(client: &mut Client, sql: &str, waits: AwaitsError) -> Option<TxStatus> {
     client
         .session
-        .on_unserved(&FromClient::Query(sql.as_bytes()));
-    client.session.on_unserved_over(waits)
+        .on_unserved_message(&FromClient::Query(sql.as_bytes()));
+    client.session.end_unserved_request(waits)
 }
 
 /// Summarises the proxy's own answers to the rest of the pipeline.
 fn answers(client: &mut Client, rest: &[&str]) -> Vec<String> {
     let mut out = Vec::new();
     for sql in rest {
-        assert!(client.session.is_in_aftermath(), "{sql}");
+        assert!(client.session.is_aborted(), "{sql}");
         let message = FromClient::Query(sql.as_bytes());
-        client.session.on_aftermath(&message, &mut out);
+        client.session.answer_while_aborted(&message, &mut out);
     }
     words(&out)
 }
@@ -28,13 +28,13 @@ fn answers(client: &mut Client, rest: &[&str]) -> Vec<String> {
 #[test]
 fn what_was_sent_behind_a_begin_that_nobody_took_is_not_carried_out() {
     let mut client = Client::new();
-    let status = is_refused(&mut client, "begin", Waits::No);
+    let status = is_refused(&mut client, "begin", AwaitsError::No);
     assert_eq!(status, Some(TxStatus::Failed));
     assert_eq!(
         answers(&mut client, &["insert into t values (1)", "commit"]),
         ["25P02", "Failed", "ROLLBACK", "Idle"]
     );
-    assert!(client.session.may_release());
+    assert!(client.session.may_release_server());
 }
 
 #[test]
@@ -56,24 +56,26 @@ fn the_same_in_a_group_whatever_the_last_one_without_a_name_was() {
         statement: b"",
         values: &[0; 6],
     };
-    client.session.on_unserved(&FromClient::Parse(parse));
-    client.session.on_unserved(&FromClient::Bind(bind));
-    let status = client.session.on_unserved_over(Waits::No);
+    client
+        .session
+        .on_unserved_message(&FromClient::Parse(parse));
+    client.session.on_unserved_message(&FromClient::Bind(bind));
+    let status = client.session.end_unserved_request(AwaitsError::No);
     assert_eq!(status, Some(TxStatus::Failed));
 }
 
 #[test]
 fn who_has_waited_for_its_begin_or_has_begun_nothing_goes_on() {
     for (sql, waits) in [
-        ("begin", Waits::Yes),
-        ("select 1", Waits::No),
-        ("select 1", Waits::Unknown),
-        ("begin; insert into t values (1); commit", Waits::No),
+        ("begin", AwaitsError::Yes),
+        ("select 1", AwaitsError::No),
+        ("select 1", AwaitsError::Unknown),
+        ("begin; insert into t values (1); commit", AwaitsError::No),
     ] {
         let mut client = Client::new();
         let status = is_refused(&mut client, sql, waits);
         assert_eq!(status, Some(TxStatus::Idle), "{sql}");
-        assert!(!client.session.is_in_aftermath(), "{sql}");
+        assert!(!client.session.is_aborted(), "{sql}");
     }
 }
 
@@ -81,7 +83,11 @@ fn who_has_waited_for_its_begin_or_has_begun_nothing_goes_on() {
 fn who_may_have_sent_more_behind_a_refused_begin_is_in_no_state_at_all() {
     for sql in ["begin", "commit and chain; begin"] {
         let mut client = Client::new();
-        assert_eq!(is_refused(&mut client, sql, Waits::Unknown), None, "{sql}");
+        assert_eq!(
+            is_refused(&mut client, sql, AwaitsError::Unknown),
+            None,
+            "{sql}"
+        );
     }
 }
 
@@ -130,7 +136,7 @@ fn a_begin_that_an_error_may_have_skipped_opens_nothing_for_what_looks_like_a_re
         client.asks(first);
         client.asks("select * from a_view_that_writes");
         match client.loses() {
-            Lost::Tell(bytes) => assert_eq!(words(&bytes)[0], "08007", "{first}"),
+            LossAction::Tell(bytes) => assert_eq!(words(&bytes)[0], "08007", "{first}"),
             other => panic!("{first}: {other:?}"),
         }
     }
@@ -142,13 +148,13 @@ fn what_an_error_has_skipped_neither_opens_nor_ends_a_transaction() {
     skipped.asks("select 1/0; begin");
     skipped.fails();
     skipped.loses();
-    assert!(!skipped.session.is_in_aftermath());
+    assert!(!skipped.session.is_aborted());
     let mut open = Client::new();
     open.asks("begin; select 1/0; commit");
     open.done("BEGIN");
     open.fails();
     open.loses();
-    assert!(open.session.is_in_aftermath());
+    assert!(open.session.is_aborted());
 }
 
 #[test]
@@ -174,5 +180,5 @@ fn a_transaction_that_was_begun_with_its_first_read_runs_again_behind_what_reset
     client.asks("begin");
     client.runs("select 1");
     client.says(&FromClient::Sync);
-    assert!(matches!(client.loses(), Lost::RunAgain(_)));
+    assert!(matches!(client.loses(), LossAction::RunAgain(_)));
 }

@@ -7,13 +7,14 @@ use super::*;
 fn is_asked(client: &mut Client, rows: u32) {
     let sql = client
         .session
-        .question()
+        .pin_check_query()
         .expect("there is something to ask");
     let question = FromClient::Query(&sql);
-    let sent = client
-        .session
-        .on_message(&question, &[], Whose::Ours, &mut client.ledger);
-    assert_eq!(sent, Sent::Forward);
+    let sent =
+        client
+            .session
+            .on_client_message(&question, &[], Requester::Ours, &mut client.budget);
+    assert_eq!(sent, SendAction::Forward);
     let answer = format!("SELECT {rows}");
     assert!(!client.done(&answer).reply.forward);
     client.ready(TxStatus::Idle);
@@ -25,13 +26,17 @@ fn pitfall_06_what_is_over_pins_no_more() {
     let declare = "declare c cursor with hold for select 1";
     client.query(declare, "DECLARE CURSOR", TxStatus::Idle);
     is_asked(&mut client, 4);
-    assert!(!client.session.may_release(), "it is there");
+    assert!(!client.session.may_release_server(), "it is there");
     client.query("fetch c", "FETCH 1", TxStatus::Idle);
-    assert_eq!(client.session.question(), None, "nothing has changed that");
+    assert_eq!(
+        client.session.pin_check_query(),
+        None,
+        "nothing has changed that"
+    );
     client.query("close c", "CLOSE CURSOR", TxStatus::Idle);
     is_asked(&mut client, 0);
-    assert!(client.session.may_release());
-    assert_eq!(client.session.question(), None);
+    assert!(client.session.may_release_server());
+    assert_eq!(client.session.pin_check_query(), None);
 }
 
 #[test]
@@ -43,7 +48,11 @@ fn pitfall_06_one_reason_may_go_and_another_stay() {
     assert_eq!(client.session.pins().collect::<Vec<_>>(), [Pin::Temporary]);
     client.query("load 'x'", "LOAD", TxStatus::Idle);
     client.query("drop table t", "DROP TABLE", TxStatus::Idle);
-    assert_eq!(client.session.question(), None, "LOAD can't be undone");
+    assert_eq!(
+        client.session.pin_check_query(),
+        None,
+        "LOAD can't be undone"
+    );
 }
 
 #[test]
@@ -52,16 +61,16 @@ fn pitfall_06_an_answer_that_is_an_error_changes_nothing() {
     client.query("create temp table t ()", "CREATE TABLE", TxStatus::Idle);
     let sql = client
         .session
-        .question()
+        .pin_check_query()
         .expect("there is something to ask");
     let question = FromClient::Query(&sql);
     client
         .session
-        .on_message(&question, &[], Whose::Ours, &mut client.ledger);
+        .on_client_message(&question, &[], Requester::Ours, &mut client.budget);
     client.fails();
-    assert!(client.session.is_asking());
+    assert!(client.session.is_checking_pins());
     client.ready(TxStatus::Idle);
-    assert!(!client.session.is_asking() && !client.session.may_release());
+    assert!(!client.session.is_checking_pins() && !client.session.may_release_server());
 }
 
 #[test]
@@ -88,7 +97,7 @@ fn a_setting_with_a_bound_value_is_followed() {
     client.done("SELECT 1");
     client.ready(TxStatus::Idle);
     assert_eq!(client.setting("search_path"), Some(&b"shop"[..]));
-    assert!(client.session.may_release());
+    assert!(client.session.may_release_server());
 }
 
 #[test]

@@ -1,38 +1,41 @@
 //! A test client, which sends messages, receives replies, and loses its server.
 
-use flightmode_pooler::guc::Values;
-use flightmode_pooler::pending_replies::{Sent, Whose};
-use flightmode_pooler::session::{Heard, Lost, Mode, Session};
-use flightmode_pooler::transaction::Ledger;
+use flightmode_pooler::guc::SettingValues;
+use flightmode_pooler::pending_replies::{Requester, SendAction};
+use flightmode_pooler::session::{LossAction, ReleaseMode, ReplyOutcome, Session};
+use flightmode_pooler::transaction::RerunBudget;
 use flightmode_wire::client::{Bind, FromClient, Parse};
-use flightmode_wire::report::Report;
+use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::{FromServer, TxStatus};
-use flightmode_wire::{Rules, Stage, Talker};
+use flightmode_wire::{ConnectionStage, FrameRules, Peer};
 
-/// A session and its ledger.
+/// A session and its budget.
 pub struct Client {
     pub session: Session,
-    pub ledger: Ledger,
+    pub budget: RerunBudget,
 }
 
 impl Client {
     pub fn new() -> Self {
-        let session = Session::new(Mode::Transaction, Values::new());
+        let session = Session::new(ReleaseMode::Transaction, SettingValues::new());
         Self {
             session,
-            ledger: Ledger::new(10_000, 10_000),
+            budget: RerunBudget::new(10_000, 10_000),
         }
     }
 
-    pub fn says(&mut self, message: &FromClient) -> Sent {
+    pub fn says(&mut self, message: &FromClient) -> SendAction {
         let mut raw = Vec::new();
         message.write(&mut raw);
         self.session
-            .on_message(message, &raw, Whose::Clients, &mut self.ledger)
+            .on_client_message(message, &raw, Requester::Clients, &mut self.budget)
     }
 
     pub fn asks(&mut self, sql: &str) {
-        assert_eq!(self.says(&FromClient::Query(sql.as_bytes())), Sent::Forward);
+        assert_eq!(
+            self.says(&FromClient::Query(sql.as_bytes())),
+            SendAction::Forward
+        );
     }
 
     /// Sends Parse, Bind and Execute for the unnamed statement, without a Sync.
@@ -55,11 +58,11 @@ impl Client {
         });
     }
 
-    pub fn hears(&mut self, message: &FromServer) -> Heard {
-        self.session.on_reply(message, &mut self.ledger).unwrap()
+    pub fn hears(&mut self, message: &FromServer) -> ReplyOutcome {
+        self.session.on_reply(message, &mut self.budget).unwrap()
     }
 
-    pub fn done(&mut self, tag: &str) -> Heard {
+    pub fn done(&mut self, tag: &str) -> ReplyOutcome {
         self.hears(&FromServer::CommandComplete(tag.as_bytes()))
     }
 
@@ -77,13 +80,13 @@ impl Client {
     /// Runs a LISTEN that the shared listener can't serve.
     pub fn listens_itself(&mut self, sql: &str) {
         self.asks(sql);
-        self.session.listens_itself();
+        self.session.pin_for_listen();
         self.done("LISTEN");
         self.ready(TxStatus::Idle);
     }
 
     pub fn fails(&mut self) {
-        self.hears(&FromServer::Error(Report::new(
+        self.hears(&FromServer::Error(ErrorFields::new(
             "ERROR",
             "23505",
             "duplicate",
@@ -94,16 +97,16 @@ impl Client {
         self.session.settings().get(name.as_bytes())
     }
 
-    pub fn loses(&mut self) -> Lost {
-        let lost = self.session.on_server_lost(&mut self.ledger);
-        assert_eq!(self.ledger.used(), 0, "what was kept is given back");
+    pub fn loses(&mut self) -> LossAction {
+        let lost = self.session.on_server_lost(&mut self.budget);
+        assert_eq!(self.budget.used_bytes(), 0, "what was kept is given back");
         lost
     }
 
     /// Loses the server, and returns the codes and statuses that the client gets.
     pub fn is_told(&mut self) -> Vec<String> {
         match self.loses() {
-            Lost::Tell(bytes) => words(&bytes),
+            LossAction::Tell(bytes) => words(&bytes),
             other => panic!("{other:?}"),
         }
     }
@@ -111,9 +114,9 @@ impl Client {
 
 /// Summarises replies as their codes, statuses and tags.
 pub fn words(mut rest: &[u8]) -> Vec<String> {
-    let rules = Rules::new(Talker::Server, Stage::Session);
+    let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
     let mut words = Vec::new();
-    while let Some(frame) = rules.peek(rest).unwrap() {
+    while let Some(frame) = rules.peek_header(rest).unwrap() {
         words.push(
             match FromServer::read(frame.tag, frame.body(rest).unwrap()).unwrap() {
                 FromServer::Error(report) => report.sqlstate().unwrap().to_owned(),

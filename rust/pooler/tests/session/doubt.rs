@@ -1,6 +1,6 @@
 //! Tests that a client is always told when a commit's outcome is unknown.
 
-use flightmode_pooler::session::Lost;
+use flightmode_pooler::session::LossAction;
 use flightmode_wire::server::TxStatus;
 use proptest::prelude::*;
 
@@ -89,10 +89,10 @@ proptest! {
         let mut was_ahead = false;
         let answered = answered.min(queries.len());
         for sql in &queries[..answered] {
-            while sent < queries.len() && !client.session.flow().is_running()
-                || sent < queries.len() && client.session.flow().ready_owed() < ahead
+            while sent < queries.len() && !client.session.replies().is_running()
+                || sent < queries.len() && client.session.replies().pending_ready_count() < ahead
             {
-                was_ahead = client.session.flow().is_running();
+                was_ahead = client.session.replies().is_running();
                 client.asks(queries[sent]);
                 sent += 1;
             }
@@ -101,8 +101,8 @@ proptest! {
             }
             client.ready(database.status());
         }
-        while sent < queries.len() && client.session.flow().ready_owed() < ahead {
-            was_ahead = client.session.flow().is_running();
+        while sent < queries.len() && client.session.replies().pending_ready_count() < ahead {
+            was_ahead = client.session.replies().is_running();
             client.asks(queries[sent]);
             sent += 1;
         }
@@ -120,18 +120,18 @@ proptest! {
             client.done(tags[0]);
         }
         let lost = client.loses();
-        if matches!(lost, Lost::Tell(_)) {
+        if matches!(lost, LossAction::Tell(_)) {
             let has_only_begun = !was_ahead && !was_open && queries[answered..sent] == ["begin"];
             let is_open = unheard.open && !has_only_begun;
-            prop_assert_eq!(is_open, client.session.is_in_aftermath(), "{:?}", queries);
+            prop_assert_eq!(is_open, client.session.is_aborted(), "{:?}", queries);
         }
         match lost {
-            Lost::Nothing => prop_assert!(sent == answered && !was_open),
-            Lost::RunAgain(again) | Lost::ReadAgain(again) => {
+            LossAction::Nothing => prop_assert!(sent == answered && !was_open),
+            LossAction::RunAgain(again) | LossAction::ReadAgain(again) => {
                 prop_assert!(!in_doubt && !was_open && !tag_seen);
                 prop_assert_eq!(again.len(), sent - answered);
             }
-            Lost::Tell(bytes) => {
+            LossAction::Tell(bytes) => {
                 let told = words(&bytes);
                 let readies = told.iter().filter(|word| ["Idle", "Failed"].contains(&&***word));
                 prop_assert_eq!(readies.count(), sent - answered, "one for each query");
@@ -139,7 +139,7 @@ proptest! {
                 prop_assert!(!(in_doubt && is_safe), "{:?} {:?}", queries, told);
                 prop_assert!(!in_doubt || is_heard || told.iter().any(|word| word == "08007"));
             }
-            Lost::End(bytes) => {
+            LossAction::End(bytes) => {
                 prop_assert!(queries[..sent].iter().any(has_body), "nothing else is pinned");
                 prop_assert!(!in_doubt || words(&bytes) == ["08007"]);
             }

@@ -1,15 +1,15 @@
 //! Tests of what a client is told when its server is lost.
 
-use flightmode_pooler::transaction::Ledger;
+use flightmode_pooler::transaction::RerunBudget;
 
 use super::*;
 
 #[test]
 fn an_idle_client_hears_nothing_of_a_lost_server() {
     let mut client = Client::new();
-    assert_eq!(client.loses(), Lost::Nothing);
+    assert_eq!(client.loses(), LossAction::Nothing);
     client.query("select 1", "SELECT 1", TxStatus::Idle);
-    assert_eq!(client.loses(), Lost::Nothing);
+    assert_eq!(client.loses(), LossAction::Nothing);
 }
 
 #[test]
@@ -17,14 +17,14 @@ fn a_read_of_its_own_runs_again_with_all_that_was_sent() {
     let mut client = Client::new();
     client.runs("select * from t");
     client.says(&FromClient::Sync);
-    let Lost::ReadAgain(sent) = client.loses() else {
+    let LossAction::ReadAgain(sent) = client.loses() else {
         panic!("it only read")
     };
     assert_eq!(
         sent.iter().map(|message| message[0]).collect::<Vec<_>>(),
         b"PBES"
     );
-    assert!(client.session.may_release());
+    assert!(client.session.may_release_server());
 }
 
 #[test]
@@ -38,9 +38,12 @@ fn what_may_have_been_committed_runs_again_only_where_it_cannot_write() {
         let mut client = Client::new();
         client.asks(sql);
         let lost = client.loses();
-        let is_as_it_was = matches!(lost, Lost::RunAgain(_));
+        let is_as_it_was = matches!(lost, LossAction::RunAgain(_));
         assert_eq!(is_as_it_was, may_write, "{sql}");
-        assert!(is_as_it_was || matches!(lost, Lost::ReadAgain(_)), "{sql}");
+        assert!(
+            is_as_it_was || matches!(lost, LossAction::ReadAgain(_)),
+            "{sql}"
+        );
     }
     for texts in [
         &["begin; rollback; select 1; begin"][..],
@@ -65,11 +68,11 @@ fn what_may_have_been_committed_runs_again_only_where_it_cannot_write() {
 fn what_ran_again_as_a_read_and_wants_to_write_may_have_written_before() {
     let mut client = Client::new();
     client.asks("select * from a_view_that_writes");
-    let Lost::Tell(bytes) = client.session.on_write_found(&mut client.ledger) else {
+    let LossAction::Tell(bytes) = client.session.on_rerun_wrote(&mut client.budget) else {
         panic!("somebody has to look")
     };
     assert_eq!(words(&bytes), ["08007", "Idle"]);
-    assert!(client.session.may_release());
+    assert!(client.session.may_release_server());
 }
 
 #[test]
@@ -78,7 +81,7 @@ fn a_read_whose_answer_was_begun_may_have_written_by_a_view_and_committed() {
     client.asks("select * from t");
     client.hears(&FromServer::RowDescription(&[0, 0]));
     assert_eq!(client.is_told(), ["08007", "Idle"]);
-    assert!(client.session.may_release());
+    assert!(client.session.may_release_server());
     // Without a Sync, nothing that was sent can have committed.
     client.runs("select * from t");
     client.says(&FromClient::Flush);
@@ -93,7 +96,7 @@ fn prepares(client: &mut Client, sql: &str) {
         sql: sql.as_bytes(),
         types: b"",
     }));
-    client.says(&FromClient::Describe(Object::Statement(b"s")));
+    client.says(&FromClient::Describe(StatementOrPortal::Statement(b"s")));
     client.says(&FromClient::Flush);
     client.hears(&FromServer::ParseComplete);
     client.hears(&FromServer::ParameterDescription(&[0, 0]));
@@ -112,16 +115,19 @@ fn binds(client: &mut Client) {
 fn a_group_that_has_only_prepared_goes_on_at_another_server() {
     let mut client = Client::new();
     prepares(&mut client, "select 1");
-    assert!(!client.session.may_release(), "its group is not over");
-    assert_eq!(client.loses(), Lost::Nothing);
-    assert!(!client.session.is_in_aftermath() && !client.session.may_release());
+    assert!(
+        !client.session.may_release_server(),
+        "its group is not over"
+    );
+    assert_eq!(client.loses(), LossAction::Nothing);
+    assert!(!client.session.is_aborted() && !client.session.may_release_server());
     binds(&mut client);
     client.says(&FromClient::Execute {
         portal: b"",
         max_rows: 0,
     });
     client.says(&FromClient::Sync);
-    let Lost::ReadAgain(sent) = client.loses() else {
+    let LossAction::ReadAgain(sent) = client.loses() else {
         panic!("it only read, and has seen nothing of it")
     };
     let tags: Vec<_> = sent.iter().map(|message| message[0]).collect();
@@ -150,13 +156,13 @@ fn a_group_that_has_run_anything_does_not_go_on_as_if_it_had_not() {
         portal: b"",
         max_rows: 0,
     });
-    client.says(&FromClient::Close(Object::Portal(b"")));
+    client.says(&FromClient::Close(StatementOrPortal::Portal(b"")));
     client.says(&FromClient::Flush);
     client.hears(&FromServer::BindComplete);
     client.done("SET");
     client.hears(&FromServer::CloseComplete);
     assert_eq!(client.is_told(), [""; 0]);
-    assert!(client.session.is_in_aftermath());
+    assert!(client.session.is_aborted());
     assert_eq!(client.setting("a"), None);
 }
 
@@ -171,17 +177,17 @@ fn nobody_is_told_what_nobody_has_asked_for() {
         [""; 0],
         "an error now would answer nothing"
     );
-    assert!(bound.session.is_in_aftermath());
+    assert!(bound.session.is_aborted());
     let mut out = Vec::new();
     let execute = FromClient::Execute {
         portal: b"",
         max_rows: 0,
     };
     for message in [execute, FromClient::Sync] {
-        bound.session.on_aftermath(&message, &mut out);
+        bound.session.answer_while_aborted(&message, &mut out);
     }
     assert_eq!(words(&out), ["40001", "Idle"]);
-    assert!(bound.session.may_release());
+    assert!(bound.session.may_release_server());
 
     let mut open = Client::new();
     open.query("begin", "BEGIN", TxStatus::Open);
@@ -189,7 +195,7 @@ fn nobody_is_told_what_nobody_has_asked_for() {
     assert_eq!(open.is_told(), [""; 0]);
     let mut out = Vec::new();
     for message in [FromClient::Sync, FromClient::Query(b"rollback")] {
-        open.session.on_aftermath(&message, &mut out);
+        open.session.answer_while_aborted(&message, &mut out);
     }
     assert_eq!(words(&out), ["Failed", "ROLLBACK", "Idle"]);
 }
@@ -232,7 +238,7 @@ fn a_text_that_opens_a_transaction_and_does_not_end_it_has_had_no_effect() {
 #[test]
 fn a_begin_that_was_lost_and_of_which_no_copy_is_kept_has_begun_nothing() {
     let mut client = Client::new();
-    client.ledger = Ledger::new(0, 0);
+    client.budget = RerunBudget::new(0, 0);
     client.asks("begin");
     assert_eq!(client.is_told(), ["40001", "Idle"]);
 }
@@ -248,7 +254,7 @@ fn a_transaction_that_was_begun_with_its_first_read_runs_again() {
         client.asks(sql);
         client.runs("select 1");
         client.says(&FromClient::Sync);
-        assert!(matches!(client.loses(), Lost::RunAgain(_)), "{sql}");
+        assert!(matches!(client.loses(), LossAction::RunAgain(_)), "{sql}");
     }
 }
 
@@ -261,12 +267,12 @@ fn what_belongs_into_a_lost_transaction_is_not_carried_out_alone() {
     let mut out = Vec::new();
     // Both were pipelined.
     for sql in [&b"insert into t values (2)"[..], b"rollback"] {
-        assert!(client.session.is_in_aftermath());
+        assert!(client.session.is_aborted());
         let message = FromClient::Query(sql);
-        client.session.on_aftermath(&message, &mut out);
+        client.session.answer_while_aborted(&message, &mut out);
     }
     assert_eq!(words(&out), ["25P02", "Failed", "ROLLBACK", "Idle"]);
-    assert!(client.session.may_release());
+    assert!(client.session.may_release_server());
 }
 
 #[test]
@@ -283,14 +289,14 @@ fn a_transaction_fails_at_its_next_statement_if_nobody_was_waiting() {
     client.query("begin", "BEGIN", TxStatus::Open);
     client.query("insert into t values (1)", "INSERT 0 1", TxStatus::Open);
     assert_eq!(client.is_told(), [""; 0]);
-    assert!(client.session.is_in_aftermath());
+    assert!(client.session.is_aborted());
     let mut out = Vec::new();
     client
         .session
-        .on_aftermath(&FromClient::Query(b"commit"), &mut out);
+        .answer_while_aborted(&FromClient::Query(b"commit"), &mut out);
     assert_eq!(words(&out), ["40001", "Idle"]);
-    assert!(!client.session.is_in_aftermath());
-    assert!(client.session.may_release());
+    assert!(!client.session.is_aborted());
+    assert!(client.session.may_release_server());
 }
 
 #[test]
@@ -302,10 +308,10 @@ fn a_transaction_fails_in_the_statement_that_was_waiting_and_stays_failed() {
     let mut out = Vec::new();
     client
         .session
-        .on_aftermath(&FromClient::Query(b"select 1"), &mut out);
+        .answer_while_aborted(&FromClient::Query(b"select 1"), &mut out);
     client
         .session
-        .on_aftermath(&FromClient::Query(b"rollback"), &mut out);
+        .answer_while_aborted(&FromClient::Query(b"rollback"), &mut out);
     assert_eq!(words(&out), ["25P02", "Failed", "ROLLBACK", "Idle"]);
 }
 
@@ -320,7 +326,7 @@ fn a_failed_transaction_hears_of_the_failover_if_a_savepoint_matters() {
         client.query("select 1", "SELECT 1", TxStatus::Failed);
         assert_eq!(client.is_told(), [""; 0]);
         let mut out = Vec::new();
-        (client.session).on_aftermath(&FromClient::Query(next), &mut out);
+        (client.session).answer_while_aborted(&FromClient::Query(next), &mut out);
         assert_eq!(words(&out), ["40001", "Failed"]);
     }
 }
@@ -387,7 +393,7 @@ fn who_had_what_only_the_server_knew_is_the_one_who_must_notice() {
         let mut client = Client::new();
         client.query(sql, "OK", TxStatus::Idle);
         client.asks(busy);
-        let Lost::End(bytes) = client.loses() else {
+        let LossAction::End(bytes) = client.loses() else {
             panic!("{sql}")
         };
         assert_eq!(words(&bytes), [code], "{sql}");
@@ -407,8 +413,8 @@ fn settings_of_a_lost_transaction_are_taken_back() {
 #[test]
 fn a_standby_makes_no_statement_harmless_for_it_may_be_promoted_before_it_reads_it() {
     let mut client = Client::new();
-    let standby = Values::from([(b"in_hot_standby".to_vec(), b"on".to_vec())]);
-    client.session.on_server(&Rc::new(standby));
+    let standby = SettingValues::from([(b"in_hot_standby".to_vec(), b"on".to_vec())]);
+    client.session.on_server_assigned(&Rc::new(standby));
     client.asks("insert into t values (1)");
     assert_eq!(client.is_told(), ["08007", "Idle"]);
 }
@@ -421,7 +427,7 @@ fn a_setting_that_is_reported_is_no_part_of_a_reads_answer() {
         name: b"application_name",
         value: b"mine",
     });
-    assert!(matches!(client.loses(), Lost::ReadAgain(_)));
+    assert!(matches!(client.loses(), LossAction::ReadAgain(_)));
 }
 
 #[test]
@@ -429,31 +435,31 @@ fn pitfall_12_a_group_that_is_refused_as_a_whole_is_sent_once_more_and_no_other(
     let mut client = Client::new();
     client.runs("select 1");
     client.says(&FromClient::Sync);
-    let blind = client.session.on_stale_plan(&mut client.ledger);
+    let blind = client.session.on_stale_plan(&mut client.budget);
     assert_eq!(blind, None, "it goes by what its rows looked like");
-    let sent = client.session.on_refused(&mut client.ledger);
+    let sent = client.session.on_request_refused(&mut client.budget);
     assert_eq!(sent.map(|sent| sent.len()), Some(4));
     client.runs("select 1");
-    client.says(&FromClient::Describe(Object::Portal(b"")));
+    client.says(&FromClient::Describe(StatementOrPortal::Portal(b"")));
     client.says(&FromClient::Sync);
-    let sent = client.session.on_stale_plan(&mut client.ledger);
+    let sent = client.session.on_stale_plan(&mut client.budget);
     assert_eq!(sent.map(|sent| sent.len()), Some(5));
-    assert_eq!(client.ledger.used(), 0);
+    assert_eq!(client.budget.used_bytes(), 0);
     client.runs("insert into t values (1)");
     client.says(&FromClient::Sync);
     client.asks("insert into t values (2)");
-    let behind = client.session.on_refused(&mut client.ledger);
+    let behind = client.session.on_request_refused(&mut client.budget);
     assert_eq!(behind, None, "what is behind it may have been carried out");
     let mut seen = Client::new();
     seen.runs("select 1");
     seen.hears(&FromServer::ParseComplete);
-    assert_eq!(seen.session.on_refused(&mut seen.ledger), None);
+    assert_eq!(seen.session.on_request_refused(&mut seen.budget), None);
 }
 
 #[test]
 fn a_read_of_which_no_copy_is_kept_does_not_run_again() {
     let mut client = Client::new();
-    client.ledger = Ledger::new(0, 0);
+    client.budget = RerunBudget::new(0, 0);
     client.asks("select 1");
     assert_eq!(client.is_told(), ["08007", "Idle"]);
 }
@@ -465,10 +471,10 @@ fn rows_that_come_after_their_copy_was_lost_make_nothing_of_a_read() {
     let raw = b"d\0\0\0\x061\n";
     let sent = client
         .session
-        .on_message(&rows, raw, Whose::Clients, &mut client.ledger);
-    assert_eq!(sent, Sent::Drop);
+        .on_client_message(&rows, raw, Requester::Clients, &mut client.budget);
+    assert_eq!(sent, SendAction::Drop);
     client.asks("select 1");
-    assert!(matches!(client.loses(), Lost::ReadAgain(_)));
+    assert!(matches!(client.loses(), LossAction::ReadAgain(_)));
 }
 
 #[test]
@@ -476,25 +482,25 @@ fn the_rest_of_a_group_that_was_told_needs_no_server() {
     let mut client = Client::new();
     client.runs("insert into t values (1)");
     assert_eq!(client.is_told(), ["08007"]);
-    assert!(client.session.flow().is_skipping());
+    assert!(client.session.replies().is_skipping());
     let sync = FromClient::Sync;
     let raw = b"S\0\0\0\x04";
     let sent = client
         .session
-        .on_message(&sync, raw, Whose::Local, &mut client.ledger);
-    assert_eq!(sent, Sent::Answer);
-    assert_eq!(client.session.flow().status(), TxStatus::Idle);
-    assert!(client.session.may_release());
-    assert_eq!(client.loses(), Lost::Nothing);
+        .on_client_message(&sync, raw, Requester::Local, &mut client.budget);
+    assert_eq!(sent, SendAction::Answer);
+    assert_eq!(client.session.replies().tx_status(), TxStatus::Idle);
+    assert!(client.session.may_release_server());
+    assert_eq!(client.loses(), LossAction::Nothing);
 }
 
 /// Loses the server during a read. The parameter `reported` has applied since the login.
-fn read_under(reported: (&[u8], &[u8]), sql: &str) -> Lost {
+fn read_under(reported: (&[u8], &[u8]), sql: &str) -> LossAction {
     let mut client = Client::new();
-    let values = Values::from([(reported.0.to_vec(), reported.1.to_vec())]);
+    let values = SettingValues::from([(reported.0.to_vec(), reported.1.to_vec())]);
     let values = Rc::new(values);
     client.session.on_login(&values, &values);
-    client.session.on_server(&values);
+    client.session.on_server_assigned(&values);
     client.asks(sql);
     client.loses()
 }
@@ -503,11 +509,17 @@ fn read_under(reported: (&[u8], &[u8]), sql: &str) -> Lost {
 fn a_text_is_read_as_the_server_reads_it_from_the_first_one_on() {
     let hidden = r"select 'O\'Neil'; insert into log values ('D\'Arcy')";
     let lost = read_under((b"standard_conforming_strings", b"off"), hidden);
-    assert!(matches!(lost, Lost::Tell(_) | Lost::End(_)), "{lost:?}");
+    assert!(
+        matches!(lost, LossAction::Tell(_) | LossAction::End(_)),
+        "{lost:?}"
+    );
     let lost = read_under((b"client_encoding", b"SJIS"), "select 'ソ'");
-    assert!(matches!(lost, Lost::Tell(_) | Lost::End(_)), "{lost:?}");
+    assert!(
+        matches!(lost, LossAction::Tell(_) | LossAction::End(_)),
+        "{lost:?}"
+    );
     let lost = read_under((b"client_encoding", b"UTF8"), "select 1");
-    assert!(matches!(lost, Lost::ReadAgain(_)), "{lost:?}");
+    assert!(matches!(lost, LossAction::ReadAgain(_)), "{lost:?}");
 }
 
 #[test]
@@ -515,7 +527,7 @@ fn who_has_asked_by_a_flush_asks_the_next_server_by_one_too() {
     let mut client = Client::new();
     client.runs("select 1");
     client.says(&FromClient::Flush);
-    let Lost::RunAgain(sent) = client.loses() else {
+    let LossAction::RunAgain(sent) = client.loses() else {
         panic!("it only read")
     };
     assert_eq!(
@@ -532,8 +544,8 @@ fn a_copy_with_a_row_that_was_too_long_to_keep_is_not_sent_once_more() {
         let row = FromClient::CopyData(b"1");
         client
             .session
-            .on_message(&row, raw, Whose::Clients, &mut client.ledger);
-        let sent = client.session.on_refused(&mut client.ledger);
+            .on_client_message(&row, raw, Requester::Clients, &mut client.budget);
+        let sent = client.session.on_request_refused(&mut client.budget);
         assert_eq!(sent.is_some(), is_kept);
     }
 }
@@ -555,9 +567,11 @@ fn who_has_heard_that_it_is_done_hears_of_no_doubt() {
     // The client does not wait for the answer to the proxy's own query.
     client.query("set a to 1", "SET", TxStatus::Idle);
     let ours = FromClient::Query(b"select 1");
-    let ledger = &mut client.ledger;
-    client.session.on_message(&ours, &[], Whose::Ours, ledger);
-    assert_eq!(client.loses(), Lost::RunAgain(Vec::new()));
+    let budget = &mut client.budget;
+    client
+        .session
+        .on_client_message(&ours, &[], Requester::Ours, budget);
+    assert_eq!(client.loses(), LossAction::RunAgain(Vec::new()));
 }
 
 #[test]

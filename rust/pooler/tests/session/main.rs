@@ -10,12 +10,12 @@ mod rounds;
 
 use std::rc::Rc;
 
-use flightmode_pooler::guc::Values;
-use flightmode_pooler::pending_replies::{Sent, Whose};
-use flightmode_pooler::session::{Deallocated, Lost, Mode, Session};
+use flightmode_pooler::guc::SettingValues;
+use flightmode_pooler::pending_replies::{Requester, SendAction};
+use flightmode_pooler::session::{Deallocated, LossAction, ReleaseMode, Session};
 use flightmode_pooler::statement::Pin;
-use flightmode_pooler::transaction::Ledger;
-use flightmode_wire::client::{Bind, FromClient, Object, Parse};
+use flightmode_pooler::transaction::RerunBudget;
+use flightmode_wire::client::{Bind, FromClient, Parse, StatementOrPortal};
 use flightmode_wire::server::{FromServer, TxStatus};
 
 use client::{words, Client};
@@ -24,14 +24,14 @@ use client::{words, Client};
 fn a_server_is_given_back_after_each_transaction() {
     let mut client = Client::new();
     client.query("begin", "BEGIN", TxStatus::Open);
-    assert!(!client.session.may_release());
+    assert!(!client.session.may_release_server());
     client.query("commit", "COMMIT", TxStatus::Idle);
-    assert!(client.session.may_release());
-    let mut session = Session::new(Mode::Session, Values::new());
-    assert!(!session.may_release());
+    assert!(client.session.may_release_server());
+    let mut session = Session::new(ReleaseMode::Session, SettingValues::new());
+    assert!(!session.may_release_server());
     assert_eq!(
-        session.on_server_lost(&mut Ledger::new(1, 1)),
-        Lost::Nothing
+        session.on_server_lost(&mut RerunBudget::new(1, 1)),
+        LossAction::Nothing
     );
 }
 
@@ -77,7 +77,7 @@ fn pitfall_03_an_error_takes_back_what_the_same_text_or_group_has_set() {
     client.fails();
     client.ready(TxStatus::Idle);
     assert_eq!(client.setting("a"), None);
-    assert!(client.session.may_release());
+    assert!(client.session.may_release_server());
 }
 
 #[test]
@@ -145,10 +145,10 @@ fn pitfall_13_a_parse_that_failed_does_not_take_the_name_of_a_good_one() {
 fn pitfall_06_a_pin_keeps_the_server_until_it_is_undone() {
     let mut client = Client::new();
     client.query("create temp table t ()", "CREATE TABLE", TxStatus::Idle);
-    assert!(!client.session.may_release());
+    assert!(!client.session.may_release_server());
     assert_eq!(client.session.pins().collect::<Vec<_>>(), [Pin::Temporary]);
     client.query("discard temp", "DISCARD TEMP", TxStatus::Idle);
-    assert!(client.session.may_release());
+    assert!(client.session.may_release_server());
     client.listens_itself("listen a");
     client.asks("discard all");
     assert_eq!(
@@ -156,7 +156,7 @@ fn pitfall_06_a_pin_keeps_the_server_until_it_is_undone() {
         Some(Deallocated::All)
     );
     client.ready(TxStatus::Idle);
-    assert!(client.session.may_release());
+    assert!(client.session.may_release_server());
 }
 
 #[test]
@@ -168,34 +168,37 @@ fn pitfall_06_a_rollback_brings_back_what_pinned() {
         let mut client = Client::new();
         client.query(pins, tag, TxStatus::Idle);
         if pins.starts_with("listen") {
-            client.session.listens_itself();
+            client.session.pin_for_listen();
         }
         client.query("begin", "BEGIN", TxStatus::Open);
         client.query(unpins, "X", TxStatus::Open);
         client.query("rollback", "ROLLBACK", TxStatus::Idle);
-        assert!(!client.session.may_release(), "{unpins}; rollback");
+        assert!(!client.session.may_release_server(), "{unpins}; rollback");
         client.query("begin", "BEGIN", TxStatus::Open);
         client.query("savepoint a", "SAVEPOINT", TxStatus::Open);
         client.query(unpins, "X", TxStatus::Open);
         client.query("rollback to a", "ROLLBACK", TxStatus::Open);
         client.query("commit", "COMMIT", TxStatus::Idle);
-        assert!(!client.session.may_release(), "{unpins}; rollback to");
+        assert!(
+            !client.session.may_release_server(),
+            "{unpins}; rollback to"
+        );
         client.asks(&format!("{unpins}; select 1/0"));
         client.done("X");
         client.fails();
         client.ready(TxStatus::Idle);
-        assert!(!client.session.may_release(), "{unpins}; an error");
+        assert!(!client.session.may_release_server(), "{unpins}; an error");
         client.query("begin", "BEGIN", TxStatus::Open);
         client.query(unpins, "X", TxStatus::Open);
         client.query("commit", "ROLLBACK", TxStatus::Idle);
         assert!(
-            !client.session.may_release(),
+            !client.session.may_release_server(),
             "{unpins}; a commit that is none"
         );
         client.query("begin", "BEGIN", TxStatus::Open);
         client.query(unpins, "X", TxStatus::Open);
         client.query("commit", "COMMIT", TxStatus::Idle);
-        assert!(client.session.may_release(), "{unpins}; commit");
+        assert!(client.session.may_release_server(), "{unpins}; commit");
     }
 }
 
@@ -217,7 +220,7 @@ fn pitfall_06_what_undoes_a_pin_undoes_none_that_comes_behind_it() {
         let mut client = Client::new();
         client.asks(sql);
         if pin == Pin::Listen {
-            client.session.listens_itself();
+            client.session.pin_for_listen();
         }
         client.done("X");
         client.done("Y");
@@ -231,56 +234,64 @@ fn pitfall_06_what_undoes_a_pin_undoes_none_that_comes_behind_it() {
     ahead.ready(TxStatus::Idle);
     ahead.done("CREATE TABLE");
     ahead.ready(TxStatus::Idle);
-    assert!(!ahead.session.may_release());
+    assert!(!ahead.session.may_release_server());
 }
 
 #[test]
 fn pitfall_11_what_a_text_means_is_not_known_while_a_setting_is_under_way() {
     let mut client = Client::new();
-    let plain = client.session.meaning();
+    let plain = client.session.parser_settings();
     assert!(plain.is_some());
     client.asks("set timezone to 'UTC'");
     assert_eq!(
-        client.session.meaning(),
+        client.session.parser_settings(),
         None,
         "it may be parsed before or after"
     );
     client.done("SET");
-    let utc = client.session.meaning();
+    let utc = client.session.parser_settings();
     assert!(utc.is_some() && utc != plain);
     client.ready(TxStatus::Idle);
     client.query("begin", "BEGIN", TxStatus::Open);
     client.query("set local timezone to 'Asia/Tokyo'", "SET", TxStatus::Open);
-    let tokyo = client.session.meaning();
+    let tokyo = client.session.parser_settings();
     assert!(tokyo.is_some() && tokyo != utc);
     client.asks("commit");
-    assert_eq!(client.session.meaning(), None);
+    assert_eq!(client.session.parser_settings(), None);
     client.done("COMMIT");
     client.ready(TxStatus::Idle);
-    assert_eq!(client.session.meaning(), utc);
+    assert_eq!(client.session.parser_settings(), utc);
     client.asks("begin");
     client.asks("commit");
-    assert_eq!(client.session.meaning(), utc, "they change no setting");
+    assert_eq!(
+        client.session.parser_settings(),
+        utc,
+        "they change no setting"
+    );
     client.asks("select set_config('timezone', $1, false)");
-    assert_eq!(client.session.meaning(), None);
+    assert_eq!(client.session.parser_settings(), None);
 }
 
 #[test]
 fn pitfall_02_a_setting_of_the_transaction_alone_costs_no_server() {
     let mut client = Client::new();
-    let plain = client.session.meaning();
+    let plain = client.session.parser_settings();
     client.query("begin", "BEGIN", TxStatus::Open);
     client.runs("select set_config('timezone', $1, true)");
     client.says(&FromClient::Sync);
-    assert_eq!(client.session.meaning(), None);
+    assert_eq!(client.session.parser_settings(), None);
     client.hears(&FromServer::ParseComplete);
     client.hears(&FromServer::BindComplete);
     client.hears(&FromServer::PortalSuspended);
     client.ready(TxStatus::Open);
-    assert_eq!(client.session.meaning(), None, "only the server knows it");
+    assert_eq!(
+        client.session.parser_settings(),
+        None,
+        "only the server knows it"
+    );
     client.query("commit", "COMMIT", TxStatus::Idle);
-    assert_eq!(client.session.meaning(), plain);
-    assert!(client.session.may_release());
+    assert_eq!(client.session.parser_settings(), plain);
+    assert!(client.session.may_release_server());
 }
 
 #[test]
@@ -297,7 +308,7 @@ fn pitfall_02_a_setting_by_a_call_counts_though_its_portal_is_not_at_its_end() {
 }
 
 #[test]
-fn what_is_prepared_and_closed_in_an_aftermath_counts_after_it() {
+fn what_is_prepared_and_closed_in_an_aborted_transaction_counts_after_it() {
     let mut client = Client::new();
     client.query("begin", "BEGIN", TxStatus::Open);
     assert_eq!(client.is_told(), [""; 0]);
@@ -311,17 +322,17 @@ fn what_is_prepared_and_closed_in_an_aftermath_counts_after_it() {
     let mut out = Vec::new();
     let session = &mut client.session;
     assert!(
-        !session.on_aftermath(&parse(b"select 1"), &mut out),
+        !session.answer_while_aborted(&parse(b"select 1"), &mut out),
         "it fails"
     );
     assert!(
-        !session.on_aftermath(&parse(b"rollback"), &mut out),
+        !session.answer_while_aborted(&parse(b"rollback"), &mut out),
         "it is skipped"
     );
-    session.on_aftermath(&FromClient::Sync, &mut out);
-    assert!(session.on_aftermath(&parse(b"rollback"), &mut out));
-    session.on_aftermath(&FromClient::Query(b"rollback"), &mut out);
-    assert!(!session.is_in_aftermath());
+    session.answer_while_aborted(&FromClient::Sync, &mut out);
+    assert!(session.answer_while_aborted(&parse(b"rollback"), &mut out));
+    session.answer_while_aborted(&FromClient::Query(b"rollback"), &mut out);
+    assert!(!session.is_aborted());
     client.query("begin", "BEGIN", TxStatus::Open);
     client.says(&FromClient::Bind(Bind {
         portal: b"",
@@ -356,11 +367,11 @@ fn pitfall_17_a_close_that_an_error_has_dropped_hides_no_setting() {
         sql: b"selct",
         types: b"",
     }));
-    client.says(&FromClient::Close(Object::Statement(b"s")));
+    client.says(&FromClient::Close(StatementOrPortal::Statement(b"s")));
     client.says(&FromClient::Sync);
     client.fails();
     client.ready(TxStatus::Idle);
-    assert!(client.session.may_release());
+    assert!(client.session.may_release_server());
     client.says(&FromClient::Bind(Bind {
         portal: b"",
         statement: b"s",
@@ -388,12 +399,12 @@ fn pitfall_17_a_close_counts_in_its_turn_among_what_gives_names() {
             types: b"",
         })
     };
-    let close = FromClient::Close(Object::Statement(b"s"));
+    let close = FromClient::Close(StatementOrPortal::Statement(b"s"));
     for message in [
         parse(b"set a to 1"),
         close,
         parse(b"set a to 2"),
-        FromClient::Close(Object::Portal(b"p")),
+        FromClient::Close(StatementOrPortal::Portal(b"p")),
         FromClient::Sync,
     ] {
         client.says(&message);
@@ -441,8 +452,8 @@ fn pitfall_10_deallocate_is_heard_when_it_is_done() {
 #[test]
 fn pitfall_03_a_text_in_an_ambiguous_encoding_is_not_read() {
     let mut client = Client::new();
-    let sjis = Values::from([(b"client_encoding".to_vec(), b"SJIS".to_vec())]);
-    assert_eq!(client.session.on_server(&Rc::new(sjis)).len(), 1);
+    let sjis = SettingValues::from([(b"client_encoding".to_vec(), b"SJIS".to_vec())]);
+    assert_eq!(client.session.on_server_assigned(&Rc::new(sjis)).len(), 1);
     client.asks("deallocate p");
     let heard = client.done("DEALLOCATE");
     let gone = Some(Deallocated::One(b"p".to_vec()));

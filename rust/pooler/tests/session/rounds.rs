@@ -1,7 +1,7 @@
 //! Tests that the fast path leaves a session in the same state as single messages would.
 
-use flightmode_wire::client::{Bind, FromClient, Object, Parse};
-use flightmode_wire::round::Way;
+use flightmode_wire::client::{Bind, FromClient, Parse, StatementOrPortal};
+use flightmode_wire::round::RequestForm;
 use flightmode_wire::server::{FromServer, TxStatus};
 use proptest::prelude::*;
 
@@ -95,7 +95,7 @@ fn round(how: How, sql: &'static str) -> Vec<FromClient<'static>> {
         portal: b"",
         max_rows: 0,
     };
-    let portal = FromClient::Describe(Object::Portal(b""));
+    let portal = FromClient::Describe(StatementOrPortal::Portal(b""));
     let rest = [FromClient::Bind(bind), portal, execute, FromClient::Sync];
     [opening, rest.to_vec()].concat()
 }
@@ -141,11 +141,20 @@ fn goes_in_one_piece(
 ) -> bool {
     let session = &client.session;
     let (plain, way) = match how {
-        How::Query => (session.plain(sql.as_bytes(), true), Way::Query),
-        How::Unnamed => (session.plain(sql.as_bytes(), false), Way::Unnamed(0)),
-        How::Named => (session.plain_prepared(sql.as_bytes()), Way::Named),
+        How::Query => (
+            session.classify_fast(sql.as_bytes(), true),
+            RequestForm::Query,
+        ),
+        How::Unnamed => (
+            session.classify_fast(sql.as_bytes(), false),
+            RequestForm::Unnamed(0),
+        ),
+        How::Named => (
+            session.classify_fast_prepared(sql.as_bytes()),
+            RequestForm::Named,
+        ),
     };
-    let (Some(plain), Some(tag), true) = (plain, tag, session.is_at_rest()) else {
+    let (Some(plain), Some(tag), true) = (plain, tag, session.allows_fast_path()) else {
         return false;
     };
     if plain.after != after {
@@ -157,7 +166,7 @@ fn goes_in_one_piece(
     }
     client
         .session
-        .on_round(&plain, way, &raw, tag.as_bytes(), &mut client.ledger);
+        .on_round_done(&plain, way, &raw, tag.as_bytes(), &mut client.budget);
     true
 }
 
@@ -196,7 +205,7 @@ proptest! {
                 goes_by_messages(&mut other, how, &said, tag, after);
             }
             prop_assert_eq!(format!("{:?}", one.session), format!("{:?}", other.session), "{}", sql);
-            prop_assert_eq!(one.ledger, other.ledger);
+            prop_assert_eq!(one.budget, other.budget);
         }
         prop_assert_eq!(one.loses(), other.loses());
     }
@@ -225,8 +234,8 @@ fn a_transaction_goes_in_rounds_from_its_begin_to_its_end() {
         let went = goes_in_one_piece(&mut client, How::Query, &said, sql, tag, database.status);
         assert!(went, "{sql}");
     }
-    assert!(client.session.may_release());
-    assert_eq!(client.ledger.used(), 0);
+    assert!(client.session.may_release_server());
+    assert_eq!(client.budget.used_bytes(), 0);
 }
 
 #[test]
@@ -237,7 +246,7 @@ fn what_binds_a_client_or_is_left_open_is_no_round() {
         ("commit", None),
         ("select 1; begin", None),
     ] {
-        let found = client.session.plain(sql.as_bytes(), true);
+        let found = client.session.classify_fast(sql.as_bytes(), true);
         assert_eq!(found.map(|plain| plain.after), after, "{sql}");
     }
     client.query("begin", "BEGIN", TxStatus::Open);
@@ -249,12 +258,12 @@ fn what_binds_a_client_or_is_left_open_is_no_round() {
         "prepare transaction 'a'",
     ] {
         assert!(
-            client.session.plain(sql.as_bytes(), true).is_none(),
+            client.session.classify_fast(sql.as_bytes(), true).is_none(),
             "{sql}"
         );
     }
     client.asks("select 1/0");
     client.fails();
     client.ready(TxStatus::Failed);
-    assert!(!client.session.is_at_rest());
+    assert!(!client.session.allows_fast_path());
 }

@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use super::table::Type::{Int, Text};
-use super::table::{ago, Cell, Columns, Row};
-use crate::hub::{Hub, PoolOf};
+use super::table::ColumnType::{Int, Text};
+use super::table::{format_time_ago, Cell, Columns, Row};
+use crate::shard_state::{ServerPool, ShardState};
 
 pub const LISTENERS: Columns = &[
     ("database", Text),
@@ -21,10 +21,10 @@ pub const LISTENERS: Columns = &[
 ];
 
 /// One row for each pool that has or needs a listener.
-pub fn listeners(hub: &Rc<Hub>) -> Vec<Row> {
-    let now_s = hub.now_s();
-    let row = |pool: &Rc<PoolOf>| {
-        let (seen, at) = (pool.audience.stats(), pool.audience.told.at.get());
+pub fn show_listeners(shard: &Rc<ShardState>) -> Vec<Row> {
+    let now_s = shard.now_s();
+    let row = |pool: &Rc<ServerPool>| {
+        let (seen, at) = (pool.subscribers.stats(), pool.subscribers.told.at.get());
         let state = match (at, seen.listening_clients) {
             (None, 0) => return None,
             (None, _) => "login",
@@ -36,13 +36,14 @@ pub fn listeners(hub: &Rc<Hub>) -> Vec<Row> {
             state.into(),
             seen.listened_channels.into(),
             seen.listening_clients.into(),
-            at.map(|(node, ..)| hub.name_of(node)).into(),
+            at.map(|(node, ..)| shard.node_name(node)).into(),
             at.map_or(Cell::Null, |(_, pid, _)| u64::from(pid).into()),
-            at.map(|(.., since_s)| ago(now_s - since_s)).into(),
+            at.map(|(.., since_s)| format_time_ago(now_s - since_s))
+                .into(),
             seen.notifications.into(),
             seen.notifications_sent.into(),
             seen.listen_gaps.into(),
         ])
     };
-    hub.all_pools().iter().filter_map(row).collect()
+    shard.all_pools().iter().filter_map(row).collect()
 }

@@ -1,6 +1,6 @@
 //! SHOW REPLAY: which transactions are covered, and what became of those whose server was lost.
 
-use super::table::Type::{Float, Int, Text};
+use super::table::ColumnType::{Float, Int, Text};
 use super::table::{Columns, Row};
 use crate::stats::Stats;
 
@@ -15,7 +15,7 @@ pub const REPLAY: Columns = &[
 ];
 
 /// One row for each pool, result and reason. The commonest reason of a result comes first.
-pub fn replay(stats: &Stats) -> Vec<Row> {
+pub fn show_replay(stats: &Stats) -> Vec<Row> {
     let mut rows = Vec::new();
     for pool in &stats.pools {
         let mut fates: Vec<_> = pool.replay.0.iter().collect();
@@ -25,10 +25,10 @@ pub fn replay(stats: &Stats) -> Vec<Row> {
                 .iter()
                 .filter(|((of, _), _)| of.is_sampled() == fate.is_sampled());
             let all: u64 = alike.map(|(_, count)| **count).sum();
-            let (result, meaning) = fate.words();
+            let (result, meaning) = fate.name_and_meaning();
             let (reason, meaning) = reason.map_or(
                 ("", meaning),
-                flightmode_pooler::replay::reason::Reason::words,
+                flightmode_pooler::replay::reason::NoReplayReason::name_and_meaning,
             );
             rows.push(vec![
                 pool.database.as_str().into(),

@@ -7,34 +7,34 @@ use std::rc::Rc;
 use flightmode_pooler::pool::ClientId;
 use serde_json::Value;
 
-use super::listeners::{listeners, LISTENERS};
-use super::replay::{replay, REPLAY};
-use super::table::Type::{Float, Int, Text};
-use super::table::{ago, Cell, Columns, Row, Table};
-use crate::activity::Doing;
+use super::listeners::{show_listeners, LISTENERS};
+use super::replay::{show_replay, REPLAY};
+use super::table::ColumnType::{Float, Int, Text};
+use super::table::{format_time_ago, Cell, Columns, Row, Table};
+use crate::activity::ClientState;
 use crate::config::{Config, PoolMode};
-use crate::hub::{Hub, Operator, PoolOf};
+use crate::shard_state::{ConsoleClient, ServerPool, ShardState};
 use crate::stats::{PoolStats, Stats};
 
 /// The table for `SHOW what`. `None` for an unknown name.
-pub async fn table(hub: &Rc<Hub>, what: &str) -> Option<Table> {
-    let shards = hub.shards.clone();
+pub async fn build_table(shard: &Rc<ShardState>, what: &str) -> Option<Table> {
+    let shards = shard.shards.clone();
     let (columns, rows) = match what {
-        "pools" => (POOLS, pools(&shards.stats().await)),
+        "pools" => (POOLS, pool_rows(&shards.stats().await)),
         "stats" | "stats_totals" | "stats_averages" | "totals" => {
-            return Some(super::stats::table(what, &shards.stats().await));
+            return Some(super::stats::build_table(what, &shards.stats().await));
         }
-        "databases" => (DATABASES, databases(hub, &shards.stats().await)),
-        "users" => (USERS, users(hub, &shards.stats().await)),
-        "topology" => (TOPOLOGY, topology(hub, &shards.stats().await)),
-        "lists" => (LISTS, lists(hub, &shards.stats().await)),
-        "mem" => (MEM, mem(hub, &shards.stats().await)),
-        "state" => (STATE, state(hub, &shards.stats().await)),
-        "clients" => (SOCKETS, shards.ask(clients).await.concat()),
-        "servers" => (SOCKETS, shards.ask(servers).await.concat()),
-        "listeners" => (LISTENERS, shards.ask(listeners).await.concat()),
-        "replay" => (REPLAY, replay(&shards.stats().await)),
-        "config" => (CONFIG, config(&hub.config())),
+        "databases" => (DATABASES, database_rows(shard, &shards.stats().await)),
+        "users" => (USERS, user_rows(shard, &shards.stats().await)),
+        "topology" => (TOPOLOGY, topology_rows(shard, &shards.stats().await)),
+        "lists" => (LISTS, list_rows(shard, &shards.stats().await)),
+        "mem" => (MEM, memory_rows(shard, &shards.stats().await)),
+        "state" => (STATE, state_rows(shard, &shards.stats().await)),
+        "clients" => (SOCKETS, shards.collect(client_rows).await.concat()),
+        "servers" => (SOCKETS, shards.collect(server_rows).await.concat()),
+        "listeners" => (LISTENERS, shards.collect(show_listeners).await.concat()),
+        "replay" => (REPLAY, show_replay(&shards.stats().await)),
+        "config" => (CONFIG, config_rows(&shard.config())),
         "version" => (
             &[("version", Text)] as Columns,
             vec![vec![
@@ -46,7 +46,7 @@ pub async fn table(hub: &Rc<Hub>, what: &str) -> Option<Table> {
     Some(Table { columns, rows })
 }
 
-fn mode(mode: PoolMode) -> Cell {
+fn pool_mode_cell(mode: PoolMode) -> Cell {
     match mode {
         PoolMode::Transaction => "transaction",
         PoolMode::Session => "session",
@@ -76,7 +76,7 @@ const POOLS: Columns = &[
     ("failure", Text),
 ];
 
-fn pools(stats: &Stats) -> Vec<Row> {
+fn pool_rows(stats: &Stats) -> Vec<Row> {
     let row = |pool: &PoolStats| {
         let wait_us = (pool.oldest_wait_s * 1e6) as u64;
         vec![
@@ -98,7 +98,7 @@ fn pools(stats: &Stats) -> Vec<Row> {
             pool.servers_login.into(),
             (wait_us / 1_000_000).into(),
             (wait_us % 1_000_000).into(),
-            mode(pool.mode),
+            pool_mode_cell(pool.mode),
             pool.paused.into(),
             pool.failure.clone().into(),
         ]
@@ -125,8 +125,8 @@ const DATABASES: Columns = &[
     ("disabled", Int),
 ];
 
-fn databases(hub: &Rc<Hub>, stats: &Stats) -> Vec<Row> {
-    let config = hub.config();
+fn database_rows(shard: &Rc<ShardState>, stats: &Stats) -> Vec<Row> {
+    let config = shard.config();
     let listed = config.databases.keys().map(String::as_str);
     let used = stats.pools.iter().map(|pool| pool.database.as_str());
     let names: BTreeSet<&str> = listed.chain(used).collect();
@@ -145,15 +145,15 @@ fn databases(hub: &Rc<Hub>, stats: &Stats) -> Vec<Row> {
             database.min_pool_size.into(),
             database.reserve.into(),
             database.reserve.into(),
-            mode(database.pool_mode.unwrap_or_default()),
+            pool_mode_cell(database.pool_mode.unwrap_or_default()),
             database.max_db_connections.into(),
-            of.iter().map(|p| p.servers()).sum::<usize>().into(),
+            of.iter().map(|p| p.server_count()).sum::<usize>().into(),
             match database.max_clients {
                 0 => config.limits.per_database.into(),
                 own => own.into(),
             },
-            of.iter().map(|p| p.clients()).sum::<usize>().into(),
-            hub.is_paused(name).into(),
+            of.iter().map(|p| p.client_count()).sum::<usize>().into(),
+            shard.is_paused(name).into(),
             false.into(),
         ]
     };
@@ -171,12 +171,12 @@ const USERS: Columns = &[
     ("current_client_connections", Int),
 ];
 
-fn users(hub: &Rc<Hub>, stats: &Stats) -> Vec<Row> {
-    let config = hub.config();
-    let listed = hub.auth().map(|auth| auth.users.names());
+fn user_rows(shard: &Rc<ShardState>, stats: &Stats) -> Vec<Row> {
+    let config = shard.config();
+    let listed = shard.authenticator().map(|auth| auth.users.names());
     let listed = listed.unwrap_or_default();
     let used = stats.pools.iter().map(|pool| pool.user.clone());
-    let used = used.chain(hub.shards.census.users());
+    let used = used.chain(shard.shards.census.users());
     let limited = config.users.keys().cloned();
     let names: BTreeSet<String> = listed.into_iter().chain(used).chain(limited).collect();
     let row = |name: &String| {
@@ -197,11 +197,11 @@ fn users(hub: &Rc<Hub>, stats: &Stats) -> Vec<Row> {
                 .reserve
                 .map_or_else(String::new, |n| n.to_string())
                 .into(),
-            settings.pool_mode.map_or(Cell::Null, mode),
+            settings.pool_mode.map_or(Cell::Null, pool_mode_cell),
             settings.max_servers.into(),
-            of.iter().map(|p| p.servers()).sum::<usize>().into(),
+            of.iter().map(|p| p.server_count()).sum::<usize>().into(),
             most.into(),
-            hub.shards.census.of_user(name).into(),
+            shard.shards.census.count_for_user(name).into(),
         ]
     };
     names.iter().map(row).collect()
@@ -219,9 +219,9 @@ const TOPOLOGY: Columns = &[
     ("revision", Int),
 ];
 
-fn topology(hub: &Rc<Hub>, stats: &Stats) -> Vec<Row> {
+fn topology_rows(shard: &Rc<ShardState>, stats: &Stats) -> Vec<Row> {
     let known = &stats.topology;
-    let row = |(name, node): (&String, &crate::config::Node)| {
+    let row = |(name, node): (&String, &crate::config::NodeConfig)| {
         let is_primary = known.primary.as_ref() == Some(name);
         let standby = known.standbys.iter().find(|standby| standby.node == *name);
         let role = match (is_primary, standby) {
@@ -242,17 +242,17 @@ fn topology(hub: &Rc<Hub>, stats: &Stats) -> Vec<Row> {
             known.revision.into(),
         ]
     };
-    hub.config().nodes.iter().map(row).collect()
+    shard.config().nodes.iter().map(row).collect()
 }
 
 const LISTS: Columns = &[("list", Text), ("items", Int)];
 
-fn lists(hub: &Rc<Hub>, stats: &Stats) -> Vec<Row> {
+fn list_rows(shard: &Rc<ShardState>, stats: &Stats) -> Vec<Row> {
     let sum = |of: fn(&PoolStats) -> usize| stats.pools.iter().map(of).sum::<usize>();
     let refused = stats.logins.refused.values().sum::<u64>();
     let rows: [(&str, Cell); 16] = [
-        ("databases", databases(hub, stats).len().into()),
-        ("users", users(hub, stats).len().into()),
+        ("databases", database_rows(shard, stats).len().into()),
+        ("users", user_rows(shard, stats).len().into()),
         ("pools", stats.pools.len().into()),
         ("used_clients", stats.clients.into()),
         ("held_clients", stats.holds.now.into()),
@@ -276,8 +276,8 @@ fn lists(hub: &Rc<Hub>, stats: &Stats) -> Vec<Row> {
 
 const MEM: Columns = &[("name", Text), ("memtotal", Int)];
 
-fn mem(hub: &Rc<Hub>, stats: &Stats) -> Vec<Row> {
-    let cap = hub.config().limits.memory_mb << 20;
+fn memory_rows(shard: &Rc<ShardState>, stats: &Stats) -> Vec<Row> {
+    let cap = shard.config().limits.memory_mb << 20;
     vec![
         vec!["kept for clients".into(), stats.memory_bytes.into()],
         vec!["cap (memory_mb)".into(), cap.into()],
@@ -286,9 +286,9 @@ fn mem(hub: &Rc<Hub>, stats: &Stats) -> Vec<Row> {
 
 const STATE: Columns = &[("key", Text), ("value", Text)];
 
-fn state(hub: &Rc<Hub>, stats: &Stats) -> Vec<Row> {
+fn state_rows(shard: &Rc<ShardState>, stats: &Stats) -> Vec<Row> {
     let yes = |is: bool| if is { "yes" } else { "no" };
-    let paused = hub.paused.borrow().contains(&None);
+    let paused = shard.paused.borrow().contains(&None);
     let held = stats.topology.primary.is_none() || stats.topology.fenced;
     vec![
         vec!["active".into(), yes(!paused && !stats.draining).into()],
@@ -308,10 +308,10 @@ const CONFIG: Columns = &[
     ("changeable", Text),
 ];
 
-fn config(config: &Config) -> Vec<Row> {
+fn config_rows(config: &Config) -> Vec<Row> {
     let flat = |config: &Config| {
         let mut rows = BTreeMap::new();
-        flatten("", &serde_json::json!(config), &mut rows);
+        flatten_json("", &serde_json::json!(config), &mut rows);
         rows
     };
     let plain = serde_json::from_str::<Config>(r#"{"listen":[],"nodes":{}}"#);
@@ -341,7 +341,7 @@ fn config(config: &Config) -> Vec<Row> {
     rows.chain(as_there).collect()
 }
 
-fn flatten(name: &str, value: &Value, rows: &mut BTreeMap<String, Option<String>>) {
+fn flatten_json(name: &str, value: &Value, rows: &mut BTreeMap<String, Option<String>>) {
     match value {
         Value::Object(fields) => {
             for (key, value) in fields {
@@ -350,7 +350,7 @@ fn flatten(name: &str, value: &Value, rows: &mut BTreeMap<String, Option<String>
                 } else {
                     format!("{name}.{key}")
                 };
-                flatten(&name, value, rows);
+                flatten_json(&name, value, rows);
             }
         }
         Value::Null => drop(rows.insert(name.to_owned(), None)),
@@ -379,22 +379,22 @@ const SOCKETS: Columns = &[
     ("state_s", Float),
 ];
 
-fn clients(hub: &Rc<Hub>) -> Vec<Row> {
-    let now_s = hub.now_s();
+fn client_rows(shard: &Rc<ShardState>) -> Vec<Row> {
+    let now_s = shard.now_s();
     let mut rows = Vec::new();
-    for (id, entry) in &*hub.clients.borrow() {
-        let doing = entry.at.pace.doing();
-        let for_s = entry.at.pace.for_s(now_s);
-        let wait_us = if doing == Doing::Waiting {
+    for (id, entry) in &*shard.clients.borrow() {
+        let doing = entry.at.activity.state();
+        let for_s = entry.at.activity.state_age_s(now_s);
+        let wait_us = if doing == ClientState::Waiting {
             (for_s * 1e6) as u64
         } else {
             0
         };
         let local = entry.address.is_empty();
         let state = match doing {
-            Doing::Waiting => "waiting",
-            Doing::Idle => "idle",
-            Doing::Running | Doing::InTransaction => "active",
+            ClientState::Waiting => "waiting",
+            ClientState::Idle => "idle",
+            ClientState::Running | ClientState::InTransaction => "active",
         };
         let server = entry.at.server.get();
         let node = server.and_then(|server| entry.pool.node_of(server));
@@ -405,20 +405,20 @@ fn clients(hub: &Rc<Hub>) -> Vec<Row> {
             state.into(),
             (if local { "unix" } else { &entry.address }).into(),
             usize::from(entry.about.port).into(),
-            ago(now_s - entry.about.since_s).into(),
+            format_time_ago(now_s - entry.about.since_s).into(),
             (wait_us / 1_000_000).into(),
             (wait_us % 1_000_000).into(),
-            hub.draining.get().into(),
+            shard.draining.get().into(),
             server.map(|server| server.0.to_string()).into(),
-            pid(entry.at.key.borrow().as_deref()),
+            pid_cell(entry.at.key.borrow().as_deref()),
             entry.about.tls.clone().unwrap_or_default().into(),
             entry.about.application.as_str().into(),
             id.0.into(),
-            node.map(|node| hub.name_of(node)).into(),
+            node.map(|node| shard.node_name(node)).into(),
             for_s.into(),
         ]);
     }
-    for (id, operator) in &*hub.operators.borrow() {
+    for (id, operator) in &*shard.operators.borrow() {
         rows.push(operator_row(*id, operator, now_s));
     }
     rows.sort_by(|left, right| format!("{:?}", left[14]).cmp(&format!("{:?}", right[14])));
@@ -426,7 +426,7 @@ fn clients(hub: &Rc<Hub>) -> Vec<Row> {
 }
 
 /// The row of a console connection. `PgBouncer` lists those too.
-fn operator_row(id: ClientId, operator: &Operator, now_s: f64) -> Row {
+fn operator_row(id: ClientId, operator: &ConsoleClient, now_s: f64) -> Row {
     let (about, address) = (&operator.about, &operator.address);
     let for_s = now_s - about.since_s;
     vec![
@@ -436,7 +436,7 @@ fn operator_row(id: ClientId, operator: &Operator, now_s: f64) -> Row {
         "active".into(),
         (if address.is_empty() { "unix" } else { address }).into(),
         usize::from(about.port).into(),
-        ago(for_s).into(),
+        format_time_ago(for_s).into(),
         0_usize.into(),
         0_usize.into(),
         false.into(),
@@ -450,23 +450,23 @@ fn operator_row(id: ClientId, operator: &Operator, now_s: f64) -> Row {
     ]
 }
 
-fn pid(key: Option<&flightmode_wire::startup::CancelKey>) -> Cell {
+fn pid_cell(key: Option<&flightmode_wire::startup::CancelKey>) -> Cell {
     key.map_or(Cell::Null, |key| u64::from(key.pid()).into())
 }
 
-fn servers(hub: &Rc<Hub>) -> Vec<Row> {
-    let pools = hub.all_pools();
+fn server_rows(shard: &Rc<ShardState>) -> Vec<Row> {
+    let pools = shard.all_pools();
     pools
         .iter()
-        .flat_map(|pool| servers_of(hub, pool))
+        .flat_map(|pool| pool_server_rows(shard, pool))
         .collect()
 }
 
-fn servers_of(hub: &Rc<Hub>, pool: &Rc<PoolOf>) -> Vec<Row> {
-    let now_s = hub.now_s();
-    let clients = hub.clients.borrow();
-    let row = |seen: flightmode_pooler::pool::admin::Seen| {
-        let target = hub.target_of(seen.node);
+fn pool_server_rows(shard: &Rc<ShardState>, pool: &Rc<ServerPool>) -> Vec<Row> {
+    let now_s = shard.now_s();
+    let clients = shard.clients.borrow();
+    let row = |seen: flightmode_pooler::pool::admin::ServerInfo| {
+        let target = shard.node_endpoint(seen.node);
         let state = match (seen.connecting, seen.client) {
             (true, _) => "login",
             (false, Some(_)) => "active",
@@ -474,10 +474,10 @@ fn servers_of(hub: &Rc<Hub>, pool: &Rc<PoolOf>) -> Vec<Row> {
         };
         let entry = seen.client.and_then(|client| clients.get(&client));
         let key = match entry {
-            Some(entry) => pid(entry.at.key.borrow().as_deref()),
-            None => pid(pool.key_of(seen.server).as_deref()),
+            Some(entry) => pid_cell(entry.at.key.borrow().as_deref()),
+            None => pid_cell(pool.cancel_key_of(seen.server).as_deref()),
         };
-        let born_s = pool.born_of(seen.server).unwrap_or(now_s);
+        let born_s = pool.connected_at_s(seen.server).unwrap_or(now_s);
         vec![
             "S".into(),
             pool.key.user.as_str().into(),
@@ -488,7 +488,7 @@ fn servers_of(hub: &Rc<Hub>, pool: &Rc<PoolOf>) -> Vec<Row> {
                 .as_ref()
                 .map_or(0, |target| usize::from(target.port))
                 .into(),
-            ago(now_s - born_s).into(),
+            format_time_ago(now_s - born_s).into(),
             0_usize.into(),
             0_usize.into(),
             seen.closing.into(),
@@ -504,14 +504,19 @@ fn servers_of(hub: &Rc<Hub>, pool: &Rc<PoolOf>) -> Vec<Row> {
                 .unwrap_or_default()
                 .into(),
             seen.server.0.into(),
-            hub.name_of(seen.node).into(),
+            shard.node_name(seen.node).into(),
             match entry {
-                Some(entry) => entry.at.pace.for_s(now_s).into(),
+                Some(entry) => entry.at.activity.state_age_s(now_s).into(),
                 None => (now_s - seen.idle_since_s).into(),
             },
         ]
     };
-    pool.machine.borrow().seen().into_iter().map(row).collect()
+    pool.machine
+        .borrow()
+        .list_servers()
+        .into_iter()
+        .map(row)
+        .collect()
 }
 
 #[cfg(test)]
@@ -522,7 +527,7 @@ mod tests {
     fn settings_are_shown_by_their_path_with_their_default() {
         let text = r#"{"listen":[],"nodes":{},"limits":{"max_clients":7}}"#;
         let config: Config = serde_json::from_str(text).unwrap();
-        let rows = super::config(&config);
+        let rows = super::config_rows(&config);
         let row = rows
             .iter()
             .find(|row| row[0] == "limits.max_clients".into());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::table::Type::{Int, Text};
+use super::table::ColumnType::{Int, Text};
 use super::table::{Cell, Columns, Row, Table};
 use crate::stats::Stats;
 use crate::stats_periods::{Totals, KINDS};
@@ -48,13 +48,13 @@ const HALF: Columns = &[
 
 /// One database's counters, in total and for the last period.
 #[derive(Default)]
-struct Done {
+struct DatabaseTotals {
     totals: Totals,
     recent_s: f64,
     recent: Totals,
 }
 
-impl Done {
+impl DatabaseTotals {
     fn add(&mut self, totals: &Totals, recent_s: f64, recent: &Totals) {
         let all = self.totals.iter_mut().zip(totals);
         for (sum, more) in all.chain(self.recent.iter_mut().zip(recent)) {
@@ -76,14 +76,14 @@ impl Done {
 }
 
 /// The table for `SHOW what`.
-pub fn table(what: &str, stats: &Stats) -> Table {
-    let mut by_database: BTreeMap<&str, Done> = BTreeMap::new();
+pub fn build_table(what: &str, stats: &Stats) -> Table {
+    let mut by_database: BTreeMap<&str, DatabaseTotals> = BTreeMap::new();
     for pool in &stats.pools {
         let name = if what == "totals" { "" } else { &pool.database };
         let done = by_database.entry(name).or_default();
         done.add(&pool.sums.totals(), pool.recent_s, &pool.recent);
     }
-    let row = |(database, done): (&str, Done)| -> Row {
+    let row = |(database, done): (&str, DatabaseTotals)| -> Row {
         let (totals, averages) = (done.totals, done.averages());
         let numbers: Vec<u64> = match what {
             "stats_totals" => totals.into(),

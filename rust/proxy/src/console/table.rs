@@ -58,13 +58,13 @@ pub type Row = Vec<Cell>;
 
 /// A column's type. The values are Postgres' type OIDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Type {
+pub enum ColumnType {
     Int = 20,
     Text = 25,
     Float = 701,
 }
 
-pub type Columns = &'static [(&'static str, Type)];
+pub type Columns = &'static [(&'static str, ColumnType)];
 
 /// Columns and rows.
 pub struct Table {
@@ -75,20 +75,20 @@ pub struct Table {
 impl Table {
     /// Writes `RowDescription` and the rows, without `CommandComplete`.
     pub fn write(&self, out: &mut Vec<u8>) {
-        let mut body = count(self.columns.len());
+        let mut body = encode_count(self.columns.len());
         for (name, kind) in self.columns {
             body.extend_from_slice(name.as_bytes());
             // The name's terminator, then zero for the table's OID and the column's number.
             body.extend_from_slice(&[0; 7]);
             body.extend_from_slice(&(*kind as u32).to_be_bytes());
-            let width: i16 = if *kind == Type::Text { -1 } else { 8 };
+            let width: i16 = if *kind == ColumnType::Text { -1 } else { 8 };
             body.extend_from_slice(&width.to_be_bytes());
             body.extend_from_slice(&(-1_i32).to_be_bytes());
             body.extend_from_slice(&[0; 2]);
         }
         FromServer::RowDescription(&body).write(out);
         for row in &self.rows {
-            let mut body = count(row.len());
+            let mut body = encode_count(row.len());
             for cell in row {
                 let text = match cell {
                     Cell::Null => {
@@ -108,16 +108,16 @@ impl Table {
 }
 
 /// Formats the time `s` seconds ago, as `2026-01-31 12:00:00 UTC`.
-pub fn ago(s: f64) -> String {
-    moment(OffsetDateTime::now_utc() - Duration::seconds_f64(s))
+pub fn format_time_ago(s: f64) -> String {
+    format_timestamp(OffsetDateTime::now_utc() - Duration::seconds_f64(s))
 }
 
-fn moment(at: OffsetDateTime) -> String {
+fn format_timestamp(at: OffsetDateTime) -> String {
     let (hour, minute, second) = at.to_hms();
     format!("{} {hour:02}:{minute:02}:{second:02} UTC", at.date())
 }
 
-fn count(length: usize) -> Vec<u8> {
+fn encode_count(length: usize) -> Vec<u8> {
     (length as i16).to_be_bytes().to_vec()
 }
 
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn a_moment_is_told_as_a_log_tells_it() {
         assert_eq!(
-            moment(OffsetDateTime::UNIX_EPOCH),
+            format_timestamp(OffsetDateTime::UNIX_EPOCH),
             "1970-01-01 00:00:00 UTC"
         );
     }
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn a_row_has_its_length_and_nulls_have_none() {
         let table = Table {
-            columns: &[("n", Type::Int), ("t", Type::Text)],
+            columns: &[("n", ColumnType::Int), ("t", ColumnType::Text)],
             rows: vec![vec![7_usize.into(), Cell::Null]],
         };
         let mut out = Vec::new();

@@ -20,7 +20,7 @@ thread_local! {
 }
 
 /// Gives a buffer memory from the pool, if it has none.
-pub fn lend(buffer: &mut BytesMut) {
+pub fn acquire_buffer(buffer: &mut BytesMut) {
     if buffer.capacity() == 0 {
         let spare = SPARE.with_borrow_mut(Vec::pop);
         *buffer = spare.unwrap_or_else(|| BytesMut::with_capacity(SIZE));
@@ -31,14 +31,14 @@ pub fn lend(buffer: &mut BytesMut) {
 ///
 /// A buffer can own memory even at zero capacity, because reading advances its start.
 #[inline]
-pub fn release(buffer: &mut BytesMut) {
+pub fn release_buffer(buffer: &mut BytesMut) {
     // A buffer that never had memory has a dangling pointer.
     if buffer.is_empty() && buffer.as_ptr() != std::ptr::dangling() {
-        take_back(buffer);
+        return_to_pool(buffer);
     }
 }
 
-fn take_back(buffer: &mut BytesMut) {
+fn return_to_pool(buffer: &mut BytesMut) {
     let mut own = std::mem::take(buffer);
     // Reclaim the part that was read, unless other buffers share it.
     let is_large = own.try_reclaim(LARGEST + 1);
@@ -63,15 +63,15 @@ mod tests {
     #[test]
     fn what_was_read_empty_is_lent_to_the_next_and_what_is_not_stays() {
         let mut buffer = BytesMut::new();
-        lend(&mut buffer);
+        acquire_buffer(&mut buffer);
         let place = buffer.as_ptr();
         buffer.extend_from_slice(&[1; SIZE]);
-        release(&mut buffer);
+        release_buffer(&mut buffer);
         assert_eq!((buffer.len(), spare()), (SIZE, 0));
         buffer.advance(SIZE);
-        release(&mut buffer);
+        release_buffer(&mut buffer);
         assert_eq!((buffer.capacity(), spare()), (0, 1));
-        lend(&mut buffer);
+        acquire_buffer(&mut buffer);
         assert_eq!(
             (buffer.as_ptr(), buffer.capacity(), spare()),
             (place, SIZE, 0)
@@ -85,11 +85,11 @@ mod tests {
 
     #[test]
     fn no_more_is_kept_than_a_few_of_the_usual_size() {
-        release(&mut BytesMut::new());
-        release(&mut BytesMut::with_capacity(LARGEST + 1));
+        release_buffer(&mut BytesMut::new());
+        release_buffer(&mut BytesMut::with_capacity(LARGEST + 1));
         assert_eq!(spare(), 0);
         let mut all: Vec<_> = (0..=MOST).map(|_| BytesMut::with_capacity(SIZE)).collect();
-        all.iter_mut().for_each(release);
+        all.iter_mut().for_each(release_buffer);
         assert_eq!(spare(), MOST);
     }
 }

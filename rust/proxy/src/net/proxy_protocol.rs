@@ -18,7 +18,7 @@ const LONGEST: usize = 4096;
 
 /// Reads the header, and returns the client's address. For the balancer's own connections it
 /// returns `address`. Fails with `InvalidData` if there is no valid header.
-pub async fn receive(
+pub async fn read_header(
     stream: &mut Stream,
     address: Option<SocketAddr>,
 ) -> io::Result<Option<SocketAddr>> {
@@ -26,25 +26,25 @@ pub async fn receive(
     stream.read_exact(&mut head).await?;
     let length = usize::from(u16::from_be_bytes([head[14], head[15]]));
     if head[..12] != *SIGNATURE || head[12] >> 4 != 2 || length > LONGEST {
-        return Err(wrong("no PROXY protocol version 2 header"));
+        return Err(header_error("no PROXY protocol version 2 header"));
     }
     let mut rest = vec![0; length];
     stream.read_exact(&mut rest).await?;
     match head[12] & 0x0f {
         // LOCAL: the balancer's health check.
         0 => Ok(address),
-        1 => from(head[13], &rest),
-        _ => Err(wrong("unknown PROXY protocol command")),
+        1 => source_address(head[13], &rest),
+        _ => Err(header_error("unknown PROXY protocol command")),
     }
 }
 
-fn wrong(words: &str) -> io::Error {
+fn header_error(words: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, words)
 }
 
 /// Reads the source address. `family` has the address family and the transport, four bits each.
-fn from(family: u8, rest: &[u8]) -> io::Result<Option<SocketAddr>> {
-    let short = || wrong("the PROXY protocol header lacks its addresses");
+fn source_address(family: u8, rest: &[u8]) -> io::Result<Option<SocketAddr>> {
+    let short = || header_error("the PROXY protocol header lacks its addresses");
     let port = |at: usize| {
         let bytes = rest.get(at..at + 2).ok_or_else(short)?;
         Ok::<_, io::Error>(u16::from_be_bytes([bytes[0], bytes[1]]))
@@ -60,7 +60,7 @@ fn from(family: u8, rest: &[u8]) -> io::Result<Option<SocketAddr>> {
             let ip = IpAddr::V6(Ipv6Addr::from(*ip));
             Ok(Some(SocketAddr::new(ip, port(32)?)))
         }
-        _ => Err(wrong("the PROXY protocol header is not for TCP")),
+        _ => Err(header_error("the PROXY protocol header is not for TCP")),
     }
 }
 
@@ -70,18 +70,18 @@ mod tests {
 
     #[test]
     fn addresses_are_the_senders() {
-        let four = from(0x11, b"\x0a\0\0\x07\x0a\0\0\x01\xd4\x31\x15\x38").unwrap();
+        let four = source_address(0x11, b"\x0a\0\0\x07\x0a\0\0\x01\xd4\x31\x15\x38").unwrap();
         assert_eq!(four, "10.0.0.7:54321".parse().ok());
         let mut six = [0; 36];
         six[15] = 1;
         six[32..34].copy_from_slice(&7_u16.to_be_bytes());
-        assert_eq!(from(0x21, &six).unwrap(), "[::1]:7".parse().ok());
+        assert_eq!(source_address(0x21, &six).unwrap(), "[::1]:7".parse().ok());
     }
 
     #[test]
     fn what_is_too_short_or_not_of_tcp_is_refused() {
-        assert!(from(0x11, b"\x0a\0\0\x07").is_err());
-        assert!(from(0x12, &[0; 12]).is_err());
-        assert!(from(0x31, &[0; 216]).is_err());
+        assert!(source_address(0x11, b"\x0a\0\0\x07").is_err());
+        assert!(source_address(0x12, &[0; 12]).is_err());
+        assert!(source_address(0x31, &[0; 216]).is_err());
     }
 }

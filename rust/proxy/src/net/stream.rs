@@ -1,7 +1,7 @@
 //! A byte stream over TCP, a Unix socket or TLS.
 //!
 //! A task that wakes usually has data on one predictable socket, and on no other. So it tries that
-//! socket directly (`hear`), and only registers for wake-ups on the rest.
+//! socket directly (`try_read_some`), and only registers for wake-ups on the rest.
 //!
 //! These direct reads do not use up the task's Tokio budget. A caller that loops while there are
 //! data must yield by itself (see `relay`).
@@ -19,8 +19,8 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::{client, server};
 
-use crate::net::buffers::lend;
-use crate::net::prefixed::Prefixed;
+use crate::net::buffers::acquire_buffer;
+use crate::net::prefixed::PrefixedStream;
 
 /// A connection to a client or to a server.
 pub enum Stream {
@@ -29,7 +29,7 @@ pub enum Stream {
     /// TLS to a server.
     Tls(Box<client::TlsStream<TcpStream>>),
     /// TLS from a client.
-    ClientTls(Box<server::TlsStream<Prefixed>>),
+    ClientTls(Box<server::TlsStream<PrefixedStream>>),
     /// A placeholder while the stream is moved or upgraded.
     Gone,
 }
@@ -50,7 +50,7 @@ impl Stream {
     }
 
     /// The underlying TCP stream, if there is one.
-    pub fn tcp(&self) -> Option<&TcpStream> {
+    pub fn as_tcp(&self) -> Option<&TcpStream> {
         match self {
             Self::Tcp(stream) => Some(stream),
             Self::Tls(stream) => Some(stream.get_ref().0),
@@ -63,13 +63,13 @@ impl Stream {
     pub fn socket(&self) -> Option<BorrowedFd<'_>> {
         match self {
             Self::Unix(stream) => Some(stream.as_fd()),
-            _ => self.tcp().map(AsFd::as_fd),
+            _ => self.as_tcp().map(AsFd::as_fd),
         }
     }
 
     /// Whether TLS still buffers written data. TLS accepts more than the socket takes, and sends
     /// the rest only on a flush. So a caller that waits for its writes must check this too.
-    pub fn is_sending(&self) -> bool {
+    pub fn has_buffered_tls(&self) -> bool {
         match self {
             Self::Tls(stream) => stream.get_ref().1.wants_write(),
             Self::ClientTls(stream) => stream.get_ref().1.wants_write(),
@@ -134,7 +134,7 @@ thread_local! {
 }
 
 fn append(into: &mut BytesMut, found: &[u8]) {
-    lend(into);
+    acquire_buffer(into);
     into.extend_from_slice(found);
 }
 
@@ -162,7 +162,7 @@ pub fn read(stream: &mut Stream, into: &mut BytesMut, cx: &mut Context) -> Poll<
 
 /// Reads without waiting, and returns the length. `None`: there are no data, or only `read` can
 /// tell.
-pub fn hear(stream: &Stream, into: &mut BytesMut) -> Option<usize> {
+pub fn try_read_some(stream: &Stream, into: &mut BytesMut) -> Option<usize> {
     read_some(stream, into).ok()
 }
 
@@ -207,7 +207,7 @@ pub fn write(stream: &mut Stream, bytes: &mut BytesMut, cx: &mut Context) -> io:
             Poll::Ready(Err(wrong)) => return Err(wrong),
         }
     }
-    if stream.is_sending() {
+    if stream.has_buffered_tls() {
         if let Poll::Ready(Err(wrong)) = Pin::new(stream).poll_flush(cx) {
             return Err(wrong);
         }

@@ -1,8 +1,8 @@
 //! What a server has said about its process and its replication origin, and when to ask again.
 
-use flightmode_pooler::replay::horizon::{Horizon, Incarnation};
-use flightmode_pooler::replay::origin::{Check, Found, Unchecked};
-use flightmode_pooler::replay::reason::Reason;
+use flightmode_pooler::replay::reason::NoReplayReason;
+use flightmode_pooler::replay::replication_origin::{CheckFailure, CheckResult, OriginCheck};
+use flightmode_pooler::replay::xid_horizon::{PostmasterEpoch, XidHorizon};
 
 /// A server with an origin is checked at least this often, while it is used.
 const WATCH_EVERY_S: f64 = 1.0;
@@ -11,7 +11,7 @@ const TAKE_EVERY_S: f64 = 10.0;
 
 /// Which data a server has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct DataIdentity {
     pub database: u32,
     pub system: i64,
     /// A restore in place begins a new life of the cluster (see `pooler::topology`).
@@ -20,16 +20,16 @@ pub struct Place {
 
 /// What a server has said about itself.
 #[derive(Clone, Copy, Debug)]
-pub struct Backend {
+pub struct BackendInfo {
     /// Its pid, and when it started.
     pub process: Option<(u32, i64)>,
-    pub place: Place,
-    pub incarnation: Incarnation,
+    pub place: DataIdentity,
+    pub incarnation: PostmasterEpoch,
     /// Its database has the function that marks a table lock.
     pub takes_marks: bool,
     /// What its last check between two units has seen.
-    pub horizon: Option<Horizon>,
-    pub origin: Result<u32, Reason>,
+    pub horizon: Option<XidHorizon>,
+    pub origin: Result<u32, NoReplayReason>,
     /// None of its later transactions gets a lower ID. It changes only between two units.
     pub floor: u64,
     /// Its settings forbade a replay when it was last checked. Only a sample relies on that.
@@ -40,10 +40,10 @@ pub struct Backend {
     checked_s: f64,
 }
 
-impl Backend {
+impl BackendInfo {
     pub const UNKNOWN: Self = Self {
         process: None,
-        place: Place {
+        place: DataIdentity {
             database: 0,
             system: 0,
             life: 0,
@@ -51,14 +51,14 @@ impl Backend {
         incarnation: (0, 0),
         takes_marks: false,
         horizon: None,
-        origin: Err(Reason::NoOrigin),
+        origin: Err(NoReplayReason::NoOrigin),
         floor: 0,
         opts_out: false,
         keeps_snapshots: false,
         checked_s: f64::MIN,
     };
 
-    pub fn is_due(&self, now_s: f64) -> bool {
+    pub fn is_check_due(&self, now_s: f64) -> bool {
         let every_s = self.origin.map_or(TAKE_EVERY_S, |_| WATCH_EVERY_S);
         now_s >= self.checked_s + every_s
     }
@@ -66,13 +66,13 @@ impl Backend {
     /// Takes the result of a check. Returns whether the server is fit for further clients.
     pub fn on_checked(
         &mut self,
-        check: Check,
-        found: Result<Found, Unchecked>,
+        check: OriginCheck,
+        found: Result<CheckResult, CheckFailure>,
         now_s: f64,
     ) -> bool {
         let Ok(found) = found else {
             // A refused `Take` has got nothing. After any other failure, the origin is in doubt.
-            let is_known = (check, found) == (Check::Take, Err(Unchecked::Refused));
+            let is_known = (check, found) == (OriginCheck::Take, Err(CheckFailure::Refused));
             if is_known {
                 self.checked_s = now_s;
             }
@@ -80,7 +80,7 @@ impl Backend {
         };
         if !matches!(
             check,
-            Check::Watch {
+            OriginCheck::Watch {
                 is_inside: true,
                 ..
             }
@@ -90,11 +90,11 @@ impl Backend {
             (self.opts_out, self.keeps_snapshots) = (found.opts_out, found.keeps_snapshots);
         }
         let lacking = if found.allows_slots {
-            Reason::Consumers
+            NoReplayReason::Consumers
         } else {
-            Reason::NoOrigin
+            NoReplayReason::NoOrigin
         };
-        if check == Check::Take {
+        if check == OriginCheck::Take {
             self.origin = found.origin.ok_or(lacking);
         }
         true

@@ -6,46 +6,48 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use flightmode_pooler::pool::{ClientId, ServerId};
-use flightmode_pooler::route::Wish;
+use flightmode_pooler::route::RouteOptions;
 
-use crate::client_event::{Event, Failed, Granted};
-use crate::hub::{Hub, PoolOf, Whereabouts};
+use crate::client_event::{ClientEvent, GrantedServer, TaskFailure};
 use crate::inbox;
+use crate::shard_state::{ClientStatus, ServerPool, ShardState};
 
 /// How often a waiting task looks at its server, its client and the clock.
 pub const TICK: Duration = Duration::from_millis(20);
 
 /// The client for which a task works.
-pub struct Task {
-    pub hub: Rc<Hub>,
-    pub pool: Rc<PoolOf>,
+pub struct ServerTask {
+    pub shard: Rc<ShardState>,
+    pub pool: Rc<ServerPool>,
     pub client: ClientId,
-    pub wish: Wish,
-    pub at: Rc<Whereabouts>,
-    pub events: inbox::Sender<Event>,
+    pub routing: RouteOptions,
+    pub at: Rc<ClientStatus>,
+    pub events: inbox::Sender<ClientEvent>,
     pub deadline_s: f64,
 }
 
-impl Task {
+impl ServerTask {
     /// Sends the client its server. If it has left, a server that `is_clean` returns to the pool.
-    pub fn give(&self, result: Result<Granted, Failed>, is_clean: bool) {
-        if let Err(Event::Returned(Ok(granted))) = self.events.send(Event::Returned(result)) {
+    pub fn return_server(&self, result: Result<GrantedServer, TaskFailure>, is_clean: bool) {
+        if let Err(ClientEvent::Returned(Ok(granted))) =
+            self.events.send(ClientEvent::Returned(result))
+        {
             if is_clean {
-                self.pool.checkin(&self.hub, granted.id, granted.server);
+                self.pool.checkin(&self.shard, granted.id, granted.server);
             } else {
-                self.pool.lost(&self.hub, granted.id);
+                self.pool.remove_lost(&self.shard, granted.id);
             }
         }
     }
 
     /// Runs `work` until it ends, the pool drops its server, or the deadline has passed.
-    pub async fn watched<T>(
+    pub async fn run_until_lost<T>(
         &self,
         id: ServerId,
         work: impl Future<Output = io::Result<T>>,
     ) -> io::Result<T> {
         let watch = async {
-            while self.pool.node_of(id).is_some() && self.hub.now_s() < self.deadline_s {
+            while self.pool.node_of(id).is_some() && self.shard.now_s() < self.deadline_s {
                 tokio::time::sleep(TICK).await;
             }
         };
@@ -60,7 +62,7 @@ impl Task {
     }
 
     /// Returns when the client has left.
-    pub async fn is_abandoned(&self) {
+    pub async fn wait_for_client_exit(&self) {
         while !self.events.is_closed() {
             tokio::time::sleep(TICK).await;
         }
@@ -71,22 +73,24 @@ impl Task {
     ///
     /// It goes first in the queue. The others may wait for locks of the lost backend, which only
     /// this task ends.
-    pub async fn server(&self) -> Option<Granted> {
-        let (sender, mut events) = inbox::inbox();
-        let wait_s = self.deadline_s - self.hub.now_s();
+    pub async fn acquire_server(&self) -> Option<GrantedServer> {
+        let (sender, mut events) = inbox::channel();
+        let wait_s = self.deadline_s - self.shard.now_s();
         if wait_s <= 0.0 || self.events.is_closed() {
             return None;
         }
-        let (hub, client) = (&self.hub, self.client);
-        let mut granted = self.pool.checkout(hub, client, &sender, self.wish, wait_s);
-        self.pool.machine.borrow_mut().put_first(client);
+        let (shard, client) = (&self.shard, self.client);
+        let mut granted = self
+            .pool
+            .checkout(shard, client, &sender, self.routing, wait_s);
+        self.pool.machine.borrow_mut().move_to_queue_front(client);
         while granted.is_none() {
             match tokio::time::timeout(TICK, events.recv()).await {
-                Ok(Some(Event::Granted(found))) => granted = Some(found),
-                Ok(Some(Event::Ahead(_))) => (),
+                Ok(Some(ClientEvent::Granted(found))) => granted = Some(found),
+                Ok(Some(ClientEvent::Ahead(_))) => (),
                 Err(_) if !self.events.is_closed() || !events.is_empty() => (),
                 _ => {
-                    self.pool.leave(client);
+                    self.pool.dequeue_client(client);
                     return None;
                 }
             }

@@ -4,41 +4,41 @@
 use std::rc::Rc;
 
 use super::Relay;
-use crate::session_baseline::{question, read, Ground, ASKED_FOR_S};
+use crate::session_baseline::{build_query, parse_row, Baseline, ASKED_FOR_S};
 
 impl Relay {
     /// The query for the server's baseline, if a check is due.
-    pub(super) fn asks_for_ground(&self) -> Option<&'static [u8]> {
+    pub(super) fn due_baseline_query(&self) -> Option<&'static [u8]> {
         if self.last_server.is_some() {
             return None;
         }
-        let server = &self.phase.held()?.server;
-        let now_s = self.hub.now_s();
-        if server.ground.is_none() || now_s < self.pool.ground_at_s.get() + ASKED_FOR_S {
+        let server = &self.phase.server()?.server;
+        let now_s = self.shard.now_s();
+        if server.baseline.is_none() || now_s < self.pool.baseline_at_s.get() + ASKED_FOR_S {
             return None;
         }
-        self.pool.ground_at_s.set(now_s);
-        question(&server.reported)
+        self.pool.baseline_at_s.set(now_s);
+        build_query(&server.reported)
     }
 
     /// Handles a row that answers one of the proxy's own queries.
-    pub(super) fn on_own_row(&mut self, row: &[u8]) {
-        if let Some(held) = self.phase.held_mut().filter(|held| held.is_settling()) {
-            held.ground = held.ground.take().or(read(row).map(Box::new));
+    pub(super) fn on_own_query_row(&mut self, row: &[u8]) {
+        if let Some(held) = self.phase.server_mut().filter(|held| held.is_in_setup()) {
+            held.baseline = held.baseline.take().or(parse_row(row).map(Box::new));
         }
     }
 
     /// Compares the server's answer with its baseline. Returns whether the default settings have
     /// changed since its login. Then all servers of the pool are replaced, and the client needs
     /// another.
-    pub(super) fn stands_on_old_ground(&mut self) -> bool {
-        let Some(held) = self.phase.held_mut() else {
+    pub(super) fn is_baseline_stale(&mut self) -> bool {
+        let Some(held) = self.phase.server_mut() else {
             return false;
         };
-        let (Some(now), Some(before)) = (held.ground.take(), &mut held.server.ground) else {
+        let (Some(now), Some(before)) = (held.baseline.take(), &mut held.server.baseline) else {
             return false;
         };
-        let Ground { settings, tables } = *now;
+        let Baseline { settings, tables } = *now;
         let is_old = settings != before.settings;
         if tables != before.tables {
             before.tables.clone_from(&tables);
@@ -48,8 +48,8 @@ impl Relay {
         }
         if is_old {
             let pool = Rc::clone(&self.pool);
-            let acts = pool.machine.borrow_mut().reconnect(self.hub.now_s());
-            pool.carry_out(&self.hub, acts);
+            let acts = pool.machine.borrow_mut().reconnect(self.shard.now_s());
+            pool.apply_actions(&self.shard, acts);
         }
         is_old
     }

@@ -16,9 +16,9 @@ use std::pin::Pin;
 use flightmode_pooler::pool::ServerId;
 use tokio::time::Sleep;
 
-use super::{Ended, Listens, Round};
-use crate::server::Server;
-use crate::session_baseline::Ground;
+use super::{PendingRound, ServerListens, TerminatedSession};
+use crate::server::ServerConn;
+use crate::session_baseline::Baseline;
 
 pub type Timer = Pin<Box<Sleep>>;
 
@@ -27,15 +27,15 @@ pub enum Phase {
     /// The client has no server. Its next message may need one.
     Idle,
     /// The client has asked for a server.
-    Waiting(Waiting),
+    Waiting(ServerWait),
     /// The proxy answered part of a message group with an error, and drops the rest up to its Sync.
     Skipping,
     /// The client has a server.
-    Serving(Held),
+    Serving(HeldServer),
     /// A task has the client's server, or looks for one in place of a lost one (see `replay`).
-    Lent(Terms),
+    WithTask(GrantTerms),
     /// The server has ended the session. Nothing is relayed until the reason is known.
-    ServerEnded(Box<Ended>),
+    ServerEnded(Box<TerminatedSession>),
     /// The client gets its last output. If it does not read, the proxy disconnects it when this
     /// timer fires. The timer starts when output is first left unsent.
     Ending(Option<Timer>),
@@ -43,18 +43,18 @@ pub enum Phase {
 
 /// A client that waits for a server.
 #[derive(Clone, Copy, Debug)]
-pub struct Waiting {
+pub struct ServerWait {
     pub since_s: f64,
-    /// `Pool::absent_s` when the wait began. `None` on a retry: the client's settings may have
+    /// `Pool::outage_s` when the wait began. `None` on a retry: the client's settings may have
     /// killed its last server.
     pub absent_s: Option<f64>,
 }
 
 /// The server that a client has.
-pub struct Held {
+pub struct HeldServer {
     pub id: ServerId,
-    pub server: Box<Server>,
-    pub work: Work,
+    pub server: Box<ServerConn>,
+    pub work: ServerWork,
     /// A server message that is partly processed: the bytes left, and whether the client gets them.
     pub passing: Option<(usize, bool)>,
     /// The server's unnamed statement is this client's.
@@ -63,32 +63,32 @@ pub struct Held {
     pub is_stale: bool,
     /// Settings of the server's previous client must be reset.
     pub undoes: bool,
-    pub right: Right,
-    pub listens: Listens,
+    pub right: AccessMode,
+    pub listens: ServerListens,
     /// A commit was acknowledged without its standby.
-    pub unconfirmed: Unconfirmed,
-    /// The server's latest report of its `Ground`.
-    pub ground: Option<Box<Ground>>,
+    pub unconfirmed: UnconfirmedCommit,
+    /// The server's latest report of its `Baseline`.
+    pub baseline: Option<Box<Baseline>>,
 }
 
 /// The conditions under which a client has its server. They last while a task has that server.
 #[derive(Clone, Copy, Debug)]
-pub struct Terms {
+pub struct GrantTerms {
     pub is_stale: bool,
-    pub right: Right,
-    pub listens: Listens,
+    pub right: AccessMode,
+    pub listens: ServerListens,
 }
 
-impl Terms {
+impl GrantTerms {
     pub const USUAL: Self = Self {
         is_stale: false,
-        right: Right::Writes,
-        listens: Listens::No,
+        right: AccessMode::Writes,
+        listens: ServerListens::No,
     };
 }
 
 /// What a server does for its client.
-pub enum Work {
+pub enum ServerWork {
     /// The proxy is applying the client's settings, or does not know yet that the server accepts
     /// writes. No client message goes to the server. When the timer fires, the proxy asks the
     /// server again, or drops it if it has not answered.
@@ -96,12 +96,12 @@ pub enum Work {
     /// The server gets the client's messages one by one.
     Open,
     /// The server is answering a round that the session has not recorded.
-    Round(Round),
+    Round(PendingRound),
 }
 
 /// What a server may do for its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Right {
+pub enum AccessMode {
     Writes,
     /// The server may only read, and serves no other client afterwards (see `retry_read`).
     OnlyReads,
@@ -109,7 +109,7 @@ pub enum Right {
 
 /// Whether the client must be told that its commit may be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unconfirmed {
+pub enum UnconfirmedCommit {
     No,
     /// The server warned of it: don't trust the next command tag, or the end of the group.
     Noted,
@@ -117,25 +117,25 @@ pub enum Unconfirmed {
     Told,
 }
 
-impl Held {
-    pub fn new(id: ServerId, server: Box<Server>, terms: Terms) -> Self {
+impl HeldServer {
+    pub fn new(id: ServerId, server: Box<ServerConn>, terms: GrantTerms) -> Self {
         Self {
             id,
             server,
-            work: Work::Open,
+            work: ServerWork::Open,
             passing: None,
             has_unnamed: false,
             is_stale: terms.is_stale,
             undoes: false,
             right: terms.right,
             listens: terms.listens,
-            unconfirmed: Unconfirmed::No,
-            ground: None,
+            unconfirmed: UnconfirmedCommit::No,
+            baseline: None,
         }
     }
 
-    pub fn terms(&self) -> Terms {
-        Terms {
+    pub fn terms(&self) -> GrantTerms {
+        GrantTerms {
             is_stale: self.is_stale,
             right: self.right,
             listens: self.listens,
@@ -143,37 +143,37 @@ impl Held {
     }
 
     /// Whether no data is pending in either direction.
-    pub fn is_quiet(&self) -> bool {
+    pub fn is_drained(&self) -> bool {
         let server = &self.server;
-        server.has_sent() && server.unread.is_empty() && self.passing.is_none()
+        server.is_flushed() && server.unread.is_empty() && self.passing.is_none()
     }
 
-    pub fn is_settling(&self) -> bool {
-        matches!(self.work, Work::Settling(_))
+    pub fn is_in_setup(&self) -> bool {
+        matches!(self.work, ServerWork::Settling(_))
     }
 
     /// Whether the client has received only part of a message.
-    pub fn has_part(&self) -> bool {
+    pub fn is_mid_message(&self) -> bool {
         matches!(self.passing, Some((_, true)))
     }
 }
 
 impl Phase {
     /// The server is about to exit, so no other client gets it after this one.
-    pub fn on_farewell(&mut self) {
-        if let Some(held) = self.held_mut() {
+    pub fn mark_server_exiting(&mut self) {
+        if let Some(held) = self.server_mut() {
             held.server.ends = true;
         }
     }
 
-    pub fn held(&self) -> Option<&Held> {
+    pub fn server(&self) -> Option<&HeldServer> {
         match self {
             Self::Serving(held) => Some(held),
             _ => None,
         }
     }
 
-    pub fn held_mut(&mut self) -> Option<&mut Held> {
+    pub fn server_mut(&mut self) -> Option<&mut HeldServer> {
         match self {
             Self::Serving(held) => Some(held),
             _ => None,
@@ -181,8 +181,8 @@ impl Phase {
     }
 
     /// Takes the server from the client, if it has one.
-    pub fn take_held(&mut self) -> Option<Held> {
-        self.held()?;
+    pub fn take_server(&mut self) -> Option<HeldServer> {
+        self.server()?;
         match std::mem::replace(self, Self::Idle) {
             Self::Serving(held) => Some(held),
             _ => None,
@@ -190,24 +190,24 @@ impl Phase {
     }
 
     /// Takes the round in progress, so that the session can record it now.
-    pub fn take_round(&mut self) -> Option<Round> {
-        let held = self.held_mut()?;
-        if !matches!(held.work, Work::Round(_)) {
+    pub fn take_round(&mut self) -> Option<PendingRound> {
+        let held = self.server_mut()?;
+        if !matches!(held.work, ServerWork::Round(_)) {
             return None;
         }
-        match std::mem::replace(&mut held.work, Work::Open) {
-            Work::Round(round) => Some(round),
+        match std::mem::replace(&mut held.work, ServerWork::Open) {
+            ServerWork::Round(round) => Some(round),
             _ => None,
         }
     }
 
     pub fn has_round(&self) -> bool {
-        self.held()
-            .is_some_and(|held| matches!(held.work, Work::Round(_)))
+        self.server()
+            .is_some_and(|held| matches!(held.work, ServerWork::Round(_)))
     }
 
-    pub fn is_settling(&self) -> bool {
-        self.held().is_some_and(Held::is_settling)
+    pub fn is_in_setup(&self) -> bool {
+        self.server().is_some_and(HeldServer::is_in_setup)
     }
 
     pub fn is_waiting(&self) -> bool {
@@ -219,19 +219,19 @@ impl Phase {
     }
 
     /// Whether the relay processes the client's messages in this phase.
-    pub fn takes(&self) -> bool {
+    pub fn accepts_messages(&self) -> bool {
         match self {
             Self::Idle | Self::Waiting(_) | Self::Skipping => true,
-            Self::Serving(held) => !held.is_settling(),
-            Self::Lent(_) | Self::ServerEnded(_) | Self::Ending(_) => false,
+            Self::Serving(held) => !held.is_in_setup(),
+            Self::WithTask(_) | Self::ServerEnded(_) | Self::Ending(_) => false,
         }
     }
 
     /// Whether the client has received only part of a message, and would read the next bytes as the
     /// rest of it.
-    pub fn is_in_message(&self) -> bool {
+    pub fn is_mid_message(&self) -> bool {
         match self {
-            Self::Serving(held) => held.has_part(),
+            Self::Serving(held) => held.is_mid_message(),
             Self::ServerEnded(ended) => ended.in_message,
             _ => false,
         }

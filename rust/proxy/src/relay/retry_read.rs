@@ -3,35 +3,35 @@
 //! The server of the rerun is closed afterwards. Restoring its write access would have to be
 //! reliable in every case. A new server costs a few milliseconds, and this is rare.
 
-use flightmode_pooler::guc::Change;
+use flightmode_pooler::guc::SettingChange;
 use flightmode_pooler::pool::ServerId;
-use flightmode_wire::report::Report;
+use flightmode_wire::error_fields::ErrorFields;
 
-use super::{Relay, Right};
+use super::{AccessMode, Relay};
 
 const SETTING: &[u8] = b"default_transaction_read_only";
 
 impl Relay {
     /// Marks the server to be closed after use, and returns the setting that makes it read-only.
-    pub(super) fn keep_from_writing(&self, id: ServerId) -> Change {
-        self.pool.machine.borrow_mut().close_after(id);
+    pub(super) fn make_read_only(&self, id: ServerId) -> SettingChange {
+        self.pool.machine.borrow_mut().close_at_checkin(id);
         (SETTING.to_vec(), Some(b"on".to_vec()))
     }
 
     /// Whether the client's server is read-only for a rerun.
-    pub fn only_reads(&self) -> bool {
+    pub fn is_read_only_rerun(&self) -> bool {
         self.phase
-            .held()
-            .is_some_and(|held| held.right == Right::OnlyReads)
+            .server()
+            .is_some_and(|held| held.right == AccessMode::OnlyReads)
     }
 
     /// Whether the client's next message must wait for the rerun. Gives the server up when the
     /// rerun is over.
     pub fn waits_for_reread(&mut self) -> bool {
-        if !self.only_reads() || self.source.has_again() {
+        if !self.is_read_only_rerun() || self.source.has_rerun() {
             return false;
         }
-        let runs = !self.session.flow().is_free() || self.source.is_inside();
+        let runs = !self.session.replies().can_release_server() || self.source.is_mid_message();
         if !runs && self.session.pins().next().is_some() {
             // The rerun has pinned the client, for example by LISTEN. It must learn that this state
             // is lost.
@@ -44,12 +44,12 @@ impl Relay {
     }
 
     /// Whether this parameter is the rerun's own setting, which the client must not see.
-    pub fn is_of_rereading(&self, name: &[u8]) -> bool {
-        name == SETTING && self.only_reads()
+    pub fn is_rerun_setting(&self, name: &[u8]) -> bool {
+        name == SETTING && self.is_read_only_rerun()
     }
 
     /// Whether the rerun has tried to write. Then the first run may have written.
-    pub fn is_found_to_write(&self, report: &Report) -> bool {
-        self.only_reads() && report.sqlstate() == Some("25006")
+    pub fn has_rerun_written(&self, report: &ErrorFields) -> bool {
+        self.is_read_only_rerun() && report.sqlstate() == Some("25006")
     }
 }

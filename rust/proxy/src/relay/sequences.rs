@@ -7,35 +7,39 @@
 //! Only the messages that are buffered when the server is granted are checked: see "What is not
 //! done" in docs/development/proxy-pitfalls.md.
 
-use flightmode_pooler::sequences::names_value;
+use flightmode_pooler::sequences::mentions_lastval_or_currval;
 use flightmode_wire::client::FromClient;
 
-use super::{Held, Relay};
+use super::{HeldServer, Relay};
 
 impl Relay {
-    /// Whether the newly granted server needs `DISCARD SEQUENCES`. `asks_value` says whether the
-    /// client's statement calls these functions, if that is already known.
-    pub(super) fn asks_for_anothers_value(&self, asks_value: Option<bool>) -> bool {
-        let is_anothers = |held: &Held| {
+    /// Whether the newly granted server needs `DISCARD SEQUENCES`. `may_read_sequence` says whether
+    /// the client's statement calls these functions, if that is already known.
+    pub(super) fn needs_discard_sequences(&self, asks_value: Option<bool>) -> bool {
+        let is_anothers = |held: &HeldServer| {
             let last = held.server.last_client;
             last.is_some() && (last, Some(held.id)) != (Some(self.id), self.last_server)
         };
-        self.phase.held().is_some_and(is_anothers)
-            && asks_value
-                .unwrap_or_else(|| self.source.messages().any(|raw| self.asks_for_value(raw)))
+        self.phase.server().is_some_and(is_anothers)
+            && asks_value.unwrap_or_else(|| {
+                self.source
+                    .whole_messages()
+                    .any(|raw| self.may_read_sequence(raw))
+            })
     }
 
-    fn asks_for_value(&self, raw: &[u8]) -> bool {
+    fn may_read_sequence(&self, raw: &[u8]) -> bool {
         if raw[0] != b'B' {
-            return matches!(raw[0], b'Q' | b'P') && names_value(raw);
+            return matches!(raw[0], b'Q' | b'P') && mentions_lastval_or_currval(raw);
         }
         match FromClient::read(raw[0], &raw[5..]) {
-            Ok(FromClient::Bind(bind)) if bind.statement.is_empty() => {
-                self.statements.unnamed().is_some_and(names_value)
-            }
+            Ok(FromClient::Bind(bind)) if bind.statement.is_empty() => self
+                .statements
+                .unnamed_parse()
+                .is_some_and(mentions_lastval_or_currval),
             Ok(FromClient::Bind(bind)) => {
                 let id = self.statements.find(bind.statement);
-                id.is_some_and(|id| self.hub.catalog.borrow().asks_value(id))
+                id.is_some_and(|id| self.shard.catalog.borrow().may_read_sequence(id))
             }
             _ => false,
         }

@@ -12,16 +12,16 @@ use std::rc::Rc;
 
 use flightmode_pooler::session::Session;
 use flightmode_pooler::topology::NodeId;
-use flightmode_wire::report::Report;
+use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::TxStatus;
 
 use super::{replay, Phase, Relay};
-use crate::client_event::Event;
-use crate::recovery::Interrupted;
-use crate::server::lets_in;
+use crate::client_event::ClientEvent;
+use crate::recovery::InterruptedUnit;
+use crate::server::accepts_logins;
 
 /// A session that the server has ended, while the reason is unknown.
-pub struct Ended {
+pub struct TerminatedSession {
     /// The server's FATAL error.
     farewell: Vec<u8>,
     node: NodeId,
@@ -29,9 +29,9 @@ pub struct Ended {
     only_reads: bool,
     pub(super) in_message: bool,
     was_idle: bool,
-    cause: Cause,
+    cause: TerminationCause,
     /// Its unit, if that can be recovered after a shutdown.
-    unit: Option<Box<Interrupted>>,
+    unit: Option<Box<InterruptedUnit>>,
 }
 
 /// A statement this recent can't be the reason why somebody ended the session.
@@ -39,7 +39,7 @@ const MOMENT_S: f64 = 0.02;
 
 /// Why a session was ended, according to its error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Cause {
+enum TerminationCause {
     /// `idle_in_transaction_session_timeout`.
     IdleTimeout,
     /// `transaction_timeout`.
@@ -50,111 +50,112 @@ enum Cause {
     Server,
 }
 
-fn cause(report: &Report) -> Cause {
+fn classify_cause(report: &ErrorFields) -> TerminationCause {
     let is_panic = report.field(b'V') == Some(b"PANIC");
     match report.sqlstate() {
-        Some("25P03") if !is_panic => Cause::IdleTimeout,
-        Some("25P04") if !is_panic => Cause::TransactionTimeout,
-        Some("57P01") if !is_panic => Cause::Unclear,
-        _ => Cause::Server,
+        Some("25P03") if !is_panic => TerminationCause::IdleTimeout,
+        Some("25P04") if !is_panic => TerminationCause::TransactionTimeout,
+        Some("57P01") if !is_panic => TerminationCause::Unclear,
+        _ => TerminationCause::Server,
     }
 }
 
 impl Relay {
     /// Handles a FATAL error from the server.
-    pub(super) fn on_farewell(&mut self, report: &Report) {
-        let cause = cause(report);
-        let is_calm = self.phase.is_settling() || self.session.flow().is_free();
+    pub(super) fn on_fatal_error(&mut self, report: &ErrorFields) {
+        let cause = classify_cause(report);
+        let is_calm = self.phase.is_in_setup() || self.session.replies().can_release_server();
         let node = self
             .phase
-            .held()
+            .server()
             .and_then(|held| self.pool.node_of(held.id));
-        let (Some(node), false, false) = (node, is_calm, cause == Cause::Server) else {
+        let (Some(node), false, false) = (node, is_calm, cause == TerminationCause::Server) else {
             return replay::on_server_died(self, true);
         };
         let mut farewell = Vec::new();
         report.write_error(&mut farewell);
-        let only_reads = self.only_reads();
-        let flow = self.session.flow();
-        let has_just_come = self.hub.now_s() - self.heard_s < MOMENT_S;
-        let was_idle = if cause == Cause::TransactionTimeout {
+        let only_reads = self.is_read_only_rerun();
+        let replies = self.session.replies();
+        let has_just_come = self.shard.now_s() - self.heard_s < MOMENT_S;
+        let was_idle = if cause == TerminationCause::TransactionTimeout {
             // Every other client gets the server's own error, so that it too sees this code.
             let is_pinned = self.session.pins().next().is_some();
-            flow.is_at_rest() && !is_pinned
+            replies.is_idle() && !is_pinned
         } else {
-            !flow.is_running() || (flow.status() == TxStatus::Open && has_just_come)
+            !replies.is_running() || (replies.tx_status() == TxStatus::Open && has_just_come)
         };
-        let unit = (cause == Cause::Unclear)
-            .then(|| replay::interrupted(self, true))
+        let unit = (cause == TerminationCause::Unclear)
+            .then(|| replay::take_interrupted_unit(self, true))
             .flatten();
-        let in_message = self.forget_server(true).unwrap_or(false);
-        self.phase = Phase::ServerEnded(Box::new(Ended {
+        let in_message = self.discard_server(true).unwrap_or(false);
+        self.phase = Phase::ServerEnded(Box::new(TerminatedSession {
             farewell,
             node,
-            term: self.hub.topology.borrow().term,
+            term: self.shard.topology.borrow().term,
             only_reads,
             in_message,
             was_idle,
             cause,
             unit,
         }));
-        if cause != Cause::Unclear {
-            return self.on_judged(true);
+        if cause != TerminationCause::Unclear {
+            return self.on_server_checked(true);
         }
-        let (hub, events) = (Rc::clone(&self.hub), self.events_in.clone());
-        let within = hub.config().times.server_connect();
+        let (shard, events) = (Rc::clone(&self.shard), self.events_in.clone());
+        let within = shard.config().times.connect_timeout();
         tokio::task::spawn_local(async move {
-            let goes_on = match hub.target_of(node) {
-                Some(target) => lets_in(&target, within).await,
+            let goes_on = match shard.node_endpoint(node) {
+                Some(target) => accepts_logins(&target, within).await,
                 None => false,
             };
             // The client may have left meanwhile.
-            let _ = events.send(Event::Judged(goes_on));
+            let _ = events.send(ClientEvent::Judged(goes_on));
         });
     }
 
-    /// Continues once it is known whether the server is still running (`goes_on`).
-    pub(super) fn on_judged(&mut self, goes_on: bool) {
+    /// Continues once it is known whether the server is still running (`try_leave_aborted`).
+    pub(super) fn on_server_checked(&mut self, goes_on: bool) {
         if !matches!(self.phase, Phase::ServerEnded(_)) {
             return;
         }
         let Phase::ServerEnded(mut ended) = std::mem::replace(&mut self.phase, Phase::Idle) else {
             return;
         };
-        let is_gone = !(goes_on && self.is_still_there(&ended));
+        let is_gone = !(goes_on && self.is_node_serving(&ended));
         if let Some(unit) = ended.unit.take().filter(|_| is_gone) {
-            return replay::recover(self, unit);
+            return replay::spawn_recovery(self, unit);
         }
         self.forget_in_flight();
         let meaning = if is_gone {
             Session::on_server_lost
-        } else if ended.was_idle && ended.cause == Cause::TransactionTimeout {
-            Session::on_timed_out
+        } else if ended.was_idle && ended.cause == TerminationCause::TransactionTimeout {
+            Session::on_transaction_timeout
         } else if ended.was_idle {
             // Keep the client's connection. Some drivers can't handle an error that answers no
             // request.
-            Session::on_ended_idle
+            Session::on_idle_terminated
         } else {
-            return self.is_ended_too(&ended);
+            return self.forward_fatal(&ended);
         };
-        self.on_lost(ended.in_message, ended.only_reads, meaning);
+        self.apply_loss_action(ended.in_message, ended.only_reads, meaning);
     }
 
     /// Forwards the FATAL error and disconnects the client, as without a proxy.
-    fn is_ended_too(&mut self, ended: &Ended) {
-        let mut ledger = self.hub.ledger.borrow_mut();
-        let _ = self.session.on_server_lost(&mut ledger);
-        drop(ledger);
+    fn forward_fatal(&mut self, ended: &TerminatedSession) {
+        let mut budget = self.shard.budget.borrow_mut();
+        let _ = self.session.on_server_lost(&mut budget);
+        drop(budget);
         if !ended.in_message {
-            self.answer(&ended.farewell);
+            self.send_own_answer(&ended.farewell);
         }
-        self.end();
+        self.end_session();
     }
 
     /// Whether the node still serves in the same term, according to the topology.
-    fn is_still_there(&self, ended: &Ended) -> bool {
-        let topology = self.hub.topology.borrow();
-        let serves = topology.serving() == Some(ended.node) || topology.is_standby(ended.node);
+    fn is_node_serving(&self, ended: &TerminatedSession) -> bool {
+        let topology = self.shard.topology.borrow();
+        let serves =
+            topology.serving_primary() == Some(ended.node) || topology.is_standby(ended.node);
         serves && topology.term == ended.term
     }
 }

@@ -1,15 +1,17 @@
 //! Moves clients to a new proxy process, so that an upgrade disconnects none of them.
 //!
 //! Between two transactions, a client consists of a socket and its session state. Both go to the
-//! new process (the *heir*) as a `Parcel`. A busy client follows when its transaction ends.
+//! new process (the *successor*) as a `PackedClient`. A busy client follows when its transaction
+//! ends.
 //!
 //! Rules
-//! - One process serves a client at a time. Once the parcel is sent, this process does not touch
-//!   the client, unless the parcel comes back.
-//! - A TLS session can't move. This process relays such a client's bytes to the heir (`shovel`),
-//!   and lives until the client leaves.
+//! - One process serves a client at a time. Once the packed client is sent, this process does not
+//!   touch the client, unless the packed client comes back.
+//! - A TLS session can't move. This process relays such a client's bytes to the successor
+//!   (`relay_tls_client`), and lives until the client leaves.
 //! - A client with state on its server (a pin, session pooling, replication) stays until it leaves.
-//!   So does a client that listens, because notifications would be lost until the heir listens.
+//!   So does a client that listens, because notifications would be lost until the successor
+//!   listens.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -18,10 +20,10 @@ use std::rc::Rc;
 use std::sync::mpsc::Sender;
 
 use bytes::BytesMut;
-use flightmode_pooler::description::Description;
-use flightmode_pooler::prepared::Content;
-use flightmode_pooler::route::{Target, Wish};
-use flightmode_pooler::session::{Carried, Session};
+use flightmode_pooler::prepared::StatementKey;
+use flightmode_pooler::route::{RouteOptions, TargetRole};
+use flightmode_pooler::session::{SavedSession, Session};
+use flightmode_pooler::statement_description::Description;
 use flightmode_pooler::topology::Lsn;
 use flightmode_wire::client::{FromClient, Parse};
 use flightmode_wire::scram::{Credential, KeyPair};
@@ -31,15 +33,15 @@ use tokio::io::{copy_bidirectional, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use zeroize::Zeroizing;
 
-use super::startup::{mode_of, relay_of};
-use super::{OnGap, Phase, Relay};
-use crate::client_counts::Who;
-use crate::client_event::Event;
-use crate::hub::{refuse, Hub, PoolKey};
-use crate::login::{Asker, Caller, Guest};
+use super::startup::{create_relay, release_mode};
+use super::{GapPolicy, Phase, Relay};
+use crate::client_counts::CountKey;
+use crate::client_event::ClientEvent;
+use crate::login::{ClientKind, LoggedInClient, LoginAttempt};
 use crate::net::stream::Stream;
-use crate::prepared::Statements;
-use crate::takeover::Parcel;
+use crate::prepared::ClientStatements;
+use crate::shard_state::{refuse_client, PoolKey, ShardState};
+use crate::takeover::PackedClient;
 
 /// The version of the serialized state. Other releases must be able to read it, so new fields need
 /// defaults.
@@ -48,17 +50,17 @@ const VERSION: u32 = 1;
 const MOST_BYTES: usize = 8 << 20;
 
 /// Keeps the process alive until it is dropped.
-pub struct Bound(Rc<Hub>);
+pub struct KeepAliveGuard(Rc<ShardState>);
 
-impl Bound {
-    pub fn new(hub: &Rc<Hub>) -> Self {
-        let bound = &hub.moving.bound;
+impl KeepAliveGuard {
+    pub fn new(shard: &Rc<ShardState>) -> Self {
+        let bound = &shard.moving.bound;
         bound.set(bound.get() + 1);
-        Self(Rc::clone(hub))
+        Self(Rc::clone(shard))
     }
 }
 
-impl Drop for Bound {
+impl Drop for KeepAliveGuard {
     fn drop(&mut self) {
         let bound = &self.0.moving.bound;
         bound.set(bound.get() - 1);
@@ -67,17 +69,17 @@ impl Drop for Bound {
 }
 
 /// Keeps the process alive during a client's login.
-pub struct Entering(Rc<Hub>);
+pub struct LoginGuard(Rc<ShardState>);
 
-impl Entering {
-    pub fn new(hub: &Rc<Hub>) -> Self {
-        let entering = &hub.moving.entering;
+impl LoginGuard {
+    pub fn new(shard: &Rc<ShardState>) -> Self {
+        let entering = &shard.moving.entering;
         entering.set(entering.get() + 1);
-        Self(Rc::clone(hub))
+        Self(Rc::clone(shard))
     }
 }
 
-impl Drop for Entering {
+impl Drop for LoginGuard {
     fn drop(&mut self) {
         let entering = &self.0.moving.entering;
         entering.set(entering.get() - 1);
@@ -86,30 +88,30 @@ impl Drop for Entering {
 }
 
 #[derive(Serialize, Deserialize)]
-enum Proof {
+enum SavedCredential {
     Password(Vec<u8>),
     Keys(Vec<u8>),
 }
 
 #[derive(Serialize, Deserialize)]
-struct Named {
+struct SavedStatement {
     name: Vec<u8>,
     sql: Vec<u8>,
     types: Vec<u8>,
-    /// See `prepared::Under`. `None` if the settings are unknown.
+    /// See `prepared::ParseSettings`. `None` if the settings are unknown.
     #[serde(default)]
     under: Option<Vec<u8>>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct State {
+struct SavedClient {
     version: u32,
     id: u32,
     secret: Vec<u8>,
     user: String,
     database: String,
-    proof: Option<Proof>,
+    proof: Option<SavedCredential>,
     settings: Vec<(Vec<u8>, Vec<u8>)>,
     /// The startup settings. Empty if the sending release did not record them.
     start: Vec<(Vec<u8>, Vec<u8>)>,
@@ -118,9 +120,9 @@ struct State {
     max_lag_s: Option<f64>,
     seen: u64,
     stale_ok: bool,
-    /// See `relay::OnGap`.
+    /// See `relay::GapPolicy`.
     warns_of_gaps: bool,
-    named: Vec<Named>,
+    named: Vec<SavedStatement>,
     unnamed: Option<Vec<u8>>,
     unread: Vec<u8>,
     unsent: Vec<u8>,
@@ -132,27 +134,27 @@ struct State {
 }
 
 impl Relay {
-    /// Hands the client to the heir, if a takeover is in progress and the client is idle. Returns
-    /// whether it has left.
-    pub fn moves_to_new_process(&mut self) -> bool {
-        let Some(heir) = self.hub.moving.heir.borrow().clone() else {
+    /// Hands the client to the successor, if a takeover is in progress and the client is idle.
+    /// Returns whether it has left.
+    pub fn try_hand_over(&mut self) -> bool {
+        let Some(successor) = self.shard.moving.successor.borrow().clone() else {
             return false;
         };
         let is_free = matches!(self.phase, Phase::Idle)
             && self.farewell.is_none()
-            && !self.source.has_again()
-            && !self.source.has_whole()
-            && !self.source.is_inside();
-        if !is_free || self.hub.moving.stay.borrow().contains(&self.id) {
+            && !self.source.has_rerun()
+            && !self.source.has_whole_message()
+            && !self.source.is_mid_message();
+        if !is_free || self.shard.moving.stay.borrow().contains(&self.id) {
             return false;
         }
-        let Some(state) = self.state() else {
+        let Some(state) = self.serialize_state() else {
             return false;
         };
-        match take_socket(&mut self.stream, &self.hub) {
+        match take_socket(&mut self.stream, &self.shard) {
             Ok(socket) => {
                 // The receiver lives as long as the proxy.
-                let _ = heir.send(Parcel { socket, state });
+                let _ = successor.send(PackedClient { socket, state });
             }
             Err(wrong) => tracing::error!("a client could not be handed over: {wrong}"),
         }
@@ -160,107 +162,107 @@ impl Relay {
     }
 
     /// The pool's credential, unless the database has a fixed user.
-    fn proof(&self) -> Option<Credential> {
-        let config = self.hub.config();
+    fn save_credential(&self) -> Option<Credential> {
+        let config = self.shard.config();
         let database = config.database(&self.pool.key.database);
         let is_forced = database.is_some_and(|database| database.user.is_some());
         let identity = self.pool.identity.borrow();
         identity.credential.clone().filter(|_| !is_forced)
     }
 
-    fn state(&self) -> Option<Vec<u8>> {
-        let carried = self.session.carried()?;
-        let clients = self.hub.clients.borrow();
+    fn serialize_state(&self) -> Option<Vec<u8>> {
+        let carried = self.session.save()?;
+        let clients = self.shard.clients.borrow();
         let entry = clients.get(&self.id)?;
-        let named = self.statements.contents(&self.hub);
-        let state = State {
+        let named = self.statements.export_named(&self.shard);
+        let state = SavedClient {
             version: VERSION,
             id: self.id.0 as u32,
             secret: entry.secret.clone(),
             user: entry.about.user.clone(),
             database: self.pool.key.database.clone(),
-            proof: self.proof().map(|known| match known {
+            proof: self.save_credential().map(|known| match known {
                 Credential::Password(word) | Credential::Either(word, _) => {
-                    Proof::Password(word.to_vec())
+                    SavedCredential::Password(word.to_vec())
                 }
-                Credential::Keys(keys) => Proof::Keys(keys.to_bytes().to_vec()),
+                Credential::Keys(keys) => SavedCredential::Keys(keys.to_bytes().to_vec()),
             }),
             settings: carried.settings.into_iter().collect(),
             start: carried.start.into_iter().collect(),
             told: carried.told.into_iter().collect(),
             reported: carried.reported.into_iter().collect(),
-            max_lag_s: match self.wish.target {
-                Target::Primary => None,
-                Target::Standby { max_lag_s } => Some(max_lag_s),
+            max_lag_s: match self.routing.target {
+                TargetRole::Primary => None,
+                TargetRole::Standby { max_lag_s } => Some(max_lag_s),
             },
-            seen: self.wish.seen.0,
-            stale_ok: self.wish.stale_ok,
-            warns_of_gaps: self.on_gap == OnGap::Warn,
-            named: named.into_iter().map(named_of).collect(),
-            unnamed: self.statements.unnamed().map(<[u8]>::to_vec),
+            seen: self.routing.seen.0,
+            stale_ok: self.routing.stale_ok,
+            warns_of_gaps: self.on_gap == GapPolicy::Warn,
+            named: named.into_iter().map(save_statement).collect(),
+            unnamed: self.statements.unnamed_parse().map(<[u8]>::to_vec),
             unread: self.source.unread.to_vec(),
             unsent: self.to_client.to_vec(),
             address: entry.address.clone(),
             port: entry.about.port,
             application: entry.about.application.clone(),
             tls: entry.about.tls.clone(),
-            age_s: self.hub.now_s() - entry.about.since_s,
+            age_s: self.shard.now_s() - entry.about.since_s,
         };
         let bytes = serde_json::to_vec(&state).ok()?;
         (bytes.len() <= MOST_BYTES).then_some(bytes)
     }
 }
 
-fn named_of((name, content): (Vec<u8>, Content)) -> Named {
-    Named {
+fn save_statement((name, content): (Vec<u8>, StatementKey)) -> SavedStatement {
+    SavedStatement {
         name,
         sql: content.sql,
         types: content.types,
-        under: content.under.known().map(<[u8]>::to_vec),
+        under: content.under.as_known().map(<[u8]>::to_vec),
     }
 }
 
 /// Takes the client's socket. For TLS, returns a Unix socket that this process relays to the
 /// client.
-fn take_socket(stream: &mut Stream, hub: &Rc<Hub>) -> io::Result<OwnedFd> {
+fn take_socket(stream: &mut Stream, shard: &Rc<ShardState>) -> io::Result<OwnedFd> {
     match std::mem::replace(stream, Stream::Gone) {
         Stream::Tcp(plain) => Ok(plain.into_std()?.into()),
         Stream::Unix(plain) => Ok(plain.into_std()?.into()),
         secured @ (Stream::Tls(_) | Stream::ClientTls(_)) => {
             let (here, there) = UnixStream::pair()?;
-            tokio::task::spawn_local(shovel(secured, here, Bound::new(hub)));
+            tokio::task::spawn_local(relay_tls_client(secured, here, KeepAliveGuard::new(shard)));
             Ok(there.into_std()?.into())
         }
         Stream::Gone => Err(io::ErrorKind::NotConnected.into()),
     }
 }
 
-/// Relays between a TLS client and the heir, until one of them closes.
-async fn shovel(mut client: Stream, mut heir: UnixStream, _bound: Bound) {
+/// Relays between a TLS client and the successor, until one of them closes.
+async fn relay_tls_client(mut client: Stream, mut successor: UnixStream, _bound: KeepAliveGuard) {
     let relayed = async {
         client.flush().await?;
-        copy_bidirectional(&mut client, &mut heir).await
+        copy_bidirectional(&mut client, &mut successor).await
     };
     if let Err(wrong) = relayed.await {
         tracing::debug!("a TLS client that was handed over has left: {wrong}");
     }
 }
 
-/// A parsed parcel, on its way to a shard.
-pub struct Unpacked {
+/// A parsed packed client, on its way to a shard.
+pub struct UnpackedClient {
     socket: OwnedFd,
-    state: State,
-    /// The heir has refused this client, so it is not handed over again.
+    state: SavedClient,
+    /// The successor has refused this client, so it is not handed over again.
     stays: bool,
 }
 
 /// Checks that this process can read a client's state. The error says why not.
-pub fn check(state: &[u8]) -> Result<(), String> {
-    read(state).map(drop)
+pub fn check_state(state: &[u8]) -> Result<(), String> {
+    parse_state(state).map(drop)
 }
 
-fn read(state: &[u8]) -> Result<State, String> {
-    let state: State =
+fn parse_state(state: &[u8]) -> Result<SavedClient, String> {
+    let state: SavedClient =
         serde_json::from_slice(state).map_err(|wrong| format!("invalid client state: {wrong}"))?;
     if state.version != VERSION {
         return Err(format!(
@@ -274,24 +276,24 @@ fn read(state: &[u8]) -> Result<State, String> {
     Ok(state)
 }
 
-/// Parses a parcel. If that fails, the sender still has the client.
-pub fn unpack(parcel: Parcel, stays: bool) -> Result<Unpacked, String> {
-    let state = read(&parcel.state)?;
+/// Parses a packed client. If that fails, the sender still has the client.
+pub fn unpack_client(parcel: PackedClient, stays: bool) -> Result<UnpackedClient, String> {
+    let state = parse_state(&parcel.state)?;
     let socket = parcel.socket;
-    Ok(Unpacked {
+    Ok(UnpackedClient {
         socket,
         state,
         stays,
     })
 }
 
-impl Unpacked {
+impl UnpackedClient {
     fn address(&self) -> Option<SocketAddr> {
         let ip: IpAddr = self.state.address.parse().ok()?;
         Some(SocketAddr::new(ip, self.state.port))
     }
 
-    fn stream(&self) -> io::Result<Stream> {
+    fn open_stream(&self) -> io::Result<Stream> {
         let socket = socket2::Socket::from(self.socket.try_clone()?);
         socket.set_nonblocking(true)?;
         let is_file = socket.local_addr()?.is_unix();
@@ -303,32 +305,37 @@ impl Unpacked {
     }
 
     /// Starts to serve the client on this shard.
-    pub fn welcome(mut self, hub: &Rc<Hub>) {
-        let (address, stream) = (self.address(), self.stream());
+    pub fn start_serving(mut self, shard: &Rc<ShardState>) {
+        let (address, stream) = (self.address(), self.open_stream());
         let stream = match stream {
             Ok(stream) => stream,
             Err(wrong) => return tracing::error!("could not take over a client: {wrong}"),
         };
-        let config = hub.config();
+        let config = shard.config();
         let state = &mut self.state;
         let key = PoolKey {
             database: std::mem::take(&mut state.database),
             user: std::mem::take(&mut state.user),
         };
         let credential = state.proof.take().and_then(|proof| match proof {
-            Proof::Password(word) => Some(Credential::Password(Zeroizing::new(word))),
-            Proof::Keys(keys) => KeyPair::from_bytes(&Zeroizing::new(keys)).map(Credential::Keys),
+            SavedCredential::Password(word) => Some(Credential::Password(Zeroizing::new(word))),
+            SavedCredential::Keys(keys) => {
+                KeyPair::from_bytes(&Zeroizing::new(keys)).map(Credential::Keys)
+            }
         });
-        let credential = credential.filter(|_| !hub.can_log_in(&key));
-        let Some(pool) = hub.pool(&key, credential) else {
+        let credential = credential.filter(|_| !shard.can_log_in(&key));
+        let Some(pool) = shard.get_or_create_pool(&key, credential) else {
             let words = format!("database \"{}\" is no longer served here", key.database);
-            let (hub, who) = (Rc::clone(hub), Caller::new(address, Asker::Application));
+            let (shard, who) = (
+                Rc::clone(shard),
+                LoginAttempt::new(address, ClientKind::Application),
+            );
             tokio::task::spawn_local(async move {
-                refuse(stream, &hub, "57P01", &words, &who).await;
+                refuse_client(stream, &shard, "57P01", &words, &who).await;
             });
             return;
         };
-        let guest = Guest {
+        let guest = LoggedInClient {
             stream,
             unread: BytesMut::from(&state.unread[..]),
             user: key.user,
@@ -340,28 +347,28 @@ impl Unpacked {
             replication: None,
         };
         let of_ip = address.map(|address| address.ip().to_string());
-        hub.shards.census.enter_anyway(Who {
+        shard.shards.census.add_client(CountKey {
             user: &guest.user,
             database: &guest.database,
             address: of_ip.as_deref().unwrap_or_default(),
         });
-        let id = hub.moving.number(state.id);
+        let id = shard.moving.assign_client_id(state.id);
         let secret = std::mem::take(&mut state.secret);
-        let mut relay = relay_of(guest, hub, &config, pool, address, (id, secret));
+        let mut relay = create_relay(guest, shard, &config, pool, address, (id, secret));
         if self.stays {
-            hub.reopen();
-            hub.moving.stay.borrow_mut().insert(id);
+            shard.resume_pools();
+            shard.moving.stay.borrow_mut().insert(id);
         }
-        self.restore(&mut relay);
+        self.restore_session(&mut relay);
         tokio::task::spawn_local(relay.run());
     }
 
-    fn restore(self, relay: &mut Relay) {
+    fn restore_session(self, relay: &mut Relay) {
         let state = self.state;
-        if let Some(entry) = relay.hub.clients.borrow_mut().get_mut(&relay.id) {
+        if let Some(entry) = relay.shard.clients.borrow_mut().get_mut(&relay.id) {
             entry.about.application = state.application;
             entry.about.tls = state.tls;
-            entry.about.since_s = relay.hub.now_s() - state.age_s;
+            entry.about.since_s = relay.shard.now_s() - state.age_s;
         }
         let unnamed = state.unnamed.unwrap_or_default();
         let named = state.named.iter().map(|named| Parse {
@@ -370,34 +377,35 @@ impl Unpacked {
             types: &named.types,
         });
         let statements = named.chain(read_unnamed(&unnamed));
-        let carried = Carried {
+        let carried = SavedSession {
             settings: state.settings.into_iter().collect(),
             start: state.start.into_iter().collect(),
             told: state.told.into_iter().collect(),
             reported: state.reported.into_iter().collect(),
         };
-        relay.session = Session::of_carried(mode_of(&relay.pool), carried, statements);
-        let hub = Rc::clone(&relay.hub);
+        relay.session = Session::from_saved(release_mode(&relay.pool), carried, statements);
+        let shard = Rc::clone(&relay.shard);
         let named = state.named.into_iter().map(|named| {
-            let content = Content {
+            let content = StatementKey {
                 sql: named.sql,
                 types: named.types,
-                under: hub.catalog.borrow_mut().under(named.under),
+                under: shard.catalog.borrow_mut().intern_settings(named.under),
                 stale_before: relay.pool.stale_plans.get(),
                 description: Description::Unasked,
             };
             (named.name, content)
         });
-        relay.statements = Statements::carried(named.collect(), unnamed, &relay.hub);
-        relay.wish = Wish {
-            target: state
-                .max_lag_s
-                .map_or(Target::Primary, |max_lag_s| Target::Standby { max_lag_s }),
-            seen: Lsn(state.seen),
-            stale_ok: state.stale_ok,
-        };
+        relay.statements = ClientStatements::from_takeover(named.collect(), unnamed, &relay.shard);
+        relay.routing =
+            RouteOptions {
+                target: state.max_lag_s.map_or(TargetRole::Primary, |max_lag_s| {
+                    TargetRole::Standby { max_lag_s }
+                }),
+                seen: Lsn(state.seen),
+                stale_ok: state.stale_ok,
+            };
         if state.warns_of_gaps {
-            relay.on_gap = OnGap::Warn;
+            relay.on_gap = GapPolicy::Warn;
         }
         relay.to_client.extend_from_slice(&state.unsent);
     }
@@ -412,49 +420,49 @@ fn read_unnamed(parse: &[u8]) -> Option<Parse<'_>> {
     }
 }
 
-impl Hub {
-    /// Stops accepting clients, and sends each client to `heir` as soon as possible.
-    pub fn give_away(self: &Rc<Self>, heir: Sender<Parcel>) {
-        self.close_port();
+impl ShardState {
+    /// Stops accepting clients, and sends each client to `successor` as soon as possible.
+    pub fn begin_takeover(self: &Rc<Self>, successor: Sender<PackedClient>) {
+        self.stop_accepting();
         for listener in self.moving.admin_listeners.take() {
             listener.close();
         }
-        *self.moving.heir.borrow_mut() = Some(heir);
+        *self.moving.successor.borrow_mut() = Some(successor);
         for entry in self.clients.borrow().values() {
-            let _ = entry.events.send(Event::Move);
+            let _ = entry.events.send(ClientEvent::Move);
         }
     }
 
     /// Whether this shard is no longer needed. Closes the servers after the last client has moved,
     /// because relaying for TLS clients needs none.
-    pub fn is_given_away(self: &Rc<Self>) -> bool {
-        if !self.clients.borrow().is_empty() || self.moving.has_entering() {
+    pub fn is_takeover_done(self: &Rc<Self>) -> bool {
+        if !self.clients.borrow().is_empty() || self.moving.has_pending_logins() {
             return false;
         }
         for pool in self.all_pools() {
             if !pool.machine.borrow().is_empty() {
                 pool.machine.borrow_mut().pause();
                 let acts = pool.machine.borrow_mut().reconnect(self.now_s());
-                pool.carry_out(self, acts);
+                pool.apply_actions(self, acts);
             }
         }
         self.moving.bound.get() == 0
     }
 
-    /// Resumes the pools that `is_given_away` has paused.
-    fn reopen(self: &Rc<Self>) {
+    /// Resumes the pools that `is_takeover_done` has paused.
+    fn resume_pools(self: &Rc<Self>) {
         for pool in self.all_pools() {
             if !self.is_paused(&pool.key.database) {
                 let acts = pool.machine.borrow_mut().resume(self.now_s());
-                pool.carry_out(self, acts);
+                pool.apply_actions(self, acts);
             }
         }
     }
 
     /// Aborts the takeover. The remaining clients stay.
-    pub fn keep(self: &Rc<Self>) {
-        self.moving.heir.borrow_mut().take();
-        self.reopen();
+    pub fn abort_takeover(self: &Rc<Self>) {
+        self.moving.successor.borrow_mut().take();
+        self.resume_pools();
     }
 }
 
@@ -464,45 +472,49 @@ mod tests {
 
     use super::*;
     use crate::config::Config;
-    use crate::hub::testing::{key, logs_in_with, password, shard};
-    use crate::loaded_config::Fresh;
+    use crate::loaded_config::LoadedConfig;
+    use crate::shard_state::testing::{logs_in_with, test_password, test_pool_key, test_shard};
 
     /// Hands over a client that has logged in to another process with this password.
-    fn hand_over(hub: &Rc<Hub>, word: &str) {
+    fn hand_over(shard: &Rc<ShardState>, word: &str) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("its address");
         let _client = std::net::TcpStream::connect(address).expect("it listens");
         let (socket, _) = listener.accept().expect("a client");
-        let state = State {
+        let state = SavedClient {
             version: VERSION,
             secret: vec![0; 4],
-            user: key().user,
-            database: key().database,
-            proof: Some(Proof::Password(word.as_bytes().to_vec())),
-            ..State::default()
+            user: test_pool_key().user,
+            database: test_pool_key().database,
+            proof: Some(SavedCredential::Password(word.as_bytes().to_vec())),
+            ..SavedClient::default()
         };
-        let parcel = Parcel {
+        let parcel = PackedClient {
             socket: socket.into(),
             state: serde_json::to_vec(&state).expect("a text"),
         };
-        unpack(parcel, false).expect("a client").welcome(hub);
+        unpack_client(parcel, false)
+            .expect("a client")
+            .start_serving(shard);
     }
 
     #[test]
     fn a_client_that_is_handed_over_brings_no_old_password_back() {
-        let runtime = crate::runtime().expect("a runtime");
+        let runtime = crate::build_runtime().expect("a runtime");
         runtime.block_on(async {
             let config = r#"{"listen":[],"nodes":{}}"#;
             let config: Config = serde_json::from_str(config).expect("settings");
-            let hub = shard(&Fresh::read(&config, [0; 32]).expect("no files"));
-            hand_over(&hub, "first");
-            assert!(logs_in_with(&hub, "first"), "there was none");
-            let pool = hub.pool(&key(), Some(password("new"))).expect("a pool");
-            hand_over(&hub, "old");
-            assert!(logs_in_with(&hub, "new"));
+            let shard = test_shard(&LoadedConfig::load(&config, [0; 32]).expect("no files"));
+            hand_over(&shard, "first");
+            assert!(logs_in_with(&shard, "first"), "there was none");
+            let pool = shard
+                .get_or_create_pool(&test_pool_key(), Some(test_password("new")))
+                .expect("a pool");
+            hand_over(&shard, "old");
+            assert!(logs_in_with(&shard, "new"));
             pool.outdated_since_s.set(Some(0.0));
-            hand_over(&hub, "newer");
-            assert!(logs_in_with(&hub, "newer"), "no server took the other");
+            hand_over(&shard, "newer");
+            assert!(logs_in_with(&shard, "newer"), "no server took the other");
         });
     }
 }

@@ -6,11 +6,11 @@ use std::task::{ready, Poll};
 
 use bytes::Bytes;
 use flightmode_wire::client::FromClient;
-use flightmode_wire::frame::{Rules, Stage, Talker, HEADER};
-use flightmode_wire::row::{values, Row};
+use flightmode_wire::frame::{ConnectionStage, FrameRules, Peer, HEADER};
+use flightmode_wire::row::{parse_data_row, RowValues};
 use flightmode_wire::server::FromServer;
 
-use super::Server;
+use super::ServerConn;
 use crate::net::stream::{read, write};
 
 /// Shields the rest of a transaction from a client's role and settings.
@@ -19,18 +19,20 @@ pub const AS_LOGIN: &str = "SET LOCAL search_path = pg_catalog, pg_temp; SET LOC
 
 /// The rows of an own query, or its error.
 #[derive(Default)]
-pub struct Answer {
+pub struct QueryResult {
     rows: Vec<Bytes>,
     pub error: Option<String>,
 }
 
-impl Answer {
-    pub fn rows(&self) -> impl Iterator<Item = Row<'_>> {
-        self.rows.iter().filter_map(|row| values(&row[HEADER..]))
+impl QueryResult {
+    pub fn rows(&self) -> impl Iterator<Item = RowValues<'_>> {
+        self.rows
+            .iter()
+            .filter_map(|row| parse_data_row(&row[HEADER..]))
     }
 
     /// The last row as texts, if nothing has failed and it has `N` values. NULL is empty.
-    pub fn last<const N: usize>(&self) -> Option<[String; N]> {
+    pub fn last_row<const N: usize>(&self) -> Option<[String; N]> {
         let row = self.rows().last().filter(|_| self.error.is_none())?;
         let text = |value: Option<&[u8]>| String::from_utf8_lossy(value.unwrap_or_default()).into();
         let texts: Vec<String> = row.into_iter().map(text).collect();
@@ -38,20 +40,23 @@ impl Answer {
     }
 }
 
-impl Server {
-    pub fn queue(&mut self, message: &FromClient) {
+impl ServerConn {
+    pub fn queue_message(&mut self, message: &FromClient) {
         let mut bytes = Vec::new();
         message.write(&mut bytes);
         self.unsent.extend_from_slice(&bytes);
     }
 
     /// Sends what is queued, and returns the next message that answers a request. A commit that no
-    /// standby has confirmed counts as a lost server. A session that was ended is `Interrupted`.
+    /// standby has confirmed counts as a lost server. A session that was ended is
+    /// `InterruptedUnit`.
     pub async fn next_answer(&mut self) -> io::Result<Bytes> {
         loop {
             let raw = self.next_message().await?;
             match FromServer::read(raw[0], &raw[HEADER..]).map_err(io::Error::other)? {
-                FromServer::ParameterStatus { name, value } => self.on_status(name, value),
+                FromServer::ParameterStatus { name, value } => {
+                    self.on_parameter_status(name, value);
+                }
                 FromServer::Error(report) if report.sqlstate() == Some("57P01") => {
                     return Err(io::ErrorKind::Interrupted.into());
                 }
@@ -68,10 +73,10 @@ impl Server {
     }
 
     async fn next_message(&mut self) -> io::Result<Bytes> {
-        let rules = Rules::new(Talker::Server, Stage::Session);
+        let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
         poll_fn(|cx| loop {
             write(&mut self.stream, &mut self.unsent, cx)?;
-            match rules.peek(&self.unread).map_err(io::Error::other)? {
+            match rules.peek_header(&self.unread).map_err(io::Error::other)? {
                 Some(frame) if self.unread.len() >= frame.len => {
                     return Poll::Ready(Ok(self.unread.split_to(frame.len).freeze()));
                 }
@@ -92,19 +97,19 @@ impl Server {
     }
 
     /// Runs a simple query.
-    pub async fn ask(&mut self, sql: impl AsRef<[u8]>) -> io::Result<Answer> {
-        self.queue(&FromClient::Query(sql.as_ref()));
-        self.answer_until(b"Z").await
+    pub async fn query(&mut self, sql: impl AsRef<[u8]>) -> io::Result<QueryResult> {
+        self.queue_message(&FromClient::Query(sql.as_ref()));
+        self.read_until(b"Z").await
     }
 
-    /// Like `ask`, whatever role and settings the server has.
-    pub async fn ask_as_login(&mut self, sql: &str) -> io::Result<Answer> {
-        self.ask(format!("{AS_LOGIN} {sql}")).await
+    /// Like `query`, whatever role and settings the server has.
+    pub async fn query_as_login_user(&mut self, sql: &str) -> io::Result<QueryResult> {
+        self.query(format!("{AS_LOGIN} {sql}")).await
     }
 
     /// Reads up to a message with one of these tags.
-    pub async fn answer_until(&mut self, last: &[u8]) -> io::Result<Answer> {
-        let mut answer = Answer::default();
+    pub async fn read_until(&mut self, last: &[u8]) -> io::Result<QueryResult> {
+        let mut answer = QueryResult::default();
         loop {
             let raw = self.next_answer().await?;
             let tag = raw[0];

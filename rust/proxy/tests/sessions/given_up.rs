@@ -51,7 +51,7 @@ fn what_nobody_waits_for_any_more_is_not_carried_out() {
         ask(&mut client, "select 1");
         let nobody = format!(r#"{{"term":{0},"revision":99,"primary":null}}"#, stage.term);
         let nobody = serde_json::from_str(&nobody).expect("news");
-        stage.proxy.topology(&nobody);
+        stage.proxy.update_topology(&nobody);
         say(&mut client, &format!("insert {}", "x".repeat(length)));
         until("it waits", || held(&stage) == 1);
         drop(client);

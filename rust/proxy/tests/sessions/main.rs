@@ -17,10 +17,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use flightmode_proxy::{config, Proxy};
-use flightmode_wire::client::{Bind, FromClient, FunctionCall, Object, Parse};
+use flightmode_wire::client::{Bind, FromClient, FunctionCall, Parse, StatementOrPortal};
 use flightmode_wire::server::FromServer;
-use flightmode_wire::startup::{CancelKey, Opening, Startup, V3_0};
-use flightmode_wire::{Rules, Stage, Talker};
+use flightmode_wire::startup::{CancelKey, StartupMessage, StartupPacket, V3_0};
+use flightmode_wire::{ConnectionStage, FrameRules, Peer};
 
 use dice::{spoil, Dice};
 use server::Sham;
@@ -101,7 +101,7 @@ impl Bench {
             self.term
         );
         self.proxy
-            .topology(&serde_json::from_str(&news).expect("news"));
+            .update_topology(&serde_json::from_str(&news).expect("news"));
     }
 
     fn hostile(&self, seed: Option<u64>) {
@@ -127,7 +127,7 @@ fn opening_with(settings: &[(&'static [u8], &'static [u8])]) -> Vec<u8> {
     let mut parameters = vec![(&b"user"[..], &b"ada"[..]), (b"database", b"db")];
     parameters.extend(settings);
     let mut out = Vec::new();
-    Opening::Startup(Startup {
+    StartupPacket::Startup(StartupMessage {
         version: V3_0,
         parameters,
     })
@@ -185,7 +185,7 @@ fn group(dice: &mut Dice, text: &str, out: &mut Vec<u8>) {
         values: &[0; 6],
     })
     .write(out);
-    FromClient::Describe(Object::Statement(name)).write(out);
+    FromClient::Describe(StatementOrPortal::Statement(name)).write(out);
     let max_rows = 0;
     FromClient::Execute {
         portal: b"",
@@ -193,7 +193,7 @@ fn group(dice: &mut Dice, text: &str, out: &mut Vec<u8>) {
     }
     .write(out);
     if dice.roll(4) == 0 {
-        FromClient::Close(Object::Statement(name)).write(out);
+        FromClient::Close(StatementOrPortal::Statement(name)).write(out);
     }
     match dice.roll(4) {
         0 => FromClient::Flush.write(out),
@@ -207,7 +207,7 @@ fn visit(stage: &Bench, dice: &mut Dice, token: &str) {
     let mut said = opening();
     if dice.roll(16) == 0 {
         said.clear();
-        Opening::Cancel(CancelKey::new(1, &[0; 4]).expect("a key")).write(&mut said);
+        StartupPacket::Cancel(CancelKey::new(1, &[0; 4]).expect("a key")).write(&mut said);
     }
     if dice.roll(6) == 0 {
         said = spoil(&said, dice);
@@ -256,7 +256,7 @@ fn ask(stage: &Bench, token: &str) -> Result<Vec<Vec<u8>>, String> {
     FromClient::Sync.write(&mut said);
     stream.write_all(&said).map_err(|wrong| wrong.to_string())?;
     let (mut unread, mut rows, mut ready) = (Vec::new(), Vec::new(), 0);
-    let mut rules = Rules::new(Talker::Server, Stage::Login);
+    let mut rules = FrameRules::new(Peer::Server, ConnectionStage::Login);
     while ready < 3 {
         let mut space = [0; 4096];
         let length = stream.read(&mut space).map_err(|wrong| wrong.to_string())?;
@@ -264,7 +264,10 @@ fn ask(stage: &Bench, token: &str) -> Result<Vec<Vec<u8>>, String> {
             return Err("closed".to_owned());
         }
         unread.extend_from_slice(&space[..length]);
-        while let Some(frame) = rules.peek(&unread).map_err(|wrong| wrong.to_string())? {
+        while let Some(frame) = rules
+            .peek_header(&unread)
+            .map_err(|wrong| wrong.to_string())?
+        {
             if unread.len() < frame.len {
                 break;
             }
@@ -273,7 +276,7 @@ fn ask(stage: &Bench, token: &str) -> Result<Vec<Vec<u8>>, String> {
                 Ok(FromServer::DataRow(row)) => rows.push(row.to_vec()),
                 Ok(FromServer::Error(report)) => return Err(format!("{report:?}")),
                 Ok(FromServer::ReadyForQuery(_)) => {
-                    rules = Rules::new(Talker::Server, Stage::Session);
+                    rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
                     ready += 1;
                 }
                 Ok(_) => (),

@@ -7,9 +7,9 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use flightmode_wire::client::{Bind, FromClient, Object, Parse};
-use flightmode_wire::report::Report;
-use flightmode_wire::{Rules, Stage, Talker};
+use flightmode_wire::client::{Bind, FromClient, Parse, StatementOrPortal};
+use flightmode_wire::error_fields::ErrorFields;
+use flightmode_wire::{ConnectionStage, FrameRules, Peer};
 
 use crate::dice::Dice;
 use crate::{opening_with, seconds, Bench};
@@ -46,7 +46,7 @@ fn prepared(sql: Option<&str>, statement: &[u8], described: bool) -> Step {
         portal: b"",
         max_rows: 0,
     };
-    let portal = FromClient::Describe(Object::Portal(b""));
+    let portal = FromClient::Describe(StatementOrPortal::Portal(b""));
     FromClient::Bind(bind).write(&mut said);
     if described {
         portal.write(&mut said);
@@ -81,11 +81,11 @@ fn step(dice: &mut Dice, number: usize, blocks: bool) -> Step {
 }
 
 /// Reads up to and including the `ready`th `ReadyForQuery`.
-fn hear(stream: &mut TcpStream, ready: usize, stage: Stage) -> Vec<u8> {
-    let rules = Rules::new(Talker::Server, stage);
+fn hear(stream: &mut TcpStream, ready: usize, stage: ConnectionStage) -> Vec<u8> {
+    let rules = FrameRules::new(Peer::Server, stage);
     let (mut heard, mut at, mut seen) = (Vec::new(), 0, 0);
     while seen < ready {
-        match rules.peek(&heard[at..]).expect("the protocol") {
+        match rules.peek_header(&heard[at..]).expect("the protocol") {
             Some(frame) if heard.len() >= at + frame.len => {
                 at += frame.len;
                 seen += usize::from(frame.tag == b'Z');
@@ -107,7 +107,7 @@ fn enter(bench: &Bench, settings: &[(&'static [u8], &'static [u8])]) -> TcpStrea
     stream
         .write_all(&opening_with(settings))
         .expect("it listens");
-    hear(&mut stream, 1, Stage::Login);
+    hear(&mut stream, 1, ConnectionStage::Login);
     stream
 }
 
@@ -119,12 +119,12 @@ fn play(bench: &Bench, steps: &[Step], in_one_piece: bool) -> Vec<Vec<u8>> {
     let answers = steps.iter().map(|step| {
         if in_one_piece {
             stream.write_all(&step.said).expect("it is there");
-            return hear(&mut stream, step.ready, Stage::Session);
+            return hear(&mut stream, step.ready, ConnectionStage::Session);
         }
         stream
             .write_all(&[&sync[..], &step.said].concat())
             .expect("it is there");
-        let mut heard = hear(&mut stream, step.ready + 1, Stage::Session);
+        let mut heard = hear(&mut stream, step.ready + 1, ConnectionStage::Session);
         // Drop the `ReadyForQuery` of the leading Sync.
         let own = heard.iter().position(|byte| *byte == b'Z').expect("one");
         assert_eq!(own, 0);
@@ -166,7 +166,7 @@ fn what_has_gone_to_a_server_is_not_refused_any_more() {
         query("select 2"),
     ] {
         stream.write_all(&step.said).expect("it is there");
-        hear(&mut stream, 1, Stage::Session);
+        hear(&mut stream, 1, ConnectionStage::Session);
     }
 }
 
@@ -200,7 +200,7 @@ fn a_text_is_read_as_the_server_reads_it_that_gets_it() {
     for text in ["select 'first'", hidden, "select 'third'"] {
         let mut stream = enter(&bench, &[(b"standard_conforming_strings", b"off")]);
         stream.write_all(&query(text).said).expect("it is there");
-        hear(&mut stream, 1, Stage::Session);
+        hear(&mut stream, 1, ConnectionStage::Session);
     }
     let texts = bench.shams[0].texts.lock().expect("nobody fails with it");
     let at = |text: &str| texts.iter().position(|(_, heard)| heard == text);
@@ -220,13 +220,13 @@ fn a_text_is_read_as_the_server_reads_it_that_gets_it() {
 fn a_commit_behind_its_servers_farewell_was_surely_rolled_back() {
     let bench = Bench::new();
     let mut farewell = Vec::new();
-    Report::new("FATAL", "57P01", "stopped").write_error(&mut farewell);
+    ErrorFields::new("FATAL", "57P01", "stopped").write_error(&mut farewell);
     for number in 0..20 {
         let mut stream = enter(&bench, &[]);
         let write = format!("insert {number}");
         for sql in ["begin", &write] {
             stream.write_all(&query(sql).said).expect("it is there");
-            hear(&mut stream, 1, Stage::Session);
+            hear(&mut stream, 1, ConnectionStage::Session);
         }
         let found = bench.shams.iter().find_map(|sham| {
             let texts = sham.texts.lock().expect("nobody fails with it");
@@ -240,7 +240,7 @@ fn a_commit_behind_its_servers_farewell_was_surely_rolled_back() {
         stream
             .write_all(&query("commit").said)
             .expect("it is there");
-        let heard = hear(&mut stream, 1, Stage::Session);
+        let heard = hear(&mut stream, 1, ConnectionStage::Session);
         let words = String::from_utf8_lossy(&heard);
         assert!(words.contains("40001"), "{number}: {words:?}");
     }

@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use flightmode_wire::client::{FromClient, Object, Parse};
-use flightmode_wire::report::Report;
+use flightmode_wire::client::{FromClient, Parse, StatementOrPortal};
+use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::{Authentication, FromServer, TxStatus};
-use flightmode_wire::startup::{CancelKey, Opening};
-use flightmode_wire::{Rules, Stage, Talker};
+use flightmode_wire::startup::{CancelKey, StartupPacket};
+use flightmode_wire::{ConnectionStage, FrameRules, Peer};
 
 use crate::dice::{spoil, Dice};
 
@@ -57,8 +57,8 @@ impl Sham {
         stream.set_nodelay(true)?;
         let mut unread = Vec::new();
         loop {
-            match Opening::read(&unread) {
-                Ok(Some((Opening::Startup(_), length))) => {
+            match StartupPacket::read(&unread) {
+                Ok(Some((StartupPacket::Startup(_), length))) => {
                     unread.drain(..length);
                     break;
                 }
@@ -88,8 +88,8 @@ impl Sham {
                     return Ok(());
                 }
             }
-            let rules = Rules::new(Talker::Client, Stage::Session);
-            match rules.peek(&unread) {
+            let rules = FrameRules::new(Peer::Client, ConnectionStage::Session);
+            match rules.peek_header(&unread) {
                 Ok(Some(frame)) if unread.len() >= frame.len => {
                     let bytes: Vec<u8> = unread.drain(..frame.len).collect();
                     match FromClient::read(bytes[0], &bytes[5..]) {
@@ -235,11 +235,13 @@ impl Session {
                 }
                 None => self.fail(out),
             },
-            FromClient::Describe(Object::Portal(_)) if self.sql.starts_with(b"select") => {
+            FromClient::Describe(StatementOrPortal::Portal(_))
+                if self.sql.starts_with(b"select") =>
+            {
                 FromServer::RowDescription(&[0, 0]).write(out);
             }
-            FromClient::Describe(Object::Portal(_)) => FromServer::NoData.write(out),
-            FromClient::Describe(Object::Statement(_)) => {
+            FromClient::Describe(StatementOrPortal::Portal(_)) => FromServer::NoData.write(out),
+            FromClient::Describe(StatementOrPortal::Statement(_)) => {
                 FromServer::ParameterDescription(&[0, 0]).write(out);
                 FromServer::NoData.write(out);
             }
@@ -248,7 +250,7 @@ impl Session {
                 self.run(&sql, out);
             }
             FromClient::Close(object) => {
-                if let Object::Statement(name) = object {
+                if let StatementOrPortal::Statement(name) = object {
                     self.statements.remove(name);
                 }
                 FromServer::CloseComplete.write(out);
@@ -291,6 +293,6 @@ impl Session {
         if self.status == TxStatus::Open {
             self.status = TxStatus::Failed;
         }
-        Report::new("ERROR", "22012", "division by zero").write_error(out);
+        ErrorFields::new("ERROR", "22012", "division by zero").write_error(out);
     }
 }

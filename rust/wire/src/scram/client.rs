@@ -3,8 +3,10 @@
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use super::keys::{decode, encode, iterations_of, mac, xor, KEY};
-use super::{attribute, is_nonce, utf8, Binding, KeyPair, ScramError, PLAIN, PLUS};
+use super::keys::{decode_base64, encode_base64, hmac_sha256, parse_iterations, xor, KEY};
+use super::{
+    decode_utf8, is_nonce, read_attribute, ChannelBinding, KeyPair, ScramError, PLAIN, PLUS,
+};
 
 /// The secret for a login.
 #[derive(Clone, PartialEq, Eq)]
@@ -17,7 +19,7 @@ pub enum Credential {
     Keys(KeyPair),
 }
 
-enum State {
+enum ClientStage {
     First,
     Proven {
         server: [u8; KEY],
@@ -27,32 +29,32 @@ enum State {
 }
 
 /// One exchange.
-pub struct Client {
+pub struct ScramClient {
     credential: Credential,
-    binding: Binding,
+    binding: ChannelBinding,
     bare: String,
     nonce: String,
-    state: State,
+    state: ClientStage,
 }
 
-impl Client {
+impl ScramClient {
     /// Chooses PLUS if the channel can be bound, and otherwise plain SCRAM. `None` if the server
     /// offers no usable mechanism.
-    pub fn choose(offer: &[&[u8]], binding: &Binding) -> Option<&'static str> {
+    pub fn choose_mechanism(offer: &[&[u8]], binding: &ChannelBinding) -> Option<&'static str> {
         let has = |name: &str| offer.contains(&name.as_bytes());
         match binding {
-            Binding::EndPoint(_) if has(PLUS) => Some(PLUS),
+            ChannelBinding::EndPoint(_) if has(PLUS) => Some(PLUS),
             _ if has(PLAIN) => Some(PLAIN),
             _ => None,
         }
     }
 
-    /// Begins an exchange with a `mechanism` from [`Client::choose`]. `nonce` must be fresh,
-    /// printable and without a comma.
+    /// Begins an exchange with a `mechanism` from [`ScramClient::choose_mechanism`]. `nonce` must
+    /// be fresh, printable and without a comma.
     pub fn new(
         mechanism: &str,
         credential: Credential,
-        binding: Binding,
+        binding: ChannelBinding,
         nonce: &str,
     ) -> Result<Self, ScramError> {
         if !is_nonce(nonce) {
@@ -61,8 +63,8 @@ impl Client {
         let binding = match (mechanism, binding) {
             // This side could bind, but the offer lacks PLUS. Say so, so that the server can detect
             // a downgrade.
-            (PLAIN, Binding::EndPoint(_)) => Binding::Unused,
-            (PLUS, binding @ Binding::EndPoint(_)) | (PLAIN, binding) => binding,
+            (PLAIN, ChannelBinding::EndPoint(_)) => ChannelBinding::Unused,
+            (PLUS, binding @ ChannelBinding::EndPoint(_)) | (PLAIN, binding) => binding,
             _ => return Err(ScramError::Mechanism),
         };
         // Postgres takes the name of the start-up packet and ignores this one.
@@ -72,60 +74,60 @@ impl Client {
             binding,
             bare,
             nonce: nonce.to_owned(),
-            state: State::First,
+            state: ClientStage::First,
         })
     }
 
     /// The first message.
-    pub fn first(&self) -> String {
-        format!("{}{}", self.binding.header(), self.bare)
+    pub fn first_message(&self) -> String {
+        format!("{}{}", self.binding.gs2_header(), self.bare)
     }
 
     /// Answers the server's challenge with the final message, which has the proof.
-    pub fn answer(&mut self, challenge: &[u8]) -> Result<String, ScramError> {
-        if !matches!(self.state, State::First) {
+    pub fn answer_challenge(&mut self, challenge: &[u8]) -> Result<String, ScramError> {
+        if !matches!(self.state, ClientStage::First) {
             return Err(ScramError::Malformed);
         }
-        self.state = State::Done;
-        let challenge = utf8(challenge)?;
-        let (nonce, rest) = attribute(challenge, "r=")?;
-        let (salt, rest) = attribute(rest, "s=")?;
-        let (iterations, _) = attribute(rest, "i=")?;
+        self.state = ClientStage::Done;
+        let challenge = decode_utf8(challenge)?;
+        let (nonce, rest) = read_attribute(challenge, "r=")?;
+        let (salt, rest) = read_attribute(rest, "s=")?;
+        let (iterations, _) = read_attribute(rest, "i=")?;
         if !is_nonce(nonce) || !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
             return Err(ScramError::Nonce);
         }
-        let (salt, iterations) = (decode(salt)?, iterations_of(iterations)?);
+        let (salt, iterations) = (decode_base64(salt)?, parse_iterations(iterations)?);
         let keys = match &self.credential {
             Credential::Password(word) | Credential::Either(word, _) => {
                 KeyPair::from_password(word, &salt, iterations)
             }
             Credential::Keys(keys) => keys.clone(),
         };
-        let without_proof = format!("c={},r={nonce}", encode(&self.binding.input()));
+        let without_proof = format!("c={},r={nonce}", encode_base64(&self.binding.cbind_input()));
         let auth_message = format!("{},{challenge},{without_proof}", self.bare);
         let stored: [u8; KEY] = Sha256::digest(keys.client).into();
-        let proof = xor(keys.client, &mac(&stored, auth_message.as_bytes()));
-        self.state = State::Proven {
+        let proof = xor(keys.client, &hmac_sha256(&stored, auth_message.as_bytes()));
+        self.state = ClientStage::Proven {
             server: keys.server,
             auth_message,
         };
-        Ok(format!("{without_proof},p={}", encode(&proof)))
+        Ok(format!("{without_proof},p={}", encode_base64(&proof)))
     }
 
     /// Checks the server's final message, which must prove that it knows the secret too.
-    pub fn finish(&mut self, last: &[u8]) -> Result<(), ScramError> {
-        let State::Proven {
+    pub fn verify_server(&mut self, last: &[u8]) -> Result<(), ScramError> {
+        let ClientStage::Proven {
             server,
             auth_message,
-        } = std::mem::replace(&mut self.state, State::Done)
+        } = std::mem::replace(&mut self.state, ClientStage::Done)
         else {
             return Err(ScramError::Malformed);
         };
-        let signature = utf8(last)?
+        let signature = decode_utf8(last)?
             .strip_prefix("v=")
             .ok_or(ScramError::ServerSignature)?;
-        let expected = mac(&server, auth_message.as_bytes());
-        if bool::from(decode(signature)?.ct_eq(&expected)) {
+        let expected = hmac_sha256(&server, auth_message.as_bytes());
+        if bool::from(decode_base64(signature)?.ct_eq(&expected)) {
             Ok(())
         } else {
             Err(ScramError::ServerSignature)

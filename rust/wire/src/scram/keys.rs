@@ -47,12 +47,12 @@ impl KeyPair {
 
     /// Derives the keys from a password. By design, its `iterations` hashes take milliseconds.
     pub fn from_password(password: &[u8], salt: &[u8], iterations: u32) -> Self {
-        let mut prepared = prepare(password);
+        let mut prepared = normalize_password(password);
         let mut salted = [0; KEY];
         pbkdf2::pbkdf2_hmac::<Sha256>(&prepared, salt, iterations, &mut salted);
         let pair = Self {
-            client: mac(&salted, b"Client Key"),
-            server: mac(&salted, b"Server Key"),
+            client: hmac_sha256(&salted, b"Client Key"),
+            server: hmac_sha256(&salted, b"Server Key"),
         };
         prepared.zeroize();
         salted.zeroize();
@@ -62,7 +62,7 @@ impl KeyPair {
 
 /// A verifier, as in `pg_authid.rolpassword`. It can check a login, but can't log in.
 #[derive(Clone, PartialEq, Eq, Zeroize, ZeroizeOnDrop)]
-pub struct Secret {
+pub struct ScramVerifier {
     pub(super) iterations: u32,
     pub(super) salt: Vec<u8>,
     pub(super) stored: [u8; KEY],
@@ -74,13 +74,13 @@ pub struct Secret {
     pub(super) is_mock: bool,
 }
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for ScramVerifier {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         write!(f, "Secret {{ iterations: {}, .. }}", self.iterations)
     }
 }
 
-impl Secret {
+impl ScramVerifier {
     /// What a server would store for this password.
     pub fn from_password(password: &[u8], salt: &[u8], iterations: u32) -> Self {
         let keys = KeyPair::from_password(password, salt, iterations);
@@ -97,7 +97,7 @@ impl Secret {
     /// Also accepts this password. It gets the same salt, because the server sends the salt before
     /// it knows which password the client has.
     #[must_use]
-    pub fn or_password(mut self, password: &[u8]) -> Self {
+    pub fn with_second_password(mut self, password: &[u8]) -> Self {
         let other = Self::from_password(password, &self.salt, self.iterations);
         self.second = Some((other.stored, other.server));
         self
@@ -105,18 +105,18 @@ impl Secret {
 
     /// The verifier for a user with a plain password. Its salt derives from the name, like a
     /// `mock`'s, so that two attempts do not reveal which users exist.
-    pub fn of_user(user: &[u8], password: &[u8], process_key: &[u8]) -> Self {
-        Self::from_password(password, &salt_of(user, process_key), ITERATIONS)
+    pub fn for_plain_password(user: &[u8], password: &[u8], process_key: &[u8]) -> Self {
+        Self::from_password(password, &derive_salt(user, process_key), ITERATIONS)
     }
 
     /// A verifier for a user that does not exist, which hides that fact. A name always gets the
     /// same salt under the same `process_key`, and no proof matches.
     pub fn mock(user: &[u8], process_key: &[u8]) -> Self {
-        let salt = salt_of(user, process_key);
+        let salt = derive_salt(user, process_key);
         Self {
             iterations: ITERATIONS,
-            stored: mac(&salt, b"no stored key"),
-            server: mac(&salt, b"no server key"),
+            stored: hmac_sha256(&salt, b"no stored key"),
+            server: hmac_sha256(&salt, b"no server key"),
             salt,
             second: None,
             is_mock: true,
@@ -125,7 +125,7 @@ impl Secret {
 
     /// Formats the verifier as `pg_authid` stores it. It allows offline guessing of the password,
     /// so write it only to files of mode 0600, and never log it.
-    pub fn to_line(&self) -> String {
+    pub fn to_rolpassword(&self) -> String {
         format!(
             "SCRAM-SHA-256${}:{}${}:{}",
             self.iterations,
@@ -136,13 +136,13 @@ impl Secret {
     }
 
     /// Whether the keys match this verifier. If they no longer do, the password has changed.
-    pub fn fits(&self, keys: &KeyPair) -> bool {
+    pub fn matches_keys(&self, keys: &KeyPair) -> bool {
         let stored: [u8; KEY] = Sha256::digest(keys.client).into();
         bool::from(stored.ct_eq(&self.stored) & keys.server.ct_eq(&self.server)) && !self.is_mock
     }
 }
 
-impl FromStr for Secret {
+impl FromStr for ScramVerifier {
     type Err = ScramError;
 
     fn from_str(line: &str) -> Result<Self, ScramError> {
@@ -153,17 +153,17 @@ impl FromStr for Secret {
         let (iterations, salt) = front.split_once(':').ok_or(ScramError::Malformed)?;
         let (stored, server) = keys.split_once(':').ok_or(ScramError::Malformed)?;
         Ok(Self {
-            iterations: iterations_of(iterations)?,
-            salt: decode(salt)?,
-            stored: key(stored)?,
-            server: key(server)?,
+            iterations: parse_iterations(iterations)?,
+            salt: decode_base64(salt)?,
+            stored: decode_key(stored)?,
+            server: decode_key(server)?,
             second: None,
             is_mock: false,
         })
     }
 }
 
-pub(super) fn iterations_of(text: &str) -> Result<u32, ScramError> {
+pub(super) fn parse_iterations(text: &str) -> Result<u32, ScramError> {
     let count: u32 = text.parse().map_err(|_| ScramError::Malformed)?;
     if (1..=MOST_ITERATIONS).contains(&count) {
         Ok(count)
@@ -172,25 +172,27 @@ pub(super) fn iterations_of(text: &str) -> Result<u32, ScramError> {
     }
 }
 
-pub(super) fn decode(text: &str) -> Result<Vec<u8>, ScramError> {
+pub(super) fn decode_base64(text: &str) -> Result<Vec<u8>, ScramError> {
     BASE64_STANDARD
         .decode(text)
         .map_err(|_| ScramError::Malformed)
 }
 
-pub(super) fn encode(bytes: &[u8]) -> String {
+pub(super) fn encode_base64(bytes: &[u8]) -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
-pub(super) fn key(text: &str) -> Result<[u8; KEY], ScramError> {
-    decode(text)?.try_into().map_err(|_| ScramError::Malformed)
+pub(super) fn decode_key(text: &str) -> Result<[u8; KEY], ScramError> {
+    decode_base64(text)?
+        .try_into()
+        .map_err(|_| ScramError::Malformed)
 }
 
-fn salt_of(user: &[u8], process_key: &[u8]) -> Vec<u8> {
-    mac(process_key, user)[..16].to_vec()
+fn derive_salt(user: &[u8], process_key: &[u8]) -> Vec<u8> {
+    hmac_sha256(process_key, user)[..16].to_vec()
 }
 
-pub(super) fn mac(key: &[u8], message: &[u8]) -> [u8; KEY] {
+pub(super) fn hmac_sha256(key: &[u8], message: &[u8]) -> [u8; KEY] {
     // HMAC accepts keys of any length, so this can't fail.
     Hmac::<Sha256>::new_from_slice(key)
         .map(|mac| mac.chain_update(message).finalize().into_bytes().into())
@@ -205,7 +207,7 @@ pub(super) fn xor(mut left: [u8; KEY], right: &[u8; KEY]) -> [u8; KEY] {
 }
 
 /// Applies `SASLprep`. Like Postgres, it keeps the bytes unchanged if that fails.
-fn prepare(password: &[u8]) -> Vec<u8> {
+fn normalize_password(password: &[u8]) -> Vec<u8> {
     std::str::from_utf8(password)
         .ok()
         .and_then(|text| stringprep::saslprep(text).ok())

@@ -12,9 +12,9 @@ mod client;
 mod keys;
 mod server;
 
-pub use client::{Client, Credential};
-pub use keys::{KeyPair, Secret};
-pub use server::{Proven, Server};
+pub use client::{Credential, ScramClient};
+pub use keys::{KeyPair, ScramVerifier};
+pub use server::{ScramServer, VerifiedLogin};
 
 /// Without channel binding.
 pub const PLAIN: &str = "SCRAM-SHA-256";
@@ -52,7 +52,7 @@ pub enum ScramError {
 
 /// The channel binding that this side can use.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Binding {
+pub enum ChannelBinding {
     /// No TLS, or this side does not bind.
     Impossible,
     /// This side can bind and the offer did not name PLUS.
@@ -61,8 +61,8 @@ pub enum Binding {
     EndPoint(Vec<u8>),
 }
 
-impl Binding {
-    fn header(&self) -> &'static str {
+impl ChannelBinding {
+    fn gs2_header(&self) -> &'static str {
         match self {
             Self::Impossible => "n,,",
             Self::Unused => "y,,",
@@ -71,8 +71,8 @@ impl Binding {
     }
 
     /// The required content of the attribute `c=`.
-    fn input(&self) -> Vec<u8> {
-        let mut input = self.header().as_bytes().to_vec();
+    fn cbind_input(&self) -> Vec<u8> {
+        let mut input = self.gs2_header().as_bytes().to_vec();
         if let Self::EndPoint(hash) = self {
             input.extend_from_slice(hash);
         }
@@ -95,7 +95,7 @@ pub enum EndPointHash {
 
 impl EndPointHash {
     /// The binding data of a certificate in DER.
-    pub fn of(self, certificate: &[u8]) -> Vec<u8> {
+    pub fn hash_certificate(self, certificate: &[u8]) -> Vec<u8> {
         use sha2::Digest;
         match self {
             Self::Sha224 => sha2::Sha224::digest(certificate).to_vec(),
@@ -115,11 +115,11 @@ fn is_nonce(nonce: &str) -> bool {
 }
 
 /// Reads `name=value` up to the next comma. Returns the value and the rest.
-fn attribute<'a>(text: &'a str, name: &str) -> Result<(&'a str, &'a str), ScramError> {
+fn read_attribute<'a>(text: &'a str, name: &str) -> Result<(&'a str, &'a str), ScramError> {
     let value = text.strip_prefix(name).ok_or(ScramError::Malformed)?;
     Ok(value.split_once(',').unwrap_or((value, "")))
 }
 
-fn utf8(message: &[u8]) -> Result<&str, ScramError> {
+fn decode_utf8(message: &[u8]) -> Result<&str, ScramError> {
     std::str::from_utf8(message).map_err(|_| ScramError::Malformed)
 }

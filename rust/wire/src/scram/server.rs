@@ -3,10 +3,13 @@
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use super::keys::{decode, encode, key, mac, xor, KEY};
-use super::{attribute, is_nonce, utf8, Binding, KeyPair, ScramError, Secret, PLAIN, PLUS};
+use super::keys::{decode_base64, decode_key, encode_base64, hmac_sha256, xor, KEY};
+use super::{
+    decode_utf8, is_nonce, read_attribute, ChannelBinding, KeyPair, ScramError, ScramVerifier,
+    PLAIN, PLUS,
+};
 
-enum State {
+enum ServerStage {
     First,
     Challenged {
         input: Vec<u8>,
@@ -18,7 +21,7 @@ enum State {
 
 /// The result of a successful exchange.
 #[derive(Debug)]
-pub struct Proven {
+pub struct VerifiedLogin {
     /// The final message to the client, which proves that this side knows the secret too.
     pub last: String,
     /// The client's keys, with which the proxy can log in to a server as this client.
@@ -26,24 +29,28 @@ pub struct Proven {
 }
 
 /// One exchange.
-pub struct Server {
-    secret: Secret,
-    binding: Binding,
+pub struct ScramServer {
+    secret: ScramVerifier,
+    binding: ChannelBinding,
     nonce: String,
-    state: State,
+    state: ServerStage,
 }
 
-impl Server {
+impl ScramServer {
     /// The mechanisms to offer. PLUS comes first, and only if the channel can be bound.
-    pub fn offer(binding: &Binding) -> &'static [&'static str] {
+    pub fn mechanisms(binding: &ChannelBinding) -> &'static [&'static str] {
         match binding {
-            Binding::EndPoint(_) => &[PLUS, PLAIN],
-            Binding::Impossible | Binding::Unused => &[PLAIN],
+            ChannelBinding::EndPoint(_) => &[PLUS, PLAIN],
+            ChannelBinding::Impossible | ChannelBinding::Unused => &[PLAIN],
         }
     }
 
     /// Begins an exchange. `nonce` is this side's half: fresh, printable and without a comma.
-    pub fn new(secret: Secret, binding: Binding, nonce: &str) -> Result<Self, ScramError> {
+    pub fn new(
+        secret: ScramVerifier,
+        binding: ChannelBinding,
+        nonce: &str,
+    ) -> Result<Self, ScramError> {
         if !is_nonce(nonce) {
             return Err(ScramError::Nonce);
         }
@@ -51,33 +58,37 @@ impl Server {
             secret,
             binding,
             nonce: nonce.to_owned(),
-            state: State::First,
+            state: ServerStage::First,
         })
     }
 
     /// Answers the client's first message with a challenge.
-    pub fn challenge(&mut self, mechanism: &[u8], first: &[u8]) -> Result<String, ScramError> {
-        if !matches!(self.state, State::First) {
+    pub fn build_challenge(
+        &mut self,
+        mechanism: &[u8],
+        first: &[u8],
+    ) -> Result<String, ScramError> {
+        if !matches!(self.state, ServerStage::First) {
             return Err(ScramError::Malformed);
         }
-        self.state = State::Done;
-        let first = utf8(first)?;
+        self.state = ServerStage::Done;
+        let first = decode_utf8(first)?;
         let (flag, rest) = first.split_once(',').ok_or(ScramError::Malformed)?;
-        let input = self.expected_input(mechanism, flag)?;
+        let input = self.expected_binding(mechanism, flag)?;
         // An authorisation name is not supported, as in Postgres.
         let bare = rest.strip_prefix(',').ok_or(ScramError::Malformed)?;
-        let (_name, rest) = attribute(bare, "n=")?;
-        let (nonce, _) = attribute(rest, "r=")?;
+        let (_name, rest) = read_attribute(bare, "n=")?;
+        let (nonce, _) = read_attribute(rest, "r=")?;
         if !is_nonce(nonce) {
             return Err(ScramError::Nonce);
         }
         let nonce = format!("{nonce}{}", self.nonce);
         let challenge = format!(
             "r={nonce},s={},i={}",
-            encode(&self.secret.salt),
+            encode_base64(&self.secret.salt),
             self.secret.iterations
         );
-        self.state = State::Challenged {
+        self.state = ServerStage::Challenged {
             input,
             auth_front: format!("{bare},{challenge}"),
             nonce,
@@ -86,30 +97,30 @@ impl Server {
     }
 
     /// Checks the client's proof. Returns the final message and the client's keys.
-    pub fn check(&mut self, last: &[u8]) -> Result<Proven, ScramError> {
-        let State::Challenged {
+    pub fn verify_proof(&mut self, last: &[u8]) -> Result<VerifiedLogin, ScramError> {
+        let ServerStage::Challenged {
             input,
             auth_front,
             nonce,
-        } = std::mem::replace(&mut self.state, State::Done)
+        } = std::mem::replace(&mut self.state, ServerStage::Done)
         else {
             return Err(ScramError::Malformed);
         };
-        let (without_proof, proof) = utf8(last)?
+        let (without_proof, proof) = decode_utf8(last)?
             .rsplit_once(",p=")
             .ok_or(ScramError::Malformed)?;
-        let (bound, rest) = attribute(without_proof, "c=")?;
-        let (answered, _) = attribute(rest, "r=")?;
-        if !bool::from(decode(bound)?.ct_eq(&input)) {
+        let (bound, rest) = read_attribute(without_proof, "c=")?;
+        let (answered, _) = read_attribute(rest, "r=")?;
+        if !bool::from(decode_base64(bound)?.ct_eq(&input)) {
             return Err(ScramError::Binding);
         }
         if answered != nonce {
             return Err(ScramError::Nonce);
         }
         let auth_message = format!("{auth_front},{without_proof}");
-        let proof = key(proof)?;
+        let proof = decode_key(proof)?;
         let proves = |(stored, server): ([u8; KEY], [u8; KEY])| {
-            let client = xor(proof, &mac(&stored, auth_message.as_bytes()));
+            let client = xor(proof, &hmac_sha256(&stored, auth_message.as_bytes()));
             let found: [u8; KEY] = Sha256::digest(client).into();
             bool::from(found.ct_eq(&stored)).then(|| KeyPair { client, server })
         };
@@ -119,24 +130,24 @@ impl Server {
         // A user that does not exist fails here, after as much time as a real one.
         let keys = keys.filter(|_| !self.secret.is_mock);
         let keys = keys.ok_or(ScramError::Proof)?;
-        let signature = mac(&keys.server, auth_message.as_bytes());
-        Ok(Proven {
-            last: format!("v={}", encode(&signature)),
+        let signature = hmac_sha256(&keys.server, auth_message.as_bytes());
+        Ok(VerifiedLogin {
+            last: format!("v={}", encode_base64(&signature)),
             keys,
         })
     }
 
     /// What the client must repeat in `c=`, after its flag.
-    fn expected_input(&self, mechanism: &[u8], flag: &str) -> Result<Vec<u8>, ScramError> {
-        let can_bind = matches!(self.binding, Binding::EndPoint(_));
+    fn expected_binding(&self, mechanism: &[u8], flag: &str) -> Result<Vec<u8>, ScramError> {
+        let can_bind = matches!(self.binding, ChannelBinding::EndPoint(_));
         match (mechanism == PLUS.as_bytes(), flag) {
-            (true, "p=tls-server-end-point") if can_bind => Ok(self.binding.input()),
+            (true, "p=tls-server-end-point") if can_bind => Ok(self.binding.cbind_input()),
             (true, flag) if can_bind && flag.starts_with("p=") => Err(ScramError::Binding),
             (true, _) => Err(ScramError::Mechanism),
             (false, _) if mechanism != PLAIN.as_bytes() => Err(ScramError::Mechanism),
-            (false, "n") => Ok(Binding::Impossible.input()),
+            (false, "n") => Ok(ChannelBinding::Impossible.cbind_input()),
             (false, "y") if can_bind => Err(ScramError::Downgrade),
-            (false, "y") => Ok(Binding::Unused.input()),
+            (false, "y") => Ok(ChannelBinding::Unused.cbind_input()),
             (false, _) => Err(ScramError::Malformed),
         }
     }

@@ -10,61 +10,63 @@
 
 use std::collections::BTreeMap;
 
-use flightmode_pooler::description::infers_types;
 use flightmode_pooler::guc::OF_CONSTANTS;
-use flightmode_pooler::lexer::{spans, tokens, Span, Token};
-use flightmode_pooler::replay::changed_rows::Choice;
-use flightmode_pooler::replay::generated::steps::{State, Step};
-use flightmode_pooler::replay::generated::Insert;
-use flightmode_pooler::replay::script::{unparsed, Script, Source, Sources};
-use flightmode_wire::client::{Bind, FromClient, Object};
+use flightmode_pooler::lexer::{tokenize, tokenize_with_spans, Span, Token};
+use flightmode_pooler::replay::changed_rows::RowFilter;
+use flightmode_pooler::replay::generated_uuids::steps::{AnswerState, RecordedStep};
+use flightmode_pooler::replay::generated_uuids::Insert;
+use flightmode_pooler::replay::script::{
+    find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript,
+};
+use flightmode_pooler::statement_description::infers_types;
+use flightmode_wire::client::{Bind, FromClient, StatementOrPortal};
 
-use super::aside::{Line, Stop};
-use crate::recovery::Interrupted;
+use super::connection::{ReplayAbort, ReplayConnection};
+use crate::recovery::InterruptedUnit;
 
 /// The settings that decide what a name means.
 const OF_NAMES: [&str; 3] = ["search_path", "role", "session_authorization"];
 
-type Shown = Vec<Vec<u8>>;
+type ShownSettings = Vec<Vec<u8>>;
 
 /// The statements on the new server.
-pub struct Statements<'a> {
+pub struct ReplayStatements<'a> {
     pub standard_strings: bool,
-    before: &'a Sources,
-    parsed: Sources,
+    before: &'a PreparedSqlMap,
+    parsed: PreparedSqlMap,
     /// The session's values of `OF_CONSTANTS` and `OF_NAMES`.
-    at_first: (Shown, Shown),
+    at_first: (ShownSettings, ShownSettings),
     /// The earlier statements that were not used yet, with their parameter types under the
     /// session's settings. `None` if they can't be parsed under those.
     unchecked: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// The values of `OF_CONSTANTS` at the Parse of a statement.
-    under: BTreeMap<Vec<u8>, Shown>,
+    under: BTreeMap<Vec<u8>, ShownSettings>,
     /// Whether a statement has run, and so may have changed a setting.
     has_run: bool,
 }
 
-impl<'a> Statements<'a> {
+impl<'a> ReplayStatements<'a> {
     /// Parses the earlier statements that the unit uses, before it begins.
-    pub async fn prepare(
-        line: &mut Line<'_>,
-        script: &Script<'_>,
-        unit: &'a Interrupted,
-    ) -> Result<Self, Stop> {
+    pub async fn prepare_earlier(
+        line: &mut ReplayConnection<'_>,
+        script: &ReplayScript<'_>,
+        unit: &'a InterruptedUnit,
+    ) -> Result<Self, ReplayAbort> {
         let mut this = Self {
             standard_strings: unit.standard_strings,
             before: &unit.sources,
-            parsed: Sources::new(),
+            parsed: PreparedSqlMap::new(),
             at_first: Default::default(),
             unchecked: BTreeMap::new(),
             under: BTreeMap::new(),
             has_run: false,
         };
         let sent: Vec<_> = script.exchanges.iter().map(|one| one.sent).collect();
-        for name in unparsed(&sent.concat()) {
-            let source = unit.sources.get(name).ok_or(Stop::Differs)?;
+        for name in find_unparsed_names(&sent.concat()) {
+            let source = unit.sources.get(name).ok_or(ReplayAbort::Differs)?;
             let types = match line.parse(name, source).await {
-                Ok(described) => Some(described.types()),
-                Err(Stop::Differs) => None,
+                Ok(described) => Some(described.parameter_types()),
+                Err(ReplayAbort::Differs) => None,
                 Err(lost) => return Err(lost),
             };
             if types.is_some() {
@@ -76,66 +78,74 @@ impl<'a> Statements<'a> {
             }
         }
         if !this.unchecked.is_empty() {
-            let constants = show(line, &OF_CONSTANTS).await?;
-            this.at_first = (constants, show(line, &OF_NAMES).await?);
+            let constants = read_settings(line, &OF_CONSTANTS).await?;
+            this.at_first = (constants, read_settings(line, &OF_NAMES).await?);
         }
         Ok(this)
     }
 
     /// The SQL of a Query or a Bind, and the Bind.
-    pub fn find_sql<'s>(&'s self, step: &Step<'s>) -> Option<(&'s [u8], Option<Bind<'s>>)> {
+    pub fn find_sql<'s>(&'s self, step: &RecordedStep<'s>) -> Option<(&'s [u8], Option<Bind<'s>>)> {
         match step.request {
             FromClient::Query(sql) => Some((sql, None)),
-            FromClient::Bind(bind) => Some((self.sql(bind.statement), Some(bind))),
+            FromClient::Bind(bind) => Some((self.sql_of(bind.statement), Some(bind))),
             _ => None,
         }
     }
 
-    fn sql(&self, name: &[u8]) -> &[u8] {
+    fn sql_of(&self, name: &[u8]) -> &[u8] {
         self.parsed.get(name).map_or(&[], |source| &source.sql)
     }
 
-    pub fn into_sources(self) -> Sources {
+    pub fn into_sources(self) -> PreparedSqlMap {
         self.parsed
     }
 
     /// Prepares for a step that was answered.
-    pub async fn before(&mut self, line: &mut Line<'_>, step: &Step<'_>) -> Result<(), Stop> {
+    pub async fn prepare_answered_step(
+        &mut self,
+        line: &mut ReplayConnection<'_>,
+        step: &RecordedStep<'_>,
+    ) -> Result<(), ReplayAbort> {
         match step.request {
-            FromClient::Parse(parse) if step.has(b'1') => {
-                let is_parsed_again = Insert::read(parse.sql, self.standard_strings).is_some()
-                    || Choice::read(parse.sql, self.standard_strings).is_some();
+            FromClient::Parse(parse) if step.has_answer_tag(b'1') => {
+                let is_parsed_again = Insert::parse(parse.sql, self.standard_strings).is_some()
+                    || RowFilter::parse(parse.sql, self.standard_strings).is_some();
                 if is_parsed_again && self.has_constants(parse.sql) {
-                    let now = show(line, &OF_CONSTANTS).await?;
+                    let now = read_settings(line, &OF_CONSTANTS).await?;
                     self.under.insert(parse.name.to_vec(), now);
                 }
                 Ok(())
             }
-            request => match used(&request) {
-                Some(name) => self.check(line, name, true).await,
+            request => match needed_statement(&request) {
+                Some(name) => self.check_first_use(line, name, true).await,
                 None => Ok(()),
             },
         }
     }
 
     /// Prepares for all the steps whose answers are outstanding. No question fits between them.
-    pub async fn before_open(
+    pub async fn prepare_open_steps(
         &mut self,
-        line: &mut Line<'_>,
-        steps: &[Step<'_>],
-    ) -> Result<(), Stop> {
+        line: &mut ReplayConnection<'_>,
+        steps: &[RecordedStep<'_>],
+    ) -> Result<(), ReplayAbort> {
         let (mut is_next, mut may_set) = (true, false);
         for step in steps {
-            if let Some(name) = used(&step.request) {
+            if let Some(name) = needed_statement(&step.request) {
                 if may_set && self.unchecked.contains_key(name) {
-                    return Err(Stop::Differs);
+                    return Err(ReplayAbort::Differs);
                 }
-                self.check(line, name, is_next).await?;
+                self.check_first_use(line, name, is_next).await?;
             }
             match step.request {
-                FromClient::Query(sql) => (is_next, may_set) = (false, may_set || self.sets(sql)),
-                FromClient::Parse(parse) => may_set |= self.sets(parse.sql),
-                FromClient::Bind(bind) => may_set |= self.sets(self.sql(bind.statement)),
+                FromClient::Query(sql) => {
+                    (is_next, may_set) = (false, may_set || self.may_change_setting(sql));
+                }
+                FromClient::Parse(parse) => may_set |= self.may_change_setting(parse.sql),
+                FromClient::Bind(bind) => {
+                    may_set |= self.may_change_setting(self.sql_of(bind.statement));
+                }
                 FromClient::Execute { .. } => is_next = false,
                 _ => (),
             }
@@ -144,11 +154,13 @@ impl<'a> Statements<'a> {
     }
 
     /// Records a step that was sent.
-    pub fn after(&mut self, step: &Step<'_>) {
+    pub fn record_step(&mut self, step: &RecordedStep<'_>) {
         match step.request {
-            FromClient::Parse(parse) if step.has(b'1') || step.state == State::Open => {
+            FromClient::Parse(parse)
+                if step.has_answer_tag(b'1') || step.state == AnswerState::Open =>
+            {
                 let (sql, types) = (parse.sql.to_vec(), parse.types.to_vec());
-                let source = Source { sql, types };
+                let source = PreparedSql { sql, types };
                 self.parsed.insert(parse.name.to_vec(), source);
             }
             FromClient::Query(_) | FromClient::Execute { .. } => self.has_run = true,
@@ -160,44 +172,49 @@ impl<'a> Statements<'a> {
     /// `name` is the client's statement, unless it is a simple query.
     pub async fn check_constants(
         &self,
-        line: &mut Line<'_>,
+        line: &mut ReplayConnection<'_>,
         sql: &[u8],
         name: Option<&[u8]>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), ReplayAbort> {
         if !self.has_constants(sql) {
             return Ok(());
         }
-        let now = show(line, &OF_CONSTANTS).await?;
+        let now = read_settings(line, &OF_CONSTANTS).await?;
         let is_same = name.is_none_or(|name| self.under.get(name) == Some(&now));
         let is_read_right = (now[0] == b"on") == self.standard_strings;
         (is_same && is_read_right)
             .then_some(())
-            .ok_or(Stop::Differs)
+            .ok_or(ReplayAbort::Differs)
     }
 
     /// Checks an earlier statement at its first use. `is_next` says that nothing runs before it.
-    async fn check(&mut self, line: &mut Line<'_>, name: &[u8], is_next: bool) -> Result<(), Stop> {
+    async fn check_first_use(
+        &mut self,
+        line: &mut ReplayConnection<'_>,
+        name: &[u8],
+        is_next: bool,
+    ) -> Result<(), ReplayAbort> {
         let (Some(types), Some(source)) = (self.unchecked.remove(name), self.before.get(name))
         else {
             return Ok(());
         };
         if self.has_constants(&source.sql) {
             let first = &self.at_first.0;
-            if self.has_run && show(line, &OF_CONSTANTS).await? != *first {
-                return Err(Stop::Differs);
+            if self.has_run && read_settings(line, &OF_CONSTANTS).await? != *first {
+                return Err(ReplayAbort::Differs);
             }
             self.under.insert(name.to_vec(), first.clone());
         }
-        if !self.has_run || show(line, &OF_NAMES).await? == self.at_first.1 {
-            return types.map(drop).ok_or(Stop::Differs);
+        if !self.has_run || read_settings(line, &OF_NAMES).await? == self.at_first.1 {
+            return types.map(drop).ok_or(ReplayAbort::Differs);
         } else if !is_next {
             // A Parse takes the transaction's snapshot. That must not come before a LOCK.
-            return Err(Stop::Differs);
+            return Err(ReplayAbort::Differs);
         }
-        let here = line.parse(name, source).await?.types();
+        let here = line.parse(name, source).await?.parameter_types();
         self.parsed.insert(name.to_vec(), source.clone());
         let is_same = types.is_none_or(|types| types == here);
-        is_same.then_some(()).ok_or(Stop::Differs)
+        is_same.then_some(()).ok_or(ReplayAbort::Differs)
     }
 
     /// Whether one of `OF_CONSTANTS` may change what this SQL means.
@@ -205,40 +222,43 @@ impl<'a> Statements<'a> {
         let is_one = |pair: &[Span]| match pair[1].token {
             Token::Text(_) | Token::Escaped => true,
             _ => [(0, 1), (1, 0)].into_iter().any(|(sign, word)| {
-                pair[sign].token == Token::Sign(b'=') && pair[word].token.is("null")
+                pair[sign].token == Token::Sign(b'=') && pair[word].token.is_keyword("null")
             }),
         };
-        let all = spans(sql, self.standard_strings).ok();
+        let all = tokenize_with_spans(sql, self.standard_strings).ok();
         !sql.is_ascii() || all.is_none_or(|all| all.windows(2).any(is_one))
     }
 
     /// Whether this SQL may change a setting.
-    fn sets(&self, sql: &[u8]) -> bool {
-        tokens(sql, self.standard_strings).ok().is_none_or(|all| {
+    fn may_change_setting(&self, sql: &[u8]) -> bool {
+        tokenize(sql, self.standard_strings).ok().is_none_or(|all| {
             let mut firsts = all
                 .split(|one| *one == Token::Sign(b';'))
                 .filter_map(<[_]>::first);
-            firsts.any(|first| first.is_any(&["set", "reset", "rollback"]))
+            firsts.any(|first| first.is_any_keyword(&["set", "reset", "rollback"]))
                 || all.iter().any(|one| one.is_name("set_config"))
         })
     }
 }
 
 /// The prepared statement that a request needs.
-fn used<'a>(request: &FromClient<'a>) -> Option<&'a [u8]> {
+fn needed_statement<'a>(request: &FromClient<'a>) -> Option<&'a [u8]> {
     match *request {
         FromClient::Bind(bind) => Some(bind.statement),
-        FromClient::Describe(Object::Statement(name)) => Some(name),
+        FromClient::Describe(StatementOrPortal::Statement(name)) => Some(name),
         _ => None,
     }
 }
 
 /// Reads settings. Unlike a SELECT, SHOW does not take the transaction's snapshot.
-async fn show(line: &mut Line<'_>, names: &[&str]) -> Result<Shown, Stop> {
+async fn read_settings(
+    line: &mut ReplayConnection<'_>,
+    names: &[&str],
+) -> Result<ShownSettings, ReplayAbort> {
     let mut all = Vec::new();
     for name in names {
         let reply = line.query(format!("SHOW {name}")).await?;
-        all.push(reply.value().ok_or(Stop::Differs)?.to_vec());
+        all.push(reply.first_value().ok_or(ReplayAbort::Differs)?.to_vec());
     }
     Ok(all)
 }

@@ -2,15 +2,15 @@
 
 use flightmode_wire::server::FromServer;
 
-use crate::relay::epilogue::write_unconfirmed;
-use crate::relay::{Relay, Unconfirmed};
+use crate::relay::epilogue::write_unconfirmed_error;
+use crate::relay::{Relay, UnconfirmedCommit};
 
 impl Relay {
     /// Forwards a reply to the client.
     ///
     /// The server's warning precedes the tag of the committing statement. If a group commits at its
     /// Sync, the tags are already sent, and the error follows them, as a constraint's error would.
-    pub(super) fn pass_on(&mut self, message: &FromServer, bytes: &[u8]) {
+    pub(super) fn forward_reply(&mut self, message: &FromServer, bytes: &[u8]) {
         let is_ready = matches!(message, FromServer::ReadyForQuery(_));
         let is_news = matches!(
             message,
@@ -18,38 +18,38 @@ impl Relay {
                 | FromServer::ParameterStatus { .. }
                 | FromServer::Notification { .. }
         );
-        let unconfirmed = self.unconfirmed();
-        if unconfirmed == Unconfirmed::Told && !is_ready && !is_news {
+        let unconfirmed = self.unconfirmed_state();
+        if unconfirmed == UnconfirmedCommit::Told && !is_ready && !is_news {
             return;
         }
         let is_tag = matches!(message, FromServer::CommandComplete(_));
-        if unconfirmed == Unconfirmed::Noted && (is_tag || is_ready) {
-            self.note_unconfirmed(Unconfirmed::Told);
-            self.answer(&write_unconfirmed());
-            self.note_failure();
+        if unconfirmed == UnconfirmedCommit::Noted && (is_tag || is_ready) {
+            self.set_unconfirmed(UnconfirmedCommit::Told);
+            self.send_own_answer(&write_unconfirmed_error());
+            self.track_error();
         } else if !is_ready {
             if let FromServer::Error(report) = message {
                 self.count_error(report);
-                self.note_failure();
+                self.track_error();
             }
             self.to_client.extend_from_slice(bytes);
         }
         if is_ready {
-            self.note_unconfirmed(Unconfirmed::No);
-            if !self.holds_ready() {
+            self.set_unconfirmed(UnconfirmedCommit::No);
+            if !self.try_hold_ready() {
                 self.to_client.extend_from_slice(bytes);
             }
-            self.on_told();
+            self.reset_retries();
         }
     }
 
-    pub(super) fn unconfirmed(&self) -> Unconfirmed {
-        let held = self.phase.held();
-        held.map_or(Unconfirmed::No, |held| held.unconfirmed)
+    pub(super) fn unconfirmed_state(&self) -> UnconfirmedCommit {
+        let held = self.phase.server();
+        held.map_or(UnconfirmedCommit::No, |held| held.unconfirmed)
     }
 
-    pub(super) fn note_unconfirmed(&mut self, unconfirmed: Unconfirmed) {
-        if let Some(held) = self.phase.held_mut() {
+    pub(super) fn set_unconfirmed(&mut self, unconfirmed: UnconfirmedCommit) {
+        if let Some(held) = self.phase.server_mut() {
             held.unconfirmed = unconfirmed;
         }
     }

@@ -2,22 +2,22 @@
 
 use std::rc::Rc;
 
-use flightmode_pooler::route::Wish;
+use flightmode_pooler::route::RouteOptions;
 
-use crate::recovery::Task;
+use crate::recovery::ServerTask;
 use crate::relay::Relay;
 
-pub fn task(relay: &Relay, within_s: f64) -> Task {
-    Task {
-        hub: Rc::clone(&relay.hub),
+pub fn build_task(relay: &Relay, within_s: f64) -> ServerTask {
+    ServerTask {
+        shard: Rc::clone(&relay.shard),
         pool: Rc::clone(&relay.pool),
         client: relay.id,
-        wish: Wish {
+        routing: RouteOptions {
             stale_ok: false,
-            ..relay.wish
+            ..relay.routing
         },
         at: Rc::clone(&relay.at),
         events: relay.events_in.clone(),
-        deadline_s: relay.hub.now_s() + within_s,
+        deadline_s: relay.shard.now_s() + within_s,
     }
 }

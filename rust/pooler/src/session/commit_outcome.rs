@@ -1,0 +1,105 @@
+//! Tells `replay` which requests commit, and tells the client an outcome that it has found.
+
+use flightmode_wire::server::TxStatus;
+
+use super::{
+    ClassifiedSql, Effect, FastRequest, LossAction, RerunBudget, Session, Statement, StatementKind,
+};
+use crate::hold::{on_committed_unanswered, on_not_committed, on_token_refused, ClientActivity};
+use crate::replay::commit::CommitKind;
+use crate::replay::{forbids_replay, keeps_snapshot, ISOLATION, SETTING};
+
+impl Session {
+    /// Whether another server could take the place of this client's.
+    pub fn can_change_server(&self) -> bool {
+        self.pins.is_empty() && self.listening.is_none() && !self.lacks_settings()
+    }
+
+    /// Whether the client has opted out of replays for its whole session.
+    pub fn forbids_replay(&self) -> bool {
+        let value = self.settings.shared_values().get(SETTING.as_bytes());
+        value.is_some_and(|value| forbids_replay(value))
+    }
+
+    /// Whether the client has made REPEATABLE READ or SERIALIZABLE its default. `None` if it has
+    /// set no level.
+    pub fn keeps_snapshots(&self) -> Option<bool> {
+        let level = self.settings.shared_values().get(ISOLATION.as_bytes());
+        level.map(|level| keeps_snapshot(level))
+    }
+
+    /// Whether the messages in flight may write, and a query of the proxy may go before them.
+    pub fn is_about_to_write(&self) -> bool {
+        let mut texts = self.running.iter().map(|running| &*running.text);
+        match self.replies.tx_status() {
+            TxStatus::Idle => texts.any(|text| text.effect() == Effect::MayWrite),
+            TxStatus::Open => texts
+                .find(|text| text.statements.iter().any(Statement::is_write_or_mode))
+                .is_some_and(|text| text.writes_at_once),
+            TxStatus::Failed => false,
+        }
+    }
+
+    /// The SQL that is in flight.
+    pub fn sql_in_flight(&self) -> impl Iterator<Item = &ClassifiedSql> {
+        self.running.iter().map(|running| &*running.text)
+    }
+
+    /// What the client is doing, for the table in `hold`.
+    pub fn activity(&self) -> ClientActivity {
+        if self.replies.can_release_server() || self.has_only_prepared() {
+            ClientActivity::Between
+        } else {
+            self.unit.activity()
+        }
+    }
+
+    /// How the messages in flight commit, if they are one whole request that can carry a token.
+    pub fn commit_kind(&self) -> Option<CommitKind> {
+        let is_one = self.replies.pending_ready_count() == 1 && !self.replies.is_in_group();
+        let is_plain = is_one && self.opened.is_none();
+        let texts = self.running.iter().map(|running| &*running.text);
+        is_plain.then(|| self.find_commit_kind(texts)).flatten()
+    }
+
+    /// Like `commit_kind`, for a request on the fast path.
+    pub fn round_commit_kind(&self, round: &FastRequest) -> Option<CommitKind> {
+        self.find_commit_kind(std::iter::once(&*round.text))
+    }
+
+    fn find_commit_kind<'a>(
+        &self,
+        mut texts: impl Iterator<Item = &'a ClassifiedSql> + Clone,
+    ) -> Option<CommitKind> {
+        let kind = match self.replies.tx_status() {
+            TxStatus::Open => {
+                let only = (texts.next()?, texts.next());
+                let ([one], None) = (&only.0.statements[..], only.1) else {
+                    return None;
+                };
+                (one.said == StatementKind::Commit && !one.chains).then_some(CommitKind::Commit)
+            }
+            TxStatus::Idle => {
+                let writes = texts.clone().any(|text| text.effect() == Effect::MayWrite);
+                (writes && texts.all(|text| text.is_data)).then_some(CommitKind::Alone)
+            }
+            TxStatus::Failed => None,
+        };
+        kind.filter(|_| self.can_change_server())
+    }
+
+    /// Like `on_server_lost`, when the commit in flight provably has not happened.
+    pub fn on_not_committed(&mut self, budget: &mut RerunBudget) -> LossAction {
+        self.decide_after_loss(on_not_committed, false, budget)
+    }
+
+    /// Like `on_server_lost`, when the proxy gives up a server that has refused a token.
+    pub fn on_token_refused(&mut self, budget: &mut RerunBudget) -> LossAction {
+        self.decide_after_loss(on_token_refused, false, budget)
+    }
+
+    /// Like `on_server_lost`, when the statement in flight has committed and its answer is lost.
+    pub fn on_committed_unanswered(&mut self, budget: &mut RerunBudget) -> LossAction {
+        self.decide_after_loss(on_committed_unanswered, false, budget)
+    }
+}

@@ -1,0 +1,193 @@
+//! Sends a unit's requests again, and the proxy's own questions between them.
+//!
+//! A question leaves the client's group open, and its unnamed statement and portal as they are.
+
+use std::io;
+
+use bytes::Bytes;
+use flightmode_pooler::replay::generated_uuids::steps::RecordedStep;
+use flightmode_pooler::replay::script::PreparedSql;
+use flightmode_wire::client::{Bind, FromClient, Parse, StatementOrPortal};
+use flightmode_wire::frame::HEADER;
+use flightmode_wire::row::{parse_column_origins, parse_data_row, RowValues};
+
+use crate::server::ServerConn;
+
+/// The name of the proxy's own statement and portal.
+pub const OWN: &[u8] = b"fm_own";
+/// The values of a Bind without parameters, whose results are text.
+pub const NO_VALUES: &[u8] = &[0; 6];
+
+/// Why a replay ends early.
+pub enum ReplayAbort {
+    /// An answer differs, or the replay can't be made equal.
+    Differs,
+    /// Others have had the rows, keys or tables of a statement.
+    Overtaken,
+    Lost(io::Error),
+}
+
+impl From<io::Error> for ReplayAbort {
+    fn from(error: io::Error) -> Self {
+        Self::Lost(error)
+    }
+}
+
+/// The messages that answer a question.
+pub struct QueryReply(Vec<Bytes>);
+
+impl QueryReply {
+    fn message_bodies(&self, tag: u8) -> impl Iterator<Item = &[u8]> {
+        let all = self.0.iter().filter(move |raw| raw[0] == tag);
+        all.map(|raw| &raw[HEADER..])
+    }
+
+    pub fn rows(&self) -> impl Iterator<Item = RowValues<'_>> {
+        self.message_bodies(b'D').filter_map(parse_data_row)
+    }
+
+    /// The first value of the first row.
+    pub fn first_value(&self) -> Option<&[u8]> {
+        *self.rows().next()?.first()?
+    }
+
+    /// The types of a statement's parameters, as a Parse lists them.
+    pub fn parameter_types(&self) -> Vec<u8> {
+        let body = self
+            .message_bodies(b't')
+            .next()
+            .and_then(|body| body.get(2..));
+        body.unwrap_or_default().to_vec()
+    }
+
+    /// The table and the column of each field that a statement returns.
+    pub fn column_origins(&self) -> Vec<(u32, usize)> {
+        let body = self.message_bodies(b'T').next();
+        body.and_then(parse_column_origins).unwrap_or_default()
+    }
+}
+
+/// The new server, and the answers that it still owes.
+pub struct ReplayConnection<'a> {
+    server: &'a mut ServerConn,
+    owed: Vec<&'a [u8]>,
+    /// Whether the client's group is open, so that no Sync may be sent.
+    is_in_group: bool,
+}
+
+impl<'a> ReplayConnection<'a> {
+    pub fn new(server: &'a mut ServerConn) -> Self {
+        Self {
+            server,
+            owed: Vec::new(),
+            is_in_group: false,
+        }
+    }
+
+    /// Queues a request that must get the answers of `step`.
+    pub fn queue_request(&mut self, request: &FromClient, step: &RecordedStep<'a>) {
+        self.server.queue_message(request);
+        self.owed.extend(&step.answers);
+        if *request != FromClient::Flush {
+            self.is_in_group = !matches!(request, FromClient::Sync | FromClient::Query(_));
+        }
+    }
+
+    /// Compares the answers that the server owes.
+    pub async fn verify_answers(&mut self) -> Result<(), ReplayAbort> {
+        if !self.owed.is_empty() {
+            self.server.queue_message(&FromClient::Flush);
+        }
+        for seen in std::mem::take(&mut self.owed) {
+            if self.server.next_answer().await? != seen {
+                return Err(ReplayAbort::Differs);
+            }
+        }
+        Ok(())
+    }
+
+    /// Parses a statement, and describes it.
+    pub async fn parse(
+        &mut self,
+        name: &[u8],
+        source: &PreparedSql,
+    ) -> Result<QueryReply, ReplayAbort> {
+        self.verify_answers().await?;
+        self.queue_parse(name, &source.sql, &source.types);
+        self.describe(name).await
+    }
+
+    pub async fn describe(&mut self, name: &[u8]) -> Result<QueryReply, ReplayAbort> {
+        self.verify_answers().await?;
+        let statement = StatementOrPortal::Statement(name);
+        self.server.queue_message(&FromClient::Describe(statement));
+        self.read_until(b"Tn").await
+    }
+
+    pub async fn query(&mut self, sql: impl AsRef<[u8]>) -> Result<QueryReply, ReplayAbort> {
+        self.verify_answers().await?;
+        self.queue_parse(OWN, sql.as_ref(), &[]);
+        self.execute(OWN, NO_VALUES).await
+    }
+
+    /// Asks inside a savepoint, with a search path of its own. So the client's operators and
+    /// functions have no say, and the rollback restores the client's path.
+    pub async fn query_catalog(&mut self, sql: &str) -> Result<QueryReply, ReplayAbort> {
+        self.query("SAVEPOINT fm_own").await?;
+        let path = "SET LOCAL search_path = pg_catalog, pg_temp";
+        self.query(path).await?;
+        let reply = self.query(sql).await?;
+        self.query("ROLLBACK TO fm_own").await?;
+        self.query("RELEASE fm_own").await?;
+        Ok(reply)
+    }
+
+    pub async fn execute(
+        &mut self,
+        statement: &[u8],
+        values: &[u8],
+    ) -> Result<QueryReply, ReplayAbort> {
+        self.verify_answers().await?;
+        let (portal, max_rows) = (OWN, 0);
+        self.server
+            .queue_message(&FromClient::Close(StatementOrPortal::Portal(OWN)));
+        self.server.queue_message(&FromClient::Bind(Bind {
+            portal,
+            statement,
+            values,
+        }));
+        self.server
+            .queue_message(&FromClient::Execute { portal, max_rows });
+        self.read_until(b"C").await
+    }
+
+    fn queue_parse(&mut self, name: &[u8], sql: &[u8], types: &[u8]) {
+        let statement = StatementOrPortal::Statement(name);
+        self.server.queue_message(&FromClient::Close(statement));
+        let parse = Parse { name, sql, types };
+        self.server.queue_message(&FromClient::Parse(parse));
+    }
+
+    /// Reads up to one of the tags in `last`. After an error, the server can go on only if it is
+    /// outside a transaction.
+    async fn read_until(&mut self, last: &[u8]) -> Result<QueryReply, ReplayAbort> {
+        let (request, last) = if self.is_in_group {
+            (FromClient::Flush, last)
+        } else {
+            (FromClient::Sync, &b"Z"[..])
+        };
+        self.server.queue_message(&request);
+        let (mut all, mut has_failed) = (Vec::new(), false);
+        loop {
+            let raw = self.server.next_answer().await?;
+            let tag = raw[0];
+            all.push(raw);
+            has_failed |= tag == b'E';
+            if last.contains(&tag) || (has_failed && self.is_in_group) {
+                return (!has_failed)
+                    .then_some(QueryReply(all))
+                    .ok_or(ReplayAbort::Differs);
+            }
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Judges whether a unit that has just ended would have outlived its server.
+
+use flightmode_pooler::replay::obstacles::{find_held_locks, find_obstacle, HeldLocks};
+use flightmode_pooler::replay::reason::NoReplayReason;
+use flightmode_pooler::replay::script::ReplayScript;
+
+use super::start_recovery::{collect_prepared_sql, has_server_bound_state};
+use crate::recorder::{CommitSent, Recorder};
+use crate::relay::{HeldServer, Relay};
+use crate::replay_state::ReplayOutcome;
+use crate::shard_state::routines::CatalogRead;
+
+/// A sample is an estimate, so an old reading of the catalog serves. After DDL it serves briefly.
+const SERVES_S: f64 = 600.0;
+const SERVES_AFTER_CHANGE_S: f64 = 5.0;
+
+/// Counts the unit `weight` times, unless the catalog must be read first.
+pub fn record_coverage(relay: &Relay, weight: u64) {
+    let Some((held, Some(recorder))) =
+        (relay.phase.server()).map(|one| (one, &one.server.recorder))
+    else {
+        return;
+    };
+    let (pool, now_s) = (&relay.pool, relay.shard.now_s());
+    let serves = |one: CatalogRead| {
+        if one.changes == pool.routines.changes.get() {
+            now_s < one.began_s + SERVES_S
+        } else {
+            now_s < one.began_s + SERVES_AFTER_CHANGE_S
+        }
+    };
+    let is_known = pool
+        .routines
+        .last_read_for(&held.server)
+        .is_some_and(serves);
+    pool.replay.wants_routines.set(!is_known);
+    match check_replayable(relay, held, recorder) {
+        Ok(false) => (),
+        Ok(true) | Err(NoReplayReason::Effects) if !is_known => (),
+        Ok(true) => pool.replay.record(ReplayOutcome::Covered, None, weight),
+        Err(reason) => pool
+            .replay
+            .record(ReplayOutcome::NotCovered, Some(reason), weight),
+    }
+}
+
+/// `Ok(false)` for a unit that has touched no table, such as a SET.
+fn check_replayable(
+    relay: &Relay,
+    held: &HeldServer,
+    recorder: &Recorder,
+) -> Result<bool, NoReplayReason> {
+    let sources = collect_prepared_sql(relay, held, recorder);
+    let standard_strings = relay.session.lexer_settings().standard_strings;
+    let script = ReplayScript::from_recording(&recorder.recording, &sources, standard_strings)?;
+    if script.touches_no_table() {
+        return Ok(false);
+    } else if script
+        .used_objects()
+        .has_effects(&relay.pool.routines.get())
+    {
+        return Err(NoReplayReason::Effects);
+    } else if script.is_lone_read() && relay.session.can_change_server() {
+        return Ok(true);
+    } else if has_server_bound_state(relay, held) {
+        return Err(NoReplayReason::SessionState);
+    } else if !relay.pool.replay.mode.get().allows_replay() {
+        return Err(NoReplayReason::OutcomeOnly);
+    } else if recorder.backend.opts_out || relay.session.forbids_replay() {
+        return Err(NoReplayReason::OptedOut);
+    }
+    script.find_exclusion().map_or(Ok(()), Err)?;
+    if script.is_in_one_block() {
+        let level = (relay.session.keeps_snapshots()).unwrap_or(recorder.backend.keeps_snapshots);
+        find_obstacle(&script, &relay.pool.routines.get(), level).map_or(Ok(()), Err)?;
+        let found = find_held_locks(&script, &relay.pool.routines.get());
+        // With `Keys`, a unit goes on only if nobody else has written at all.
+        if found == HeldLocks::Keys {
+            return Err(NoReplayReason::Locks);
+        } else if relay.pool.replay.mode.get().check_held_locks(found)? == HeldLocks::Keys {
+            return Err(NoReplayReason::Strict);
+        }
+    }
+    if script.returns_volatile() {
+        return Err(NoReplayReason::Differs);
+    }
+    let is_rolled_back = script.is_in_one_block() && !script.has_commit();
+    if recorder.committed == CommitSent::WithToken || is_rolled_back {
+        Ok(true)
+    } else {
+        Err(recorder
+            .backend
+            .origin
+            .err()
+            .unwrap_or(NoReplayReason::Pipelined))
+    }
+}

@@ -1,0 +1,231 @@
+//! Hands a unit whose server is lost to `recovery`, and continues with the result.
+
+use std::rc::Rc;
+
+use flightmode_pooler::hold::ClientActivity;
+use flightmode_pooler::prepared::ServerStatements;
+use flightmode_pooler::replay::commit::CommitKind;
+use flightmode_pooler::replay::reason::NoReplayReason;
+use flightmode_pooler::replay::replication_origin::{take_answer, CheckAnswer};
+use flightmode_pooler::replay::script::{
+    find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript, UsedObjects,
+};
+use flightmode_pooler::route::TargetRole;
+use flightmode_pooler::session::Session;
+
+use super::catalog_lookup::{apply_deferred_events, pin_after_lookup, PendingReread};
+use super::server_task::build_task;
+use crate::client_event::{GrantedServer, TaskFailure};
+use crate::net::stream::read_now;
+use crate::recorder::Recorder;
+use crate::recovery::InterruptedUnit;
+use crate::relay::{
+    AccessMode, GrantTerms, HeldServer, Phase, Relay, UnconfirmedCommit, MOST_RERUNS,
+};
+use crate::replay_state::ReplayOutcome;
+use crate::server::ServerConn;
+
+/// Handles a socket that has failed. The server's last words come first: they may be an answer, or
+/// say that an operator has ended the session.
+pub fn on_socket_error(relay: &mut Relay) {
+    let has_words = |server: &mut ServerConn| {
+        server.recorder.is_some()
+            && read_now(&mut server.stream, &mut server.unread).is_ok_and(|length| length > 0)
+    };
+    if !(relay.phase.server_mut()).is_some_and(|held| has_words(&mut held.server)) {
+        on_server_died(relay, true);
+    }
+}
+
+/// Handles a server that is gone: recovers its unit, or applies the table in `hold`.
+pub fn on_server_died(relay: &mut Relay, found: bool) {
+    match take_interrupted_unit(relay, found) {
+        Some(unit) => spawn_recovery(relay, unit),
+        None => relay.on_server_gone(found),
+    }
+}
+
+/// Takes the lost server from the client, if its unit may be recovered. The session stays as it is.
+pub fn take_interrupted_unit(relay: &mut Relay, found: bool) -> Option<Box<InterruptedUnit>> {
+    let called: Vec<_> = relay.session.called_functions().cloned().collect();
+    relay.session.pin_for_calls(&relay.pool.routines.get());
+    let held = relay.phase.server().filter(|held| !held.is_in_setup())?;
+    let recorder = (held.server.recorder.as_ref()).filter(|one| !one.only_marks)?;
+    let (moment, lost_s) = (relay.session.activity(), relay.shard.now_s());
+    if moment == ClientActivity::Between {
+        return None;
+    }
+    let sources = collect_prepared_sql(relay, held, recorder);
+    let standard_strings = relay.session.lexer_settings().standard_strings;
+    let script = ReplayScript::from_recording(&recorder.recording, &sources, standard_strings);
+    if let ClientActivity::Read { .. } = moment {
+        let uses = script.map_or(UsedObjects::Anything, |script| script.used_objects());
+        relay.reread = (uses != UsedObjects::NOTHING).then_some(Box::new(PendingReread {
+            uses,
+            lost_s,
+            is_looked_up: false,
+        }));
+        return None;
+    }
+    if let Err(reason) = check_recoverable(relay, held, recorder, script) {
+        let fate = match moment {
+            ClientActivity::Write | ClientActivity::Commit => ReplayOutcome::Unknown,
+            _ => ReplayOutcome::Retry,
+        };
+        relay.pool.replay.record(fate, Some(reason), 1);
+        return None;
+    }
+    let may_run = may_run_again(relay, recorder);
+    let HeldServer { id, mut server, .. } = relay.phase.take_server()?;
+    let mut recorder = server.recorder.take()?;
+    if recorder.commit.in_flight().is_some() {
+        take_last_output(&mut server, &mut recorder);
+    }
+    relay.at.detach_server();
+    if found {
+        relay.pool.remove_lost(&relay.shard, id);
+    }
+    let witnesses = (relay.pool.replay.witnesses.borrow()).list(recorder.backend.incarnation);
+    Some(Box::new(InterruptedUnit {
+        witnesses,
+        recorder,
+        prepared: std::mem::replace(&mut server.prepared, ServerStatements::new(1)),
+        sources,
+        standard_strings,
+        settings: Rc::clone(relay.session.settings().shared_values()),
+        called,
+        lost_s,
+        may_run,
+    }))
+}
+
+/// Reads what a lost server had still sent. It may complete the answer to its commit.
+fn take_last_output(server: &mut ServerConn, recorder: &mut Recorder) {
+    if recorder.check.is_none() {
+        server.unread.clear();
+    }
+    while read_now(&mut server.stream, &mut server.unread).is_ok_and(|length| length > 0) {}
+    if recorder.check.is_none() || matches!(take_answer(&mut server.unread), CheckAnswer::Over(_)) {
+        recorder.commit.on_last_output(&server.unread);
+    }
+}
+
+/// The statements that the unit has used without parsing them. One whose constants would change is
+/// left out, so that the unit can't be read and does not run again.
+pub(super) fn collect_prepared_sql(
+    relay: &Relay,
+    held: &HeldServer,
+    of: &Recorder,
+) -> PreparedSqlMap {
+    let exchanges = of.recording.exchanges().unwrap_or_default();
+    let used: Vec<_> = exchanges
+        .iter()
+        .flat_map(|one| find_unparsed_names(one.sent))
+        .collect();
+    let catalog = relay.shard.catalog.borrow();
+    let source = |(name, id): (&str, _)| {
+        let content = catalog.key_of(id)?;
+        if content.sql.contains(&b'\'') && content.under.parses_constants_unlike(&of.settings) {
+            return None;
+        }
+        let (sql, types) = (content.sql.clone(), content.types.clone());
+        Some((name.as_bytes().to_vec(), PreparedSql { sql, types }))
+    };
+    let names = held.server.prepared.names();
+    (names.filter(|(name, _)| used.contains(&name.as_bytes())))
+        .filter_map(source)
+        .collect()
+}
+
+/// Whether the client has something that a server on the new primary would lack.
+pub(super) fn has_server_bound_state(relay: &Relay, held: &HeldServer) -> bool {
+    !relay.session.can_change_server()
+        || relay.subscriber.is_some()
+        || relay.routing.target != TargetRole::Primary
+        || held.is_stale
+        || held.right != AccessMode::Writes
+        || held.unconfirmed != UnconfirmedCommit::No
+}
+
+/// Decides what can be decided without a server, so that such a client need not wait.
+fn check_recoverable(
+    relay: &Relay,
+    held: &HeldServer,
+    of: &Recorder,
+    script: Result<ReplayScript, NoReplayReason>,
+) -> Result<(), NoReplayReason> {
+    if has_server_bound_state(relay, held) || of.backend.process.is_none() {
+        return Err(NoReplayReason::SessionState);
+    } else if held.passing.is_some() || relay.source.is_mid_message() {
+        return Err(NoReplayReason::TooLarge);
+    } else if of.commit.in_flight().is_some() {
+        return Ok(());
+    }
+    let script = script?;
+    if script.pending_rollback().is_some() {
+        Ok(())
+    } else if let Some(reason) = script.find_exclusion() {
+        Err(reason)
+    } else if script.has_commit() || !script.is_in_one_block() {
+        Err(of.backend.origin.err().unwrap_or(NoReplayReason::Pipelined))
+    } else if !relay.pool.replay.mode.get().allows_replay() {
+        Err(NoReplayReason::OutcomeOnly)
+    } else {
+        may_run_again(relay, of)
+            .then_some(())
+            .ok_or(NoReplayReason::TooOften)
+    }
+}
+
+/// A statement that has lost two servers may be what crashes them. A COMMIT rarely is.
+fn may_run_again(relay: &Relay, of: &Recorder) -> bool {
+    match of.commit.in_flight() {
+        Some((CommitKind::Commit, _)) => relay.reruns < MOST_RERUNS,
+        _ => relay.reruns == 0 || !relay.session.replies().is_running(),
+    }
+}
+
+pub fn spawn_recovery(relay: &mut Relay, unit: Box<InterruptedUnit>) {
+    relay.reruns += u32::from(relay.session.replies().is_running());
+    relay.phase = Phase::WithTask(GrantTerms::USUAL);
+    relay.at.activity.on_waiting(relay.shard.now_s());
+    tokio::task::spawn_local(build_task(relay, relay.hold_budget_s()).recover_unit(unit));
+}
+
+/// Continues with the server that a task has returned, or tells the client why there is none.
+pub fn on_task_done(relay: &mut Relay, result: Result<GrantedServer, TaskFailure>) {
+    let Phase::WithTask(terms) = std::mem::replace(&mut relay.phase, Phase::Idle) else {
+        return;
+    };
+    // An epilogue has not read the catalog for certain. `try_start_lookup` still does that.
+    if !relay.end_epilogue() || result.is_err() {
+        pin_after_lookup(relay);
+    }
+    let meaning = match result {
+        Ok(GrantedServer { id, server, .. }) => {
+            let (replies, now_s) = (relay.session.replies(), relay.shard.now_s());
+            if replies.is_running() {
+                relay.at.activity.on_sent(now_s);
+            } else {
+                relay.at.activity.end_uncounted(replies.tx_status(), now_s);
+            }
+            relay.at.attach_server(id, &server);
+            relay.phase = Phase::Serving(HeldServer::new(id, server, terms));
+            relay.send_parameter_changes();
+            return apply_deferred_events(relay);
+        }
+        Err(TaskFailure::Pinned(pin)) => {
+            relay.session.add_pin(pin);
+            Session::on_server_lost
+        }
+        Err(TaskFailure::Lost | TaskFailure::Unknown) => Session::on_server_lost,
+        Err(TaskFailure::NotCommitted) => Session::on_not_committed,
+        Err(TaskFailure::Refused) => Session::on_token_refused,
+        Err(TaskFailure::Unanswered) => Session::on_committed_unanswered,
+    };
+    if let Some(reread) = &mut relay.reread {
+        reread.is_looked_up = false;
+    }
+    relay.forget_in_flight();
+    relay.apply_loss_action(false, false, meaning);
+}

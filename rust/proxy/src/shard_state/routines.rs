@@ -1,0 +1,158 @@
+//! Keeps a pool's knowledge of its database's functions (see `pooler::routines`) up to date.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashSet;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use flightmode_pooler::routines::{Routines, QUESTION};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use super::{ServerPool, ShardState};
+use crate::server::ServerConn;
+
+/// A change of a function that does not pass through this proxy is noticed within this time.
+const FRESH_S: f64 = 30.0;
+const MOST_NAMES: usize = 4096;
+/// How long a task waits for another one's reading, whose server may hang.
+const QUEUE_WITHIN: Duration = Duration::from_secs(1);
+/// Says quickly whether the catalog is worth a reading. It is NULL unless a function may turn
+/// warnings off. Otherwise it changes with any function, and with whatever uses one.
+const STAMP: &str = "SELECT CASE WHEN bool_or(prosrc ~* 'min_messages' \
+    OR prosqlbody::text ~ ':funcid 2078 ') THEN concat(sum(xmin::text::int8), ' ', \
+    (SELECT sum(xmin::text::int8) FROM pg_depend WHERE refclassid = 'pg_proc'::regclass)) END \
+    FROM pg_proc WHERE oid >= 16384";
+
+/// When and where the catalog was read.
+#[derive(Clone, Copy, Debug)]
+pub struct CatalogRead {
+    pub began_s: f64,
+    /// `RoutineCache::changes` then.
+    pub changes: u64,
+    is_of_standby: bool,
+}
+
+#[derive(Default)]
+pub struct RoutineCache {
+    /// How often a client has created or changed a function.
+    pub changes: Cell<u64>,
+    routines: RefCell<Rc<Routines>>,
+    reading: Cell<Option<CatalogRead>>,
+    /// The functions that clients had called before a reading.
+    called: RefCell<HashSet<Rc<[u8]>>>,
+    /// Many clients lose their servers at once. One reading serves them all.
+    queue: Mutex<()>,
+    first_login_s: Cell<Option<f64>>,
+    /// The last answer to [`STAMP`].
+    stamp: RefCell<Option<Vec<u8>>>,
+    /// When the pool last asked for the stamp, or read the catalog.
+    looked_s: Cell<f64>,
+}
+
+impl RoutineCache {
+    pub fn get(&self) -> Rc<Routines> {
+        Rc::clone(&self.routines.borrow())
+    }
+
+    /// The last reading, unless a lagging standby gave it and `server` is a primary.
+    pub fn last_read_for(&self, server: &ServerConn) -> Option<CatalogRead> {
+        (self.reading.get()).filter(|one| server.is_standby || !one.is_of_standby)
+    }
+
+    /// Whether there is no reading, or a client has changed a function since.
+    pub fn is_outdated(&self) -> bool {
+        (self.reading.get()).is_none_or(|one| one.changes != self.changes.get())
+    }
+
+    /// Whether it is time to look for changes that did not pass through this proxy.
+    pub fn is_refresh_due(&self, now_s: f64) -> bool {
+        self.reading.get().is_some() && now_s >= self.looked_s.get() + FRESH_S
+    }
+
+    /// Makes the reading outdated if somebody else may have added a way to turn warnings off.
+    pub async fn invalidate_if_changed(
+        &self,
+        server: &mut ServerConn,
+        now_s: f64,
+    ) -> io::Result<()> {
+        self.looked_s.set(now_s);
+        let answer = server.query_as_login_user(STAMP).await?;
+        let stamp = answer.rows().next().and_then(|row| *row.first()?);
+        let stamp = stamp.map(<[u8]>::to_vec);
+        if self.stamp.replace(stamp.clone()) != stamp || answer.error.is_some() {
+            self.changes.set(self.changes.get() + 1);
+        }
+        Ok(())
+    }
+
+    /// Whether a reading has had the chance to see this function.
+    pub fn covers_function(&self, name: &[u8]) -> bool {
+        self.called.borrow().contains(name)
+    }
+}
+
+impl ServerPool {
+    /// Whether the pool's knowledge is recent enough to pin by it.
+    pub fn has_fresh_routines(&self, server: &ServerConn, now_s: f64) -> bool {
+        let is_fresh = |one: CatalogRead| {
+            now_s < one.began_s + FRESH_S && one.changes == self.routines.changes.get()
+        };
+        self.routines.last_read_for(server).is_some_and(is_fresh)
+    }
+
+    /// Reads the catalog during the pool's first logins. Later ones don't try, so that a slow
+    /// catalog can't make every login fail.
+    pub(super) async fn read_at_login(
+        &self,
+        shard: &ShardState,
+        server: &mut ServerConn,
+    ) -> io::Result<()> {
+        let now_s = shard.now_s();
+        let first_s = self.routines.first_login_s.get().unwrap_or(now_s);
+        self.routines.first_login_s.set(Some(first_s));
+        if now_s < first_s + QUEUE_WITHIN.as_secs_f64() {
+            self.read_routines(shard, server, f64::MIN, &[]).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns what the catalog has said after `since_s`, by when `called` had been called. `None`
+    /// if the server refuses to tell.
+    pub async fn read_routines(
+        &self,
+        shard: &ShardState,
+        server: &mut ServerConn,
+        since_s: f64,
+        called: &[Rc<[u8]>],
+    ) -> io::Result<Option<Rc<Routines>>> {
+        let known = &self.routines;
+        let _turn = timeout(QUEUE_WITHIN, known.queue.lock()).await;
+        if (known.last_read_for(server)).is_none_or(|one| one.began_s <= since_s) {
+            let reading = CatalogRead {
+                began_s: shard.now_s(),
+                changes: known.changes.get(),
+                is_of_standby: server.is_standby,
+            };
+            let answer = server.query_as_login_user(QUESTION).await?;
+            if let Some(error) = &answer.error {
+                tracing::warn!("can't read the functions of the database: {error}");
+                return Ok(None);
+            }
+            let rows = answer.rows().filter_map(|row| match row[..] {
+                [Some(kind), Some(name), Some(text)] => Some([kind, name, text]),
+                _ => None,
+            });
+            *known.routines.borrow_mut() = Rc::new(Routines::new(rows));
+            known.reading.set(Some(reading));
+            known.looked_s.set(reading.began_s);
+        }
+        let mut seen = known.called.borrow_mut();
+        if seen.len() > MOST_NAMES {
+            seen.clear();
+        }
+        seen.extend(called.iter().cloned());
+        Ok(Some(known.get()))
+    }
+}
