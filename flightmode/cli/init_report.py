@@ -11,9 +11,9 @@ from flightmode.parts.app.operations.init_options import SECRETS_FILE
 from flightmode.parts.app.project.detect.description import ProjectDescription
 
 
-def print_init_result(made: NewClusterDir, *, is_renewal: bool, json: bool) -> None:
+def print_init_result(made: NewClusterDir, found: ProjectDescription | None, *, is_renewal: bool, json: bool) -> None:
     """Print the guesses about the project, its dangers, and the next steps."""
-    found, directory = made.description, made.path.parent
+    directory = made.path.parent
     later = _list_cluster_next_steps(made) if found is None else _list_app_next_steps(made, found)
     steps = [*made.notes, *(() if is_renewal else _list_dns_next_steps(made)), *later]
     guesses, dangers = ([], []) if found is None else (_list_guessed_settings(found), found.dangers)

@@ -53,3 +53,13 @@ class EntryOverview:
     maintenance_ago_s: float | None = None
     """When this node saw a maintenance end.  None: it has seen none end."""
     floating: FloatingRecord = field(default_factory=FloatingRecord)
+
+
+@dataclass(frozen=True, slots=True)
+class AddressChange:
+    """A change of where customers connect, in words."""
+
+    wall_s: float
+    node: str
+    what: str
+    why: str

@@ -12,10 +12,11 @@ from flightmode.api.state.agent_snapshot import TALES
 from flightmode.api.state.agent_state import DecisionSummary, summarize_decision
 from flightmode.decide.describe_actions import PUBLISHED, describe_action
 from flightmode.errors import FileMissing, FlightmodeError
+from flightmode.hooks import load_hooks
+from flightmode.model.entry_overview import AddressChange
 from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.hooks import ReportHooks
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.parts.entry.operations.node_requests import fetch_address_changes
-from flightmode.parts.entry.rules.overview import AddressChange
 from flightmode.process.guarded_path import OwnerPath
 
 
@@ -38,11 +39,12 @@ async def fetch_last_decisions(
         found, silent = await fetch_node_decisions(here, here.find_operator_cert(tls, node), only, most)
         tales = iter(found)
     shown = list(deque(tales, maxlen=count)) if every else filter_notable_decisions(tales, count)
-    if not here.config.entry.domains:
+    sources = [part.fetch_changes for part in load_hooks(ReportHooks, here.config) if part.fetch_changes]
+    if not sources:
         return shown, silent
     try:
         async with operator_client(here, here.find_operator_cert(tls, node)) as cluster:
-            changes = [each for each in await fetch_address_changes(cluster) if node in (None, each.node)]
+            changes = [each for fetch in sources for each in await fetch(cluster) if node in (None, each.node)]
     except FlightmodeError as failure:
         failure.message = f"the changes of DNS: {failure.message}"
         return shown, [*silent, failure]

@@ -17,33 +17,28 @@ from flightmode.alert.service_periods import (
     seconds_by_service_level,
 )
 from flightmode.alert.status_signals import STOPPED, STOPS_CUSTOMERS
-from flightmode.config.derived_values import list_database_nodes
 from flightmode.config.proxy_shared_user import describe_shared_user
 from flightmode.errors import FlightmodeError
 from flightmode.health.api_exposure_advice import advise_on_api_exposure
 from flightmode.health.preflight import FlightCheck, run_flight_checks
 from flightmode.health.preflight_facts import ASKED, FlightApiAnswers, FlightExpectations, build_flight_facts
 from flightmode.health.secret_access_advice import advise_on_secret_access
+from flightmode.hooks import load_hooks
+from flightmode.model.entry_overview import AddressChange
 from flightmode.model.first_aid import AppliedRemedy
 from flightmode.model.status import Status
 from flightmode.notify.build_channels import HEARTBEAT_SECRET
 from flightmode.notify.token_expiry import list_expiring_tokens
 from flightmode.operations.alert_recipients import addresses_of, find_broken_bot_buttons
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.clients.best_answer import choose_best_status, fetch_alerts
+from flightmode.operations.clients.best_answer import choose_best_status, fetch_alerts, fetch_or_none
 from flightmode.operations.clients.requests import operator_client
 from flightmode.operations.first_aid import fetch_actions_since
+from flightmode.operations.hooks import ReportHooks
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.operations.local.progress import Report, ignore_progress
 from flightmode.operations.status import fetch_full_status
-from flightmode.parts.drills.operations.drill_client import refuse_during_drill
-from flightmode.parts.drills.rules.preflight import DrillFacts, build_drill_readiness
-from flightmode.parts.drills.store.preflight_facts import DRILL_PATHS, decode_drill_facts
-from flightmode.parts.entry.operations.node_requests import fetch_address_changes
-from flightmode.parts.entry.operations.preflight_facts import collect_entry_facts
-from flightmode.parts.entry.rules.overview import AddressChange
-from flightmode.parts.entry.rules.preflight import build_entry_readiness
 from flightmode.pki.certificate_checks import expiry_wall_s
 from flightmode.pki.passwords import API_TOKEN
 from flightmode.store import codec
@@ -58,19 +53,17 @@ async def run_preflight_checks(
     here: ClusterDir, until_wall_s: float, report: Report = ignore_progress
 ) -> tuple[FlightCheck, ...]:
     """Run the GO/NO-GO checks.  Raises NodeUnreachable if no node answers."""
+    config, hooks = here.config, load_hooks(ReportHooks, here.config)
     async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
-        # It may take minutes, so it comes first: the other answers must be fresh.
-        writers = list_database_nodes(here.config)
-        entry = await collect_entry_facts(cluster, writers, report) if here.config.entry.domains else None
+        # A test may take minutes, so it comes first: the other answers must be fresh.
+        shares = [await part.test_readiness(cluster, config, report) for part in hooks]
         statuses, _ = await cluster.get_from_all("/status")
         status = codec.from_data(Status, choose_best_status(statuses))
         alerts, backups, readings, history, limits = await asyncio.gather(
-            *(_fetch_or_none(cluster, path) for path in ASKED)
+            *(fetch_or_none(cluster, path) for path in ASKED)
         )
-        drills = await _fetch_drill_facts(cluster)
-    config = here.config
-    parts = [build_entry_readiness(entry)] if entry else []
-    parts.append(build_drill_readiness(drills, has_entry=entry is not None))
+        shares += [await part.fetch_readiness(cluster, config) for part in hooks]
+    parts = [each for each in shares if each is not None]
     answers = FlightApiAnswers(status, alerts, backups, readings, history, decode_limit_reports(limits), parts)
     people = {key: each.name or key for key, each in config.people.items()}
     tokens = await list_expiring_tokens(config, {key: _read_person_addresses(here, key) for key in people})
@@ -117,23 +110,11 @@ def _read_person_addresses(here: ClusterDir, person: str) -> Sequence[str]:
         return ()
 
 
-async def _fetch_or_none(cluster: ClusterClient, path: str) -> Any:
-    """Fetch one path.  Returns None if no node can answer, which the checks turn into a NO-GO."""
-    try:
-        return await fetch_alerts(cluster) if path == "/alerts" else (await cluster.get_best(path)).body
-    except FlightmodeError:
-        return None
-
-
-async def _fetch_drill_facts(cluster: ClusterClient) -> DrillFacts | None:
-    return decode_drill_facts(*await asyncio.gather(*(_fetch_or_none(cluster, path) for path in DRILL_PATHS)))
-
-
 async def start_flight(here: ClusterDir, until_wall_s: float) -> dict[str, Any]:
     """Start a flight: from now on, alarms go to the deputy first.  Raises DrillInTheWay."""
     async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
-        if (found := await _fetch_drill_facts(cluster)) is not None:
-            refuse_during_drill(found.drills, "nothing was changed")
+        for part in load_hooks(ReportHooks, here.config):
+            await part.refuse_flight(cluster)
         flight: dict[str, Any] = (await cluster.post("/fly", {"until_wall_s": until_wall_s})).body
     return flight
 
@@ -219,7 +200,7 @@ async def end_flight(here: ClusterDir) -> FlightSummary:
         flight: dict[str, Any] = (await cluster.post("/land", {})).body
         since_s = flight["began_wall_s"]
         first_aid = await fetch_actions_since(cluster, since_s)
-        changes = await _fetch_changes_since(cluster, since_s) if here.config.entry.domains else ()
+        changes = await _fetch_changes_since(here, cluster, since_s)
     return FlightSummary(
         since_s,
         flight["landed_wall_s"],
@@ -234,9 +215,12 @@ async def end_flight(here: ClusterDir) -> FlightSummary:
     )
 
 
-async def _fetch_changes_since(cluster: ClusterClient, wall_s: float) -> Sequence[AddressChange] | None:
+async def _fetch_changes_since(
+    here: ClusterDir, cluster: ClusterClient, wall_s: float
+) -> Sequence[AddressChange] | None:
+    sources = [part.fetch_changes for part in load_hooks(ReportHooks, here.config) if part.fetch_changes]
     try:
-        return [each for each in await fetch_address_changes(cluster) if each.wall_s >= wall_s]
+        return [each for fetch in sources for each in await fetch(cluster) if each.wall_s >= wall_s]
     except FlightmodeError:
         return None
 

@@ -4,7 +4,7 @@ import asyncio
 import os
 import re
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,23 +15,15 @@ from flightmode.config.api import OF_NEW_CLUSTERS
 from flightmode.config.reference_docs import render_sample_config
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import ConfigInvalid, DirectoryUnwritable, FilesAlreadyExist, RequestWrong, shell_quote
+from flightmode.hooks import load_hooks
 from flightmode.model.extensions import installed_extensions
 from flightmode.model.member import OPERATOR, NodeKind
 from flightmode.model.node_contact import SSH_PORT, SSH_USER
 from flightmode.model.signing_keys import ORDER_KEY
+from flightmode.operations.credentials.hooks import CredentialHooks
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.gitignore import ignore_secrets
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.parts.app.operations.init_options import (
-    SiteOptions,
-    build_app_tables,
-    build_entry_table,
-    describe_app,
-    write_secrets,
-)
-from flightmode.parts.app.project.detect.description import ProjectDescription
-from flightmode.parts.cache.provision.credentials import issue_cache_certificates
-from flightmode.parts.entry.provision.operator_files import issue_entry_certificates
 from flightmode.pki import CertificateAuthority, app_certificates, create_missing_secrets
 from flightmode.pki.private_files import APPS, CLIENTS, write_private, write_public
 from flightmode.postgres.adopt.obstacles import AdoptableServer, inspect_for_adoption
@@ -57,39 +49,45 @@ class NewClusterDir:
     config: Config
     notes: tuple[str, ...] = ()
     """Notes about the adopted PostgreSQL, and the edits that the file still needs."""
-    description: ProjectDescription | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ExtraSettings:
+    """What the caller adds to a new directory."""
+
+    tables: Mapping[str, Any]
+    guesses: Sequence[str] = ()
+    """Comments for flightmode.toml."""
+    write_files: Callable[[Path], None] = lambda _: None
 
 
 def create_cluster_dir(
     directory: Path,
     name: str,
-    machines: tuple[list[str], str],
+    nodes: dict[str, dict[str, Any]],
     *,
     adopt: str | None,
     login: tuple[str, int, Path | None],
     report: Report,
     postgres_major: int,
-    site: SiteOptions,
+    extra: ExtraSettings,
 ) -> NewClusterDir:
     """Create a cluster's directory.  Never overwrites anything.
 
-    `machines` are the database nodes and the witness, each NAME=HOST.  `adopt` is the data
+    `nodes` come from `build_node_settings`.  `adopt` is the data
     directory to adopt, [HOST:]PATH.  `login` is the SSH user, port and key.  Raises RequestWrong,
     ConfigInvalid, AlreadyThere, PlaceUnusable, NotAdoptable and related errors.
     """
-    nodes, ssh = _build_node_settings(*machines), SshLogin(*login, directory / "known_hosts")
-    given, description = build_entry_table(site), describe_app(site)
-    if site.project is not None and description is not None:
-        given |= build_app_tables(description, site.project, directory)
+    given, ssh = dict(extra.tables), SshLogin(*login, directory / "known_hosts")
     found = _inspect_server_to_adopt(adopt, ssh, report)
     major = found.get("postgres_major", postgres_major)
     given |= _adoption_settings(found, nodes, ssh)
     given |= {"cluster": {"name": name, "postgres_major": major}, "nodes": nodes}
     given["api"] = dict(OF_NEW_CLUSTERS)
-    config, edits = _write_initial_config(directory, given, description)
+    config, edits = _write_initial_config(directory, given, extra)
     _save_adopted_files(directory, found)
     _issue_credentials(directory, config, renew=False)
-    return NewClusterDir(directory / _TOML, config, (*found.get("notes", ()), *edits), description)
+    return NewClusterDir(directory / _TOML, config, (*found.get("notes", ()), *edits))
 
 
 def reissue_certificates(directory: Path) -> NewClusterDir:
@@ -108,7 +106,8 @@ def _issue_credentials(directory: Path, config: Config, *, renew: bool) -> None:
         _copy_files_to_node_dirs(directory, config)
 
 
-def _build_node_settings(databases: list[str], witness: str) -> dict[str, dict[str, Any]]:
+def build_node_settings(databases: list[str], witness: str) -> dict[str, dict[str, Any]]:
+    """Return the table [nodes] for machines that are each NAME=HOST.  Raises RequestWrong."""
     nodes: dict[str, dict[str, Any]] = {}
     pairs = [(each, NodeKind.DATABASE) for each in databases]
     if len(databases) < 3:
@@ -177,14 +176,12 @@ def _save_adopted_files(directory: Path, found: Mapping[str, Any]) -> None:
             write_private(directory / "secrets" / ENVIRONMENT, text)
 
 
-def _write_initial_config(
-    directory: Path, given: Mapping[str, Any], description: ProjectDescription | None
-) -> tuple[Config, list[str]]:
-    """Write flightmode.toml and the application's secrets.  Also returns the missing edits."""
+def _write_initial_config(directory: Path, given: Mapping[str, Any], extra: ExtraSettings) -> tuple[Config, list[str]]:
+    """Write flightmode.toml and the caller's files.  Also returns the missing edits."""
     path = directory / _TOML
     if path.exists():
         raise FilesAlreadyExist(f"{path} already exists", hint=f"flightmode check --config {shell_quote(path)}")
-    text, edits = render_sample_config(given, description.guesses if description else ()), []
+    text, edits = render_sample_config(given, extra.guesses), []
     try:
         config = parse_config(text)
     except ConfigInvalid as wrong:
@@ -200,8 +197,7 @@ def _write_initial_config(
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         ignore_secrets(directory)
         path.write_text(text, encoding="utf-8")
-        if description is not None:
-            write_secrets(description, directory)
+        extra.write_files(directory)
     return config, edits
 
 
@@ -232,8 +228,8 @@ def _issue_certificates(directory: Path, config: Config, *, renew: bool) -> None
         write_public(tls / APPS, apps.pem)
     for name in config.provision.apps:
         app_certificates.renew_app_certificate(directory, name)
-    issue_entry_certificates(config, directory)
-    issue_cache_certificates(config, directory)
+    for part in load_hooks(CredentialHooks, config):
+        part.issue_certificates(config, directory)
     authority.issue_client(OPERATOR).save(directory / "operator", "client")
 
 

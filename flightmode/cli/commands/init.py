@@ -8,8 +8,8 @@ import typer
 from flightmode.cli.init_report import print_init_result
 from flightmode.cli.progress import make_progress_printer
 from flightmode.model.node_contact import SSH_PORT, SSH_USER
-from flightmode.operations.init import ADVISED_POSTGRES, create_cluster_dir, reissue_certificates
-from flightmode.parts.app.operations.init_options import SiteOptions
+from flightmode.operations.init import ADVISED_POSTGRES, build_node_settings, create_cluster_dir, reissue_certificates
+from flightmode.parts.app.operations.init_options import SiteOptions, describe_site
 
 App = Annotated[
     Path | None,
@@ -88,12 +88,12 @@ def init(
     If the certificates have expired, use --renew on that directory, then `flightmode provision`.
     """
     if renew:
-        made = reissue_certificates(directory)
+        made, project = reissue_certificates(directory), None
     else:
-        machines = (database or ["ams=10.0.0.1", "fra=10.0.0.2"], witness)
+        nodes = build_node_settings(database or ["ams=10.0.0.1", "fra=10.0.0.2"], witness)
         login, report = (ssh_user, ssh_port, ssh_key), make_progress_printer(json=json)
-        site = SiteOptions(app, tuple(domain or ()), dns, tuple(dns_zone or ()))
+        extra, project = describe_site(SiteOptions(app, tuple(domain or ()), dns, tuple(dns_zone or ())), directory)
         made = create_cluster_dir(
-            directory, name, machines, adopt=adopt, login=login, report=report, postgres_major=postgres, site=site
+            directory, name, nodes, adopt=adopt, login=login, report=report, postgres_major=postgres, extra=extra
         )
-    print_init_result(made, is_renewal=renew, json=json)
+    print_init_result(made, project, is_renewal=renew, json=json)

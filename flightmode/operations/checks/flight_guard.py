@@ -4,13 +4,12 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import ConfigError, FlightmodeError, RequestWrong, StoreUnknown
-from flightmode.model import drill
+from flightmode.hooks import load_hooks
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.clients.requests import operator_client
+from flightmode.operations.hooks import ReportHooks
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.parts.drills.operations.drill_client import is_fault_on_or_pending, refuse_during_drill
-from flightmode.store import codec
 
 _SILENT: Final = "etcd, which stores the flight, does not answer"
 
@@ -33,7 +32,9 @@ async def require_no_flight(
         )
         raise RequestWrong(text, hint=unknown.hint_text)
     if not unknown and not during_drill:
-        await _refuse_during_drill(here, tls)
+        async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
+            for part in load_hooks(ReportHooks, here.config):
+                await part.refuse_change(cluster)
 
 
 async def refuse_known_flight(here: ClusterDir, *, during_flight: bool, report: Report) -> None:
@@ -63,17 +64,6 @@ async def _refuse_during_flight(here: ClusterDir, tls: Path | None) -> Flightmod
         )
         raise RequestWrong(text, hint="flightmode land")
     return None if _knows_flight_state(best) else StoreUnknown(_SILENT, hint="flightmode status")
-
-
-async def _refuse_during_drill(here: ClusterDir, tls: Path | None) -> None:
-    async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
-        try:
-            answer = codec.from_data(drill.DrillsAnswer, (await cluster.get_best(drill.PATH)).body)
-        except FlightmodeError:
-            # An older release has no drills, and no drill begins without etcd.
-            return
-    if is_fault_on_or_pending(answer):
-        refuse_during_drill(answer.drills, "the command has stopped")
 
 
 def _knows_flight_state(answer: NodeResponse) -> bool:

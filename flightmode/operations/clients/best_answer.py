@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, Final
 
+from flightmode.errors import FlightmodeError
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.node_contact import STALE_S
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
@@ -42,3 +43,11 @@ def _alerts_staleness(answer: NodeResponse) -> float:
     ends = (float(each["ended_wall_s"]) for each in answer.body.get("stretches", ()))
     away = 0.0 if answer.body.get("flight_known", True) else _WITHOUT_ETCD
     return away - max(ends, default=0.0)
+
+
+async def fetch_or_none(cluster: ClusterClient, path: str) -> Any:
+    """Fetch one path.  Returns None if no node can answer, which the checks turn into a NO-GO."""
+    try:
+        return await fetch_alerts(cluster) if path == "/alerts" else (await cluster.get_best(path)).body
+    except FlightmodeError:
+        return None

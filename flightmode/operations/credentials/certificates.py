@@ -9,9 +9,11 @@ from functools import partial
 from typing import Final
 
 from flightmode.errors import BundleMissing, CertificateInvalid, FlightmodeError, RequestWrong, shell_quote
+from flightmode.hooks import load_hooks
 from flightmode.model.member import OPERATOR
 from flightmode.model.node_contact import NodeContact
 from flightmode.operations.checks.node_identity import check_no_node_moved
+from flightmode.operations.credentials.hooks import CredentialHooks
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.pending_changes import old_ca_path, record_skipped_nodes
 from flightmode.operations.local.progress import Report
@@ -19,8 +21,6 @@ from flightmode.operations.nodes.reinstall import list_reachable_apps, probe_nod
 from flightmode.operations.rollout.apply_config import config_only_rollout, reload_all_postgres
 from flightmode.operations.rollout.cluster_access import NETWORK, ClusterAccess
 from flightmode.operations.rollout.trust_new_ca import report_remaining_commands, roll_out_both_cas
-from flightmode.parts.cache.provision.credentials import issue_cache_certificates
-from flightmode.parts.entry.provision.operator_files import issue_entry_certificates
 from flightmode.pki import BEFORE, RENEWAL, CertificateAuthority, app_certificates
 from flightmode.pki.certificate_checks import is_expired
 from flightmode.pki.private_files import APPS, write_public
@@ -146,6 +146,6 @@ def issue_certificates(here: ClusterDir) -> None:
         write_public(home / "nodes" / name / "tls" / APPS, apps.trusted_ca_pem)
     for name in here.config.provision.apps:
         app_certificates.renew_app_certificate(home, name)
-    issue_entry_certificates(here.config, home)
-    issue_cache_certificates(here.config, home)
+    for part in load_hooks(CredentialHooks, here.config):
+        part.issue_certificates(here.config, home)
     authority.issue_client(OPERATOR).save(home / "operator", "client")

@@ -11,18 +11,17 @@ from typing import Final
 
 from cryptography import x509
 
-from flightmode.config.derived_values import cache_of
 from flightmode.heartbeat.datagram import HeartbeatMessage, encode_heartbeat
 from flightmode.heartbeat.last_heard import HeartbeatChannel
-from flightmode.model import cache
+from flightmode.hooks import load_hooks
 from flightmode.model.member import NodeKind
 from flightmode.model.printable import escape_unprintable
 from flightmode.operations.clients.psql import SuperuserPsql
+from flightmode.operations.credentials.hooks import CredentialHooks
 from flightmode.operations.credentials.renewal_record import RenewalRecord
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.operations.rollout.cluster_access import ClusterAccess
-from flightmode.parts.cache.provision.credentials import cache_tls_dir, derive_password
 from flightmode.pki import CertificateAuthority, app_certificates, read_secret
 from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY
 from flightmode.postgres.sql import scram_verifier
@@ -145,26 +144,8 @@ class OldSecretChecks:
         beat = LoginProbe(PortProtocol.HEARTBEAT, node.host, node.heartbeat_port, "", within_s=_HANGS_UP_S)
         old, new = (replace(beat, request=_sign_probe_heartbeat(key)) for key in keys)
         yield SecretTrial("heartbeat key", f"the agent of {target}", old, new)
-        if self.with_cache:
-            yield from self._list_cache_trials(source, target, trusted)
-
-    def _list_cache_trials(self, source: str, target: str, trusted: str) -> Iterator[SecretTrial]:
-        found, node = cache_of(self.here.config), self.here.config.nodes[target]
-        if found is None:
-            return
-        tls = cache_tls_dir(self.here.path.absolute().parent, source)
-        own = (tls / "client.crt").read_text() + (tls / "client.key").read_text()
-        logins = [("Sentinel", found.sentinel_port, "default", cache.STEERER)]
-        logins += [("Sentinel", found.sentinel_port, cache.WATCHER, cache.WATCHER)]
-        if node.kind is NodeKind.DATABASE:
-            accounts = (cache.APP, cache.NODE, cache.STEERER, cache.WATCHER)
-            logins += [("server", found.server_port, each, each) for each in accounts]
-            logins += [("server", found.server_port, cache.QUEUE, cache.APP)]
-        for kind, port, user, account in logins:
-            secrets = (self.record.old[cache.SECRET], self._read_secret(cache.SECRET))
-            requests = (f"AUTH {user} {derive_password(each, account)}\r\n" for each in secrets)
-            old, new = (LoginProbe(PortProtocol.CACHE, node.host, port, x, trusted, own) for x in requests)
-            yield SecretTrial(f"password of `{user}`", f"the cache's {kind} on {target}", old, new)
+        for part in load_hooks(CredentialHooks, self.here.config):
+            yield from part.list_trials(self, source, target, trusted)
 
     def _read_secret(self, name: str) -> str:
         return read_secret(self.here.path.absolute().parent / "secrets", name)

@@ -10,13 +10,14 @@ from pathlib import Path
 
 from flightmode.config.entry_site import CERTIFICATE_SECRET
 from flightmode.errors import CertificateInvalid, DirectoryUnwritable, FilesAlreadyExist, RequestWrong, shell_quote
+from flightmode.hooks import load_all_hooks
 from flightmode.model.entry_settings import CERTIFICATE, PAGE
 from flightmode.model.floating_address import OWN_HOOK, SECRET
 from flightmode.model.member import NodeKind
 from flightmode.operations.credentials.certificates import issue_certificates
+from flightmode.operations.credentials.hooks import CredentialHooks
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.local.gitignore import ignore_secrets
-from flightmode.parts.app.provision.environment import recover_secrets_file
 from flightmode.pki import (
     SECRETS,
     CertificateAuthority,
@@ -62,7 +63,8 @@ def rebuild_cluster_dir(here: ClusterDir, node: str, directory: Path) -> Cluster
         write_public(directory / _TOML, here.path.read_bytes())
         made = load_cluster_dir(directory / _TOML)
         _save_entry_files(made, here.path.absolute().parent / "entry")
-        _save_app_secrets(made, here.path.absolute().parent / "app" / "environment")
+        for part in load_all_hooks(CredentialHooks):
+            part.recover_files(made.config, made.path.absolute().parent, here.path.absolute().parent)
         _save_named_files(made, here, node)
         issue_certificates(made)
         _borrow_node_certificate(places.tls_dir, directory / "operator")
@@ -115,14 +117,6 @@ def _save_entry_files(made: ClusterDir, entry: Path) -> None:
         if source.exists():
             make_private_directory(target.parent)
             write_private(target, source.read_bytes())
-
-
-def _save_app_secrets(made: ClusterDir, environment: Path) -> None:
-    """Save the application's secrets, if they were in the directory and this node has them."""
-    home, path = made.path.absolute().parent, made.config.app.secrets_file
-    if path is not None and path.resolve().is_relative_to(home.resolve()) and environment.exists():
-        make_private_directory(path.parent)
-        write_private(path, recover_secrets_file(environment.read_bytes(), made.config, home))
 
 
 def _save_named_files(made: ClusterDir, here: ClusterDir, node: str) -> None:

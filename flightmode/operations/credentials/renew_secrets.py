@@ -18,14 +18,16 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.databases import app_login_roles, database_owner, password_file_name
-from flightmode.config.machines import app_machines, cache_client_machines
+from flightmode.config.machines import app_machines
 from flightmode.config.schema import APP
 from flightmode.errors import FlightmodeError, OldSecretWorks, PasswordChangeOpen, RequestWrong, shell_quote
+from flightmode.hooks import load_all_hooks, load_hooks
 from flightmode.model import cache, staging_site
 from flightmode.operations.checks.health import list_health_problems
 from flightmode.operations.credentials.app_password import PasswordChange, check_changeable
 from flightmode.operations.credentials.backup_passphrase import PassphraseChange
 from flightmode.operations.credentials.certificates import issue_certificates
+from flightmode.operations.credentials.hooks import CredentialHooks
 from flightmode.operations.credentials.internal_passwords import renew_passwords
 from flightmode.operations.credentials.new_authority import create_authorities, forget_old_authorities
 from flightmode.operations.credentials.old_secret_checks import OldSecretChecks
@@ -38,20 +40,16 @@ from flightmode.operations.rollout.cluster_access import ClusterAccess
 from flightmode.operations.rollout.rolling_update import Planner
 from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
-from flightmode.parts.cache.provision.credentials import list_accepted_secrets
-from flightmode.parts.cache.provision.plan import RENEW_PROXY
 from flightmode.pki import CertificateAuthority, read_secret
 from flightmode.pki.passwords import API_TOKEN, BOTH, HEARTBEAT_KEY, generate_secret, read_old_and_new_password
-from flightmode.provision.apply import plan_all_hosts, run_plans
+from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.desired_state import ETCD, DesiredHost
 from flightmode.provision.plan import HostPlan
-from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.secret_catalog import ALL_SECRETS, APP_SECRETS, RENEWAL_RECORD, SSH_LOGIN, SecretKind
-from flightmode.provision.step import AppWork, ProvisionStep
+from flightmode.provision.step import AppWork
 from flightmode.remote.port import RemoteHost
 
 _KEYS: Final = (API_TOKEN, HEARTBEAT_KEY, staging_site.SECRET, cache.SECRET)
-_CACHE_CERTIFICATE: Final = f"{cache.DIRECTORY}/tls/peer.pem"
 _DISTRUST: Final = "distrust"
 _FORGET: Final = "forget passwords"
 _RETIRE: Final = "retire"
@@ -202,14 +200,14 @@ class SecretRenewal:
     async def _write_old_and_new(self) -> None:
         for change in self._list_password_changes():
             await change.write_old_and_new()
-        if cache.SECRET in self.record.old:
-            accepted = dict.fromkeys((*list_accepted_secrets(self._cluster_dir), self.record.cache_secret))
-            write_secret(self._cluster_dir, cache.SECRET + BOTH, "".join(f"{x}\n" for x in accepted))
+        # A part that flightmode.toml has dropped may still have its secret.
+        for part in load_all_hooks(CredentialHooks):
+            part.write_old_and_new(self)
         await asyncio.to_thread(create_authorities, self.here, self.record)
 
     async def _switch_to_new(self) -> None:
         await self._do_once("new values", self._write_new)
-        await self._do_once("cache's proxies", self._renew_cache_proxies)
+        await self._do_once("cache's proxies", self._prepare_clients)
         # etcd reads its own certificate at each handshake.  And while the heartbeat keys differ,
         # no promise would bridge an election among its members.
         await self._roll_out_adapted_hosts(lambda host: _skip_unit_restart(host, ETCD, "/node.crt", "/node.key"))
@@ -227,14 +225,9 @@ class SecretRenewal:
         for change in self._list_password_changes():
             await change.write_new()
 
-    async def _renew_cache_proxies(self) -> None:
-        """They must trust the new CA before the first server shows a certificate from it."""
-        hosts = [load_desired_host(self.here, name) for name in cache_client_machines(self.here.config)]
-        async with self.access.connect_to_hosts(self.here, hosts) as remotes:
-            for host in hosts:
-                files = tuple(each for each in host.files if each.path == _CACHE_CERTIFICATE)
-                steps = (ProvisionStep(f"write {_CACHE_CERTIFICATE}", files=files), RENEW_PROXY)
-                await run_plans([HostPlan(host.name, (), steps)], remotes, NOTHING_NEW, self.report)
+    async def _prepare_clients(self) -> None:
+        for part in load_hooks(CredentialHooks, self.here.config):
+            await part.prepare_clients(self)
 
     async def _refuse_old(self) -> None:
         async def planner(hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:

@@ -12,8 +12,7 @@ from flightmode.operations.local.progress import Report
 from flightmode.operations.nodes.move_check import check_move_target
 from flightmode.operations.nodes.replace import NodeReplacer
 from flightmode.operations.rollout.cluster_access import ClusterAccess
-from flightmode.parts.entry.operations.drain_leaving import drain_leaving_machines
-from flightmode.parts.entry.operations.temporary_drain import end_operation_drain
+from flightmode.operations.rollout.hooks import drain_leaving, end_drains
 from flightmode.provision.rollout.node_replacement_order import next_exchange
 
 
@@ -38,7 +37,7 @@ async def move_cluster(
     # The nodes will refuse these machines' proxies, so their applications must have no customers.
     dropped = [name for name in _app_machines(moving) if name not in target.provision.apps]
     serving = dropped if target.entry.domains else []
-    async with drain_leaving_machines(moving.cluster_dir, serving, access, report):
+    async with drain_leaving(moving.cluster_dir, serving, access, report):
         for each in dropped:
             has_entry = each in entry_machines(moving.cluster_dir.config)
             left = "proxy and web entry are" if has_entry else "proxy is"
@@ -46,7 +45,7 @@ async def move_cluster(
         moving.rewrite_config(lambda _: text)
     await _provision_all(moving, access, wait_s=wait_s, report=report)
     for each in serving:
-        await end_operation_drain(moving.cluster_dir, each, again="", wait_s=wait_s, report=report)
+        await end_drains(moving.cluster_dir, each, again="", wait_s=wait_s, report=report)
 
 
 async def _replace_all_nodes(

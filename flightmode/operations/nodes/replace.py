@@ -23,6 +23,7 @@ from flightmode.errors import (
     StepFailed,
     shell_quote,
 )
+from flightmode.hooks import load_all_hooks
 from flightmode.model.member import NodeKind
 from flightmode.model.node_contact import canonical_host
 from flightmode.operations.checks.extensions import check_standby_extensions, primary_and_standbys
@@ -53,12 +54,9 @@ from flightmode.operations.nodes.reinstall import (
 )
 from flightmode.operations.nodes.replacement_plan import config_text_after_exchange, warn_if_entry_is_lost
 from flightmode.operations.rollout.cluster_access import NETWORK, ClusterAccess
+from flightmode.operations.rollout.hooks import RolloutHooks, drain_leaving, end_drains
 from flightmode.operations.rollout.rolling_update import SWITCHOVER_WITHIN_S
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
-from flightmode.parts.cache.provision.credentials import cache_tls_dir
-from flightmode.parts.entry.operations.drain_leaving import drain_leaving_machines
-from flightmode.parts.entry.operations.temporary_drain import end_operation_drain
-from flightmode.parts.entry.provision.operator_files import entry_tls_dir
 from flightmode.pki import CertificateAuthority
 from flightmode.polling import Poll
 from flightmode.provision.apply import plan_all_hosts, run_plans
@@ -131,7 +129,7 @@ class NodeReplacer:
             async with self._access.connect_to_hosts(here, hosts) as remotes:
                 await check_standby_extensions(here.config, exchange.out, remotes)
         # A lost machine serves no customers.
-        async with drain_leaving_machines(here, [*heard & {exchange.out}], self._access, self._report):
+        async with drain_leaving(here, [*heard & {exchange.out}], self._access, self._report):
             if status["writes"] == exchange.out:
                 await self._switch_over(here, exchange.out)
             write_record(replace_record_path(self._path, exchange.out), text)
@@ -249,13 +247,14 @@ class NodeReplacer:
         extra = {name: (build_join_drop_in(member, known, here.config),) for name, member in newcomers.items()}
         await self._access.provision(here, [*nodes, *apps], extra=extra, wait_s=self._wait_s, report=self._report)
         for name in gone:
-            await end_operation_drain(here, name, again="", wait_s=self._wait_s, report=self._report)
+            await end_drains(here, name, again="", wait_s=self._wait_s, report=self._report)
             mark_replaced(self._path, name)
             # Delete the record first: a resumed run would need the node's directory.
             replace_record_path(self._path, name).unlink()
             shutil.rmtree(self._path.parent / "nodes" / name, ignore_errors=True)
-            shutil.rmtree(entry_tls_dir(self._path.parent, name).parent, ignore_errors=True)
-            shutil.rmtree(cache_tls_dir(self._path.parent, name).parent, ignore_errors=True)
+            for part in load_all_hooks(RolloutHooks):
+                for folder in part.list_machine_dirs(self._path.parent, name):
+                    shutil.rmtree(folder, ignore_errors=True)
         report_lost_nodes(here, lost, self._report)
 
     def _load_previous_config(self, gone: str) -> ClusterDir:

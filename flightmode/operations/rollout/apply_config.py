@@ -12,6 +12,7 @@ from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
 from flightmode.operations.rollout.create_databases import DatabaseCreator
+from flightmode.operations.rollout.hooks import raise_if_unfinished
 from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.postgres.sql.login import PINNED
 from flightmode.provision.apply import plan_all_hosts
@@ -70,7 +71,7 @@ async def apply_settings(here: ClusterDir, *, wait_s: float, report: Report) -> 
         text = f"these settings still need a restart: {left}; run the command again to continue"
         raise RequestUnfinished(text, hint="flightmode config apply")
     await databases.create_after_rollout()
-    rolling.removed.raise_if_unfinished(here)
+    raise_if_unfinished(rolling.rollout)
     return AppliedConfig(steps + databases.steps, tuple(restarts))
 
 

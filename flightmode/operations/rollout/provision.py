@@ -10,8 +10,8 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
-from flightmode.errors import BundleMissing, shell_quote
-from flightmode.model.entry_settings import HAPROXY
+from flightmode.errors import BundleMissing
+from flightmode.hooks import load_all_hooks
 from flightmode.model.member import NodeKind
 from flightmode.model.plural import format_count
 from flightmode.model.processes import FENCE
@@ -37,11 +37,10 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Provisioned, Report
 from flightmode.operations.rollout.close_etcd_to_apps import close_etcd_to_apps
 from flightmode.operations.rollout.create_databases import DatabaseCreator, plan_databases
+from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, finish_rollout, raise_if_unfinished
 from flightmode.operations.rollout.initial_os_updates import Agrees, update_fresh_nodes
 from flightmode.operations.rollout.restarts import install_on_standbys_first, restart_hosts_in_turn
 from flightmode.operations.rollout.signing_key_rotation import OrderKeyChange
-from flightmode.parts.app.operations.settings_update import AppUpdate
-from flightmode.parts.entry.operations.remove_entries import remove_entries
 from flightmode.provision.apply import Say, plan_all_hosts, run_plans
 from flightmode.provision.desired_state import FENCE as FENCE_UNIT
 from flightmode.provision.desired_state import DesiredFile, DesiredHost, Ownership
@@ -114,7 +113,6 @@ async def provision(
         await execute_plans(here, plans, does, hear, joining=[*extra], during_flight=during_flight, wait_s=wait_s)
     settled_s = time.monotonic()
     steps = databases.steps + sum(len(each.steps) for each in plans)
-    leaving = [host for host, each in zip(planned.hosts, plans, strict=True) if each.loses_entry]
     report(_summarize_work(steps, plans))
     with add_firewall_hints(plans):
         await _reload_and_await_health(here, names, wait_s, lost)
@@ -123,19 +121,18 @@ async def provision(
         await wait_until_serving(here, planned.hosts, wait_s)
     if {*here.config.nodes, *here.config.provision.apps} <= set(names):
         steps += await close_etcd_to_apps(here, wait_s=wait_s, report=report)
-    app = AppUpdate(here, list(zip(planned.hosts, plans, strict=True)), report, lost)
-    steps += await (app.update_replacement_node() if extra else app.update_machines())
-    removed = await remove_entries(here, leaving, wait_s=wait_s, report=report)
-    steps += await app.remove_from_old_machines(keep=removed.kept)
+    done = list(zip(planned.hosts, plans, strict=True))
+    rollout = Rollout(here, done, wait_s, report, lost, replaces_node=bool(extra))
+    steps += await finish_rollout(rollout)
     steps += await _finish_release(here, planned, report)
     await wait_for_proxies(here, names, wait_s, report)
     status = await _wait_for_healthy_status(here, wait_s, lost, has_newcomer=bool(extra))
     ended_s = time.monotonic()
     took = split_time_by_phase(heard, began_s=began_s, stepped_s=stepped_s, settled_s=settled_s, ended_s=ended_s)
-    report(Provisioned(steps + removed.steps, took, status, tuple(sorted(lost))))
-    _report_next_steps(app, plans, heard)
+    report(Provisioned(steps, took, status, tuple(sorted(lost))))
+    _report_next_steps(rollout, heard)
     if not extra:  # The replacement of a node must be able to finish.
-        removed.raise_if_unfinished(here)
+        raise_if_unfinished(rollout)
     return here.config.nodes.keys() <= set(names) and not any(e.has_database for e in plans)
 
 
@@ -177,15 +174,13 @@ def _record_and_report(heard: list[ProvisionProgress], report: Report, step: Pro
     report(step)
 
 
-def _report_next_steps(app: AppUpdate, plans: Sequence[HostPlan], heard: Sequence[ProvisionProgress]) -> None:
-    here, report = app.here, app.report
+def _report_next_steps(rollout: Rollout, heard: Sequence[ProvisionProgress]) -> None:
     for line in extract_restore_output(heard):
-        report(Caution(line))
-    # The deploy comes first: an entry serves nobody without the application.
-    for words in app.suggest_next_commands():
-        report(words)
-    if begun := [each.name for each in plans if starts_web_entry(each)]:
-        report(describe_entry_next_steps(here, begun))
+        rollout.report(Caution(line))
+    # Backwards, so that the deploy comes first: an entry serves nobody without the application.
+    for part in reversed(load_all_hooks(RolloutHooks)):
+        for words in part.list_next_steps(rollout):
+            rollout.report(words)
 
 
 def _summarize_work(steps: int, plans: Sequence[HostPlan]) -> str:
@@ -198,27 +193,6 @@ def _summarize_work(steps: int, plans: Sequence[HostPlan]) -> str:
 
 def _restarts_or_removes_app(plan: HostPlan) -> bool:
     return plan.app in (AppWork.RESTART, AppWork.REMOVE)
-
-
-def starts_web_entry(plan: HostPlan) -> bool:
-    """Whether the plan starts an entry that did not run."""
-    return any(step.title == f"start {HAPROXY}" for step in plan.steps)
-
-
-def describe_entry_next_steps(here: ClusterDir, machines: Sequence[str]) -> str:
-    """Say what the user must do before customers are served through these new entries."""
-    entry, names = here.config.entry, " and ".join(machines)
-    start = (
-        f"Start your application on {names}, listening on 127.0.0.1:{entry.port}.\n"
-        f"     {entry.health_path} must answer {entry.health_status}, without the database."
-    )
-    steps = [
-        *([] if here.config.app.command else [start]),
-        *([] if entry.dns.provider else ["Point the DNS records of your domains at the entry."]),
-        f"flightmode entry --config {shell_quote(here.path)}",
-    ]
-    listed = (f"\n  {number}. {step}" for number, step in enumerate(steps, start=1))
-    return f"The web entry runs on {names}. Next:{''.join(listed)}"
 
 
 async def execute_plans(

@@ -5,6 +5,7 @@ import shlex
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ from flightmode.errors import (
     StepFailed,
     shell_quote,
 )
+from flightmode.hooks import load_all_hooks
 from flightmode.operations.checks.extensions import check_standby_extensions, primary_and_standbys
 from flightmode.operations.checks.health import (
     fetch_status,
@@ -34,9 +36,7 @@ from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.pending_changes import require_nothing_pending
 from flightmode.operations.local.progress import Report
-from flightmode.parts.app.operations.settings_update import AppUpdate
-from flightmode.parts.entry.operations.remove_entries import EntryRemovalResult, remove_entries
-from flightmode.parts.entry.operations.temporary_drain import drain_for_operation, end_operation_drain
+from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, end_drains, finish_rollout
 from flightmode.provision.apply import prepare_release_for_plans, run_plans
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
@@ -85,10 +85,9 @@ class RollingUpdate:
         self._wait_s, self._report, self._rounds = wait_s, report, rounds
         self._lost, self._again = lost, drains_as
         self.drains = entry_machines(here.config) if drains_as else ()
-        self._leaving: dict[str, DesiredHost] = {}
-        self._with_app, self._planned = with_app, dict[str, tuple[DesiredHost, HostPlan]]()
-        self.removed = EntryRemovalResult()
-        """What became of the web entries that flightmode.toml no longer names."""
+        self._planned = dict[str, tuple[DesiredHost, HostPlan]]()
+        self.rollout = Rollout(here, (), wait_s, report, lost, with_app)
+        """What the parts have done, and left, in `update_all`."""
 
     async def find_healthy_primary(self) -> str:
         """Return the primary.  Raises RequestWrong if the cluster is not healthy."""
@@ -110,16 +109,12 @@ class RollingUpdate:
                 await prepare_release_for_plans(plans, remotes, self._release, self._report)
         for name in order:
             steps += await self._drain_and_update(name, primary_last=primary_last)
-        here, wait_s, leaving = self._here, self._wait_s, [*self._leaving.values()]
+        here, wait_s = self._here, self._wait_s
         # Check every entry, even without steps: an earlier run may have stopped at this check.
         entries = [self.desired_host(name) for name in order if name in entry_machines(here.config)]
         await wait_for_entries(here, entries, wait_s)
-        self._leaving = {}
-        planned = [*self._planned.values()] if self._with_app else []
-        app = AppUpdate(here, planned, self._report, self._lost)
-        steps += await app.update_machines()
-        self.removed = await remove_entries(here, leaving, wait_s=wait_s, report=self._report)
-        return steps + self.removed.steps + await app.remove_from_old_machines(keep=self.removed.kept)
+        self.rollout = replace(self.rollout, planned=[*self._planned.values()], caught_up=[], kept=[])
+        return steps + await finish_rollout(self.rollout)
 
     async def _drain_and_update(self, name: str, *, primary_last: bool) -> int:
         """Move customers and writes away from one machine if necessary, and update it."""
@@ -129,13 +124,14 @@ class RollingUpdate:
         has_steps = (leads or name in self.drains) and (await self.plan_machines([name]))[0].steps
         async with AsyncExitStack() as stack:
             if has_steps and name in self.drains:
-                await stack.enter_async_context(drain_for_operation(here, name, again=again, report=report))
+                for part in load_all_hooks(RolloutHooks):
+                    await stack.enter_async_context(part.drain_machine(here, name, again, report))
                 leads = name == await self.find_healthy_primary() and primary_last
             if has_steps and leads:
                 await self.switch_over(name)
             steps = await self._update_machine(name)
         if again:
-            await end_operation_drain(here, name, again=again, wait_s=self._wait_s, report=report)
+            await end_drains(here, name, again=again, wait_s=self._wait_s, report=report)
         return steps
 
     def order_machines(self, primary: str) -> list[str]:
@@ -159,8 +155,6 @@ class RollingUpdate:
             async with connect_to_hosts(self._here, [host]) as remotes:
                 (plan,) = await self._planner([host], remotes)
                 self._planned[name] = (host, plan)
-                if plan.loses_entry:
-                    self._leaving[name] = host
                 if not plan.steps:
                     break
                 if rebooted and _has_reboot_step(plan):

@@ -4,12 +4,14 @@ import os
 import secrets
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from textwrap import fill
 from typing import Any, Final
 
 from flightmode.config.entry_site import normalize_domain
 from flightmode.errors import ProjectUnclear, RequestWrong
+from flightmode.operations.init import ExtraSettings
 from flightmode.parts.app.operations.commit import read_project
 from flightmode.parts.app.project.detect.description import ProjectDescription
 from flightmode.parts.app.project.detect.project import describe_project
@@ -32,10 +34,11 @@ class SiteOptions:
     dns_zones: tuple[str, ...] = ()
 
 
-def describe_app(options: SiteOptions) -> ProjectDescription | None:
-    """Read the project's last commit, if there is a project.  Raises ProjectUnfit."""
+def describe_site(options: SiteOptions, home: Path) -> tuple[ExtraSettings, ProjectDescription | None]:
+    """Return the settings, and what the project's last commit shows.  Raises RequestWrong, ProjectUnfit."""
+    tables = build_entry_table(options)
     if options.project is None:
-        return None
+        return ExtraSettings(tables), None
     found = describe_project(read_project(options.project), _normalize_domains(options.domains))
     if not found.command:
         raise ProjectUnclear(
@@ -43,7 +46,8 @@ def describe_app(options: SiteOptions) -> ProjectDescription | None:
             "Django, Flask or FastAPI application.\nName the directory of your project. Or commit "
             "a Procfile like `web: gunicorn shop:app`, or leave out --app and write [app] yourself."
         )
-    return found
+    tables |= build_app_tables(found, options.project, home)
+    return ExtraSettings(tables, found.guesses, partial(write_secrets, found)), found
 
 
 def _normalize_domains(typed: tuple[str, ...]) -> list[str]:

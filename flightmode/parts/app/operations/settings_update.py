@@ -1,7 +1,7 @@
 """Brings the application in line with [app], after the other steps of all hosts."""
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from os.path import basename
 
 from flightmode.config.machines import app_machines
@@ -41,7 +41,7 @@ class AppUpdate:
     planned: Sequence[tuple[DesiredHost, HostPlan]]
     report: Report
     lost: Collection[str] = ()
-    caught_up: Sequence[str] = ()
+    caught_up: list[str] = field(default_factory=list)
 
     async def update_machines(self) -> int:
         """Restart changed machines one by one, and give new ones the release.
@@ -110,8 +110,7 @@ class AppUpdate:
 
     async def _catch_up_machines(self) -> None:
         if any(host.app_files for host, _ in self.planned):
-            names = await catch_up_machines(self.here, report=self.report, lost=self.lost)
-            self.caught_up = [*self.caught_up, *names]
+            self.caught_up.extend(await catch_up_machines(self.here, report=self.report, lost=self.lost))
 
     async def _sort_failing_first(self, hosts: list[DesiredHost]) -> list[DesiredHost]:
         """A machine that is down or was interrupted goes first: customers need the others."""

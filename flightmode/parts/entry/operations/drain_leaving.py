@@ -21,7 +21,7 @@ from flightmode.parts.entry.operations.temporary_drain import drain_for_operatio
 async def drain_leaving_machines(
     here: ClusterDir, machines: Sequence[str], access: ClusterAccess, report: Report
 ) -> AsyncIterator[None]:
-    """Drain those of these machines that have an entry.  They stay drained until `bring_back`.
+    """Drain those of these machines that have an entry.  They stay drained until `end_operation_drain`.
 
     Raises RequestRefused if customers need them, and EntryUnfinished.
     """

@@ -3,7 +3,6 @@
 import shlex
 import shutil
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from flightmode.config.entry_site import site_of
@@ -14,6 +13,7 @@ from flightmode.operations.clients.requests import operator_client
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.rollout.hooks import Rollout
 from flightmode.parts.entry.operations.node_requests import fetch_overview, wait_for_rule
 from flightmode.parts.entry.provision.operator_files import entry_tls_dir
 from flightmode.parts.entry.provision.plan import plan_entry_removal
@@ -32,40 +32,32 @@ _LOOK: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class EntryRemovalResult:
-    """The outcome of `remove_entries`."""
-
-    steps: int = 0
-    kept: tuple[str, ...] = ()
-    """The machines that keep their entry for now."""
-
-    def raise_if_unfinished(self, here: ClusterDir) -> None:
-        """Raise EntryUnfinished if an entry is left.  After success, users delete its machine."""
-        if self.kept:
-            raise EntryUnfinished(
-                f"customers may still connect to the web entry on {' and '.join(self.kept)}, so it "
-                "was not removed: see above. Everything else is done",
-                hint=f"flightmode provision --config {shell_quote(here.path)}",
-            )
+def raise_if_entry_kept(rollout: Rollout) -> None:
+    """Raise EntryUnfinished if an entry is left.  After success, users delete its machine."""
+    if rollout.kept:
+        raise EntryUnfinished(
+            f"customers may still connect to the web entry on {' and '.join(rollout.kept)}, so it "
+            "was not removed: see above. Everything else is done",
+            hint=f"flightmode provision --config {shell_quote(rollout.here.path)}",
+        )
 
 
-async def remove_entries(
-    here: ClusterDir, hosts: Sequence[DesiredHost], *, wait_s: float, report: Report
-) -> EntryRemovalResult:
-    """Remove the entries of these hosts.  May be repeated.
+async def remove_entries(rollout: Rollout) -> int:
+    """Remove the entries that the plans give up, and return the number of steps.  May be repeated.
 
     Call it when the nodes have the new file, because they take the addresses out of DNS.  An entry
     to which customers may still come stays, with a warning.  Raises like `run_plans`.
     """
-    steps, kept, site = 0, list[str](), site_of(here.config)
+    here, wait_s, report = rollout.here, rollout.wait_s, rollout.report
+    hosts = [host for host, plan in rollout.planned if plan.loses_entry]
+    steps, site = 0, site_of(here.config)
     for host in hosts:
         async with connect_to_hosts(here, [host]) as remotes:
             link = remotes[host.name]
             left = [] if site is None else await _wait_until_unused(here, site, host, link, wait_s, report)
             if left:
                 report(Caution(_format_kept_entry(here, host, left)))
-                kept.append(host.name)
+                rollout.kept.append(host.name)
                 continue
             plan = plan_entry_removal(host)
             await run_plans([plan], remotes, NOTHING_NEW, report)
@@ -73,7 +65,7 @@ async def remove_entries(
         shutil.rmtree(entry_tls_dir(here.path.absolute().parent, host.name).parent, ignore_errors=True)
     if hosts and site is None:
         report(Caution("The web entry is removed. Its DNS records stay as they are."))
-    return EntryRemovalResult(steps, tuple(kept))
+    return steps
 
 
 async def _wait_until_unused(

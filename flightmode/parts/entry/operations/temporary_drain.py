@@ -48,7 +48,7 @@ class PriorDrainState:
 
 
 @asynccontextmanager
-async def drain_for_operation(here: ClusterDir, machine: str, *, again: str, report: Report) -> AsyncIterator[None]:
+async def drain_for_operation(here: ClusterDir, machine: str, again: str, report: Report) -> AsyncIterator[None]:
     """Drain the machine, if it has an entry.  It stays drained until `end_operation_drain`.
 
     `again` is the command that continues after a failure.  Raises RequestRefused if customers need
@@ -111,7 +111,7 @@ def _can_others_serve(seen: EntryOverview, machine: str) -> bool:
     return True
 
 
-async def end_operation_drain(here: ClusterDir, machine: str, *, again: str, wait_s: float, report: Report) -> None:
+async def end_operation_drain(here: ClusterDir, machine: str, again: str, wait_s: float, report: Report) -> None:
     """End the operation's drain of this machine, if there is one.  Raises EntryUnfinished."""
     record = drain_record_path(here.path, machine)
     if record.exists() and here.config.entry.domains:

@@ -6,7 +6,7 @@ from math import ceil, inf
 from typing import Final
 
 from flightmode.model.entry import REPORT_EVERY_S, DnsRecordSet, EntryReport, dns_record_type
-from flightmode.model.entry_overview import EntryOverview, LatestEntryReport
+from flightmode.model.entry_overview import AddressChange, EntryOverview, LatestEntryReport
 from flightmode.parts.entry.rules.address_health import AddressHealth, health_by_address
 
 REPORT_FRESH_S: Final = 3 * REPORT_EVERY_S
@@ -127,16 +127,6 @@ def is_address_in_dns(seen: EntryOverview, address: str) -> bool | None:
     """Whether every domain has this address.  None: unknown."""
     records = record_sets_for_address(seen, address)
     return None if records is None else all(address in each.values for each in records)
-
-
-@dataclass(frozen=True, slots=True)
-class AddressChange:
-    """A change of where customers connect, in words."""
-
-    wall_s: float
-    node: str
-    what: str
-    why: str
 
 
 def list_address_changes(seen: EntryOverview) -> list[AddressChange]:

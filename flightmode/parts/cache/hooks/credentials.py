@@ -1,0 +1,67 @@
+"""The cache's certificates, and its steps in `secrets renew`."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from flightmode.config.derived_values import cache_of
+from flightmode.config.machines import cache_client_machines
+from flightmode.model import cache
+from flightmode.model.member import NodeKind
+from flightmode.operations.credentials.hooks import CredentialHooks
+from flightmode.operations.credentials.old_secret_checks import OldSecretChecks, SecretTrial
+from flightmode.operations.credentials.renew_secrets import SecretRenewal
+from flightmode.operations.credentials.renewal_record import write_secret
+from flightmode.operations.nodes.reinstall import load_desired_host
+from flightmode.parts.cache.provision import credentials
+from flightmode.parts.cache.provision.plan import RENEW_PROXY
+from flightmode.pki import read_secret
+from flightmode.pki.passwords import BOTH
+from flightmode.provision.apply import run_plans
+from flightmode.provision.login_probe import LoginProbe, PortProtocol
+from flightmode.provision.release.wheels import NOTHING_NEW
+from flightmode.provision.step import HostPlan, ProvisionStep
+
+_CERTIFICATE: Final = f"{cache.DIRECTORY}/tls/peer.pem"
+
+
+def _write_old_and_new(run: SecretRenewal) -> None:
+    if cache.SECRET in run.record.old:
+        home = run.here.path.absolute().parent
+        accepted = dict.fromkeys((*credentials.list_accepted_secrets(home), run.record.cache_secret))
+        write_secret(home, cache.SECRET + BOTH, "".join(f"{x}\n" for x in accepted))
+
+
+async def _renew_proxies(run: SecretRenewal) -> None:
+    hosts = [load_desired_host(run.here, name) for name in cache_client_machines(run.here.config)]
+    async with run.access.connect_to_hosts(run.here, hosts) as remotes:
+        for host in hosts:
+            files = tuple(each for each in host.files if each.path == _CERTIFICATE)
+            steps = (ProvisionStep(f"write {_CERTIFICATE}", files=files), RENEW_PROXY)
+            await run_plans([HostPlan(host.name, (), steps)], remotes, NOTHING_NEW, run.report)
+
+
+def _list_trials(checks: OldSecretChecks, source: str, target: str, trusted: str) -> Iterator[SecretTrial]:
+    config, home = checks.here.config, checks.here.path.absolute().parent
+    found, node, tls = cache_of(config), config.nodes[target], credentials.cache_tls_dir(home, source)
+    if found is None or not checks.with_cache:
+        return
+    own = (tls / "client.crt").read_text() + (tls / "client.key").read_text()
+    logins = [("Sentinel", found.sentinel_port, "default", cache.STEERER)]
+    logins += [("Sentinel", found.sentinel_port, cache.WATCHER, cache.WATCHER)]
+    if node.kind is NodeKind.DATABASE:
+        accounts = (cache.APP, cache.NODE, cache.STEERER, cache.WATCHER)
+        logins += [("server", found.server_port, each, each) for each in accounts]
+        logins += [("server", found.server_port, cache.QUEUE, cache.APP)]
+    secrets = (checks.record.old[cache.SECRET], read_secret(home / "secrets", cache.SECRET))
+    for kind, port, user, account in logins:
+        requests = (f"AUTH {user} {credentials.derive_password(each, account)}\r\n" for each in secrets)
+        old, new = (LoginProbe(PortProtocol.CACHE, node.host, port, x, trusted, own) for x in requests)
+        yield SecretTrial(f"password of `{user}`", f"the cache's {kind} on {target}", old, new)
+
+
+HOOKS = CredentialHooks(
+    issue_certificates=credentials.issue_cache_certificates,
+    write_old_and_new=_write_old_and_new,
+    prepare_clients=_renew_proxies,
+    list_trials=_list_trials,
+)

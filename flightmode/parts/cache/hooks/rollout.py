@@ -1,0 +1,6 @@
+"""The cache's steps in a change of the machines."""
+
+from flightmode.operations.rollout.hooks import RolloutHooks
+from flightmode.parts.cache.provision.credentials import cache_tls_dir
+
+HOOKS = RolloutHooks(list_machine_dirs=lambda home, machine: [cache_tls_dir(home, machine).parent])

@@ -1,0 +1,39 @@
+"""The web entry's steps in a change of the machines."""
+
+from flightmode.errors import shell_quote
+from flightmode.operations.rollout.hooks import Rollout, RolloutHooks
+from flightmode.parts.entry.operations.drain_leaving import drain_leaving_machines
+from flightmode.parts.entry.operations.remove_entries import raise_if_entry_kept, remove_entries
+from flightmode.parts.entry.operations.temporary_drain import drain_for_operation, end_operation_drain
+from flightmode.parts.entry.provision.operator_files import entry_tls_dir
+from flightmode.parts.entry.provision.units import HAPROXY
+
+
+def _list_next_steps(rollout: Rollout) -> list[str]:
+    """Say what the user must do before customers are served through the entries that have just started."""
+    here, entry = rollout.here, rollout.here.config.entry
+    names = " and ".join(plan.name for _, plan in rollout.planned if f"start {HAPROXY}" in plan.step_titles)
+    if not names:
+        return []
+    start = (
+        f"Start your application on {names}, listening on 127.0.0.1:{entry.port}.\n"
+        f"     {entry.health_path} must answer {entry.health_status}, without the database."
+    )
+    steps = [
+        *([] if here.config.app.command else [start]),
+        *([] if entry.dns.provider else ["Point the DNS records of your domains at the entry."]),
+        f"flightmode entry --config {shell_quote(here.path)}",
+    ]
+    listed = (f"\n  {number}. {step}" for number, step in enumerate(steps, start=1))
+    return [f"The web entry runs on {names}. Next:{''.join(listed)}"]
+
+
+HOOKS = RolloutHooks(
+    drain_machine=drain_for_operation,
+    drain_leaving=drain_leaving_machines,
+    end_drain=end_operation_drain,
+    remove_routes=remove_entries,
+    list_next_steps=_list_next_steps,
+    raise_if_unfinished=raise_if_entry_kept,
+    list_machine_dirs=lambda home, machine: [entry_tls_dir(home, machine).parent],
+)
