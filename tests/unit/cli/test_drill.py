@@ -13,6 +13,7 @@ import pytest
 
 from flightmode.cli.commands import drill as command
 from flightmode.cli.main import run
+from flightmode.config import parse_config
 from flightmode.errors import AgentUnavailable, DrillInProgress, DrillOutcomeUnknown, NodeUnreachable
 from flightmode.model.drill import (
     DrillKind,
@@ -74,7 +75,14 @@ class Nodes:
 
 
 Types = Callable[[str], tuple[object, str]]
-HERE = SimpleNamespace(find_operator_cert=lambda *_: None, config=SimpleNamespace(cluster=SimpleNamespace(name="shop")))
+SHOP = """[cluster]
+name = "shop"
+[nodes]
+ams = {kind = "database", host = "10.0.0.1"}
+fra = {kind = "database", host = "10.0.0.2"}
+wit = {kind = "witness", host = "10.0.0.3"}
+"""
+HERE = SimpleNamespace(find_operator_cert=lambda *_: None, config=parse_config(SHOP))
 
 
 @pytest.fixture

@@ -1,12 +1,12 @@
 """The web entry's steps in a change of the machines."""
 
 from flightmode.errors import shell_quote
+from flightmode.model.entry_settings import HAPROXY
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks
 from flightmode.parts.entry.operations.drain_leaving import drain_leaving_machines
 from flightmode.parts.entry.operations.remove_entries import raise_if_entry_kept, remove_entries
 from flightmode.parts.entry.operations.temporary_drain import drain_for_operation, end_operation_drain
 from flightmode.parts.entry.provision.operator_files import entry_tls_dir
-from flightmode.parts.entry.provision.units import HAPROXY
 
 
 def _list_next_steps(rollout: Rollout) -> list[str]:

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -12,18 +12,21 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.errors import AppChangeFailed, BuildFailed, DeployUnfinished, ReleaseUnhealthy
 from flightmode.model.app_paths import WEB_UNIT
+from flightmode.model.entry_settings import HAPROXY
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News
 from flightmode.operations.rollout import provision, rolling_update
+from flightmode.operations.rollout.hooks import Rollout, finish_rollout
 from flightmode.parts.app.operations import settings_update
 from flightmode.parts.app.operations.restart import Act
 from flightmode.parts.app.operations.settings_update import AppUpdate
 from flightmode.parts.app.provision import commands, firewall, worker_monitoring
+from flightmode.parts.entry.operations import remove_entries
 from flightmode.provision.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import NOTHING_NEW
-from flightmode.provision.step import AppWork
+from flightmode.provision.step import AppWork, ProvisionStep
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.config.test_entry_edit import TEXT
 from tests.unit.provision.test_plan import BUNDLE
@@ -163,6 +166,33 @@ async def test_the_last_machine_with_a_release_keeps_it(world: World) -> None:
 async def test_a_machine_that_was_not_looked_at_may_have_no_release(world: World) -> None:
     assert await world.update(wit=REMOVE).remove_from_old_machines(keep=()) == 0
     assert "stays on wit" in world.cautions
+
+
+@pytest.mark.parametrize(("reasons", "rest"), [([], " entry-gone stop"), (["still in DNS"], "")])
+async def test_an_old_machine_loses_its_entry_after_the_restarts_and_its_application_last(
+    world: World, monkeypatch: pytest.MonkeyPatch, reasons: list[str], rest: str
+) -> None:
+    async def remove_entry(*_: object) -> None:
+        world.events.append("entry-gone")
+
+    monkeypatch.setattr(remove_entries, "connect_to_hosts", world.connect_to_hosts)
+    monkeypatch.setattr(remove_entries, "_wait_until_unused", returning(reasons))
+    monkeypatch.setattr(remove_entries, "format_force_hint", lambda *_: "")
+    monkeypatch.setattr(remove_entries, "run_plans", remove_entry)
+    stays, (host, plan) = world.update(ams=RESTART, wit=REMOVE).planned
+    await finish_rollout(Rollout(HERE, [(host, replace(plan, loses_entry=True)), stays], 0, world.news.append))
+    assert world.told == f"{turn('ams')} catch-up{rest}"
+
+
+@pytest.mark.parametrize(("caught_up", "verbs"), [([], ["deploy", "entry"]), (["ams"], ["entry"])])
+async def test_the_deploy_is_advised_before_the_entry_if_it_is_needed(
+    world: World, caught_up: list[str], verbs: list[str]
+) -> None:
+    ((host, plan),), world.catches_up = world.update(ams=RELEASE).planned, caught_up
+    rollout = Rollout(HERE, [(host, replace(plan, steps=(ProvisionStep(f"start {HAPROXY}"),)))], 0, world.news.append)
+    await finish_rollout(rollout)
+    provision._report_next_steps(rollout, ())
+    assert [str(each).split()[-3] for each in world.news] == verbs
 
 
 def returning(value: object) -> Callable[..., Any]:

@@ -19,8 +19,9 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News
 from flightmode.operations.nodes.destroy import plan_host_removal
 from flightmode.operations.rollout import restarts, rolling_update
-from flightmode.operations.rollout.provision import describe_entry_next_steps, starts_web_entry
+from flightmode.operations.rollout.hooks import Rollout, finish_rollout, raise_if_unfinished
 from flightmode.operations.rollout.rolling_update import RollingUpdate
+from flightmode.parts.entry.hooks.rollout import HOOKS
 from flightmode.parts.entry.operations import drain, remove_entries, temporary_drain
 from flightmode.parts.entry.rules import drain_requests
 from flightmode.provision.desired_state import DesiredHost
@@ -230,10 +231,11 @@ async def test_a_former_entry_stays_while_customers_may_come(
     }
     world.site = replace(world.site, machines=world.site.machines[:1])
     here, host = replace(world.here, config=config), build_desired_host(config, "fra", BUNDLE)
-    removed = await remove_entries.remove_entries(here, [host], wait_s=0, report=world.news.append)
+    rollout = Rollout(here, [(host, HostPlan("fra", (), (), loses_entry=True))], 0, world.news.append)
+    await finish_rollout(rollout)
     assert why in world.cautions
     with pytest.raises(EntryUnfinished, match="entry on fra") if why else nullcontext():
-        removed.raise_if_unfinished(here)
+        raise_if_unfinished(rollout)
     assert world.events == ([] if why else ["stop the web entry and the proxy fra"])
 
 
@@ -260,8 +262,9 @@ async def test_the_nodes_proxies_are_replaced_after_all_agents(world: World, mon
 
 def test_a_new_entry_ends_with_what_to_do_next(world: World) -> None:
     config = world.here.config
-    plans = (plan_host_steps(config, build_desired_host(config, n, BUNDLE), BARE, RELEASE, NOW_S) for n in config.nodes)
-    told = describe_entry_next_steps(world.here, [each.name for each in plans if starts_web_entry(each)])
+    hosts = [build_desired_host(config, name, BUNDLE) for name in config.nodes]
+    planned = [(host, plan_host_steps(config, host, BARE, RELEASE, NOW_S)) for host in hosts]
+    (told,) = HOOKS.list_next_steps(Rollout(world.here, planned, 0, world.news.append))
     assert "on ams and fra, listening on 127.0.0.1:8000" in told
     assert "Point the DNS records" in told
     assert "3. flightmode entry --config" in told
