@@ -12,11 +12,11 @@ from flightmode.config.plain_objects import to_plain_config
 from flightmode.daemon import entry, proxy, steward
 from flightmode.model.drill_fault import DrillFaultKind, FaultOrder
 from flightmode.model.entry import EntryOrders, EntryReport, EntryRequests
+from flightmode.node_client import NodeApiClient, NodeReply
 from flightmode.parts.history.hooks import steward as history
 from flightmode.parts.history.steward import build_status_page as status_page_duty
 from flightmode.pki import CertificateAuthority
 from flightmode.proxy.settings import ProxyPaths
-from flightmode.steward.alerts import status_client
 from tests.unit.daemon.test_alert_duties import PLACES
 from tests.unit.operations.test_people import TOML
 from tests.unit.steward.test_status_page import SECTION
@@ -106,7 +106,7 @@ async def test_the_status_page_asks_each_node_at_its_own_address_only(
 ) -> None:
     """Otherwise a node that is cut off would take its own answer for those of the others."""
     monkeypatch.setattr(status_page_duty, "StatusPageDuty", made := Mock())
-    monkeypatch.setattr(status_client, "_fetch_json", fetch := AsyncMock(return_value=None))
+    monkeypatch.setattr(NodeApiClient, "get", fetch := AsyncMock(return_value=NodeReply(0, b"", "silent")))
     CertificateAuthority.create("shop").issue_node("wit", ["127.0.0.1"]).save(tmp_path / "tls", "node")
     config = parse_config(TOML + PLACES + SECTION, base=tmp_path)
     status_page_duty.build_status_page_duty(to_plain_config(config), "wit")
@@ -115,5 +115,5 @@ async def test_the_status_page_asks_each_node_at_its_own_address_only(
     for client, names in ((cluster, ["wit", "ams", "fra"]), *((nodes[n], [n]) for n in nodes)):
         fetch.reset_mock()
         await client.ask("")
-        asked = [each.args[1] for each in fetch.await_args_list]
+        asked = [each.args[0] for each in fetch.await_args_list]
         assert asked == [api_url(config, name) for name in names]
