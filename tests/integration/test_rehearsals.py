@@ -8,7 +8,6 @@ import signal
 from collections.abc import AsyncIterator
 from typing import Any
 
-import aiohttp
 import psutil
 import pytest
 import pytest_asyncio
@@ -147,7 +146,7 @@ async def test_an_agent_that_is_slow_to_exit_leaves_the_next_one_its_time(here: 
 
 async def test_a_new_agent_is_waited_for_while_its_api_loads(here: Live, monkeypatch: pytest.MonkeyPatch) -> None:
     """The port is open while the API loads, so a request is neither answered nor refused."""
-    monkeypatch.setattr("flightmode.demo.cluster.api_client._DEADLINE", aiohttp.ClientTimeout(total=0.5))
+    monkeypatch.setattr("flightmode.demo.cluster.api_client._WITHIN_S", 0.5)
     api = api_of(here, "wit")
     api.suspend()
     waiting = asyncio.create_task(wait_until_healthy(here.cluster, "wit"))

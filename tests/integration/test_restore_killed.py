@@ -14,7 +14,7 @@ from tests.wait import WAIT_S, until
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(400)]
 
 COMMAND = """
-import asyncio, pathlib, pickle, sys, types
+import asyncio, contextlib, pathlib, pickle, sys, types
 from flightmode.cli.commands import restore as command
 
 restoring, waiting = pickle.loads(pathlib.Path(sys.argv[1]).read_bytes())
@@ -25,6 +25,7 @@ async def hangs(*_):
 
 restoring.archive.fetch_segment = hangs
 command.load_cluster_dir = command.require_backups_configured = command.local_node_name = lambda *_: None
+command.act_as_postgres_user = contextlib.nullcontext
 command.build_locked_restore = lambda *_: restoring
 command.build_backup_chooser = lambda *_: types.SimpleNamespace(find_other_archive=None)
 command.restore()
