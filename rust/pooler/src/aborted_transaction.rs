@@ -219,11 +219,7 @@ impl AbortedTransaction {
     }
 
     fn write_ready(&self, out: &mut Vec<u8>) {
-        let status = if self.over {
-            TxStatus::Idle
-        } else {
-            TxStatus::Failed
-        };
+        let status = if self.over { TxStatus::Idle } else { TxStatus::Failed };
         FromServer::ReadyForQuery(status).write(out);
     }
 }
@@ -326,30 +322,21 @@ mod tests {
         let seen = answers(&mut aborted, &[query("select 1"), query("select 2")]);
         assert_eq!(seen, ["40001", "Failed", "25P02", "Failed"]);
         assert!(!aborted.is_over());
-        assert_eq!(
-            answers(&mut aborted, &[query("ROLLBACK")]),
-            ["ROLLBACK", "Idle"]
-        );
+        assert_eq!(answers(&mut aborted, &[query("ROLLBACK")]), ["ROLLBACK", "Idle"]);
         assert!(aborted.is_over());
     }
 
     #[test]
     fn a_commit_is_never_taken_for_success() {
         let mut unsent_error = AbortedTransaction::new(Some(failure()), false, TxStatus::Failed);
-        assert_eq!(
-            answers(&mut unsent_error, &[query("commit")]),
-            ["40001", "Idle"]
-        );
+        assert_eq!(answers(&mut unsent_error, &[query("commit")]), ["40001", "Idle"]);
         assert!(unsent_error.is_over());
         let mut told = AbortedTransaction::new(None, false, TxStatus::Failed);
         assert_eq!(answers(&mut told, &[query("end")]), ["ROLLBACK", "Idle"]);
         let mut unsent_error = AbortedTransaction::new(Some(failure()), false, TxStatus::Failed);
         let seen = answers(&mut unsent_error, &extended("commit"));
         let spoken: Vec<_> = seen.iter().map(String::as_str).collect();
-        assert_eq!(
-            spoken,
-            ["ParseComplete", "BindComplete", "NoData", "40001", "Idle"]
-        );
+        assert_eq!(spoken, ["ParseComplete", "BindComplete", "NoData", "40001", "Idle"]);
         assert!(unsent_error.is_over());
     }
 
@@ -358,16 +345,7 @@ mod tests {
         let mut aborted = AbortedTransaction::new(Some(failure()), false, TxStatus::Failed);
         let seen = answers(&mut aborted, &extended("rollback"));
         let spoken: Vec<_> = seen.iter().map(String::as_str).collect();
-        assert_eq!(
-            spoken,
-            [
-                "ParseComplete",
-                "BindComplete",
-                "NoData",
-                "ROLLBACK",
-                "Idle"
-            ]
-        );
+        assert_eq!(spoken, ["ParseComplete", "BindComplete", "NoData", "ROLLBACK", "Idle"]);
         assert!(aborted.is_over());
     }
 
@@ -379,31 +357,17 @@ mod tests {
         assert_eq!(answers(&mut aborted, &group), ["25P02", "Failed"]);
         let mut in_group = AbortedTransaction::new(None, true, TxStatus::Failed);
         let rest = [query("rollback"), FromClient::Sync, query("rollback")];
-        assert_eq!(
-            answers(&mut in_group, &rest),
-            ["Failed", "ROLLBACK", "Idle"]
-        );
+        assert_eq!(answers(&mut in_group, &rest), ["Failed", "ROLLBACK", "Idle"]);
     }
 
     #[test]
     fn a_savepoint_cannot_be_gone_back_to_and_a_chain_of_statements_does_not_end_it() {
         let mut aborted = AbortedTransaction::new(None, false, TxStatus::Failed);
-        let tries = [
-            query("rollback to s"),
-            query("rollback; select 1"),
-            query(""),
-        ];
+        let tries = [query("rollback to s"), query("rollback; select 1"), query("")];
         let seen = answers(&mut aborted, &tries);
         assert_eq!(
             seen,
-            [
-                "25P02",
-                "Failed",
-                "25P02",
-                "Failed",
-                "EmptyQueryResponse",
-                "Failed"
-            ]
+            ["25P02", "Failed", "25P02", "Failed", "EmptyQueryResponse", "Failed"]
         );
     }
 

@@ -88,11 +88,7 @@ impl Settings {
         let is_same = start == now;
         let start = Rc::new(start);
         Self {
-            now: if is_same {
-                Rc::clone(&start)
-            } else {
-                Rc::new(now)
-            },
+            now: if is_same { Rc::clone(&start) } else { Rc::new(now) },
             start,
             ..Self::default()
         }
@@ -106,10 +102,7 @@ impl Settings {
     /// The startup settings that must be applied again, in the order of `changes_from`.
     pub fn to_reapply(&self) -> Vec<SettingChange> {
         let value = |name: &Vec<u8>| self.get(name).map(<[u8]>::to_vec);
-        let all = self
-            .to_reapply
-            .iter()
-            .map(|name| (name.clone(), value(name)));
+        let all = self.to_reapply.iter().map(|name| (name.clone(), value(name)));
         sort_changes(all.collect())
     }
 
@@ -143,8 +136,7 @@ impl Settings {
     /// Recomputes `bytes`. Changes are rare, so this may be slow.
     fn recount_bytes(&mut self) {
         const AROUND: usize = 128;
-        let taken_by =
-            |(name, value): (&Vec<u8>, &Vec<u8>)| 2 * (name.len() + value.len() + AROUND);
+        let taken_by = |(name, value): (&Vec<u8>, &Vec<u8>)| 2 * (name.len() + value.len() + AROUND);
         self.bytes = if Rc::ptr_eq(&self.now, &self.start) {
             0
         } else {
@@ -350,9 +342,7 @@ impl Settings {
     }
 
     fn find_savepoint(&self, name: &[u8]) -> Option<usize> {
-        self.savepoints
-            .iter()
-            .rposition(|(found, ..)| found == name)
+        self.savepoints.iter().rposition(|(found, ..)| found == name)
     }
 
     fn undo_to(&mut self, length: usize) {

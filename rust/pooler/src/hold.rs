@@ -87,14 +87,10 @@ pub fn on_server_lost(moment: ClientActivity) -> LossVerdict {
 /// request.
 pub fn on_idle_terminated(moment: ClientActivity) -> LossVerdict {
     match on_server_lost(moment) {
-        LossVerdict::Tell(failure) if failure.sqlstate == "40001" => {
-            LossVerdict::Tell(ProxyError {
-                message:
-                    "rolled back: the server ended the session while it was idle in a transaction"
-                        .into(),
-                ..failure
-            })
-        }
+        LossVerdict::Tell(failure) if failure.sqlstate == "40001" => LossVerdict::Tell(ProxyError {
+            message: "rolled back: the server ended the session while it was idle in a transaction".into(),
+            ..failure
+        }),
         verdict => verdict,
     }
 }
@@ -103,14 +99,12 @@ pub fn on_idle_terminated(moment: ClientActivity) -> LossVerdict {
 /// out again, so the code is Postgres' own and not 40001.
 pub fn on_transaction_timeout(moment: ClientActivity) -> LossVerdict {
     match on_server_lost(moment) {
-        LossVerdict::Tell(failure) if failure.sqlstate == "40001" => {
-            LossVerdict::Tell(ProxyError {
-                sqlstate: "25P04",
-                message: "rolled back: the transaction took longer than transaction_timeout".into(),
-                hint: "Shorten the transaction, or raise transaction_timeout.",
-                ..failure
-            })
-        }
+        LossVerdict::Tell(failure) if failure.sqlstate == "40001" => LossVerdict::Tell(ProxyError {
+            sqlstate: "25P04",
+            message: "rolled back: the transaction took longer than transaction_timeout".into(),
+            hint: "Shorten the transaction, or raise transaction_timeout.",
+            ..failure
+        }),
         verdict => verdict,
     }
 }
@@ -140,9 +134,7 @@ pub fn on_rerun_wrote(moment: ClientActivity) -> LossVerdict {
 /// The verdict when the new primary proves that the commit in flight has not happened.
 pub fn on_not_committed(moment: ClientActivity) -> LossVerdict {
     match moment {
-        ClientActivity::Write | ClientActivity::Commit => {
-            LossVerdict::Tell(rollback_error(TxStatus::Idle))
-        }
+        ClientActivity::Write | ClientActivity::Commit => LossVerdict::Tell(rollback_error(TxStatus::Idle)),
         other => on_server_lost(other),
     }
 }
@@ -200,10 +192,7 @@ fn partial_result_error() -> ProxyError {
 fn unknown_outcome_error(what: &str) -> ProxyError {
     ProxyError {
         sqlstate: "08007",
-        message: format!(
-            "the server was lost before it answered {what}: it may or may not have committed"
-        )
-        .into(),
+        message: format!("the server was lost before it answered {what}: it may or may not have committed").into(),
         hint: "Check if the change was applied before you retry.",
         after: TxStatus::Idle,
     }
@@ -278,19 +267,13 @@ mod tests {
     #[test]
     fn what_may_have_committed_is_never_called_safe() {
         for moment in [ClientActivity::Write, ClientActivity::Commit] {
-            assert_eq!(
-                told(&on_server_lost(moment)),
-                Some(("08007", TxStatus::Idle))
-            );
+            assert_eq!(told(&on_server_lost(moment)), Some(("08007", TxStatus::Idle)));
         }
     }
 
     #[test]
     fn pitfall_52_a_refused_write_of_its_own_runs_again_and_one_in_a_transaction_does_not() {
-        assert_eq!(
-            on_write_refused(ClientActivity::Write),
-            LossVerdict::RunAgain
-        );
+        assert_eq!(on_write_refused(ClientActivity::Write), LossVerdict::RunAgain);
         let verdict = on_write_refused(ClientActivity::Transaction);
         assert_eq!(told(&verdict), Some(("40001", TxStatus::Failed)));
         let verdict = on_write_refused(ClientActivity::Commit);

@@ -57,19 +57,11 @@ pub fn find_invalidation(words: &[Token]) -> Option<Invalidation> {
         };
     }
     match second {
-        database if first.is_keyword("drop") && database.is_keyword("database") => {
-            parse_database_name(rest)
-        }
-        database if first.is_keyword("create") && database.is_keyword("database") => {
-            Some(parse_template(rest))
-        }
-        kind if first.is_keyword("create") && kind.is_any_keyword(&ROUTINES) => {
-            Some(Invalidation::Routines)
-        }
+        database if first.is_keyword("drop") && database.is_keyword("database") => parse_database_name(rest),
+        database if first.is_keyword("create") && database.is_keyword("database") => Some(parse_template(rest)),
+        kind if first.is_keyword("create") && kind.is_any_keyword(&ROUTINES) => Some(Invalidation::Routines),
         kind if kind.is_any_keyword(&["system", "role", "user"]) => None,
-        kind if first.is_keyword("alter")
-            && !kind.is_any_keyword(&["table", "index", "sequence"]) =>
-        {
+        kind if first.is_keyword("alter") && !kind.is_any_keyword(&["table", "index", "sequence"]) => {
             Some(Invalidation::Routines)
         }
         _ if first.is_any_keyword(&["alter", "drop"]) => Some(Invalidation::Plans),
@@ -110,39 +102,18 @@ mod tests {
         for (sql, found) in [
             ("ALTER TABLE t ALTER n TYPE text", Some(Invalidation::Plans)),
             ("DROP VIEW v", Some(Invalidation::Plans)),
-            (
-                "CREATE TRIGGER t AFTER INSERT ON u",
-                Some(Invalidation::Routines),
-            ),
-            (
-                "CREATE OR REPLACE VIEW v AS SELECT 1",
-                Some(Invalidation::Routines),
-            ),
-            (
-                "CREATE FUNCTION f() RETURNS int AS ''",
-                Some(Invalidation::Routines),
-            ),
+            ("CREATE TRIGGER t AFTER INSERT ON u", Some(Invalidation::Routines)),
+            ("CREATE OR REPLACE VIEW v AS SELECT 1", Some(Invalidation::Routines)),
+            ("CREATE FUNCTION f() RETURNS int AS ''", Some(Invalidation::Routines)),
             ("ALTER FUNCTION f RENAME TO g", Some(Invalidation::Routines)),
             ("DROP TABLE t CASCADE", Some(Invalidation::Plans)),
             ("CREATE TABLE t ()", None),
-            (
-                "ALTER ROLE app SET search_path TO x",
-                Some(Invalidation::Settings),
-            ),
-            (
-                "ALTER ROLE ALL IN DATABASE d RESET ALL",
-                Some(Invalidation::Settings),
-            ),
-            (
-                "ALTER DATABASE d SET work_mem = '1MB'",
-                Some(Invalidation::Settings),
-            ),
+            ("ALTER ROLE app SET search_path TO x", Some(Invalidation::Settings)),
+            ("ALTER ROLE ALL IN DATABASE d RESET ALL", Some(Invalidation::Settings)),
+            ("ALTER DATABASE d SET work_mem = '1MB'", Some(Invalidation::Settings)),
             ("ALTER ROLE app PASSWORD 'x'", None),
             ("ALTER DATABASE Old RENAME TO new", database("old")),
-            (
-                "DROP DATABASE IF EXISTS \"Shop\" WITH (FORCE)",
-                database("Shop"),
-            ),
+            ("DROP DATABASE IF EXISTS \"Shop\" WITH (FORCE)", database("Shop")),
             ("CREATE DATABASE d TEMPLATE = golden", database("golden")),
             ("CREATE DATABASE d", database("template1")),
             ("SELECT 1", None),

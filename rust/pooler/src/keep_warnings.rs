@@ -65,8 +65,7 @@ pub fn request_may_mute(sql: &[u8], standard_strings: bool) -> bool {
         Token::Text(text) => may_name_setting(text),
         other => *other == Token::Escaped,
     };
-    may_mute_warnings(sql)
-        && tokenize_with_spans(sql, standard_strings).map_or(true, |all| all.iter().any(hides))
+    may_mute_warnings(sql) && tokenize_with_spans(sql, standard_strings).map_or(true, |all| all.iter().any(hides))
 }
 
 /// Checks quickly whether the SQL may name the setting. Most statements cost no more than this.
@@ -120,10 +119,7 @@ mod tests {
     #[test]
     fn pitfall_46_a_server_never_keeps_its_warnings() {
         for (sql, expected) in [
-            (
-                "SET client_min_messages=ERROR",
-                "SET client_min_messages='warning'",
-            ),
+            ("SET client_min_messages=ERROR", "SET client_min_messages='warning'"),
             (
                 "begin; set local \"Client_Min_Messages\" to 'error'; select 'error'",
                 "begin; set local \"Client_Min_Messages\" to 'warning'; select 'error'",

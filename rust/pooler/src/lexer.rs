@@ -315,10 +315,7 @@ impl<'a> Lexer<'a> {
         }
         self.take_bytes(1);
         let mark = &whole[..whole.len() - self.rest.len()];
-        let end = self
-            .rest
-            .windows(mark.len())
-            .position(|window| window == mark);
+        let end = self.rest.windows(mark.len()).position(|window| window == mark);
         let value = self.take_bytes(end.ok_or(LexError)?).to_vec();
         self.take_bytes(mark.len());
         Ok(Token::Text(value))
@@ -390,10 +387,7 @@ mod tests {
     #[test]
     fn pitfall_03_a_backslash_ends_a_text_or_not_as_the_server_says() {
         let sql = br"'a\' ; set x to y --'";
-        assert!(
-            tokenize(sql, true).unwrap().len() > 3,
-            "the text ends at the backslash"
-        );
+        assert!(tokenize(sql, true).unwrap().len() > 3, "the text ends at the backslash");
         assert_eq!(tokenize(sql, false), Ok(vec![text("a' ; set x to y --")]));
         assert_eq!(cut(r"E'\'x'"), [text("'x")]);
     }

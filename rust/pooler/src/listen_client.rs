@@ -26,9 +26,7 @@ const LONGEST_NAME: usize = 63;
 pub fn parse_listen(rest: &[Token]) -> Option<Channel> {
     match rest {
         [Token::Word(word)] if word.is_ascii() => Some(truncate_name(word.to_ascii_lowercase())),
-        [Token::Quoted(name)] if name.is_ascii() || name.len() <= LONGEST_NAME => {
-            Some(truncate_name(name.clone()))
-        }
+        [Token::Quoted(name)] if name.is_ascii() || name.len() <= LONGEST_NAME => Some(truncate_name(name.clone())),
         _ => None,
     }
 }
@@ -179,9 +177,7 @@ mod tests {
 
     fn heard(listening: &ListenState) -> Vec<&str> {
         let names = listening.channels.iter();
-        names
-            .map(|name| std::str::from_utf8(name).unwrap())
-            .collect()
+        names.map(|name| std::str::from_utf8(name).unwrap()).collect()
     }
 
     #[test]

@@ -213,9 +213,7 @@ impl PoolChannels {
             Some(PendingCommand::Listen(channel, number)) => {
                 // The channel may have been dropped and requested again since then.
                 let wanted = self.wanted.get_mut(&channel);
-                let Some(wanted) =
-                    wanted.filter(|found| found.state == ListenProgress::Asked(number))
-                else {
+                let Some(wanted) = wanted.filter(|found| found.state == ListenProgress::Asked(number)) else {
                     return AffectedClients::default();
                 };
                 wanted.state = if refused {
@@ -256,9 +254,7 @@ impl PoolChannels {
 
     /// The clients that wait for a channel to become active.
     pub fn waiting_clients(&self) -> BTreeSet<ClientId> {
-        let waits = |wanted: &&Subscription| {
-            matches!(wanted.state, ListenProgress::New | ListenProgress::Asked(_))
-        };
+        let waits = |wanted: &&Subscription| matches!(wanted.state, ListenProgress::New | ListenProgress::Asked(_));
         let all = self.wanted.values().filter(waits);
         all.flat_map(|wanted| wanted.by.iter().copied()).collect()
     }
@@ -354,11 +350,7 @@ mod tests {
         assert_eq!(channels.on_connection_lost(), [ONE].into());
         assert_eq!(channels.waiting_clients(), [ONE, TWO].into());
         assert_eq!(channels.take_commands(), [listen("a"), listen("b")]);
-        assert_eq!(
-            channels.on_connection_lost(),
-            [].into(),
-            "they have heard of it"
-        );
+        assert_eq!(channels.on_connection_lost(), [].into(), "they have heard of it");
     }
 
     #[test]
@@ -394,10 +386,7 @@ mod tests {
         let mut channels = PoolChannels::default();
         channels.subscribe(ONE, b"a");
         channels.request_barrier(TWO);
-        assert_eq!(
-            channels.take_commands(),
-            [listen("a"), ListenerCommand::Nothing]
-        );
+        assert_eq!(channels.take_commands(), [listen("a"), ListenerCommand::Nothing]);
         assert_eq!(channels.on_answer(false).fenced, None);
         assert_eq!(channels.on_answer(false).fenced, Some(TWO));
         assert!(!channels.awaits_answer());
@@ -408,10 +397,7 @@ mod tests {
         let mut channels = PoolChannels::default();
         for number in 0..MOST_OF_CLIENT {
             let name = number.to_string();
-            assert_eq!(
-                channels.subscribe(ONE, name.as_bytes()),
-                ChannelStatus::NotYet
-            );
+            assert_eq!(channels.subscribe(ONE, name.as_bytes()), ChannelStatus::NotYet);
         }
         assert_eq!(channels.subscribe(ONE, b"more"), ChannelStatus::Never);
         assert_eq!(channels.subscribe(TWO, b"more"), ChannelStatus::NotYet);

@@ -117,10 +117,7 @@ enum CopyState {
 
 /// The queue of outstanding replies, with the protocol's state.
 #[derive(Clone, Debug)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "each is a fact of its own about the wire"
-)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own about the wire")]
 pub struct PendingReplies {
     owed: VecDeque<(RequestKind, Requester)>,
     status: TxStatus,
@@ -160,9 +157,7 @@ impl PendingReplies {
 
     /// How many `ReadyForQuery` the server owes.
     pub fn pending_ready_count(&self) -> usize {
-        let is_ready = |(step, whose): &&(RequestKind, Requester)| {
-            step.ends_with_ready() && *whose != Requester::Local
-        };
+        let is_ready = |(step, whose): &&(RequestKind, Requester)| step.ends_with_ready() && *whose != Requester::Local;
         self.owed.iter().filter(is_ready).count()
     }
 
@@ -214,9 +209,7 @@ impl PendingReplies {
 
     /// Queues a message that will be answered, and says what to do with it.
     pub fn on_sent(&mut self, step: RequestKind, whose: Requester) -> SendAction {
-        if let (CopyState::In { synced }, RequestKind::Sync, Requester::Clients) =
-            (&mut self.copy, step, whose)
-        {
+        if let (CopyState::In { synced }, RequestKind::Sync, Requester::Clients) = (&mut self.copy, step, whose) {
             if self.owed.front() == Some(&(RequestKind::Query, whose)) {
                 return SendAction::Drop;
             }
@@ -250,8 +243,7 @@ impl PendingReplies {
         } else if self.skipping || self.owed.is_empty() {
             return SendAction::Drop;
         } else {
-            self.owed
-                .push_back((RequestKind::CopyEnd, Requester::Clients));
+            self.owed.push_back((RequestKind::CopyEnd, Requester::Clients));
         }
         SendAction::Forward
     }
@@ -264,8 +256,7 @@ impl PendingReplies {
             (b'T' | b'D', RequestKind::Query)
             | (b'D', RequestKind::Execute)
             | (b't', RequestKind::DescribeStatement) => {}
-            (b'2', RequestKind::Bind)
-            | (b'T' | b'n', RequestKind::DescribePortal | RequestKind::DescribeStatement)
+            (b'2', RequestKind::Bind) | (b'T' | b'n', RequestKind::DescribePortal | RequestKind::DescribeStatement)
                 if self.is_next_from_server() =>
             {
                 self.owed.pop_front();
@@ -279,19 +270,13 @@ impl PendingReplies {
     /// due.
     fn is_next_from_server(&self) -> bool {
         let next = self.owed.get(1);
-        next.is_some_and(|(step, whose)| {
-            *whose != Requester::Local && *step != RequestKind::CopyEnd
-        })
+        next.is_some_and(|(step, whose)| *whose != Requester::Local && *step != RequestKind::CopyEnd)
     }
 
     /// Handles a server's message. `status` is set for a `ReadyForQuery`.
     ///
     /// A FATAL error MUST NOT be passed here: it means that the server is lost.
-    pub fn on_reply(
-        &mut self,
-        tag: u8,
-        status: Option<TxStatus>,
-    ) -> Result<ReplyAction, UnexpectedReply> {
+    pub fn on_reply(&mut self, tag: u8, status: Option<TxStatus>) -> Result<ReplyAction, UnexpectedReply> {
         let unasked = UnexpectedReply { tag };
         // Notices, parameters and notifications can come at any time, and answer nothing.
         if matches!(tag, b'N' | b'S' | b'A') {
@@ -303,8 +288,7 @@ impl PendingReplies {
                 self.skipping = false;
                 self.open_group = false;
             }
-            self.owed
-                .push_front((RequestKind::Sync, Requester::Clients));
+            self.owed.push_front((RequestKind::Sync, Requester::Clients));
         }
         let &(step, whose) = self.owed.front().ok_or(unasked)?;
         match tag {
@@ -483,10 +467,7 @@ fn is_last_of_reply(step: RequestKind, tag: u8) -> bool {
         RequestKind::Close => tag == b'3',
         RequestKind::DescribeStatement | RequestKind::DescribePortal => matches!(tag, b'T' | b'n'),
         RequestKind::Execute => matches!(tag, b'C' | b'I' | b's'),
-        RequestKind::Sync
-        | RequestKind::Query
-        | RequestKind::FunctionCall
-        | RequestKind::CopyEnd => false,
+        RequestKind::Sync | RequestKind::Query | RequestKind::FunctionCall | RequestKind::CopyEnd => false,
     }
 }
 
@@ -495,10 +476,7 @@ fn is_part_of_reply(step: RequestKind, tag: u8) -> bool {
     match step {
         RequestKind::DescribeStatement => tag == b't',
         RequestKind::Execute => matches!(tag, b'D' | b'G' | b'H' | b'W' | b'd' | b'c'),
-        RequestKind::Query => matches!(
-            tag,
-            b'C' | b'I' | b'T' | b'D' | b'G' | b'H' | b'W' | b'd' | b'c'
-        ),
+        RequestKind::Query => matches!(tag, b'C' | b'I' | b'T' | b'D' | b'G' | b'H' | b'W' | b'd' | b'c'),
         RequestKind::FunctionCall => tag == b'V',
         RequestKind::Parse
         | RequestKind::Bind

@@ -339,9 +339,7 @@ impl Pool {
         let needs_primary = waiter.is_some_and(|waiter| !waiter.routing.may_use_standby());
         let primary = self.topology.writable_node();
         let serves = |server: &PooledServer| {
-            Some(server.node) == primary
-                && server.state != ServerState::Connecting
-                && !server.closing
+            Some(server.node) == primary && server.state != ServerState::Connecting && !server.closing
         };
         self.unwelcome && needs_primary && !self.servers.values().any(serves)
     }
@@ -438,9 +436,7 @@ impl Pool {
         for server in self.find_servers(|found| !matches!(found.state, ServerState::Busy(_))) {
             self.drop_server(server, &mut acts);
         }
-        self.servers
-            .values_mut()
-            .for_each(|found| found.closing = true);
+        self.servers.values_mut().for_each(|found| found.closing = true);
         self.open_needed_servers(now_s, &mut acts);
         acts
     }
@@ -461,9 +457,7 @@ impl Pool {
             let queues = node.is_some_and(|node| open.contains(&node));
             let is_over = waiter.check_expired(queues, full_s, now_s);
             if is_over {
-                acts.push(PoolAction::Expired {
-                    client: waiter.client,
-                });
+                acts.push(PoolAction::Expired { client: waiter.client });
             }
             !is_over
         });
@@ -493,10 +487,7 @@ impl Pool {
                 waiter.look_at_s.min(notice_s)
             }
         });
-        let unused = self
-            .idle
-            .keys()
-            .filter_map(|node| self.idle_timeout_at_s(*node));
+        let unused = self.idle.keys().filter_map(|node| self.idle_timeout_at_s(*node));
         waits
             .chain(self.retry_at_s.values().copied())
             .chain(unused)

@@ -120,16 +120,9 @@ impl StatementRegistry {
     }
 
     /// Like `acquire`, for the statement `id` with the description that it has awaited.
-    pub fn acquire_described(
-        &mut self,
-        id: StatementId,
-        description: Description,
-    ) -> Option<StatementId> {
+    pub fn acquire_described(&mut self, id: StatementId, description: Description) -> Option<StatementId> {
         let content = StatementKey::clone(self.key_of(id)?);
-        Some(self.acquire(StatementKey {
-            description,
-            ..content
-        }))
+        Some(self.acquire(StatementKey { description, ..content }))
     }
 
     /// Adds a reference to a statement, and returns its id. Each call needs a matching `release`.
@@ -422,10 +415,7 @@ mod tests {
     fn pitfall_09_one_name_of_two_clients_is_two_statements_and_one_content_is_one() {
         let mut catalog = StatementRegistry::default();
         let (mut ada, mut bob) = (ClientNames::default(), ClientNames::default());
-        let (one, two) = (
-            catalog.acquire(content("1", "")),
-            catalog.acquire(content("2", "")),
-        );
+        let (one, two) = (catalog.acquire(content("1", "")), catalog.acquire(content("2", "")));
         ada.on_parsed(b"s", one, &mut catalog);
         bob.on_parsed(b"s", two, &mut catalog);
         assert_ne!(ada.get(b"s"), bob.get(b"s"));
@@ -458,11 +448,7 @@ mod tests {
         for other in others {
             assert_ne!(catalog.acquire(other), first);
         }
-        assert_eq!(
-            catalog.len(),
-            5,
-            "and two of which nothing is known are two"
-        );
+        assert_eq!(catalog.len(), 5, "and two of which nothing is known are two");
     }
 
     #[test]
@@ -499,9 +485,7 @@ mod tests {
     #[test]
     fn a_server_parses_a_statement_once_and_forgets_the_one_unused_for_longest() {
         let mut catalog = StatementRegistry::default();
-        let ids: Vec<_> = ["1", "2", "3"]
-            .map(|sql| catalog.acquire(content(sql, "")))
-            .into();
+        let ids: Vec<_> = ["1", "2", "3"].map(|sql| catalog.acquire(content(sql, ""))).into();
         let mut server = ServerStatements::new(2);
         let first = server.prepare(ids[0]);
         let second = server.prepare(ids[1]);

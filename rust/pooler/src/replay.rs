@@ -68,8 +68,7 @@ pub fn split_messages(talker: Peer, mut bytes: &[u8]) -> impl Iterator<Item = &[
 
 /// Iterates over the messages that were sent to a server.
 pub fn split_requests(sent: &[u8]) -> impl Iterator<Item = FromClient<'_>> {
-    split_messages(Peer::Client, sent)
-        .filter_map(|raw| FromClient::read(raw[0], &raw[HEADER..]).ok())
+    split_messages(Peer::Client, sent).filter_map(|raw| FromClient::read(raw[0], &raw[HEADER..]).ok())
 }
 
 /// Writes a moment as an SQL expression. `micros` counts from the year 2000, as Postgres does.

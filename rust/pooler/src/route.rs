@@ -60,17 +60,10 @@ impl Route {
 
 /// Chooses a node. `turn` spreads readers over the suitable standbys. `cut_off` has the standbys
 /// that the topology lists but this proxy can't reach.
-pub fn choose_route(
-    topology: &Topology,
-    routing: &RouteOptions,
-    cut_off: &BTreeSet<NodeId>,
-    turn: usize,
-) -> Route {
+pub fn choose_route(topology: &Topology, routing: &RouteOptions, cut_off: &BTreeSet<NodeId>, turn: usize) -> Route {
     let fit = match routing.target {
         TargetRole::Primary => None,
-        TargetRole::Standby { max_lag_s } => {
-            choose_standby(topology, routing, max_lag_s, cut_off, turn)
-        }
+        TargetRole::Standby { max_lag_s } => choose_standby(topology, routing, max_lag_s, cut_off, turn),
     };
     match fit.or(topology.serving_primary()) {
         Some(node) => Route::Serve(node),
@@ -87,9 +80,7 @@ fn choose_standby(
     turn: usize,
 ) -> Option<NodeId> {
     let fits = |standby: &&Standby| {
-        standby.lag_s <= max_lag_s
-            && standby.replayed >= routing.seen
-            && !cut_off.contains(&standby.node)
+        standby.lag_s <= max_lag_s && standby.replayed >= routing.seen && !cut_off.contains(&standby.node)
     };
     let count = topology.standbys.iter().filter(fits).count();
     let chosen = turn.checked_rem(count)?;
@@ -171,11 +162,7 @@ mod tests {
 
     #[test]
     fn readers_take_turns_on_standbys_that_are_fresh_enough() {
-        let standbys = [
-            standby_of(2, 0.1, 9),
-            standby_of(3, 9.0, 9),
-            standby_of(4, 0.2, 9),
-        ];
+        let standbys = [standby_of(2, 0.1, 9), standby_of(3, 9.0, 9), standby_of(4, 0.2, 9)];
         let known = topology(Some(1), &standbys);
         let nodes: Vec<_> = (0..3)
             .map(|turn| route(&known, &reader(1.0, 0), turn).node().unwrap().0)

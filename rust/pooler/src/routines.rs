@@ -26,12 +26,7 @@ pub const QUESTION: &str = include_str!("routines.sql");
 const EVERYTHING: &[u8] = b"*";
 
 /// The pins that a function can cause. Each has one bit, and `EFFECT` has the next.
-const PINS: [Pin; 4] = [
-    Pin::AdvisoryLock,
-    Pin::Setting,
-    Pin::Temporary,
-    Pin::Function,
-];
+const PINS: [Pin; 4] = [Pin::AdvisoryLock, Pin::Setting, Pin::Temporary, Pin::Function];
 const EFFECT: u16 = 1 << PINS.len();
 /// The bits of [`RowAccess`].
 const HOLDS: u16 = EFFECT << 1;
@@ -89,18 +84,12 @@ impl Routines {
                     owners.push(name.clone());
                     users.entry(normalize_name(text)).or_default().push(name);
                 }
-                b"t" => found.push((
-                    name,
-                    row_access_flags(&tokenize(text, true).unwrap_or_default()),
-                )),
+                b"t" => found.push((name, row_access_flags(&tokenize(text, true).unwrap_or_default()))),
                 b"b" => {
                     let words = tokenize(text, true);
                     let own = words.as_deref().map_or(EFFECT | DYNAMIC, body_flags);
                     for used in words.iter().flatten().filter_map(Token::name) {
-                        users
-                            .entry(normalize_name(&used))
-                            .or_default()
-                            .push(name.clone());
+                        users.entry(normalize_name(&used)).or_default().push(name.clone());
                     }
                     this.has_any_effects |= own & EFFECT != 0;
                     found.push((name, own | (u16::from(may_mute_warnings(text)) * MUTES)));
@@ -112,10 +101,7 @@ impl Routines {
                     } else {
                         WriteKind::Update
                     };
-                    this.keys
-                        .entry(name)
-                        .or_default()
-                        .insert((write, normalize_name(text)));
+                    this.keys.entry(name).or_default().insert((write, normalize_name(text)));
                 }
                 _ => {
                     this.has_any_effects |= kind == b"o";
@@ -146,9 +132,7 @@ impl Routines {
     /// What a statement with these words may do with rows, without saying so.
     pub fn find_access(&self, words: &[Token]) -> RowAccess {
         let names = words.iter().filter_map(Token::name);
-        let all = names.fold(self.flags_of(EVERYTHING), |all, name| {
-            all | self.flags_of(&name)
-        });
+        let all = names.fold(self.flags_of(EVERYTHING), |all, name| all | self.flags_of(&name));
         RowAccess {
             holds: all & HOLDS != 0,
             reads: all & READS != 0,
@@ -199,22 +183,18 @@ impl Routines {
 
     /// Whether a write takes a key if it gives this column a value. Ask for the empty name too.
     pub fn takes_key(&self, write: WriteKind, table: &[u8], column: &[u8]) -> bool {
-        (self.keys.get(&normalize_name(table)))
-            .is_some_and(|all| all.contains(&(write, normalize_name(column))))
+        (self.keys.get(&normalize_name(table))).is_some_and(|all| all.contains(&(write, normalize_name(column))))
     }
 
     /// The pins that a call of this function needs.
     pub fn pins_for_call(&self, function: &[u8]) -> impl Iterator<Item = Pin> {
         let traits = self.flags_of(function);
-        PINS.into_iter()
-            .filter(move |pin| traits & pin_flag(*pin) != 0)
+        PINS.into_iter().filter(move |pin| traits & pin_flag(*pin) != 0)
     }
 
     /// Whether a call of any of these functions needs a pin.
     pub fn any_needs_pin(&self, functions: &[Rc<[u8]>]) -> bool {
-        functions
-            .iter()
-            .any(|name| self.pins_for_call(name).next().is_some())
+        functions.iter().any(|name| self.pins_for_call(name).next().is_some())
     }
 
     fn flags_of(&self, name: &[u8]) -> u16 {
@@ -247,8 +227,7 @@ pub fn mentions_replay_setting(words: &[Token]) -> bool {
         Token::Text(text) => text.eq_ignore_ascii_case(SETTING.as_bytes()),
         token => token.is_name(SETTING),
     };
-    words.iter().any(is_it)
-        || (words.windows(3)).any(|of| of[0].is_name("flightmode") && of[2].is_name("replay"))
+    words.iter().any(is_it) || (words.windows(3)).any(|of| of[0].is_name("flightmode") && of[2].is_name("replay"))
 }
 
 /// Whether SQL may truncate tables that it does not name, and so fire their triggers.
@@ -260,12 +239,9 @@ pub fn truncates_unnamed(words: &[Token]) -> bool {
 /// What a body does by itself. Dynamic SQL could do anything, and a body may opt out.
 fn body_flags(words: &[Token]) -> u16 {
     let is_block = |pair: &[Token]| {
-        pair[0].is_keyword("do")
-            && (matches!(pair[1], Token::Text(_)) || pair[1].is_keyword("language"))
+        pair[0].is_keyword("do") && (matches!(pair[1], Token::Text(_)) || pair[1].is_keyword("language"))
     };
-    let is_unknown = words
-        .iter()
-        .any(|word| word.is_any_keyword(&["execute", "copy"]))
+    let is_unknown = words.iter().any(|word| word.is_any_keyword(&["execute", "copy"]))
         || words.windows(2).any(is_block)
         || truncates_unnamed(words)
         || mentions_replay_setting(words);

@@ -7,9 +7,7 @@ use crate::lexer::Token;
 /// Whether it may take a lock that makes others wait, by asking for it or by changing old rows.
 pub fn takes_locks(words: &[Token]) -> bool {
     const WORDS: [&str; 6] = ["lock", "share", "update", "delete", "merge", "truncate"];
-    let is_advisory = |word: &Token| {
-        word.has_name_prefix("pg_advisory_") || word.has_name_prefix("pg_try_advisory_")
-    };
+    let is_advisory = |word: &Token| word.has_name_prefix("pg_advisory_") || word.has_name_prefix("pg_try_advisory_");
     (words.iter()).any(|word| word.is_any_keyword(&WORDS) || is_advisory(word))
 }
 

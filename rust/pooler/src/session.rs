@@ -43,9 +43,7 @@ use crate::guc::{ReportedParameters, SettingValues, Settings, ENCODING};
 use crate::invalidation::{Invalidation, Invalidations};
 use crate::keep_warnings::{mutes_warnings, rewrite_to_keep_warnings};
 use crate::listen_client::ListenState;
-use crate::pending_replies::{
-    PendingReplies, ReplyAction, RequestKind, Requester, SendAction, UnexpectedReply,
-};
+use crate::pending_replies::{PendingReplies, ReplyAction, RequestKind, Requester, SendAction, UnexpectedReply};
 use crate::statement::{Pin, Statement, StatementKind};
 use crate::statement_cache::{classify_parse, classify_query, ClassifiedSql};
 use crate::transaction::{Effect, RerunBudget, WorkUnit};
@@ -232,9 +230,7 @@ impl Session {
 
     /// Whether the server may go to another client.
     pub fn may_release_server(&self) -> bool {
-        self.mode == ReleaseMode::Transaction
-            && self.pins.is_empty()
-            && self.replies.can_release_server()
+        self.mode == ReleaseMode::Transaction && self.pins.is_empty() && self.replies.can_release_server()
     }
 
     /// The reasons why the client keeps its server between transactions.
@@ -294,11 +290,7 @@ impl Session {
 
     /// Finishes the login, and returns the parameters to send to the client. `reported` are the
     /// servers' parameters. `told` are the same with the client's startup settings applied.
-    pub fn on_login(
-        &mut self,
-        reported: &Rc<SettingValues>,
-        told: &Rc<SettingValues>,
-    ) -> Vec<(Vec<u8>, Vec<u8>)> {
+    pub fn on_login(&mut self, reported: &Rc<SettingValues>, told: &Rc<SettingValues>) -> Vec<(Vec<u8>, Vec<u8>)> {
         self.reported = Rc::clone(reported);
         self.reading = LexerSettings::from_reported(reported);
         self.told.diff_with_server(told)
@@ -350,20 +342,13 @@ impl Session {
         }
         let effect = self.track_message(message);
         self.unit.on_sent(raw, effect, budget);
-        if (sent, step, self.replies.tx_status())
-            == (SendAction::Answer, RequestKind::Sync, TxStatus::Idle)
-        {
+        if (sent, step, self.replies.tx_status()) == (SendAction::Answer, RequestKind::Sync, TxStatus::Idle) {
             self.on_ready(TxStatus::Idle, budget);
         }
         sent
     }
 
-    fn on_unanswered(
-        &mut self,
-        message: &FromClient,
-        raw: &[u8],
-        budget: &mut RerunBudget,
-    ) -> SendAction {
+    fn on_unanswered(&mut self, message: &FromClient, raw: &[u8], budget: &mut RerunBudget) -> SendAction {
         let sent = match message {
             FromClient::CopyDone | FromClient::CopyFail(_) => self.replies.on_copy_end_sent(),
             // The rest of a COPY whose server is gone.
@@ -509,8 +494,7 @@ impl Session {
     /// Leaves the aborted transaction if this SQL is a ROLLBACK followed by more statements, as
     /// some drivers' pools send it. Returns whether it did: then the SQL goes to a server as usual.
     pub fn try_leave_aborted(&mut self, sql: &[u8]) -> bool {
-        let goes_on =
-            |aborted: &AbortedTransaction| aborted.can_end_now() && has_more_after_rollback(sql);
+        let goes_on = |aborted: &AbortedTransaction| aborted.can_end_now() && has_more_after_rollback(sql);
         if !self.aborted.as_deref().is_some_and(goes_on) {
             return false;
         }
@@ -545,8 +529,5 @@ impl Session {
 }
 
 fn is_commit(said: &StatementKind) -> bool {
-    matches!(
-        said,
-        StatementKind::Commit | StatementKind::PrepareTransaction
-    )
+    matches!(said, StatementKind::Commit | StatementKind::PrepareTransaction)
 }

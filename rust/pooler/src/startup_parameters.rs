@@ -56,13 +56,11 @@ pub fn predict_reported_value(name: &[u8], given: &[u8], said: &[u8]) -> Option<
             let known = ["postgres", "postgres_verbose", "sql_standard", "iso_8601"];
             known.contains(&lower.as_str()).then_some(lower)?
         }
-        b"standard_conforming_strings" | b"default_transaction_read_only" => {
-            match text.to_ascii_lowercase().as_str() {
-                "on" | "true" | "yes" | "1" => "on".to_owned(),
-                "off" | "false" | "no" | "0" => "off".to_owned(),
-                _ => return None,
-            }
-        }
+        b"standard_conforming_strings" | b"default_transaction_read_only" => match text.to_ascii_lowercase().as_str() {
+            "on" | "true" | "yes" | "1" => "on".to_owned(),
+            "off" | "false" | "no" | "0" => "off".to_owned(),
+            _ => return None,
+        },
         _ => return None,
     };
     Some(told.into_bytes())
@@ -153,10 +151,7 @@ mod tests {
 
     fn values(pairs: &[(&str, &str)]) -> SettingValues {
         let bytes = |text: &str| text.as_bytes().to_vec();
-        pairs
-            .iter()
-            .map(|(name, value)| (bytes(name), bytes(value)))
-            .collect()
+        pairs.iter().map(|(name, value)| (bytes(name), bytes(value))).collect()
     }
 
     fn told(own: &[(&str, &str)]) -> Option<SettingValues> {
@@ -187,10 +182,7 @@ mod tests {
 
     #[test]
     fn what_is_the_same_or_not_certain_is_left_to_the_server() {
-        assert_eq!(
-            told(&[("client_encoding", "utf-8"), ("datestyle", "iso")]),
-            None
-        );
+        assert_eq!(told(&[("client_encoding", "utf-8"), ("datestyle", "iso")]), None);
         for (name, given) in [
             ("client_encoding", "klingon"),
             ("application_name", "caf\u{e9}"),

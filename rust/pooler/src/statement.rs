@@ -175,9 +175,7 @@ pub fn classify_sql(sql: &[u8], standard_strings: bool) -> Result<ParsedSql, Lex
                 add_calls(words, &mut calls);
             }
             if one.is_write_or_mode() {
-                writes_at_once.get_or_insert(
-                    words[0].is_any_keyword(&DATA) || words[0].is_any_keyword(&WRITERS),
-                );
+                writes_at_once.get_or_insert(words[0].is_any_keyword(&DATA) || words[0].is_any_keyword(&WRITERS));
             }
             let is_plain = matches!(
                 one.said,
@@ -231,19 +229,16 @@ pub fn classify_statement(words: &[Token]) -> Statement {
     // Skip the leading parentheses of `(SELECT …) UNION (SELECT …)`.
     let opened = |token: &&Token| **token == Token::Sign(b'(');
     let words = match &words[words.iter().take_while(opened).count()..] {
-        inside @ [first, ..] if first.is_any_keyword(&["select", "values", "table", "with"]) => {
-            inside
-        }
+        inside @ [first, ..] if first.is_any_keyword(&["select", "values", "table", "with"]) => inside,
         _ => words,
     };
     let said = classify_kind(words);
     let effect = match &said {
         // Drivers send these to reset a session. They change no data.
         StatementKind::Unpins(Pin::AdvisoryLock | Pin::HeldCursor) => Effect::ReadOnly,
-        StatementKind::Other
-        | StatementKind::Notify
-        | StatementKind::Unpins(_)
-        | StatementKind::SetLocalUnseen => classify_effect(words),
+        StatementKind::Other | StatementKind::Notify | StatementKind::Unpins(_) | StatementKind::SetLocalUnseen => {
+            classify_effect(words)
+        }
         StatementKind::Pins(_)
         | StatementKind::MayUnpin(_)
         | StatementKind::Touches(_)
@@ -254,13 +249,8 @@ pub fn classify_statement(words: &[Token]) -> Statement {
         StatementKind::Begin if !is_valid_begin(words) => Effect::MayWrite,
         _ => Effect::ReadOnly,
     };
-    let chains =
-        matches!(said, StatementKind::Commit | StatementKind::Rollback) && has_and_chain(words);
-    Statement {
-        said,
-        effect,
-        chains,
-    }
+    let chains = matches!(said, StatementKind::Commit | StatementKind::Rollback) && has_and_chain(words);
+    Statement { said, effect, chains }
 }
 
 /// Whether the statement ends in `AND CHAIN`, as opposed to `AND NO CHAIN`.
@@ -271,14 +261,8 @@ fn has_and_chain(words: &[Token]) -> bool {
 /// Whether this BEGIN has valid syntax, so that the server will accept it.
 fn is_valid_begin(words: &[Token]) -> bool {
     let rest = match words {
-        [start, transaction, rest @ ..]
-            if start.is_keyword("start") && transaction.is_keyword("transaction") =>
-        {
-            rest
-        }
-        [begin, noise, rest @ ..]
-            if begin.is_keyword("begin") && noise.is_any_keyword(&["work", "transaction"]) =>
-        {
+        [start, transaction, rest @ ..] if start.is_keyword("start") && transaction.is_keyword("transaction") => rest,
+        [begin, noise, rest @ ..] if begin.is_keyword("begin") && noise.is_any_keyword(&["work", "transaction"]) => {
             rest
         }
         [begin, rest @ ..] if begin.is_keyword("begin") => rest,
@@ -306,13 +290,9 @@ fn classify_kind(words: &[Token]) -> StatementKind {
         b"commit" | b"end" if has_keyword(rest, "prepared") => StatementKind::Other,
         b"commit" | b"end" => StatementKind::Commit,
         b"rollback" | b"abort" => classify_rollback(rest),
-        b"savepoint" => {
-            last_identifier(rest).map_or(StatementKind::Other, StatementKind::Savepoint)
-        }
+        b"savepoint" => last_identifier(rest).map_or(StatementKind::Other, StatementKind::Savepoint),
         b"release" => last_identifier(rest).map_or(StatementKind::Other, StatementKind::Release),
-        b"prepare" if has_keyword(&rest[..rest.len().min(1)], "transaction") => {
-            StatementKind::PrepareTransaction
-        }
+        b"prepare" if has_keyword(&rest[..rest.len().min(1)], "transaction") => StatementKind::PrepareTransaction,
         b"prepare" => match find_session_state(words) {
             // Running it leaves state that outlives the statement, and EXECUTE does not show that.
             StatementKind::Pins(_) => StatementKind::Pins(Pin::Unreadable),
@@ -322,24 +302,18 @@ fn classify_kind(words: &[Token]) -> StatementKind {
         b"reset" => parse_reset(rest),
         b"discard" => classify_discard(rest),
         b"deallocate" => classify_deallocate(rest),
-        b"listen" => {
-            parse_listen(rest).map_or(StatementKind::Pins(Pin::Listen), StatementKind::Listen)
-        }
+        b"listen" => parse_listen(rest).map_or(StatementKind::Pins(Pin::Listen), StatementKind::Listen),
         b"unlisten" => parse_unlisten(rest).map_or(StatementKind::Other, StatementKind::Unlisten),
         b"notify" => StatementKind::Notify,
-        b"close" if rest.len() == 1 && rest[0].is_keyword("all") => {
-            StatementKind::Unpins(Pin::HeldCursor)
-        }
+        b"close" if rest.len() == 1 && rest[0].is_keyword("all") => StatementKind::Unpins(Pin::HeldCursor),
         b"close" => StatementKind::MayUnpin(Pin::HeldCursor),
-        b"alter" | b"create" | b"drop" => {
-            match (find_session_state(words), find_invalidation(words)) {
-                (_, Some(touch)) if first.is_keyword("drop") && touch == Invalidation::Plans => {
-                    StatementKind::MayUnpin(Pin::Temporary)
-                }
-                (StatementKind::Other, Some(touch)) => StatementKind::Touches(touch),
-                (said, _) => said,
+        b"alter" | b"create" | b"drop" => match (find_session_state(words), find_invalidation(words)) {
+            (_, Some(touch)) if first.is_keyword("drop") && touch == Invalidation::Plans => {
+                StatementKind::MayUnpin(Pin::Temporary)
             }
-        }
+            (StatementKind::Other, Some(touch)) => StatementKind::Touches(touch),
+            (said, _) => said,
+        },
         b"do" => pin_for_do_block(rest).map_or(StatementKind::Other, StatementKind::Pins),
         b"load" => StatementKind::Pins(Pin::Library),
         b"select" => classify_select(rest).unwrap_or_else(|| find_session_state(words)),
@@ -386,16 +360,9 @@ fn classify_setting(name: Vec<u8>, value: Option<Vec<u8>>) -> StatementKind {
             StatementKind::Pins(Pin::Setting)
         }
         // Every later CREATE TABLE makes a temporary table, without saying TEMP.
-        b"search_path" if value.as_deref().is_some_and(begins_with_pg_temp) => {
-            StatementKind::Pins(Pin::Setting)
-        }
+        b"search_path" if value.as_deref().is_some_and(begins_with_pg_temp) => StatementKind::Pins(Pin::Setting),
         // The proxy would have to keep this value in memory for the client's lifetime.
-        _ if value
-            .as_ref()
-            .is_some_and(|value| value.len() > LONGEST_VALUE) =>
-        {
-            StatementKind::Pins(Pin::Setting)
-        }
+        _ if value.as_ref().is_some_and(|value| value.len() > LONGEST_VALUE) => StatementKind::Pins(Pin::Setting),
         _ => StatementKind::Set { name, value },
     }
 }
@@ -411,8 +378,7 @@ fn may_be_truncated(name: &[u8]) -> bool {
 fn begins_with_pg_temp(path: &[u8]) -> bool {
     let name = path.trim_ascii_start();
     let name = name.strip_prefix(b"\"").unwrap_or(name);
-    name.get(..7)
-        .is_some_and(|name| name.eq_ignore_ascii_case(b"pg_temp"))
+    name.get(..7).is_some_and(|name| name.eq_ignore_ascii_case(b"pg_temp"))
 }
 
 /// Turns a SET into a SET LOCAL.
@@ -506,8 +472,7 @@ fn pin_for_do_block(rest: &[Token]) -> Option<Pin> {
         let word = &words[at];
         let begins = at.checked_sub(1).is_none_or(|before| {
             let before = &words[before];
-            *before == Token::Sign(b';')
-                || before.is_any_keyword(&["begin", "then", "else", "loop"])
+            *before == Token::Sign(b';') || before.is_any_keyword(&["begin", "then", "else", "loop"])
         });
         if word.is_any_keyword(&["temp", "temporary"]) || word.is_name("pg_temp") {
             Some(Pin::Temporary)
@@ -567,9 +532,7 @@ fn may_change_session(token: &Token) -> bool {
 fn classify_discard(rest: &[Token]) -> StatementKind {
     match rest {
         [what] if what.is_keyword("all") => StatementKind::DiscardAll,
-        [what] if what.is_any_keyword(&["temp", "temporary"]) => {
-            StatementKind::Unpins(Pin::Temporary)
-        }
+        [what] if what.is_any_keyword(&["temp", "temporary"]) => StatementKind::Unpins(Pin::Temporary),
         _ => StatementKind::Other,
     }
 }
@@ -581,9 +544,9 @@ fn classify_deallocate(rest: &[Token]) -> StatementKind {
     };
     match rest {
         [all] if all.is_keyword("all") => StatementKind::Deallocate(None),
-        [name] => name.name().map_or(StatementKind::Other, |name| {
-            StatementKind::Deallocate(Some(name))
-        }),
+        [name] => name
+            .name()
+            .map_or(StatementKind::Other, |name| StatementKind::Deallocate(Some(name))),
         _ => StatementKind::Other,
     }
 }

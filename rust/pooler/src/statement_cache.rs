@@ -236,10 +236,7 @@ fn find_first_digit(sql: &[u8], mut at: usize) -> Option<usize> {
         let digits = bytes.map(|byte| byte.is_ascii_digit());
         digits.into_iter().fold(false, |has, is| has | is)
     };
-    while sql[at..]
-        .first_chunk()
-        .is_some_and(|bytes| !has_digit(bytes))
-    {
+    while sql[at..].first_chunk().is_some_and(|bytes| !has_digit(bytes)) {
         at += STRETCH;
     }
     let ahead = sql[at..].iter().position(u8::is_ascii_digit)?;
@@ -258,10 +255,7 @@ mod tests {
         let first = classify_parse(sql, true).unwrap();
         assert_eq!(first.statements, classify_statements(sql, true).unwrap());
         assert!(Rc::ptr_eq(&first, &classify_parse(sql, true).unwrap()));
-        assert_eq!(
-            classify_parse(b"COMMIT", true).unwrap().exit,
-            Some(ExitCommand::Commit)
-        );
+        assert_eq!(classify_parse(b"COMMIT", true).unwrap().exit, Some(ExitCommand::Commit));
         assert_eq!(classify_parse(b"'a", true), Err(LexError));
     }
 
@@ -311,22 +305,14 @@ mod tests {
         for sql in ["select 1.5", "select 1e5", "select t1.a2", "savepoint s1"] {
             assert_eq!(shape(sql).as_deref(), Some(sql));
         }
-        for sql in [
-            "select '1'",
-            "select \"t 1\"",
-            "select $1",
-            "select $a$ 1 $a$",
-        ] {
+        for sql in ["select '1'", "select \"t 1\"", "select $1", "select $a$ 1 $a$"] {
             assert_eq!(shape(sql), None);
         }
         let mut shapes = QueryShapeCache::default();
         for value in [10, 20] {
             let sql = format!("select 1; set statement_timeout = {value}");
             let text = shapes.find(sql.as_bytes(), true).unwrap();
-            assert_eq!(
-                text.statements,
-                classify_statements(sql.as_bytes(), true).unwrap()
-            );
+            assert_eq!(text.statements, classify_statements(sql.as_bytes(), true).unwrap());
         }
     }
 

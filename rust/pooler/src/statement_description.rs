@@ -36,9 +36,7 @@ impl DescribeCollector {
 /// A `$1` in a string or a comment counts too. That only costs a Describe.
 pub fn infers_types(sql: &[u8], types: &[u8]) -> bool {
     let number = |at: usize| {
-        let digits = sql[at + 1..]
-            .iter()
-            .take_while(|byte| byte.is_ascii_digit());
+        let digits = sql[at + 1..].iter().take_while(|byte| byte.is_ascii_digit());
         digits.fold(0_usize, |number, digit| {
             let digit = usize::from(digit - b'0');
             number.saturating_mul(10).saturating_add(digit)
@@ -46,8 +44,7 @@ pub fn infers_types(sql: &[u8], types: &[u8]) -> bool {
     };
     // 705 is the type `unknown`, which the server treats like 0.
     let is_open = |oid: &[u8]| oid == [0; 4] || oid == 705_u32.to_be_bytes();
-    types.chunks_exact(4).any(is_open)
-        || memchr::memchr_iter(b'$', sql).any(|at| number(at) > types.len() / 4)
+    types.chunks_exact(4).any(is_open) || memchr::memchr_iter(b'$', sql).any(|at| number(at) > types.len() / 4)
 }
 
 #[cfg(test)]

@@ -73,10 +73,7 @@ impl Topology {
             *self = news;
             return TopologyChange::NewTerm;
         }
-        let another = self
-            .primary
-            .zip(news.primary)
-            .is_some_and(|(old, new)| old != new);
+        let another = self.primary.zip(news.primary).is_some_and(|(old, new)| old != new);
         if another {
             return TopologyChange::Ignored;
         }
@@ -139,14 +136,8 @@ mod tests {
     #[test]
     fn old_news_change_nothing() {
         let mut known = news(5, 9, Some(1));
-        assert_eq!(
-            known.apply_update(news(4, 99, Some(2))),
-            TopologyChange::Ignored
-        );
-        assert_eq!(
-            known.apply_update(news(5, 9, None)),
-            TopologyChange::Ignored
-        );
+        assert_eq!(known.apply_update(news(4, 99, Some(2))), TopologyChange::Ignored);
+        assert_eq!(known.apply_update(news(5, 9, None)), TopologyChange::Ignored);
         assert_eq!(known.writable_node(), Some(NodeId(1)));
     }
 
@@ -162,37 +153,19 @@ mod tests {
             ..news(5, 9, primary)
         };
         let mut known = told(0.0, Some(1));
-        assert_eq!(
-            known.apply_update(told(60.0, None)),
-            TopologyChange::Updated
-        );
+        assert_eq!(known.apply_update(told(60.0, None)), TopologyChange::Updated);
         assert_eq!(known.standbys, [standby(60.0)]);
         assert_eq!(known.writable_node(), Some(NodeId(1)));
-        assert_eq!(
-            known.apply_update(told(60.0, Some(1))),
-            TopologyChange::Ignored
-        );
-        assert_eq!(
-            known.apply_update(news(5, 9, Some(1))),
-            TopologyChange::Updated
-        );
-        assert!(
-            !known.is_standby(NodeId(2)),
-            "it has said nothing for too long"
-        );
+        assert_eq!(known.apply_update(told(60.0, Some(1))), TopologyChange::Ignored);
+        assert_eq!(known.apply_update(news(5, 9, Some(1))), TopologyChange::Updated);
+        assert!(!known.is_standby(NodeId(2)), "it has said nothing for too long");
     }
 
     #[test]
     fn a_term_has_one_leader() {
         let mut known = news(5, 1, Some(1));
-        assert_eq!(
-            known.apply_update(news(5, 2, Some(2))),
-            TopologyChange::Ignored
-        );
-        assert_eq!(
-            known.apply_update(news(6, 3, Some(2))),
-            TopologyChange::NewTerm
-        );
+        assert_eq!(known.apply_update(news(5, 2, Some(2))), TopologyChange::Ignored);
+        assert_eq!(known.apply_update(news(6, 3, Some(2))), TopologyChange::NewTerm);
         assert_eq!(known.writable_node(), Some(NodeId(2)));
     }
 
@@ -205,10 +178,7 @@ mod tests {
         };
         assert_eq!(known.apply_update(fenced), TopologyChange::PrimaryGone);
         assert_eq!(known.writable_node(), None);
-        assert_eq!(
-            known.apply_update(news(5, 3, Some(1))),
-            TopologyChange::Updated
-        );
+        assert_eq!(known.apply_update(news(5, 3, Some(1))), TopologyChange::Updated);
         assert_eq!(known.writable_node(), Some(NodeId(1)));
     }
 
@@ -222,10 +192,7 @@ mod tests {
         assert_eq!(known.apply_update(parting), TopologyChange::Updated);
         assert_eq!(known.writable_node(), Some(NodeId(1)));
         assert_eq!(known.serving_primary(), None);
-        assert_eq!(
-            known.apply_update(news(5, 3, Some(1))),
-            TopologyChange::Updated
-        );
+        assert_eq!(known.apply_update(news(5, 3, Some(1))), TopologyChange::Updated);
         assert_eq!(known.serving_primary(), Some(NodeId(1)), "it stayed");
     }
 
@@ -239,29 +206,20 @@ mod tests {
         assert!(known.mark_primary_unusable(5));
         assert_eq!(known.writable_node(), None);
         assert!(!known.mark_primary_unusable(5), "already doubted");
-        assert_eq!(
-            known.apply_update(news(6, 2, Some(2))),
-            TopologyChange::NewTerm
-        );
+        assert_eq!(known.apply_update(news(6, 2, Some(2))), TopologyChange::NewTerm);
         assert_eq!(known.writable_node(), Some(NodeId(2)));
     }
 
     #[test]
     fn a_cluster_that_has_begun_anew_counts_from_one_and_is_heard() {
         let mut known = news(7, 900, Some(1));
-        assert_eq!(
-            known.apply_update(news(1, 30, Some(2))),
-            TopologyChange::Ignored
-        );
+        assert_eq!(known.apply_update(news(1, 30, Some(2))), TopologyChange::Ignored);
         let anew = Topology {
             life: 1,
             ..news(1, 30, Some(2))
         };
         assert_eq!(known.apply_update(anew), TopologyChange::NewTerm);
         assert_eq!(known.writable_node(), Some(NodeId(2)));
-        assert_eq!(
-            known.apply_update(news(8, 901, Some(1))),
-            TopologyChange::Ignored
-        );
+        assert_eq!(known.apply_update(news(8, 901, Some(1))), TopologyChange::Ignored);
     }
 }

@@ -138,10 +138,7 @@ impl WorkUnit {
 
     /// Whether nothing was sent or answered in this unit yet.
     pub fn is_untouched(&self) -> bool {
-        self.sent.is_empty()
-            && !self.too_large
-            && !self.seen
-            && self.stage == TransactionStage::Alone
+        self.sent.is_empty() && !self.too_large && !self.seen && self.stage == TransactionStage::Alone
     }
 
     /// The most that any of its statements can do.
@@ -251,9 +248,7 @@ impl WorkUnit {
                 ClientActivity::HarmlessEnd
             }
             (TransactionStage::Ending, _) => ClientActivity::Commit,
-            (TransactionStage::Alone, Effect::MayWrite) if self.begun == BeginState::Yes => {
-                ClientActivity::Transaction
-            }
+            (TransactionStage::Alone, Effect::MayWrite) if self.begun == BeginState::Yes => ClientActivity::Transaction,
             (TransactionStage::Alone, Effect::MayWrite) => ClientActivity::Write,
             (TransactionStage::Alone, _) => ClientActivity::Read {
                 seen: self.seen || self.too_large,
@@ -293,9 +288,7 @@ fn iter_messages(mut sent: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Splits concatenated messages into separate buffers.
 fn split_messages(sent: Vec<u8>) -> Vec<Bytes> {
     let sent = Bytes::from(sent);
-    iter_messages(&sent)
-        .map(|one| sent.slice_ref(one))
-        .collect()
+    iter_messages(&sent).map(|one| sent.slice_ref(one)).collect()
 }
 
 impl Default for WorkUnit {
@@ -333,14 +326,8 @@ mod tests {
     #[test]
     fn one_statement_that_may_write_makes_the_whole_unit_one_that_may() {
         let mut budget = budget();
-        let unit = unit(
-            &[Effect::LooksRead, Effect::MayWrite, Effect::ReadOnly],
-            &mut budget,
-        );
-        assert_eq!(
-            unit.on_server_lost(&mut budget).moment,
-            ClientActivity::Write
-        );
+        let unit = unit(&[Effect::LooksRead, Effect::MayWrite, Effect::ReadOnly], &mut budget);
+        assert_eq!(unit.on_server_lost(&mut budget).moment, ClientActivity::Write);
     }
 
     #[test]
@@ -380,10 +367,7 @@ mod tests {
         unit.on_transaction_open();
         unit.on_commit_sent();
         unit.on_transaction_open();
-        assert_eq!(
-            unit.on_server_lost(&mut budget).moment,
-            ClientActivity::Transaction
-        );
+        assert_eq!(unit.on_server_lost(&mut budget).moment, ClientActivity::Transaction);
     }
 
     #[test]
@@ -392,18 +376,12 @@ mod tests {
         let mut last = unit(&[Effect::MayWrite], &mut budget);
         last.on_transaction_open();
         last.on_rollback_sent();
-        assert_eq!(
-            last.on_server_lost(&mut budget).moment,
-            ClientActivity::HarmlessEnd
-        );
+        assert_eq!(last.on_server_lost(&mut budget).moment, ClientActivity::HarmlessEnd);
         let mut more = unit(&[Effect::MayWrite], &mut budget);
         more.on_transaction_open();
         more.on_rollback_sent();
         more.on_sent(&message(6), Effect::MayWrite, &mut budget);
-        assert_eq!(
-            more.on_server_lost(&mut budget).moment,
-            ClientActivity::Commit
-        );
+        assert_eq!(more.on_server_lost(&mut budget).moment, ClientActivity::Commit);
     }
 
     #[test]
@@ -429,11 +407,7 @@ mod tests {
         assert_eq!(budget.used_bytes(), 0, "the unit's cap");
         let loss = large.on_server_lost(&mut budget);
         assert_eq!(loss.sent, Err(NoRerunReason::TooLarge));
-        assert_eq!(
-            loss.moment,
-            ClientActivity::Read { seen: true },
-            "it can't run again"
-        );
+        assert_eq!(loss.moment, ClientActivity::Read { seen: true }, "it can't run again");
         other.end(&mut budget);
         assert_eq!(budget.used_bytes(), 0);
     }

@@ -1,15 +1,12 @@
 //! Tests of `pending_replies`: which replies are outstanding, and who gets them.
 
 use flightmode_pooler::pending_replies::{
-    PendingReplies, ReplyAction, RequestKind, Requester, SendAction, SkippedSteps, SubstituteReply,
-    UnexpectedReply,
+    PendingReplies, ReplyAction, RequestKind, Requester, SendAction, SkippedSteps, SubstituteReply, UnexpectedReply,
 };
 use flightmode_wire::server::TxStatus;
 use proptest::prelude::*;
 
-use RequestKind::{
-    Bind, Close, CopyEnd, DescribeStatement, Execute, FunctionCall, Parse, Query, Sync,
-};
+use RequestKind::{Bind, Close, CopyEnd, DescribeStatement, Execute, FunctionCall, Parse, Query, Sync};
 
 fn send(replies: &mut PendingReplies, steps: &[RequestKind]) {
     for step in steps {
@@ -58,10 +55,7 @@ fn a_server_is_not_free_while_a_transaction_is_open() {
 #[test]
 fn pitfall_16_a_pipeline_with_several_syncs_is_over_after_the_last() {
     let mut replies = PendingReplies::new();
-    send(
-        &mut replies,
-        &[Parse, Bind, Execute, Sync, Bind, Execute, Sync],
-    );
+    send(&mut replies, &[Parse, Bind, Execute, Sync, Bind, Execute, Sync]);
     assert_eq!(replies.pending_ready_count(), 2);
     hear(&mut replies, b"12DCZ");
     assert!(!replies.can_release_server());
@@ -164,16 +158,8 @@ fn what_we_ask_for_a_client_is_swallowed_and_its_error_is_the_clients() {
     hear(&mut replies, b"Z");
 
     replies.on_sent(Query, Requester::Ours);
-    assert!(
-        !replies.on_reply(b'E', None).unwrap().forward,
-        "a query of our own"
-    );
-    assert!(
-        !replies
-            .on_reply(b'Z', Some(TxStatus::Idle))
-            .unwrap()
-            .forward
-    );
+    assert!(!replies.on_reply(b'E', None).unwrap().forward, "a query of our own");
+    assert!(!replies.on_reply(b'Z', Some(TxStatus::Idle)).unwrap().forward);
     assert!(replies.can_release_server());
 }
 
@@ -194,10 +180,7 @@ fn a_reply_that_nobody_asked_for_is_an_error() {
         Err(UnexpectedReply { tag: b'Z' })
     );
     send(&mut replies, &[Parse, Sync]);
-    assert_eq!(
-        replies.on_reply(b'D', None),
-        Err(UnexpectedReply { tag: b'D' })
-    );
+    assert_eq!(replies.on_reply(b'D', None), Err(UnexpectedReply { tag: b'D' }));
     assert_eq!(
         replies.on_reply(b'Z', Some(TxStatus::Idle)),
         Err(UnexpectedReply { tag: b'Z' })
@@ -249,11 +232,7 @@ fn pitfall_43_a_sync_before_the_rows_is_a_part_of_the_copy() {
     let mut replies = PendingReplies::new();
     send(&mut replies, &[Bind, Execute, Sync]);
     hear(&mut replies, b"2G");
-    assert_eq!(
-        replies.pending_ready_count(),
-        0,
-        "the server ignores that Sync"
-    );
+    assert_eq!(replies.pending_ready_count(), 0, "the server ignores that Sync");
     assert_eq!(replies.on_copy_end_sent(), SendAction::Forward);
     send(&mut replies, &[Sync]);
     hear(&mut replies, b"CZ");
@@ -269,20 +248,13 @@ fn pitfall_43_a_copy_that_fails_is_over_with_the_sync_behind_its_rows() {
         failed(&mut replies).in_doubt,
         "the server may not have read the first Sync"
     );
-    assert_eq!(
-        replies.pending_ready_count(),
-        0,
-        "and nobody sends it another one"
-    );
+    assert_eq!(replies.pending_ready_count(), 0, "and nobody sends it another one");
     assert_eq!(replies.on_copy_end_sent(), SendAction::Drop);
     assert!(!replies.can_release_server());
     send(&mut replies, &[Sync]);
     hear(&mut replies, b"Z");
     assert!(replies.can_release_server());
-    assert!(
-        replies.on_reply(b'Z', Some(TxStatus::Idle)).is_err(),
-        "once"
-    );
+    assert!(replies.on_reply(b'Z', Some(TxStatus::Idle)).is_err(), "once");
 }
 
 #[test]
@@ -290,10 +262,7 @@ fn pitfall_43_a_sync_among_rows_is_for_the_server_to_ignore_or_to_answer() {
     let mut replies = PendingReplies::new();
     send(&mut replies, &[Bind, Execute]);
     hear(&mut replies, b"2G");
-    assert_eq!(
-        replies.on_sent(Sync, Requester::Clients),
-        SendAction::Forward
-    );
+    assert_eq!(replies.on_sent(Sync, Requester::Clients), SendAction::Forward);
     assert!(failed(&mut replies).in_doubt);
     hear(&mut replies, b"Z");
     assert!(replies.can_release_server());
@@ -383,10 +352,7 @@ fn a_sync_that_would_have_committed_is_never_answered_as_if_it_had() {
     let mut replies = PendingReplies::new();
     send(&mut replies, &[Bind, Execute, Sync]);
     hear(&mut replies, b"2C");
-    assert_eq!(
-        replies.abandon_all(),
-        [SubstituteReply::Error, SubstituteReply::Ready]
-    );
+    assert_eq!(replies.abandon_all(), [SubstituteReply::Error, SubstituteReply::Ready]);
 }
 
 #[test]

@@ -28,18 +28,10 @@ fn pitfall_03_savepoints_take_back_what_came_after_them() {
     known.add_savepoint(b"s");
     known.set(b"a", Some(b"4"));
     known.rollback_to(b"s");
-    assert_eq!(
-        known.get(b"a"),
-        Some(&b"3"[..]),
-        "the inner one of that name"
-    );
+    assert_eq!(known.get(b"a"), Some(&b"3"[..]), "the inner one of that name");
     known.release_savepoint(b"s");
     known.rollback_to(b"s");
-    assert_eq!(
-        known.get(b"a"),
-        Some(&b"2"[..]),
-        "the outer one of that name"
-    );
+    assert_eq!(known.get(b"a"), Some(&b"2"[..]), "the outer one of that name");
     known.commit();
     known.rollback();
     assert_eq!(known.get(b"a"), Some(&b"2"[..]));
@@ -55,10 +47,7 @@ fn pitfall_04_a_server_is_rid_of_the_last_clients_settings() {
     let changes = settings().changes_from(&server);
     assert_eq!(
         changes,
-        [
-            (b"role".to_vec(), None),
-            (b"statement_timeout".to_vec(), None)
-        ]
+        [(b"role".to_vec(), None), (b"statement_timeout".to_vec(), None)]
     );
 }
 
@@ -81,10 +70,7 @@ fn reset_all_leaves_the_role_as_postgres_does() {
     known.set(b"role", Some(b"app"));
     known.set(b"b", Some(b"3"));
     known.reset_all();
-    assert_eq!(
-        known.values().keys().collect::<Vec<_>>(),
-        [&b"a"[..], b"role"]
-    );
+    assert_eq!(known.values().keys().collect::<Vec<_>>(), [&b"a"[..], b"role"]);
     known.rollback();
     assert_eq!(known.values(), settings().values());
     known.set(b"role", Some(b"app"));

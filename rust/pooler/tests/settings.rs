@@ -20,10 +20,7 @@ fn answered(sql: &str, value: &str) -> StatementKind {
     let StatementKind::SetConfig(calls) = said(sql) else {
         panic!("{sql} is not followed");
     };
-    calls
-        .settings_from_row(&[Some(value.as_bytes())])
-        .unwrap()
-        .remove(0)
+    calls.settings_from_row(&[Some(value.as_bytes())]).unwrap().remove(0)
 }
 
 fn set_to(name: &str, value: Option<&str>) -> StatementKind {
@@ -36,35 +33,19 @@ fn set_to(name: &str, value: Option<&str>) -> StatementKind {
 #[test]
 fn pitfall_02_settings_are_read_in_all_their_forms() {
     for (sql, name, value) in [
-        (
-            "SET statement_timeout TO '5s'",
-            "statement_timeout",
-            Some("5s"),
-        ),
+        ("SET statement_timeout TO '5s'", "statement_timeout", Some("5s")),
         ("set SESSION Work_Mem = 64", "work_mem", Some("64")),
         ("SET x.y = on", "x.y", Some("on")),
-        (
-            "SET extra_float_digits = -1",
-            "extra_float_digits",
-            Some("-1"),
-        ),
+        ("SET extra_float_digits = -1", "extra_float_digits", Some("-1")),
         ("SET DateStyle TO ISO, MDY", "datestyle", Some("iso, mdy")),
-        (
-            "SET TIME ZONE 'Europe/Bern'",
-            "timezone",
-            Some("Europe/Bern"),
-        ),
+        ("SET TIME ZONE 'Europe/Bern'", "timezone", Some("Europe/Bern")),
         ("SET TIME ZONE LOCAL", "timezone", None),
         ("SET NAMES 'UTF8'", "client_encoding", Some("UTF8")),
         ("SET ROLE app", "role", Some("app")),
         ("SET ROLE NONE", "role", Some("none")),
         ("RESET ROLE", "role", None),
         ("SET role TO app", "role", Some("app")),
-        (
-            "SET SESSION AUTHORIZATION DEFAULT",
-            "session_authorization",
-            None,
-        ),
+        ("SET SESSION AUTHORIZATION DEFAULT", "session_authorization", None),
         ("SET lock_timeout TO DEFAULT", "lock_timeout", None),
         ("RESET lock_timeout", "lock_timeout", None),
         ("RESET TIME ZONE", "timezone", None),
@@ -124,19 +105,9 @@ fn pitfall_11_what_a_text_means_follows_the_settings_of_its_moment() {
         set(&mut plain, name, "x");
         plain.set_local(name.as_bytes(), Some(b"y"));
     }
-    assert_eq!(
-        plain.parser_settings(),
-        nothing,
-        "the parser reads none of them"
-    );
+    assert_eq!(plain.parser_settings(), nothing, "the parser reads none of them");
     plain.commit();
-    for name in [
-        "timezone",
-        "datestyle",
-        "client_encoding",
-        "search_path",
-        "role",
-    ] {
+    for name in ["timezone", "datestyle", "client_encoding", "search_path", "role"] {
         let mut other = plain.clone();
         set(&mut other, name, "x");
         assert_ne!(other.parser_settings(), nothing, "{name}");
@@ -148,17 +119,10 @@ fn pitfall_11_what_a_text_means_follows_the_settings_of_its_moment() {
     plain.set_local(b"timezone", Some(b"Asia/Tokyo"));
     let mut tokyo = Settings::default();
     set(&mut tokyo, "timezone", "Asia/Tokyo");
-    assert_eq!(
-        plain.parser_settings(),
-        tokyo.parser_settings(),
-        "however it was set"
-    );
+    assert_eq!(plain.parser_settings(), tokyo.parser_settings(), "however it was set");
     set(&mut plain, "timezone", "Europe/Bern");
     let bern = plain.parser_settings();
-    assert!(
-        bern != utc && bern != tokyo.parser_settings(),
-        "the last word counts"
-    );
+    assert!(bern != utc && bern != tokyo.parser_settings(), "the last word counts");
     plain.set_local(b"timezone", Some(b"Asia/Tokyo"));
     let mut committed = plain.clone();
     committed.commit();
@@ -213,39 +177,18 @@ fn pitfall_06_what_lives_in_the_session_pins_it() {
         ("SELECT * INTO TEMP t FROM u", Pin::Temporary),
         ("DO $$ BEGIN CREATE TEMP TABLE t (); END $$", Pin::Temporary),
         ("DO LANGUAGE plpgsql 'BEGIN LISTEN a; END'", Pin::Listen),
-        (
-            "DO $$ BEGIN PERFORM pg_advisory_lock(1); END $$",
-            Pin::AdvisoryLock,
-        ),
+        ("DO $$ BEGIN PERFORM pg_advisory_lock(1); END $$", Pin::AdvisoryLock),
         ("DO $$ BEGIN SET x TO 1; END $$", Pin::Setting),
         ("DO $$ BEGIN EXECUTE a; END $$", Pin::Unreadable),
         (r"DO E'\x41'", Pin::Unreadable),
-        (
-            "DO LANGUAGE 'plpgsql' $$ BEGIN SET x TO 1; END $$",
-            Pin::Setting,
-        ),
-        (
-            "DO $$ BEGIN UPDATE pg_settings SET setting = 1; END $$",
-            Pin::Setting,
-        ),
-        (
-            "UPDATE pg_settings SET setting = '1' WHERE name = 'x'",
-            Pin::Setting,
-        ),
-        (
-            "(SELECT set_config('app.tenant', '7', false))",
-            Pin::Setting,
-        ),
+        ("DO LANGUAGE 'plpgsql' $$ BEGIN SET x TO 1; END $$", Pin::Setting),
+        ("DO $$ BEGIN UPDATE pg_settings SET setting = 1; END $$", Pin::Setting),
+        ("UPDATE pg_settings SET setting = '1' WHERE name = 'x'", Pin::Setting),
+        ("(SELECT set_config('app.tenant', '7', false))", Pin::Setting),
         ("((SELECT pg_advisory_lock(1)))", Pin::AdvisoryLock),
-        (
-            "EXPLAIN ANALYZE CREATE TEMP TABLE t AS SELECT 1",
-            Pin::Temporary,
-        ),
+        ("EXPLAIN ANALYZE CREATE TEMP TABLE t AS SELECT 1", Pin::Temporary),
         ("SELECT pg_advisory_lock(1)", Pin::AdvisoryLock),
-        (
-            "SELECT x, pg_try_advisory_lock_shared(1) FROM t",
-            Pin::AdvisoryLock,
-        ),
+        ("SELECT x, pg_try_advisory_lock_shared(1) FROM t", Pin::AdvisoryLock),
         ("DECLARE c CURSOR WITH HOLD FOR SELECT 1", Pin::HeldCursor),
         ("PREPARE p AS SELECT 1", Pin::SqlPrepare),
         ("LOAD 'auto_explain'", Pin::Library),
@@ -256,23 +199,11 @@ fn pitfall_06_what_lives_in_the_session_pins_it() {
     ] {
         assert_eq!(said(sql), StatementKind::Pins(pin), "{sql}");
     }
-    assert_eq!(
-        said("DO $$ BEGIN UPDATE t SET n = 1; END $$"),
-        StatementKind::Other
-    );
-    assert_eq!(
-        said("SELECT pg_advisory_xact_lock(1)"),
-        StatementKind::Other
-    );
+    assert_eq!(said("DO $$ BEGIN UPDATE t SET n = 1; END $$"), StatementKind::Other);
+    assert_eq!(said("SELECT pg_advisory_xact_lock(1)"), StatementKind::Other);
     assert_eq!(said("SELECT 'pg_advisory_lock'"), StatementKind::Other);
-    assert_eq!(
-        said("INSERT INTO weather (temp) VALUES (1)"),
-        StatementKind::Other
-    );
-    assert_eq!(
-        said("CREATE TABLE weather (temp int)"),
-        StatementKind::Other
-    );
+    assert_eq!(said("INSERT INTO weather (temp) VALUES (1)"), StatementKind::Other);
+    assert_eq!(said("CREATE TABLE weather (temp int)"), StatementKind::Other);
     assert_eq!(said("INSERT INTO temp VALUES (1)"), StatementKind::Other);
     assert_eq!(said("DECLARE c CURSOR FOR SELECT 1"), StatementKind::Other);
 }
@@ -288,10 +219,7 @@ fn pitfall_07_a_channel_is_named_as_the_server_names_it() {
         (long.as_str(), &"c".repeat(63)),
     ] {
         let channel = channel.as_bytes().to_vec();
-        assert_eq!(
-            said(&format!("listen {name};")),
-            StatementKind::Listen(channel.clone())
-        );
+        assert_eq!(said(&format!("listen {name};")), StatementKind::Listen(channel.clone()));
         assert_eq!(
             said(&format!("UNLISTEN {name}")),
             StatementKind::Unlisten(Some(channel))
@@ -325,10 +253,7 @@ fn pitfall_10_deallocate_is_read_in_all_its_forms() {
         said("deallocate prepare \"P1\""),
         StatementKind::Deallocate(Some(b"P1".to_vec()))
     );
-    assert_eq!(
-        said("DEALLOCATE p"),
-        StatementKind::Deallocate(Some(b"p".to_vec()))
-    );
+    assert_eq!(said("DEALLOCATE p"), StatementKind::Deallocate(Some(b"p".to_vec())));
 }
 
 #[test]
@@ -375,10 +300,7 @@ fn semicolons_end_statements_only_where_postgres_says_so() {
         "whether it ends there, nobody here can say"
     );
     let rule = b"CREATE RULE r AS ON DELETE TO t DO (NOTIFY a; SELECT f(1)); SET x TO 1";
-    assert_eq!(
-        classify_statements(rule, true).unwrap()[1].said,
-        set_to("x", Some("1"))
-    );
+    assert_eq!(classify_statements(rule, true).unwrap()[1].said, set_to("x", Some("1")));
 }
 
 proptest! {

@@ -22,9 +22,7 @@ enum Line {
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let path = std::env::args()
-        .nth(1)
-        .ok_or("usage: serve CONFIG.json < NEWS")?;
+    let path = std::env::args().nth(1).ok_or("usage: serve CONFIG.json < NEWS")?;
     if path == "--version" {
         println!("Flightmode {}", env!("CARGO_PKG_VERSION"));
         return Ok(());

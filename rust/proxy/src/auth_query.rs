@@ -174,19 +174,11 @@ pub struct AuthQueryRunner {
 impl AuthQueryRunner {
     /// Returns `None` if no query is configured. Keeps the cache of `before` if the query is the
     /// same.
-    pub fn new(
-        config: &Config,
-        mock_key: [u8; 32],
-        place: AuthServer,
-        before: Option<&Self>,
-    ) -> Option<Self> {
+    pub fn new(config: &Config, mock_key: [u8; 32], place: AuthServer, before: Option<&Self>) -> Option<Self> {
         let query = config.auth.query.clone()?;
         let kept = before.filter(|before| before.answers.query == query);
         Some(Self {
-            answers: kept.map_or_else(
-                || Rc::new(SecretCache::new(query)),
-                |before| Rc::clone(&before.answers),
-            ),
+            answers: kept.map_or_else(|| Rc::new(SecretCache::new(query)), |before| Rc::clone(&before.answers)),
             place,
             mock_key,
             for_known: AuthConnection::default(),
@@ -213,11 +205,7 @@ impl AuthQueryRunner {
     }
 
     /// Looks up a user's secret. Fails if no server answers by `until`, or after a permanent error.
-    pub async fn look_up_secret(
-        self: &Rc<Self>,
-        user: &str,
-        until: Instant,
-    ) -> Result<Option<UserSecret>, String> {
+    pub async fn look_up_secret(self: &Rc<Self>, user: &str, until: Instant) -> Result<Option<UserSecret>, String> {
         if let Some(answer) = self.answers.get_fresh(user) {
             return Ok(answer.known);
         }
@@ -225,31 +213,19 @@ impl AuthQueryRunner {
             return Ok(self.refresh_secret(user, last, until).await);
         }
         let asked = tokio::time::timeout_at(until.into(), self.query_with_retries(user)).await;
-        let late = || {
-            Err(AuthQueryError::Passing(
-                "no server answered in time".to_owned(),
-            ))
-        };
+        let late = || Err(AuthQueryError::Passing("no server answered in time".to_owned()));
         asked
             .unwrap_or_else(|_| self.choose_server().and_then(|_| late()))
             .map_err(|wrong| wrong.to_string())
     }
 
     /// Asks for a known user's secret again. Returns `last` if that fails or takes too long.
-    async fn refresh_secret(
-        self: &Rc<Self>,
-        user: &str,
-        last: UserSecret,
-        until: Instant,
-    ) -> Option<UserSecret> {
+    async fn refresh_secret(self: &Rc<Self>, user: &str, last: UserSecret, until: Instant) -> Option<UserSecret> {
         // Leave half of the time for the client's proof.
         let half = until.saturating_duration_since(Instant::now()) / 2;
         let (asked, user) = (Rc::clone(self), user.to_owned());
         // The query outlives this client, so that a late answer is cached for the next one.
-        let question =
-            tokio::task::spawn_local(
-                async move { asked.query_once(&asked.for_known, &user).await },
-            );
+        let question = tokio::task::spawn_local(async move { asked.query_once(&asked.for_known, &user).await });
         match tokio::time::timeout(half.min(KNOWN_WITHIN), question).await {
             Ok(Ok(Ok(known))) => known,
             _ => Some(last),
@@ -274,23 +250,16 @@ impl AuthQueryRunner {
     /// The server to ask now, or the reason why there is none.
     fn choose_server(&self) -> Result<(NodeId, Endpoint), AuthQueryError> {
         let found = (self.place.now)();
-        let found =
-            found.ok_or_else(|| AuthQueryError::Passing("no server is available".to_owned()))?;
+        let found = found.ok_or_else(|| AuthQueryError::Passing("no server is available".to_owned()))?;
         match &*self.failed.borrow() {
             // Queued logins must not each wait for a dead host's timeout.
-            Some((node, at, wrong)) if *node == found.0 && at.elapsed() < AGAIN => {
-                Err(wrong.clone())
-            }
+            Some((node, at, wrong)) if *node == found.0 && at.elapsed() < AGAIN => Err(wrong.clone()),
             _ => Ok(found),
         }
     }
 
     /// Waits for the connection, and runs the query once.
-    async fn query_once(
-        &self,
-        session: &AuthConnection,
-        user: &str,
-    ) -> Result<Option<UserSecret>, AuthQueryError> {
+    async fn query_once(&self, session: &AuthConnection, user: &str) -> Result<Option<UserSecret>, AuthQueryError> {
         self.choose_server()?;
         let mut session = session.lock().await;
         // Another login may have asked for the same user meanwhile.
@@ -355,22 +324,14 @@ impl AuthQueryRunner {
         let query = &self.answers.query;
         let secret = read_private_file(&query.secret_file);
         let secret = secret.map_err(|wrong| AuthQueryError::Lasting(wrong.to_string()))?;
-        let word = secret
-            .lines()
-            .next()
-            .unwrap_or_default()
-            .as_bytes()
-            .to_vec();
+        let word = secret.lines().next().unwrap_or_default().as_bytes().to_vec();
         let identity = LoginIdentity {
             user: query.user.clone().into_bytes(),
             database: query.database.clone().into_bytes(),
             credential: Some(Credential::Password(Zeroizing::new(word))),
             startup: vec![
                 (b"search_path".to_vec(), b"pg_catalog".to_vec()),
-                (
-                    b"application_name".to_vec(),
-                    b"flightmode auth_query".to_vec(),
-                ),
+                (b"application_name".to_vec(), b"flightmode auth_query".to_vec()),
             ],
         };
         Ok(connect(target, &identity, WITHIN, 0).await?)
@@ -381,11 +342,7 @@ impl AuthQueryRunner {
 type AuthQueryResult = Result<Option<String>, String>;
 
 /// Runs the query. The outer error means that the connection is broken.
-async fn run_query(
-    server: &mut ServerConn,
-    sql: &str,
-    user: &str,
-) -> Result<AuthQueryResult, String> {
+async fn run_query(server: &mut ServerConn, sql: &str, user: &str) -> Result<AuthQueryResult, String> {
     let mut bytes = Vec::new();
     let text = 25_u32.to_be_bytes();
     FromClient::Parse(Parse {
@@ -418,17 +375,9 @@ async fn run_query(
     rules.longest = LONGEST;
     let mut answer = Ok(None);
     loop {
-        let frame = rules
-            .peek_header(&server.unread)
-            .map_err(|wrong| wrong.to_string())?;
+        let frame = rules.peek_header(&server.unread).map_err(|wrong| wrong.to_string())?;
         let Some(frame) = frame.filter(|frame| server.unread.len() >= frame.len) else {
-            if server
-                .stream
-                .read_buf(&mut server.unread)
-                .await
-                .map_err(broken)?
-                == 0
-            {
+            if server.stream.read_buf(&mut server.unread).await.map_err(broken)? == 0 {
                 return Err("the auth_query connection was closed".to_owned());
             }
             continue;
@@ -503,10 +452,7 @@ mod tests {
         let answers = answers();
         answers.insert("nobody", None);
         assert_eq!(answers.has_scram.get(), None);
-        let (old, new) = (
-            UserSecret::Md5(String::new()),
-            ScramVerifier::mock(b"ada", b"key"),
-        );
+        let (old, new) = (UserSecret::Md5(String::new()), ScramVerifier::mock(b"ada", b"key"));
         answers.insert("eve", Some(old.clone()));
         assert_eq!(answers.has_scram.get(), Some(false));
         answers.insert("ada", Some(UserSecret::Scram(new)));

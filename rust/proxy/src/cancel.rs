@@ -75,9 +75,7 @@ pub async fn cancel_on_server(
     if !pool.machine.borrow_mut().on_cancel_begin(server, client) {
         return;
     }
-    let target = pool
-        .node_of(server)
-        .and_then(|node| shard.node_endpoint(node));
+    let target = pool.node_of(server).and_then(|node| shard.node_endpoint(node));
     if let Some(target) = target {
         if let Err(wrong) = server::send_cancel(&target, key, CANCEL_WITHIN).await {
             tracing::warn!("a cancel request failed: {wrong}");
@@ -85,9 +83,6 @@ pub async fn cancel_on_server(
             pool.machine.borrow_mut().close_at_checkin(server);
         }
     }
-    let acts = pool
-        .machine
-        .borrow_mut()
-        .on_cancel_end(server, shard.now_s());
+    let acts = pool.machine.borrow_mut().on_cancel_end(server, shard.now_s());
     pool.apply_actions(shard, acts);
 }

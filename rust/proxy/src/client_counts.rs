@@ -85,17 +85,11 @@ impl CountTable {
         let limits = &config.limits;
         let of_user = config.users.get(who.user);
         let of_user = of_user.map_or(0, |user| user.max_connections);
-        let user = if of_user > 0 {
-            of_user
-        } else {
-            limits.per_user
-        };
+        let user = if of_user > 0 { of_user } else { limits.per_user };
         let of = |counts: &HashMap<String, usize>, name: &str| counts.get(name).map_or(0, |n| *n);
         if limits.max_clients > 0 && self.all >= limits.max_clients {
             let most = limits.max_clients;
-            return Some(format!(
-                "no more connections allowed (max_clients is {most})"
-            ));
+            return Some(format!("no more connections allowed (max_clients is {most})"));
         }
         let own = config.database(who.database);
         let most = match own.map_or(0, |database| database.max_clients) {
@@ -104,22 +98,14 @@ impl CountTable {
         };
         if most > 0 && of(&self.databases, who.database) >= most {
             let name = who.database;
-            return Some(format!(
-                "database \"{name}\" is at its limit of {most} connections"
-            ));
+            return Some(format!("database \"{name}\" is at its limit of {most} connections"));
         }
         if user > 0 && of(&self.users, who.user) >= user {
-            return Some(format!(
-                "user \"{}\" is at its limit of {user} connections",
-                who.user
-            ));
+            return Some(format!("user \"{}\" is at its limit of {user} connections", who.user));
         }
         let most = limits.per_ip;
         if most > 0 && !who.address.is_empty() && of(&self.addresses, who.address) >= most {
-            return Some(format!(
-                "{} is at its limit of {most} connections",
-                who.address
-            ));
+            return Some(format!("{} is at its limit of {most} connections", who.address));
         }
         None
     }
@@ -160,14 +146,9 @@ mod tests {
 
     #[test]
     fn a_limit_counts_who_is_in_and_forgets_who_has_left() {
-        let (census, config) = (
-            ClientCounts::default(),
-            config(r#"{"max_clients":2,"per_user":1}"#),
-        );
+        let (census, config) = (ClientCounts::default(), config(r#"{"max_clients":2,"per_user":1}"#));
         assert!(census.try_add_client(who("ada", "::1"), &config).is_ok());
-        let refused = census
-            .try_add_client(who("ada", "::1"), &config)
-            .unwrap_err();
+        let refused = census.try_add_client(who("ada", "::1"), &config).unwrap_err();
         assert_eq!(refused, "user \"ada\" is at its limit of 1 connections");
         assert!(census.try_add_client(who("bob", "::1"), &config).is_ok());
         assert!(census.try_add_client(who("eve", "::1"), &config).is_err());
@@ -199,14 +180,8 @@ mod tests {
         for _ in 0..3 {
             assert!(census.try_add_client(who("ada", ""), &config).is_ok());
         }
-        assert!(census
-            .try_add_client(who("ada", "10.0.0.1"), &config)
-            .is_ok());
-        assert!(census
-            .try_add_client(who("ada", "10.0.0.1"), &config)
-            .is_err());
-        assert!(census
-            .try_add_client(who("ada", "10.0.0.2"), &config)
-            .is_ok());
+        assert!(census.try_add_client(who("ada", "10.0.0.1"), &config).is_ok());
+        assert!(census.try_add_client(who("ada", "10.0.0.1"), &config).is_err());
+        assert!(census.try_add_client(who("ada", "10.0.0.2"), &config).is_ok());
     }
 }

@@ -62,9 +62,7 @@ impl ClientReader {
             return Ok(Some(whole_message(message, message.len())));
         }
         Ok(match self.peek_frame()? {
-            Some(frame) if self.unread.len() >= frame.len => {
-                Some(whole_message(&self.unread, frame.len))
-            }
+            Some(frame) if self.unread.len() >= frame.len => Some(whole_message(&self.unread, frame.len)),
             Some(frame) if is_long_copy_data(frame) => Some(NextMessage::Long),
             _ => None,
         })
@@ -73,11 +71,7 @@ impl ClientReader {
     /// The complete messages that are waiting.
     pub fn whole_messages(&self) -> impl Iterator<Item = &[u8]> {
         // The rest of a partly forwarded row is not a message.
-        let mut rest = if self.is_mid_message() {
-            &[]
-        } else {
-            &self.unread[..]
-        };
+        let mut rest = if self.is_mid_message() { &[] } else { &self.unread[..] };
         let unread = std::iter::from_fn(move || {
             let frame = self.rules.peek_header(rest).ok()??;
             let (message, behind) = rest.split_at_checked(frame.len)?;
@@ -110,11 +104,7 @@ impl ClientReader {
 
     /// Takes the start of a long row. `take_row_part` takes the rest.
     pub fn take_row_start(&mut self, wanted: bool) -> Bytes {
-        let length = self
-            .peek_frame()
-            .ok()
-            .flatten()
-            .map_or(0, |frame| frame.len);
+        let length = self.peek_frame().ok().flatten().map_or(0, |frame| frame.len);
         let bytes = self.unread.split().freeze();
         self.part = Some((length.saturating_sub(bytes.len()), wanted));
         bytes
@@ -139,9 +129,7 @@ impl ClientReader {
     /// Whether the input ends inside a long message that must be buffered completely.
     pub fn is_mid_long_message(&self) -> bool {
         let frame = self.peek_frame().ok().flatten();
-        frame.is_some_and(|frame| {
-            !is_long_copy_data(frame) && frame.len > WHOLE && self.unread.len() < frame.len
-        })
+        frame.is_some_and(|frame| !is_long_copy_data(frame) && frame.len > WHOLE && self.unread.len() < frame.len)
     }
 
     pub fn is_mid_message(&self) -> bool {

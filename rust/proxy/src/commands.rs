@@ -120,10 +120,7 @@ impl<H: 'static> Shards<H> {
     /// A copy of the handle for the shard with this number.
     #[must_use]
     pub fn for_shard(&self, number: usize) -> Self {
-        Self {
-            number,
-            ..self.clone()
-        }
+        Self { number, ..self.clone() }
     }
 
     pub fn index(&self) -> usize {
@@ -161,10 +158,7 @@ impl<H: 'static> Shards<H> {
     }
 
     /// Runs `question` on every shard, and collects the answers.
-    pub async fn collect<T: Send + 'static>(
-        &self,
-        question: impl Fn(&Rc<H>) -> T + Clone + Send + 'static,
-    ) -> Vec<T> {
+    pub async fn collect<T: Send + 'static>(&self, question: impl Fn(&Rc<H>) -> T + Clone + Send + 'static) -> Vec<T> {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         self.run_on_each(move |shard| {
             let _ = sender.send(question(shard));

@@ -403,9 +403,7 @@ impl Config {
         let mut times = self.times.clone();
         if let Some(own) = self.users.get(user) {
             times.client_idle_s = own.client_idle_s.unwrap_or(times.client_idle_s);
-            times.idle_in_transaction_s = own
-                .idle_in_transaction_s
-                .unwrap_or(times.idle_in_transaction_s);
+            times.idle_in_transaction_s = own.idle_in_transaction_s.unwrap_or(times.idle_in_transaction_s);
             times.query_s = own.query_s.unwrap_or(times.query_s);
         }
         times
@@ -423,10 +421,7 @@ impl Config {
         let own = self.users.get(user);
         let size = own.and_then(|user| user.pool_size);
         let reserve = own.and_then(|user| user.reserve);
-        (
-            size.unwrap_or(database.pool_size),
-            reserve.unwrap_or(database.reserve),
-        )
+        (size.unwrap_or(database.pool_size), reserve.unwrap_or(database.reserve))
     }
 
     /// The replay mode of this user in a database.

@@ -92,9 +92,7 @@ pub fn unix_socket_config(config: &Config) -> Config {
     let mut open = config.clone();
     open.auth.rules = vec![HbaRule {
         kind: RuleType::Local,
-        database: [&config.admin.names[..], &[DATABASE.to_owned()]]
-            .concat()
-            .join(","),
+        database: [&config.admin.names[..], &[DATABASE.to_owned()]].concat().join(","),
         user: "all".to_owned(),
         address: None,
         method: AuthMethod::Trust,
@@ -130,9 +128,7 @@ pub async fn serve(
     let id = shard.next_client_id();
     let operator = ConsoleClient {
         database: guest.database.clone(),
-        address: address
-            .map(|address| address.ip().to_string())
-            .unwrap_or_default(),
+        address: address.map(|address| address.ip().to_string()).unwrap_or_default(),
         about: client_details(&guest, shard, address),
     };
     shard.operators.borrow_mut().insert(id, operator);
@@ -188,9 +184,7 @@ impl Console {
                     let text = String::from_utf8_lossy(text).into_owned();
                     if let Err(wrong) = self.run_query(&text, &mut out).await {
                         let report = ErrorFields::new("ERROR", wrong.sqlstate, &wrong.message);
-                        report
-                            .with_field(b'H', "Try SHOW HELP.")
-                            .write_error(&mut out);
+                        report.with_field(b'H', "Try SHOW HELP.").write_error(&mut out);
                     }
                     write_ready(&mut out);
                 }
@@ -241,13 +235,8 @@ impl Console {
 
     async fn run_query(&mut self, text: &str, out: &mut Vec<u8>) -> Result<(), ConsoleError> {
         let asked = parse_command(text)?;
-        if self.rights == ConsoleRights::Stats
-            && !matches!(asked, ConsoleCommand::Show(_) | ConsoleCommand::Nothing)
-        {
-            return Err(console_error(
-                "42501",
-                "a user in proxy.stats_users may only SHOW",
-            ));
+        if self.rights == ConsoleRights::Stats && !matches!(asked, ConsoleCommand::Show(_) | ConsoleCommand::Nothing) {
+            return Err(console_error("42501", "a user in proxy.stats_users may only SHOW"));
         }
         let tag = match asked {
             ConsoleCommand::Nothing => {
@@ -260,9 +249,7 @@ impl Console {
             }
             ConsoleCommand::Show(what) => {
                 let table = show::build_table(&self.shard, &what).await;
-                let table = table.ok_or_else(|| {
-                    console_error("42601", format!("unknown command: SHOW {what}"))
-                })?;
+                let table = table.ok_or_else(|| console_error("42601", format!("unknown command: SHOW {what}")))?;
                 table.write(out);
                 "SHOW"
             }
@@ -358,16 +345,14 @@ fn parse_command(text: &str) -> Result<ConsoleCommand, ConsoleError> {
                     .parse()
                     .ok()
                     .filter(|s: &f64| s.is_finite() && *s >= 0.0)
-                    .ok_or_else(|| {
-                        console_error("22023", format!("{rest} is not a number of seconds"))
-                    })?,
+                    .ok_or_else(|| console_error("22023", format!("{rest} is not a number of seconds")))?,
             };
             ConsoleCommand::Do("DRAIN", AdminCommand::Drain { within_s })
         }
         "kill_client" => {
-            let id = rest.parse().map_err(|_| {
-                console_error("22023", format!("{rest} is not an id from SHOW CLIENTS"))
-            })?;
+            let id = rest
+                .parse()
+                .map_err(|_| console_error("22023", format!("{rest} is not an id from SHOW CLIENTS")))?;
             ConsoleCommand::Do("KILL_CLIENT", AdminCommand::KillClient { id })
         }
         "reload" => ConsoleCommand::Reload,
@@ -376,19 +361,12 @@ fn parse_command(text: &str) -> Result<ConsoleCommand, ConsoleError> {
             let words = "to change a setting, edit flightmode.toml and then run RELOAD";
             return Err(console_error("0A000", words));
         }
-        _ => {
-            return Err(console_error(
-                "42601",
-                format!("the console has no command {verb}"),
-            ))
-        }
+        _ => return Err(console_error("42601", format!("the console has no command {verb}"))),
     })
 }
 
 fn unquote(name: &str) -> String {
-    let inner = name
-        .strip_prefix('"')
-        .and_then(|rest| rest.strip_suffix('"'));
+    let inner = name.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     inner.map_or_else(|| name.to_owned(), |inner| inner.replace("\"\"", "\""))
 }
 
@@ -401,10 +379,7 @@ mod tests {
         let database = Some("My \"app".to_owned());
         assert_eq!(
             parse_command(" pause \"My \"\"app\" ; "),
-            Ok(ConsoleCommand::Do(
-                "PAUSE",
-                AdminCommand::Pause { database }
-            ))
+            Ok(ConsoleCommand::Do("PAUSE", AdminCommand::Pause { database }))
         );
         assert_eq!(
             parse_command("Show  Pools;"),
@@ -439,10 +414,7 @@ mod tests {
         };
         let tcp = SocketKind::default();
         assert_eq!(find_rights(&admin, "ops", tcp), Some(ConsoleRights::Admin));
-        assert_eq!(
-            find_rights(&admin, "watch", tcp),
-            Some(ConsoleRights::Stats)
-        );
+        assert_eq!(find_rights(&admin, "watch", tcp), Some(ConsoleRights::Stats));
         assert_eq!(find_rights(&admin, "app", tcp), None);
         assert_eq!(find_rights(&admin, "app", file), Some(ConsoleRights::Admin));
     }

@@ -159,18 +159,9 @@ mod tests {
 
     #[test]
     fn tools_are_known_with_their_versions_and_applications_are_not() {
-        let tools = [
-            "psql",
-            "pgAdmin 4 - CONN:1",
-            "DBeaver 24.1 - Main",
-            "DataGrip 2024.1",
-        ];
-        assert!(tools
-            .iter()
-            .all(|name| is_interactive_tool(name.as_bytes())));
+        let tools = ["psql", "pgAdmin 4 - CONN:1", "DBeaver 24.1 - Main", "DataGrip 2024.1"];
+        assert!(tools.iter().all(|name| is_interactive_tool(name.as_bytes())));
         let applications = ["", "gunicorn", "psqlodbc", "PostgreSQL JDBC Driver"];
-        assert!(!applications
-            .iter()
-            .any(|name| is_interactive_tool(name.as_bytes())));
+        assert!(!applications.iter().any(|name| is_interactive_tool(name.as_bytes())));
     }
 }

@@ -71,10 +71,7 @@ impl ProxyEvent {
             | Self::ServerRefused { .. }
             | Self::CancelUnknown { .. }
             | Self::Dropped { .. } => true,
-            Self::FoundInRecovery { .. }
-            | Self::ReloadAsked { .. }
-            | Self::StopAsked { .. }
-            | Self::Drained => false,
+            Self::FoundInRecovery { .. } | Self::ReloadAsked { .. } | Self::StopAsked { .. } | Self::Drained => false,
         }
     }
 }
@@ -197,12 +194,7 @@ mod tests {
 
     #[test]
     fn an_event_is_told_by_its_name() {
-        let told = serde_json::to_string(&ProxyEvent::ReloadAsked {
-            by: "admin".to_owned(),
-        });
-        assert_eq!(
-            told.ok().as_deref(),
-            Some(r#"{"event":"reload_asked","by":"admin"}"#)
-        );
+        let told = serde_json::to_string(&ProxyEvent::ReloadAsked { by: "admin".to_owned() });
+        assert_eq!(told.ok().as_deref(), Some(r#"{"event":"reload_asked","by":"admin"}"#));
     }
 }

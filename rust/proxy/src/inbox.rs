@@ -65,11 +65,7 @@ impl<T> Receiver<T> {
             Some(value) => Poll::Ready(Some(value)),
             None if inner.is_closed => Poll::Ready(None),
             None => {
-                if !inner
-                    .reader
-                    .as_ref()
-                    .is_some_and(|old| old.will_wake(cx.waker()))
-                {
+                if !inner.reader.as_ref().is_some_and(|old| old.will_wake(cx.waker())) {
                     inner.reader = Some(cx.waker().clone());
                 }
                 Poll::Pending

@@ -126,8 +126,7 @@ impl Proxy {
         server::fill_random(&mut mock_key);
         let fresh = Arc::new(LoadedConfig::load(config, mock_key)?);
         let opened = listen_sockets::open_sockets(config, sockets)?;
-        let (inboxes, outboxes): (Vec<_>, Vec<_>) =
-            opened.iter().map(|_| mpsc::unbounded_channel()).unzip();
+        let (inboxes, outboxes): (Vec<_>, Vec<_>) = opened.iter().map(|_| mpsc::unbounded_channel()).unzip();
         let shards = Shards::new(inboxes);
         let mut known = HashSet::new();
         for socket in opened.iter().flatten() {
@@ -136,12 +135,10 @@ impl Proxy {
                 continue;
             }
             let copy = socket.duplicate_fd();
-            shards
-                .lock_sockets()
-                .push(copy.map_err(|wrong| StartError::Listen {
-                    what: "a copy of a socket".to_owned(),
-                    wrong,
-                })?);
+            shards.lock_sockets().push(copy.map_err(|wrong| StartError::Listen {
+                what: "a copy of a socket".to_owned(),
+                wrong,
+            })?);
         }
         if let Some(words) = shards.pending_logins.descriptor_warning(config) {
             tracing::warn!("{words}");
@@ -195,18 +192,12 @@ impl Proxy {
 
     /// Starts a command on all shards. `stats` and `events` show its progress.
     pub fn start_command(&self, command: &AdminCommand) -> CommandOutcome {
-        CommandOutcome::sum(
-            self.shards
-                .collect_with_timeout(self.shards.build_job(command)),
-        )
+        CommandOutcome::sum(self.shards.collect_with_timeout(self.shards.build_job(command)))
     }
 
     /// Collects the statistics. Takes less than a second, even if a shard does not answer.
     pub fn stats(&self) -> Stats {
-        Stats::sum(
-            self.shards
-                .collect_with_timeout(stats_snapshot::shard_stats),
-        )
+        Stats::sum(self.shards.collect_with_timeout(stats_snapshot::shard_stats))
     }
 
     /// Prepares a probe of the primary. Without a login, it only connects.
@@ -234,9 +225,7 @@ impl Proxy {
 
     /// Whether an operator has paused a database, or all of them (PAUSE, KILL).
     pub fn is_paused(&self) -> bool {
-        let each = self
-            .shards
-            .collect_blocking(|shard| !shard.paused.borrow().is_empty());
+        let each = self.shards.collect_blocking(|shard| !shard.paused.borrow().is_empty());
         each.contains(&true)
     }
 
@@ -250,9 +239,7 @@ impl Proxy {
 
     /// Whether all clients have been packed. Some parcels may still be waiting.
     pub fn is_takeover_done(&self) -> bool {
-        let all = self
-            .shards
-            .collect_with_timeout(ShardState::is_takeover_done);
+        let all = self.shards.collect_with_timeout(ShardState::is_takeover_done);
         all.len() == self.shards.count() && all.into_iter().all(|is_done| is_done)
     }
 
@@ -266,8 +253,7 @@ impl Proxy {
     pub fn adopt_client(&self, parcel: PackedClient, stays: bool) -> Result<(), String> {
         let unpacked = unpack_client(parcel, stays)?;
         let turn = self.next.fetch_add(1, Ordering::Relaxed);
-        self.shards
-            .run_on_one(turn, move |shard| unpacked.start_serving(shard));
+        self.shards.run_on_one(turn, move |shard| unpacked.start_serving(shard));
         Ok(())
     }
 
@@ -283,16 +269,11 @@ impl Proxy {
 
     /// Aborts a takeover, and listens again on the addresses of `config`.
     pub fn abort_takeover(&self, config: &Config) -> Result<(), StartError> {
-        let sockets = self
-            .duplicate_sockets()
-            .map_err(|wrong| StartError::Listen {
-                what: "a copy of a socket".to_owned(),
-                wrong,
-            })?;
-        for (number, opened) in listen_sockets::open_sockets(config, sockets)?
-            .into_iter()
-            .enumerate()
-        {
+        let sockets = self.duplicate_sockets().map_err(|wrong| StartError::Listen {
+            what: "a copy of a socket".to_owned(),
+            wrong,
+        })?;
+        for (number, opened) in listen_sockets::open_sockets(config, sockets)?.into_iter().enumerate() {
             self.shards.run_on_one(number, move |shard| {
                 shard.abort_takeover();
                 for socket in opened {
@@ -324,9 +305,7 @@ impl Proxy {
     }
 
     fn is_drained(&self) -> bool {
-        let all = self
-            .shards
-            .collect_with_timeout(|shard| shard.drained.get());
+        let all = self.shards.collect_with_timeout(|shard| shard.drained.get());
         all.len() == self.shards.count() && all.into_iter().all(|is_drained| is_drained)
     }
 

@@ -48,16 +48,12 @@ impl BoundSocket {
 
 /// Opens the sockets of each shard. An inherited socket in `handed` replaces the configured one
 /// with the same address. One that is not configured accepts clients too.
-pub fn open_sockets(
-    config: &Config,
-    handed: Vec<OwnedFd>,
-) -> Result<Vec<Vec<BoundSocket>>, StartError> {
+pub fn open_sockets(config: &Config, handed: Vec<OwnedFd>) -> Result<Vec<Vec<BoundSocket>>, StartError> {
     let shards = config.shards.max(1);
     let mut all: Vec<Vec<BoundSocket>> = (0..shards).map(|_| Vec::new()).collect();
     let mut known = Vec::new();
     for socket in handed.into_iter().map(Socket::from) {
-        let place =
-            socket_address(&socket).map_err(|wrong| listen_error("an inherited socket", wrong))?;
+        let place = socket_address(&socket).map_err(|wrong| listen_error("an inherited socket", wrong))?;
         let kind = socket_kind(config, &place);
         socket
             .set_nonblocking(true)
@@ -127,11 +123,9 @@ fn socket_address(socket: &Socket) -> io::Result<ListenAddress> {
 
 fn socket_kind(config: &Config, place: &ListenAddress) -> SocketKind {
     let is_it = |listen: &&ListenConfig| match (listen, place) {
-        (ListenConfig::Tcp { host, port, .. }, ListenAddress::Tcp(address)) => {
-            (host.as_str(), *port)
-                .to_socket_addrs()
-                .is_ok_and(|mut found| found.any(|found| found == *address))
-        }
+        (ListenConfig::Tcp { host, port, .. }, ListenAddress::Tcp(address)) => (host.as_str(), *port)
+            .to_socket_addrs()
+            .is_ok_and(|mut found| found.any(|found| found == *address)),
         _ => false,
     };
     let of_listen = config.listen.iter().find(is_it);
@@ -207,13 +201,11 @@ enum Listener {
 
 impl Listener {
     fn new(socket: Socket) -> io::Result<Self> {
-        Ok(
-            if socket.local_addr()?.is_ipv4() || socket.local_addr()?.is_ipv6() {
-                Self::Tcp(TcpListener::from_std(socket.into())?)
-            } else {
-                Self::Unix(UnixListener::from_std(OwnedFd::from(socket).into())?)
-            },
-        )
+        Ok(if socket.local_addr()?.is_ipv4() || socket.local_addr()?.is_ipv6() {
+            Self::Tcp(TcpListener::from_std(socket.into())?)
+        } else {
+            Self::Unix(UnixListener::from_std(OwnedFd::from(socket).into())?)
+        })
     }
 
     async fn accept(&self) -> io::Result<(Stream, Option<SocketAddr>)> {
@@ -278,21 +270,10 @@ pub fn start_accepting(opened: BoundSocket, shard: &Rc<ShardState>) -> io::Resul
 
 /// Starts the login, if the limit of pending logins allows it. Otherwise closes the connection
 /// without an error message, because the client has not yet said which protocol it speaks.
-fn start_login(
-    stream: Stream,
-    address: Option<SocketAddr>,
-    shard: &Rc<ShardState>,
-    kind: SocketKind,
-) {
+fn start_login(stream: Stream, address: Option<SocketAddr>, shard: &Rc<ShardState>, kind: SocketKind) {
     // The console's Unix socket is exempt from the limits, so an operator always gets in.
     if kind.admin {
-        tokio::task::spawn_local(serve_connection(
-            stream,
-            address,
-            Rc::clone(shard),
-            kind,
-            None,
-        ));
+        tokio::task::spawn_local(serve_connection(stream, address, Rc::clone(shard), kind, None));
         return;
     }
     let ip = address
@@ -301,20 +282,10 @@ fn start_login(
     let (pending_logins, census) = (&shard.shards.pending_logins, &shard.shards.census);
     match pending_logins.try_admit(ip, census, &shard.config()) {
         Ok(pending) => {
-            tokio::task::spawn_local(serve_connection(
-                stream,
-                address,
-                Rc::clone(shard),
-                kind,
-                Some(pending),
-            ));
+            tokio::task::spawn_local(serve_connection(stream, address, Rc::clone(shard), kind, Some(pending)));
         }
         // Nothing was read yet. But at this limit, the application is refused too.
-        Err(words) => shard.on_login_refused(
-            &LoginAttempt::new(address, ClientKind::Application),
-            "53300",
-            &words,
-        ),
+        Err(words) => shard.on_login_refused(&LoginAttempt::new(address, ClientKind::Application), "53300", &words),
     }
 }
 
@@ -331,13 +302,7 @@ mod tests {
     fn a_socket_that_was_handed_over_is_not_opened_again() {
         let first = open_sockets(&config(r#"[{"host":"127.0.0.1","port":0}]"#), vec![]).unwrap();
         let fd = first[0][0].duplicate_fd().unwrap();
-        let port = first[0][0]
-            .socket
-            .local_addr()
-            .unwrap()
-            .as_socket()
-            .unwrap()
-            .port();
+        let port = first[0][0].socket.local_addr().unwrap().as_socket().unwrap().port();
         let text = format!(r#"[{{"host":"127.0.0.1","port":{port},"proxy_protocol":true}}]"#);
         let all = open_sockets(&config(&text), vec![fd]).unwrap();
         assert_eq!(all.iter().map(Vec::len).collect::<Vec<_>>(), [1, 1]);
@@ -356,14 +321,8 @@ mod tests {
         };
         let socket = SockRef::from(&accepted);
         assert!(socket.keepalive().unwrap());
-        assert_eq!(
-            socket.tcp_keepalive_time().unwrap(),
-            Duration::from_secs(30)
-        );
-        assert_eq!(
-            socket.tcp_keepalive_interval().unwrap(),
-            Duration::from_secs(5)
-        );
+        assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(30));
+        assert_eq!(socket.tcp_keepalive_interval().unwrap(), Duration::from_secs(5));
         assert_eq!(socket.tcp_keepalive_retries().unwrap(), 3);
     }
 

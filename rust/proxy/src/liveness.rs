@@ -37,9 +37,7 @@ pub async fn run_liveness_checks(shard: Rc<ShardState>) {
         for entry in shard.clients.borrow().values() {
             let activity = &entry.at.activity;
             // This includes a client whose settings are being applied.
-            if activity.state() != ClientState::Idle
-                && activity.state_age_s(now_s) >= SILENT.as_secs_f64()
-            {
+            if activity.state() != ClientState::Idle && activity.state_age_s(now_s) >= SILENT.as_secs_f64() {
                 // The client may be disconnecting.
                 let _ = entry.events.send(ClientEvent::Doubt);
             }
@@ -59,16 +57,12 @@ pub fn is_client_lost(client: &TcpStream) -> bool {
 }
 
 fn is_unacknowledged(stream: &TcpStream, within: Duration) -> bool {
-    read_tcp_info(stream).is_some_and(|info| {
-        info.tcpi_unacked > 0 && u128::from(info.tcpi_last_ack_recv) > within.as_millis()
-    })
+    read_tcp_info(stream)
+        .is_some_and(|info| info.tcpi_unacked > 0 && u128::from(info.tcpi_last_ack_recv) > within.as_millis())
 }
 
 /// Whether the client has closed its end, even if unread bytes come before that.
-#[expect(
-    unsafe_code,
-    reason = "of Tokio only a task can learn it, and not past unread bytes"
-)]
+#[expect(unsafe_code, reason = "of Tokio only a task can learn it, and not past unread bytes")]
 pub fn has_hung_up(client: BorrowedFd) -> bool {
     let mut asked = libc::pollfd {
         fd: client.as_raw_fd(),

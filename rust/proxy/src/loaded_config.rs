@@ -57,11 +57,7 @@ impl LoadedConfig {
 
     /// Builds a shard's `Authenticator`. `place` says where `auth_query` runs. `before` is the
     /// previous one, whose cache may be kept.
-    pub fn build_authenticator(
-        &self,
-        place: AuthServer,
-        before: Option<&Authenticator>,
-    ) -> Authenticator {
+    pub fn build_authenticator(&self, place: AuthServer, before: Option<&Authenticator>) -> Authenticator {
         let before = before.and_then(|auth| auth.asked.as_deref());
         Authenticator {
             acceptor: self.acceptor.clone(),
@@ -94,10 +90,7 @@ fn secret_prefix(secret: &str) -> Option<[u8; 32]> {
 }
 
 /// Reads the credentials of the databases' fixed users. Fails if a file can't be read.
-fn read_fixed_credentials(
-    config: &Config,
-    users: &UsersFile,
-) -> Result<BTreeMap<String, Credential>, StartError> {
+fn read_fixed_credentials(config: &Config, users: &UsersFile) -> Result<BTreeMap<String, Credential>, StartError> {
     let mut secrets = BTreeMap::new();
     for (name, database) in &config.databases {
         let Some(user) = &database.user else { continue };

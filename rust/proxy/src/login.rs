@@ -50,9 +50,7 @@ pub struct LoggedInClient {
 
 impl LoggedInClient {
     pub fn kind(&self) -> ClientKind {
-        let is_tool = |(name, value): &(Vec<u8>, Vec<u8>)| {
-            name == b"application_name" && is_interactive_tool(value)
-        };
+        let is_tool = |(name, value): &(Vec<u8>, Vec<u8>)| name == b"application_name" && is_interactive_tool(value);
         if self.settings.iter().any(is_tool) {
             ClientKind::Person
         } else {
@@ -116,10 +114,7 @@ fn login_error(sqlstate: &'static str, message: impl Into<String>) -> LoginError
 impl LoginError {
     /// Notes who has asked to log in. A health check may ask, and then send no password message.
     fn with_attempt(mut self, who: ClientKind) -> Self {
-        if let Self::Told {
-            sqlstate, asker, ..
-        } = &mut self
-        {
+        if let Self::Told { sqlstate, asker, .. } = &mut self {
             if *sqlstate != "08P01" {
                 *asker = who;
             }
@@ -147,10 +142,7 @@ pub async fn run_login(
             Ok(ConnectionKind::Guest(guest))
         }
         Err(refused) => {
-            if let LoginError::Told {
-                sqlstate, message, ..
-            } = &refused
-            {
+            if let LoginError::Told { sqlstate, message, .. } = &refused {
                 let mut bytes = Vec::new();
                 ErrorFields::new("FATAL", sqlstate, message).write_error(&mut bytes);
                 // The client may already have disconnected.
@@ -192,8 +184,7 @@ async fn run_handshake(
                 .map_err(|wrong| login_error("08P01", wrong.to_string()))?;
             continue;
         }
-        let read =
-            StartupPacket::read(unread).map_err(|wrong| login_error("08P01", wrong.to_string()))?;
+        let read = StartupPacket::read(unread).map_err(|wrong| login_error("08P01", wrong.to_string()))?;
         let Some((_, length)) = read else {
             let have = unread.len();
             read_at_least(stream, unread, have + 1, config).await?;
@@ -201,10 +192,7 @@ async fn run_handshake(
         };
         let packet = unread.split_to(length);
         let Ok(Some((opening, _))) = StartupPacket::read(&packet) else {
-            return Err(login_error(
-                "08P01",
-                "the startup packet changed while it was read",
-            ));
+            return Err(login_error("08P01", "the startup packet changed while it was read"));
         };
         let step = greeting
             .on_packet(opening, unread.len())
@@ -220,8 +208,7 @@ async fn run_handshake(
             HandshakeStep::Login(startup) => {
                 let negotiated = startup.negotiate_version();
                 let guest = parse_startup(&startup, &negotiated, config);
-                let guest =
-                    guest.map_err(|refused| refused.with_attempt(ClientKind::Application))?;
+                let guest = guest.map_err(|refused| refused.with_attempt(ClientKind::Application))?;
                 let asker = guest.kind();
                 let guest = authenticate(stream, unread, address, auth, config, guest, until).await;
                 let guest = guest.map_err(|refused| refused.with_attempt(asker))?;
@@ -240,10 +227,7 @@ async fn read_at_least(
 ) -> Result<(), LoginError> {
     while unread.len() < wanted {
         if unread.len() >= config.limits.preauth_bytes {
-            return Err(login_error(
-                "08P01",
-                "too much data was sent before the login",
-            ));
+            return Err(login_error("08P01", "too much data was sent before the login"));
         }
         if stream.read_buf(unread).await? == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
@@ -252,11 +236,7 @@ async fn read_at_least(
     Ok(())
 }
 
-async fn accept_tls(
-    stream: &mut Stream,
-    unread: &mut BytesMut,
-    auth: &Rc<Authenticator>,
-) -> Result<(), LoginError> {
+async fn accept_tls(stream: &mut Stream, unread: &mut BytesMut, auth: &Rc<Authenticator>) -> Result<(), LoginError> {
     let (Some(acceptor), Stream::Tcp(_)) = (&auth.acceptor, &*stream) else {
         return Err(login_error("08P01", "TLS is not available here"));
     };
@@ -301,14 +281,8 @@ fn parse_startup(
         .map(|(name, value)| (name.to_vec(), value.to_vec()));
     for (name, value) in options.into_iter().chain(own) {
         let lower = name.to_ascii_lowercase();
-        let is_ours = matches!(
-            lower.as_slice(),
-            b"user" | b"database" | b"options" | b"replication"
-        );
-        let is_ignored = config
-            .ignore_startup
-            .iter()
-            .any(|word| word.as_bytes() == lower);
+        let is_ours = matches!(lower.as_slice(), b"user" | b"database" | b"options" | b"replication");
+        let is_ignored = config.ignore_startup.iter().any(|word| word.as_bytes() == lower);
         let says_nothing = lower.starts_with(b"_pq_.") || is_ignorable_setting(&lower, &value);
         if !is_ours && !is_ignored && !says_nothing {
             settings.push((lower, value));
@@ -358,20 +332,11 @@ async fn authenticate(
     until: Instant,
 ) -> Result<LoggedInClient, LoginError> {
     let in_tls = stream.is_tls();
-    let method = find_auth_method(
-        &config.auth.rules,
-        address,
-        in_tls,
-        &guest.database,
-        &guest.user,
-    );
+    let method = find_auth_method(&config.auth.rules, address, in_tls, &guest.database, &guest.user);
     let known = auth.look_up_secret(&guest.user, method, until).await;
     let known = known.map_err(|wrong| {
         tracing::warn!(user = guest.user, "auth_query: {wrong}");
-        login_error(
-            "57P03",
-            "could not look up this user's secret in the database",
-        )
+        login_error("57P03", "could not look up this user's secret in the database")
     })?;
     let mut early = std::mem::take(&mut guest.negotiation);
     if !early.is_empty() {
@@ -383,10 +348,9 @@ async fn authenticate(
     match method {
         AuthMethod::Trust => (),
         AuthMethod::Scram | AuthMethod::Md5 if auth.requires_scram(method, known.as_ref()) => {
-            let proven =
-                authenticate_scram(stream, unread, &guest.user, known.as_ref(), auth, config)
-                    .await
-                    .inspect_err(|_| auth.expire_secret_soon(&guest.user))?;
+            let proven = authenticate_scram(stream, unread, &guest.user, known.as_ref(), auth, config)
+                .await
+                .inspect_err(|_| auth.expire_secret_soon(&guest.user))?;
             guest.credential.get_or_insert(Credential::Keys(proven));
         }
         AuthMethod::Scram | AuthMethod::Md5 => {
@@ -397,10 +361,7 @@ async fn authenticate(
         AuthMethod::Cert => {
             let name = common_name(stream);
             if name.as_deref() != Some(guest.user.as_str()) {
-                let words = format!(
-                    "certificate authentication failed for user \"{}\"",
-                    guest.user
-                );
+                let words = format!("certificate authentication failed for user \"{}\"", guest.user);
                 return Err(login_error("28000", words));
             }
         }
@@ -440,10 +401,7 @@ async fn read_password_message(
     }
 }
 
-async fn send_auth_request(
-    stream: &mut Stream,
-    request: Authentication<'_>,
-) -> Result<(), LoginError> {
+async fn send_auth_request(stream: &mut Stream, request: Authentication<'_>) -> Result<(), LoginError> {
     let mut bytes = Vec::new();
     FromServer::Authentication(request).write(&mut bytes);
     stream.write_all(&bytes).await?;
@@ -458,12 +416,7 @@ async fn authenticate_scram(
     auth: &Rc<Authenticator>,
     config: &Config,
 ) -> Result<flightmode_wire::scram::KeyPair, LoginError> {
-    let failed = || {
-        login_error(
-            "28P01",
-            format!("password authentication failed for user \"{user}\""),
-        )
-    };
+    let failed = || login_error("28P01", format!("password authentication failed for user \"{user}\""));
     let secret = match known {
         Some(UserSecret::Scram(secret)) => secret.clone(),
         Some(UserSecret::Password { scram, .. }) => scram.clone(),
@@ -474,15 +427,11 @@ async fn authenticate_scram(
         Some(hash) if stream.is_tls() => ChannelBinding::EndPoint(hash.clone()),
         _ => ChannelBinding::Impossible,
     };
-    let offer = Scram::mechanisms(&binding)
-        .iter()
-        .map(|name| name.as_bytes())
-        .collect();
+    let offer = Scram::mechanisms(&binding).iter().map(|name| name.as_bytes()).collect();
     send_auth_request(stream, Authentication::Sasl(offer)).await?;
     let mut exchange = Scram::new(secret, binding, &generate_nonce()).map_err(|_| failed())?;
     let first = read_password_message(stream, unread, config).await?;
-    let first = SaslInitialResponse::read(&first)
-        .map_err(|wrong| login_error("08P01", wrong.to_string()))?;
+    let first = SaslInitialResponse::read(&first).map_err(|wrong| login_error("08P01", wrong.to_string()))?;
     let challenge = exchange
         .build_challenge(first.mechanism, first.data.unwrap_or_default())
         .map_err(|wrong| login_error("08P01", wrong.to_string()))?;
@@ -507,9 +456,7 @@ async fn authenticate_md5(
     let digest_of = |word| encode_hex(&Md5::new().chain_update(word).chain_update(user).finalize());
     let inners = match known {
         Some(UserSecret::Md5(digest)) => vec![digest[3..].to_owned()],
-        Some(UserSecret::Password { word, also, .. }) => {
-            [word].into_iter().chain(also).map(digest_of).collect()
-        }
+        Some(UserSecret::Password { word, also, .. }) => [word].into_iter().chain(also).map(digest_of).collect(),
         Some(UserSecret::Scram(_)) | None => Vec::new(),
     };
     let given = answer.strip_suffix(&[0]).unwrap_or(&answer);

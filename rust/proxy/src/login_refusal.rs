@@ -63,9 +63,7 @@ impl ConnectError {
     /// The SQLSTATE and message, if a retry would get the same error.
     pub fn permanent_error(&self) -> Option<(&str, &str)> {
         match self {
-            Self::Refused {
-                sqlstate, message, ..
-            } if LASTING.iter().any(|class| sqlstate.starts_with(class)) => {
+            Self::Refused { sqlstate, message, .. } if LASTING.iter().any(|class| sqlstate.starts_with(class)) => {
                 Some((sqlstate, message))
             }
             _ => None,
@@ -75,9 +73,7 @@ impl ConnectError {
     /// Whose connection limit refused the login, if one did (`miscinit.c`, `postinit.c`).
     pub fn exceeded_limit(&self) -> Option<ConnectionLimit> {
         match self {
-            Self::Refused {
-                sqlstate, routine, ..
-            } if sqlstate == "53300" => Some(match routine.as_str() {
+            Self::Refused { sqlstate, routine, .. } if sqlstate == "53300" => Some(match routine.as_str() {
                 "InitializeSessionUserId" => ConnectionLimit::User,
                 "CheckMyDatabase" => ConnectionLimit::Database,
                 _ => ConnectionLimit::Node,
@@ -111,9 +107,7 @@ impl HbaRefusalTimer {
             self.span_s = None;
             return false;
         }
-        let known = self
-            .span_s
-            .filter(|(_, last_s)| now_s - last_s < BARRED_FOR_S);
+        let known = self.span_s.filter(|(_, last_s)| now_s - last_s < BARRED_FOR_S);
         let first_s = known.map_or(now_s, |(first_s, _)| first_s);
         self.span_s = Some((first_s, now_s));
         now_s - first_s < BARRED_FOR_S
@@ -139,10 +133,7 @@ mod tests {
             .map(|now_s| barred.may_be_temporary(&closed, now_s))
             .to_vec();
         assert_eq!(told, [true, true, true, false, false]);
-        assert!(
-            barred.may_be_temporary(&closed, 100.0),
-            "it was let in meanwhile"
-        );
+        assert!(barred.may_be_temporary(&closed, 100.0), "it was let in meanwhile");
     }
 
     #[test]

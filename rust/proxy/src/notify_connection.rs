@@ -93,9 +93,7 @@ async fn run_listener(shard: Rc<ShardState>, pool: Rc<ServerPool>) {
             continue;
         };
         patience = ReconnectTimers::new();
-        let why = ListenConnection::new(&shard, &pool, node, server)
-            .run(terms)
-            .await;
+        let why = ListenConnection::new(&shard, &pool, node, server).run(terms).await;
         pool.subscribers.on_connection_lost();
         if pool.subscribers.needs_listener() {
             let (database, user) = (&pool.key.database, &pool.key.user);
@@ -150,10 +148,7 @@ async fn log_in(
     let mut identity = pool.identity.borrow().clone();
     let is_named = |(name, _): &(Vec<u8>, Vec<u8>)| name == b"application_name";
     if !identity.startup.iter().any(is_named) {
-        let name = (
-            b"application_name".to_vec(),
-            b"flightmode listener".to_vec(),
-        );
+        let name = (b"application_name".to_vec(), b"flightmode listener".to_vec());
         identity.startup.push(name);
     }
     let within = shard.config().times.connect_timeout();
@@ -186,17 +181,9 @@ struct ListenConnection<'a> {
 }
 
 impl<'a> ListenConnection<'a> {
-    fn new(
-        shard: &'a Rc<ShardState>,
-        pool: &'a Rc<ServerPool>,
-        node: NodeId,
-        server: ServerConn,
-    ) -> Self {
+    fn new(shard: &'a Rc<ShardState>, pool: &'a Rc<ServerPool>, node: NodeId, server: ServerConn) -> Self {
         let pid = server.key.as_ref().map_or(0, |key| key.pid());
-        pool.subscribers
-            .told
-            .at
-            .set(Some((node, pid, shard.now_s())));
+        pool.subscribers.told.at.set(Some((node, pid, shard.now_s())));
         Self {
             shard,
             pool,
@@ -295,9 +282,7 @@ impl<'a> ListenConnection<'a> {
         let ended = loop {
             let frame = match rules.peek_header(&unread) {
                 Ok(Some(frame)) if frame.len <= unread.len() => frame,
-                Ok(Some(frame)) if frame.len > LONGEST => {
-                    break Some("a message is too long".to_owned())
-                }
+                Ok(Some(frame)) if frame.len > LONGEST => break Some("a message is too long".to_owned()),
                 Ok(_) => break None,
                 Err(wrong) => break Some(wrong.to_string()),
             };

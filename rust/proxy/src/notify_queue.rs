@@ -139,8 +139,7 @@ impl NotifyQueue {
     pub fn retain(&self, is_kept: impl Fn(&Notification) -> bool) {
         let mut notes = self.notes.borrow_mut();
         notes.retain(|(note, _)| is_kept(note));
-        self.bytes
-            .set(notes.iter().map(|(note, _)| note.memory_bytes()).sum());
+        self.bytes.set(notes.iter().map(|(note, _)| note.memory_bytes()).sum());
     }
 
     /// Whether the queue has overflowed, and notifications are lost.

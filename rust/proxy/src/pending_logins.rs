@@ -56,11 +56,7 @@ impl PendingLogins {
 
     /// A warning, if `max_clients` needs more descriptors than there are.
     pub fn descriptor_warning(&self, config: &Config) -> Option<String> {
-        let (files, room, most) = (
-            self.files,
-            self.descriptors_for_clients(),
-            config.limits.max_clients,
-        );
+        let (files, room, most) = (self.files, self.descriptors_for_clients(), config.limits.max_clients);
         (most == 0 || most > room).then(|| {
             format!(
                 "RLIMIT_NOFILE is {files}, so there is room for {room} clients, and max_clients is \
@@ -97,9 +93,7 @@ impl PendingLogins {
                 per_ip => per_ip.min(most / 2),
             };
             if *of_address >= most {
-                return Err(format!(
-                    "{most} connections from {address} have not logged in yet"
-                ));
+                return Err(format!("{most} connections from {address} have not logged in yet"));
             }
             *of_address += 1;
         }
@@ -134,9 +128,7 @@ fn max_open_files() -> usize {
 }
 
 fn parse_open_files_limit(limits: &str) -> Option<usize> {
-    let line = limits
-        .lines()
-        .find_map(|line| line.strip_prefix("Max open files"))?;
+    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     let soft = line.split_whitespace().next()?;
     // Treat it as the kernel's usual maximum.
     if soft == "unlimited" {
@@ -169,13 +161,9 @@ mod tests {
             }
             assert_eq!(crowd.len(), 30 * usize::from(last));
         }
-        assert!(pending_logins
-            .try_admit(Some(ip(3)), &census, &config)
-            .is_err());
+        assert!(pending_logins.try_admit(Some(ip(3)), &census, &config).is_err());
         crowd.clear();
-        assert!(pending_logins
-            .try_admit(Some(ip(3)), &census, &config)
-            .is_ok());
+        assert!(pending_logins.try_admit(Some(ip(3)), &census, &config).is_ok());
         assert!(pending_logins.counts.lock().unwrap().addresses.is_empty());
     }
 
@@ -199,17 +187,12 @@ mod tests {
 
     #[test]
     fn an_address_may_not_have_more_on_their_way_in_than_per_ip() {
-        let (pending_logins, census) =
-            (Arc::new(PendingLogins::new(4096)), ClientCounts::default());
+        let (pending_logins, census) = (Arc::new(PendingLogins::new(4096)), ClientCounts::default());
         let config = config(r#"{"per_ip":1}"#);
         let first = pending_logins.try_admit(Some(ip(1)), &census, &config);
-        assert!(pending_logins
-            .try_admit(Some(ip(1)), &census, &config)
-            .is_err());
+        assert!(pending_logins.try_admit(Some(ip(1)), &census, &config).is_err());
         drop(first);
-        assert!(pending_logins
-            .try_admit(Some(ip(1)), &census, &config)
-            .is_ok());
+        assert!(pending_logins.try_admit(Some(ip(1)), &census, &config).is_ok());
     }
 
     #[test]

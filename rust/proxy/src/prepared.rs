@@ -5,9 +5,7 @@ use std::collections::VecDeque;
 
 use flightmode_pooler::guc::SettingChange;
 use flightmode_pooler::keep_warnings::value_for_server;
-use flightmode_pooler::prepared::{
-    ClientNames, ParseSettings, ServerStatements, StatementId, StatementKey,
-};
+use flightmode_pooler::prepared::{ClientNames, ParseSettings, ServerStatements, StatementId, StatementKey};
 use flightmode_pooler::startup_parameters::DATE_STYLE;
 use flightmode_pooler::statement_description::{DescribeCollector, Description};
 use flightmode_wire::client::{Parse, StatementOrPortal};
@@ -92,9 +90,7 @@ impl ClientStatements {
     }
 
     pub fn bytes_of_names(&self) -> usize {
-        self.known
-            .as_ref()
-            .map_or(0, |known| known.names.memory_bytes())
+        self.known.as_ref().map_or(0, |known| known.names.memory_bytes())
     }
 
     /// Like `memory_bytes`, plus the SQL of its named statements, which other clients may share.
@@ -102,10 +98,7 @@ impl ClientStatements {
         let catalog = shard.catalog.borrow();
         let named = self.known.iter().flat_map(|known| known.names.iter());
         let contents = named.filter_map(|(_, id)| catalog.key_of(id));
-        self.memory_bytes()
-            + contents
-                .map(|content| content.memory_bytes())
-                .sum::<usize>()
+        self.memory_bytes() + contents.map(|content| content.memory_bytes()).sum::<usize>()
     }
 
     /// Drops a long unnamed statement at the end of its group, so that an INSERT of 50 MB is not
@@ -134,9 +127,7 @@ impl ClientStatements {
             PendingMessage::Query(before) => !before.is_empty(),
             PendingMessage::ClosePortal => false,
         };
-        let is_pending = |known: &NamedStatements| {
-            !known.injected.is_empty() || known.pending.iter().any(of_name)
-        };
+        let is_pending = |known: &NamedStatements| !known.injected.is_empty() || known.pending.iter().any(of_name);
         self.known.as_deref().is_some_and(is_pending)
     }
 
@@ -147,19 +138,15 @@ impl ClientStatements {
     /// Looks up a name, including a Parse or Close in flight.
     pub fn find(&self, name: &[u8]) -> Option<StatementId> {
         let known = self.known.as_ref()?;
-        let last = known
-            .pending
-            .iter()
-            .rev()
-            .find_map(|pending| match pending {
-                PendingMessage::Parse {
-                    name: found,
-                    id: Some(id),
-                    ..
-                } if found == name => Some(Some(*id)),
-                PendingMessage::Close(found) if found == name => Some(None),
-                _ => None,
-            });
+        let last = known.pending.iter().rev().find_map(|pending| match pending {
+            PendingMessage::Parse {
+                name: found,
+                id: Some(id),
+                ..
+            } if found == name => Some(Some(*id)),
+            PendingMessage::Close(found) if found == name => Some(None),
+            _ => None,
+        });
         last.unwrap_or_else(|| known.names.get(name))
     }
 
@@ -168,18 +155,12 @@ impl ClientStatements {
         let catalog = shard.catalog.borrow();
         let named = self.known.iter().flat_map(|known| known.names.iter());
         named
-            .filter_map(|(name, id)| {
-                Some((name.to_vec(), StatementKey::clone(catalog.key_of(id)?)))
-            })
+            .filter_map(|(name, id)| Some((name.to_vec(), StatementKey::clone(catalog.key_of(id)?))))
             .collect()
     }
 
     /// Restores the statements in the new process.
-    pub fn from_takeover(
-        kept: Vec<(Vec<u8>, StatementKey)>,
-        unnamed: Vec<u8>,
-        shard: &ShardState,
-    ) -> Self {
+    pub fn from_takeover(kept: Vec<(Vec<u8>, StatementKey)>, unnamed: Vec<u8>, shard: &ShardState) -> Self {
         let mut statements = Self {
             unnamed,
             ..Self::default()
@@ -222,8 +203,7 @@ impl ClientStatements {
     /// Records the Parse of a named statement.
     pub fn on_parse_sent(&mut self, name: &[u8], id: Option<StatementId>, asked: bool) {
         let name = name.to_vec();
-        self.named_mut()
-            .push_pending(PendingMessage::Parse { name, id, asked });
+        self.named_mut().push_pending(PendingMessage::Parse { name, id, asked });
     }
 
     /// Records a Close. `is_first_here` is as for `on_unnamed_sent`.
@@ -281,9 +261,7 @@ impl ClientStatements {
     /// Completes the client's oldest Parse or Close.
     pub fn on_parse_or_close_done(&mut self, shard: &ShardState) {
         match self.named_mut().pop_pending() {
-            Some(PendingMessage::Parse {
-                name, id: Some(id), ..
-            }) => {
+            Some(PendingMessage::Parse { name, id: Some(id), .. }) => {
                 self.repoint_name(&name, id, shard);
                 let description = shard.catalog.borrow().key_of(id).map(|one| one.description);
                 self.named_mut().describing = matches!(description, Some(Description::Awaited(_)))
@@ -296,13 +274,7 @@ impl ClientStatements {
 
     /// Handles a part of the answer to the proxy's Describe, which directly follows its Parse. At
     /// the end, the name leads to the statement that all clients with this answer share.
-    pub fn on_description(
-        &mut self,
-        tag: u8,
-        body: &[u8],
-        server: &mut ServerStatements,
-        shard: &ShardState,
-    ) {
+    pub fn on_description(&mut self, tag: u8, body: &[u8], server: &mut ServerStatements, shard: &ShardState) {
         let known = self.named_mut();
         let Some((name, describing)) = known.describing.as_deref_mut() else {
             return;
@@ -328,11 +300,7 @@ impl ClientStatements {
     /// Drops the client's oldest Parse or Close, which has failed (`ran`) or was skipped. A name
     /// that it would have closed stays valid. Returns the statement that the server therefore
     /// lacks.
-    pub fn on_parse_or_close_failed(
-        &mut self,
-        ran: bool,
-        shard: &ShardState,
-    ) -> Option<StatementId> {
+    pub fn on_parse_or_close_failed(&mut self, ran: bool, shard: &ShardState) -> Option<StatementId> {
         match self.named_mut().pop_pending()? {
             PendingMessage::Parse { id, asked, .. } => {
                 let id = id?;
@@ -372,15 +340,11 @@ impl ClientStatements {
         let Some(known) = &self.known else {
             return false;
         };
-        let last = known
-            .pending
-            .iter()
-            .rev()
-            .find_map(|pending| match pending {
-                PendingMessage::Parse { name: found, .. } if found == name => Some(true),
-                PendingMessage::Close(found) if found == name => Some(false),
-                _ => None,
-            });
+        let last = known.pending.iter().rev().find_map(|pending| match pending {
+            PendingMessage::Parse { name: found, .. } if found == name => Some(true),
+            PendingMessage::Close(found) if found == name => Some(false),
+            _ => None,
+        });
         last.unwrap_or_else(|| known.names.is_taken(name))
     }
 
@@ -439,9 +403,7 @@ pub fn build_statement_key(parse: &Parse, under: ParseSettings, stale_before: u6
 /// Builds the queries that apply a client's settings. A change of `client_encoding` gets a query of
 /// its own, first, because the server decodes a whole query when it arrives.
 pub fn build_set_queries(changes: &[SettingChange]) -> Vec<Vec<u8>> {
-    let (encoding, others): (Vec<_>, Vec<_>) = changes
-        .iter()
-        .partition(|(name, _)| name == b"client_encoding");
+    let (encoding, others): (Vec<_>, Vec<_>) = changes.iter().partition(|(name, _)| name == b"client_encoding");
     let texts = [encoding, others].into_iter();
     texts
         .filter(|changes| !changes.is_empty())
@@ -518,16 +480,14 @@ mod tests {
             (b"app.x".to_vec(), None),
             (b"search_path".to_vec(), Some(b"\"a'b\", c\\d".to_vec())),
         ];
-        let expected =
-            r#"RESET "app"."x";SELECT pg_catalog.set_config('search_path',E'"a''b", c\\d',false);"#;
+        let expected = r#"RESET "app"."x";SELECT pg_catalog.set_config('search_path',E'"a''b", c\\d',false);"#;
         assert_eq!(build_set_queries(&changes), [expected.as_bytes()]);
     }
 
     #[test]
     fn a_date_style_takes_nothing_over_from_the_last_client() {
         let changes = [(b"datestyle".to_vec(), Some(b"SQL".to_vec()))];
-        let expected =
-            br#"RESET "datestyle";SELECT pg_catalog.set_config('datestyle','SQL',false);"#;
+        let expected = br#"RESET "datestyle";SELECT pg_catalog.set_config('datestyle','SQL',false);"#;
         assert_eq!(build_set_queries(&changes), [expected]);
     }
 

@@ -81,9 +81,7 @@ impl Probe {
         let (node, listed) = (&way.node, way.listed);
         match way.run_blocking(within) {
             Ok(()) => ProbeResult::Passed,
-            Err(ConnectError::Refused {
-                sqlstate, message, ..
-            }) => ProbeResult::Refused {
+            Err(ConnectError::Refused { sqlstate, message, .. }) => ProbeResult::Refused {
                 sqlstate,
                 why: format!("{node} says: {message}"),
                 listed,
@@ -100,8 +98,7 @@ fn find_target(shard: &ShardState, login: Option<&ProbeLogin>) -> Result<ProbeTa
         return Err(ProbeResult::Skipped);
     }
     let node = shard.topology.borrow().writable_node();
-    let Some((node, target)) = node.and_then(|node| Some((node, shard.node_endpoint(node)?)))
-    else {
+    let Some((node, target)) = node.and_then(|node| Some((node, shard.node_endpoint(node)?))) else {
         let why = "it knows of no primary that accepts writes".to_owned();
         return Err(ProbeResult::Unreachable { why });
     };
@@ -150,8 +147,7 @@ impl ProbeTarget {
     fn run_blocking(&self, within: Duration) -> Result<(), ConnectError> {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().build()?;
-        let done = runtime
-            .block_on(async { tokio::time::timeout(within, self.log_in_and_query(within)).await });
+        let done = runtime.block_on(async { tokio::time::timeout(within, self.log_in_and_query(within)).await });
         // Do not wait for a name lookup that hangs.
         runtime.shutdown_background();
         done.unwrap_or(Err(ConnectError::Timeout))

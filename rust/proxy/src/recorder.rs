@@ -119,12 +119,7 @@ impl Recorder {
     }
 
     /// Puts a token before the request in `unsent`, if the server has an origin.
-    pub fn add_commit_token(
-        &mut self,
-        kind: CommitKind,
-        unsent: &mut BytesMut,
-        prepared: &mut ServerStatements,
-    ) {
+    pub fn add_commit_token(&mut self, kind: CommitKind, unsent: &mut BytesMut, prepared: &mut ServerStatements) {
         let Ok(origin) = self.backend.origin else {
             self.committed = CommitSent::WithoutToken;
             return;
@@ -135,8 +130,7 @@ impl Recorder {
             // If its Parse fails, the server is given up.
             is_prepared: std::mem::replace(&mut prepared.own.has_token, true),
         };
-        self.commit
-            .write_request(kind, token, unsent, &mut self.scratch);
+        self.commit.write_request(kind, token, unsent, &mut self.scratch);
         self.replace_unsent(unsent);
         (self.released, self.committed) = (0, CommitSent::WithToken);
     }
@@ -170,11 +164,7 @@ impl Recorder {
         self.replace_unsent(unsent);
         (self.check, self.is_watched) = (Some(check), is_inside);
         if marks {
-            self.mark = if is_inside {
-                LockMark::Set
-            } else {
-                LockMark::Early
-            };
+            self.mark = if is_inside { LockMark::Set } else { LockMark::Early };
         }
     }
 

@@ -50,11 +50,7 @@ pub struct InterruptedUnit {
 
 impl InterruptedUnit {
     fn parse_script(&self) -> Result<ReplayScript<'_>, NoReplayReason> {
-        ReplayScript::from_recording(
-            &self.recorder.recording,
-            &self.sources,
-            self.standard_strings,
-        )
+        ReplayScript::from_recording(&self.recorder.recording, &self.sources, self.standard_strings)
     }
 }
 
@@ -105,20 +101,14 @@ impl ServerTask {
             match done {
                 Ok(Err(reason)) => break reason,
                 // An operator may have ended the replay on purpose.
-                Err(wrong) if has_run && wrong.kind() == io::ErrorKind::Interrupted => {
-                    break NoReplayReason::Cancelled
-                }
+                Err(wrong) if has_run && wrong.kind() == io::ErrorKind::Interrupted => break NoReplayReason::Cancelled,
                 _ if known.runs >= MOST_RUNS => break NoReplayReason::TooOften,
                 _ => tokio::time::sleep(TICK).await,
             }
         };
         let fate = match known.failed {
-            TaskFailure::Lost | TaskFailure::NotCommitted | TaskFailure::Refused => {
-                ReplayOutcome::Retry
-            }
-            TaskFailure::Unknown | TaskFailure::Unanswered | TaskFailure::Pinned(_) => {
-                ReplayOutcome::Unknown
-            }
+            TaskFailure::Lost | TaskFailure::NotCommitted | TaskFailure::Refused => ReplayOutcome::Retry,
+            TaskFailure::Unknown | TaskFailure::Unanswered | TaskFailure::Pinned(_) => ReplayOutcome::Unknown,
         };
         self.pool.replay.record(fate, Some(reason), 1);
         self.return_server(Err(known.failed), false);
@@ -187,19 +177,9 @@ impl ServerTask {
             return Ok(Err(NoReplayReason::SessionState));
         }
         let script = unit.parse_script();
-        if let Some(request) = script
-            .as_ref()
-            .ok()
-            .and_then(ReplayScript::pending_rollback)
-        {
+        if let Some(request) = script.as_ref().ok().and_then(ReplayScript::pending_rollback) {
             let answer = build_end_answer(request, b"ROLLBACK");
-            return inject_answer(
-                server,
-                &unit.recorder.settings,
-                &answer,
-                ReplayOutcome::RolledBack,
-            )
-            .await;
+            return inject_answer(server, &unit.recorder.settings, &answer, ReplayOutcome::RolledBack).await;
         }
         let in_doubt = commit.in_flight().filter(|_| !commit.is_refused());
         if let Some((_, token)) = in_doubt {
@@ -209,10 +189,7 @@ impl ServerTask {
                 Some(true) => {
                     known.failed = TaskFailure::Unanswered;
                     return match commit.build_success_answer() {
-                        Some(answer) => {
-                            inject_answer(server, &unit.settings, &answer, ReplayOutcome::Committed)
-                                .await
-                        }
+                        Some(answer) => inject_answer(server, &unit.settings, &answer, ReplayOutcome::Committed).await,
                         None => Ok(Err(NoReplayReason::AnswerLost)),
                     };
                 }
@@ -254,8 +231,7 @@ impl ServerTask {
              pg_catalog.current_setting('{ISOLATION}')"
         );
         let values = server.query(asked).await?.last_row();
-        let Some([_, level]) = values.filter(|[replay, _]| !forbids_replay(replay.as_bytes()))
-        else {
+        let Some([_, level]) = values.filter(|[replay, _]| !forbids_replay(replay.as_bytes())) else {
             return Ok(Err(NoReplayReason::OptedOut));
         };
         let routines = self.pool.routines.get();

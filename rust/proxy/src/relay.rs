@@ -50,9 +50,7 @@ use crate::shard_state::{ClientStatus, ServerPool, ShardState};
 use epilogue::Epilogue;
 use exchange::PendingRound;
 pub use notifications::{GapPolicy, ServerListens, Subscriber};
-pub use phase::{
-    AccessMode, GrantTerms, HeldServer, Phase, ServerWait, ServerWork, Timer, UnconfirmedCommit,
-};
+pub use phase::{AccessMode, GrantTerms, HeldServer, Phase, ServerWait, ServerWork, Timer, UnconfirmedCommit};
 pub use server_terminated::TerminatedSession;
 pub use startup::{client_details, create_relay};
 pub use takeover::{check_state, unpack_client, LoginGuard};
@@ -181,11 +179,7 @@ impl Relay {
             WakeReason::TimedOut => return false,
             WakeReason::Rested => self.on_setup_timer(),
             WakeReason::ServerGone => replay::on_socket_error(self),
-            WakeReason::Event(ClientEvent::Doubt)
-                if self.stream.as_tcp().is_some_and(is_client_lost) =>
-            {
-                return false
-            }
+            WakeReason::Event(ClientEvent::Doubt) if self.stream.as_tcp().is_some_and(is_client_lost) => return false,
             WakeReason::Event(event) => self.on_event(event),
         }
         true
@@ -222,12 +216,8 @@ impl Relay {
                 }
             }
         }
-        let unsent = self
-            .phase
-            .server()
-            .map_or(0, |held| held.server.unsent.len());
-        let has_room =
-            unsent < limit && self.to_client.len() < limit && !self.has_reply_backlog(limit);
+        let unsent = self.phase.server().map_or(0, |held| held.server.unsent.len());
+        let has_room = unsent < limit && self.to_client.len() < limit && !self.has_reply_backlog(limit);
         let wants_more = self.source.wants_more(limit) && !replay::holds_requests(self);
         if !self.phase.is_ending() && !stalled && has_room && wants_more {
             match read(&mut self.stream, &mut self.source.unread, cx) {
@@ -275,10 +265,7 @@ impl Relay {
         self.pool.counts.on_sent(length - self.to_client.len());
         let mut wrote = is_ending && self.is_flushed();
         wrote |= was_full && self.to_client.len() < limit;
-        let is_corked = self
-            .subscriber
-            .as_ref()
-            .is_some_and(|one| one.holds_requests());
+        let is_corked = self.subscriber.as_ref().is_some_and(|one| one.holds_requests());
         if let Some(held) = self.phase.server_mut().filter(|_| !is_corked) {
             let server = &mut *held.server;
             let (had, had_sent) = (server.unsent.len(), server.is_flushed());
@@ -472,14 +459,10 @@ impl Relay {
     /// Returns the server to the pool, unless something binds it to this client.
     fn release_server(&mut self) {
         let is_open = |held: &HeldServer| matches!(held.work, ServerWork::Open);
-        if !self.phase.server().is_some_and(is_open)
-            || replay::try_start_lookup(self)
-            || self.try_recheck_pins()
-        {
+        if !self.phase.server().is_some_and(is_open) || replay::try_start_lookup(self) || self.try_recheck_pins() {
             return;
         }
-        if !self.may_release_server() || self.source.has_whole_message() || self.try_send_unlisten()
-        {
+        if !self.may_release_server() || self.source.has_whole_message() || self.try_send_unlisten() {
             return;
         }
         self.was_held_s = 0.0;
@@ -488,14 +471,10 @@ impl Relay {
 
     /// Whether another client could use the server now, possibly after an UNLISTEN.
     fn may_release_server(&self) -> bool {
-        let is_free = self.session.may_release_server()
-            && !self.session.has_unchecked_calls()
-            && !self.source.is_mid_message();
-        let is_open =
-            |held: &HeldServer| matches!(held.work, ServerWork::Open) && held.is_drained();
-        is_free
-            && self.phase.server().is_some_and(is_open)
-            && !self.session.settings().needs_reapply()
+        let is_free =
+            self.session.may_release_server() && !self.session.has_unchecked_calls() && !self.source.is_mid_message();
+        let is_open = |held: &HeldServer| matches!(held.work, ServerWork::Open) && held.is_drained();
+        is_free && self.phase.server().is_some_and(is_open) && !self.session.settings().needs_reapply()
     }
 
     fn check_in(&mut self) {

@@ -112,8 +112,7 @@ impl ReplayState {
     }
 
     pub fn allows_origins(&self, now_s: f64) -> bool {
-        self.mode.get() != ReplayMode::Off
-            && (self.barred_until_s.get()).is_none_or(|until_s| now_s >= until_s)
+        self.mode.get() != ReplayMode::Off && (self.barred_until_s.get()).is_none_or(|until_s| now_s >= until_s)
     }
 }
 

@@ -39,9 +39,7 @@ pub async fn serve_replication(
         secret,
         pool: Rc::clone(&pool),
         at: Rc::clone(&at),
-        address: address
-            .map(|address| address.ip().to_string())
-            .unwrap_or_default(),
+        address: address.map(|address| address.ip().to_string()).unwrap_or_default(),
         events: sender,
         about: client_details(&guest, shard, address),
         replicates: true,
@@ -73,9 +71,7 @@ impl ReplicationRelay {
     async fn run(mut self, shard: &Rc<ShardState>, config: &Config) {
         let target = match self.wait_for_primary(shard, config).await {
             Ok(found) => found,
-            Err(words) => {
-                return refuse_client(self.guest.stream, shard, "57P03", &words, &self.who).await
-            }
+            Err(words) => return refuse_client(self.guest.stream, shard, "57P03", &words, &self.who).await,
         };
         let mut terms = shard.term.subscribe();
         let mut server = match connect_dedicated(&self.guest, &self.pool, &target, config).await {
@@ -125,11 +121,7 @@ impl ReplicationRelay {
 
     /// Waits for a primary, for up to `hold_for_s`. Fails on a timeout, or if the client is told to
     /// leave.
-    async fn wait_for_primary(
-        &mut self,
-        shard: &Rc<ShardState>,
-        config: &Config,
-    ) -> Result<Endpoint, String> {
+    async fn wait_for_primary(&mut self, shard: &Rc<ShardState>, config: &Config) -> Result<Endpoint, String> {
         let hold_for = Duration::from_secs_f64(config.times.hold_for_s);
         let mut serving = shard.serving.subscribe();
         let mut held = std::pin::pin!(tokio::time::timeout(hold_for, async {
@@ -192,10 +184,7 @@ async fn connect_dedicated(
         database.is_some_and(|database| database.user.is_some())
     };
     let mut startup = guest.settings.clone();
-    startup.push((
-        b"replication".to_vec(),
-        guest.replication.clone().unwrap_or_default(),
-    ));
+    startup.push((b"replication".to_vec(), guest.replication.clone().unwrap_or_default()));
     let known = pool.identity.borrow().clone();
     let identity = LoginIdentity {
         credential: if is_forced {

@@ -184,11 +184,7 @@ pub const CANCEL_WITHIN: Duration = Duration::from_secs(5);
 
 /// Sends a cancel request. Returns when the server has closed that connection, so that the request
 /// can have no further effect.
-pub async fn send_cancel(
-    target: &Endpoint,
-    key: &CancelKey,
-    within: Duration,
-) -> Result<(), ConnectError> {
+pub async fn send_cancel(target: &Endpoint, key: &CancelKey, within: Duration) -> Result<(), ConnectError> {
     let ask = async {
         let mut stream = open_stream(target).await?;
         let mut request = Vec::new();
@@ -218,10 +214,7 @@ pub async fn accepts_logins(target: &Endpoint, within: Duration) -> bool {
         let mut answer = BytesMut::with_capacity(512);
         let rules = FrameRules::new(Peer::Server, ConnectionStage::Login);
         loop {
-            match rules
-                .peek_header(&answer)
-                .map_err(|wrong| protocol_error(&wrong))?
-            {
+            match rules.peek_header(&answer).map_err(|wrong| protocol_error(&wrong))? {
                 Some(frame) if frame.tag != b'E' => return Ok(true),
                 Some(frame) if answer.len() >= frame.len => {
                     let report = ErrorFields::read(&answer[5..frame.len]);
@@ -280,11 +273,7 @@ async fn start_tls(way: Stream, target: &Endpoint) -> Result<Stream, ConnectErro
     match stream.read_u8().await? {
         b'S' => (),
         b'N' if target.tls_optional => return Ok(Stream::Tcp(stream)),
-        b'N' => {
-            return Err(ConnectError::Protocol(
-                "the server does not support TLS".to_owned(),
-            ))
-        }
+        b'N' => return Err(ConnectError::Protocol("the server does not support TLS".to_owned())),
         other => {
             let words = format!("unexpected reply 0x{other:02x} to the TLS request");
             return Err(ConnectError::Protocol(words));
@@ -309,14 +298,8 @@ fn channel_binding(stream: &Stream) -> ChannelBinding {
 }
 
 async fn send_startup(stream: &mut Stream, identity: &LoginIdentity) -> io::Result<()> {
-    let mut parameters: Vec<(&[u8], &[u8])> =
-        vec![(b"user", &identity.user), (b"database", &identity.database)];
-    parameters.extend(
-        identity
-            .startup
-            .iter()
-            .map(|(name, value)| (&**name, &**value)),
-    );
+    let mut parameters: Vec<(&[u8], &[u8])> = vec![(b"user", &identity.user), (b"database", &identity.database)];
+    parameters.extend(identity.startup.iter().map(|(name, value)| (&**name, &**value)));
     let startup = StartupMessage {
         version: V3_0,
         parameters,
@@ -340,10 +323,7 @@ async fn log_in(
     let rules = FrameRules::new(Peer::Server, ConnectionStage::Login);
     loop {
         let frame = loop {
-            match rules
-                .peek_header(&unread)
-                .map_err(|wrong| protocol_error(&wrong))?
-            {
+            match rules.peek_header(&unread).map_err(|wrong| protocol_error(&wrong))? {
                 Some(frame) if unread.len() >= frame.len => break frame,
                 _ => (),
             }
@@ -367,11 +347,7 @@ async fn log_in(
             FromServer::ReadyForQuery(_) => break,
             FromServer::Error(report) => return Err(ConnectError::from_error_response(&report)),
             FromServer::Notice(_) | FromServer::NegotiateProtocolVersion { .. } => (),
-            other => {
-                return Err(ConnectError::Protocol(format!(
-                    "unexpected {other:?} during the login"
-                )))
-            }
+            other => return Err(ConnectError::Protocol(format!("unexpected {other:?} during the login"))),
         }
     }
     Ok(ServerConn {
@@ -407,9 +383,8 @@ fn authenticate(
         Authentication::Ok => (),
         Authentication::Sasl(offer) => {
             let credential = identity.credential.clone().ok_or_else(lacking)?;
-            let mechanism = Scram::choose_mechanism(offer, binding).ok_or_else(|| {
-                ConnectError::Protocol("the server does not offer SCRAM-SHA-256".to_owned())
-            })?;
+            let mechanism = Scram::choose_mechanism(offer, binding)
+                .ok_or_else(|| ConnectError::Protocol("the server does not offer SCRAM-SHA-256".to_owned()))?;
             let started = Scram::new(mechanism, credential, binding.clone(), &generate_nonce())
                 .map_err(|wrong| protocol_error(&wrong))?;
             let first = started.first_message();
@@ -429,14 +404,11 @@ fn authenticate(
         }
         Authentication::SaslFinal(proof) => {
             let started = exchange.as_mut().ok_or_else(lacking)?;
-            started
-                .verify_server(proof)
-                .map_err(|wrong| protocol_error(&wrong))?;
+            started.verify_server(proof).map_err(|wrong| protocol_error(&wrong))?;
         }
         Authentication::CleartextPassword | Authentication::Md5Password(_) => {
             // Report it as a permanent error, because a retry would get the same request.
-            let words =
-                "the server asks for a password in a form that is not safe; use scram-sha-256";
+            let words = "the server asks for a password in a form that is not safe; use scram-sha-256";
             return Err(ConnectError::from_sqlstate("28P01", words));
         }
         Authentication::Other { number, .. } => {
@@ -454,10 +426,7 @@ pub fn protocol_error(wrong: &dyn std::error::Error) -> ConnectError {
 
 /// Formats a client's address for the log.
 pub fn format_peer(address: Option<SocketAddr>) -> String {
-    address.map_or_else(
-        || "a local client".to_owned(),
-        |address| address.to_string(),
-    )
+    address.map_or_else(|| "a local client".to_owned(), |address| address.to_string())
 }
 
 /// Servers report this parameter since version 14.
@@ -525,8 +494,7 @@ impl ServerConn {
         let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
         let (mut left, mut owed) = (inside, ready);
         if let Some(recorder) = &mut self.recorder {
-            self.unread
-                .extend_from_slice(&recorder.commit.take_unread());
+            self.unread.extend_from_slice(&recorder.commit.take_unread());
             owed += usize::from(recorder.check.is_some());
             owed += usize::from(recorder.commit.owes_own_ready());
         }

@@ -76,10 +76,7 @@ mod tests {
     fn an_answer_has_two_values_of_which_one_may_be_null() {
         let row = b"\0\x02\xff\xff\xff\xff\0\0\0\x031 2";
         let baseline = parse_row(row).expect("it is one");
-        assert_eq!(
-            (&*baseline.settings, &*baseline.tables),
-            (&b""[..], &b"1 2"[..])
-        );
+        assert_eq!((&*baseline.settings, &*baseline.tables), (&b""[..], &b"1 2"[..]));
         assert_eq!(parse_row(b"\0\x01\0\0\0\x01x"), None);
         assert_eq!(parse_row(b"\0\x02\0\0\0\x09x"), None);
     }

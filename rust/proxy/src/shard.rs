@@ -11,9 +11,7 @@ use crate::cancel::cancel_by_key;
 use crate::client_counts::CountKey;
 use crate::config::{Config, SocketKind};
 use crate::console;
-use crate::login::{
-    run_login, ClientKind, ConnectionKind, LoggedInClient, LoginAttempt, LoginError,
-};
+use crate::login::{run_login, ClientKind, ConnectionKind, LoggedInClient, LoginAttempt, LoginError};
 use crate::net::proxy_protocol;
 use crate::net::stream::Stream;
 use crate::pending_logins::PendingLogin;

@@ -223,10 +223,7 @@ pub fn pool_limits(database: &DatabaseConfig, user: &str, shard: &ShardState) ->
     PoolLimits {
         size,
         warm: 1,
-        always: shard
-            .shards
-            .share_of_limit(database.min_pool_size)
-            .min(size),
+        always: shard.shards.share_of_limit(database.min_pool_size).min(size),
         idle_s: shard.config.borrow().times.server_idle_s,
         full_s: full_pool_wait_s(&shard.config(), database, user),
         login_s: shard.config.borrow().times.connect_timeout().as_secs_f64(),
@@ -343,10 +340,7 @@ impl ShardState {
             }
             return Some(Rc::clone(found));
         }
-        let mut machine = Pool::new(
-            pool_limits(&database, &key.user, self),
-            self.topology.borrow().clone(),
-        );
+        let mut machine = Pool::new(pool_limits(&database, &key.user, self), self.topology.borrow().clone());
         if self.is_paused(&key.database) {
             machine.pause();
         }
@@ -420,10 +414,7 @@ impl ShardState {
         }
         self.on_primary_changed();
         for pool in self.all_pools() {
-            let (_, acts) = pool
-                .machine
-                .borrow_mut()
-                .on_topology(topology.clone(), self.now_s());
+            let (_, acts) = pool.machine.borrow_mut().on_topology(topology.clone(), self.now_s());
             pool.apply_actions(self, acts);
         }
     }

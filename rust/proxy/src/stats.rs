@@ -16,8 +16,7 @@ use crate::stats_periods::Totals;
 
 /// The upper bounds of the histogram buckets, in seconds. One more bucket holds longer times.
 pub const BOUNDS_S: [f64; 16] = [
-    0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0,
-    60.0,
+    0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0,
 ];
 const KINDS: usize = BOUNDS_S.len() + 1;
 /// A statement is stalled after this time without progress.
@@ -183,10 +182,7 @@ impl CounterTotals {
         self.client_parses += other.client_parses;
         self.server_parses += other.server_parses;
         self.binds += other.binds;
-        let pairs = [
-            (&mut self.waits, &other.waits),
-            (&mut self.lasted, &other.lasted),
-        ];
+        let pairs = [(&mut self.waits, &other.waits), (&mut self.lasted, &other.lasted)];
         for (own, others) in pairs {
             for (count, more) in own.counts.iter_mut().zip(others.counts) {
                 *count += more;
@@ -266,11 +262,7 @@ pub struct PoolStats {
 impl PoolStats {
     /// All servers that are open or being opened, including listeners.
     pub fn server_count(&self) -> usize {
-        self.listener.listeners
-            + self.servers_active
-            + self.servers_idle
-            + self.servers_cancelled
-            + self.servers_login
+        self.listener.listeners + self.servers_active + self.servers_idle + self.servers_cancelled + self.servers_login
     }
 
     pub fn client_count(&self) -> usize {
@@ -445,13 +437,7 @@ mod tests {
         let told: Vec<_> = sum
             .pools
             .iter()
-            .map(|pool| {
-                (
-                    pool.user.as_str(),
-                    pool.sums.transactions,
-                    pool.clients_idle,
-                )
-            })
+            .map(|pool| (pool.user.as_str(), pool.sums.transactions, pool.clients_idle))
             .collect();
         assert_eq!(told, [("a", 7, 4), ("b", 5, 2)]);
         assert!((sum.pools[0].oldest_wait_s - 4.0).abs() < f64::EPSILON);

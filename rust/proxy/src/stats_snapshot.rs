@@ -31,9 +31,7 @@ pub fn shard_stats(shard: &Rc<ShardState>) -> Stats {
             servers_idle: census.idle,
             servers_cancelled: census.shielded,
             servers_login: census.connecting,
-            oldest_wait_s: machine
-                .oldest_wait_s()
-                .map_or(0.0, |since_s| now_s - since_s),
+            oldest_wait_s: machine.oldest_wait_s().map_or(0.0, |since_s| now_s - since_s),
             paused: machine.is_paused(),
             failure: pool.failure.borrow().clone(),
             errors: pool.counts.errors.borrow().clone(),
@@ -58,9 +56,7 @@ pub fn shard_stats(shard: &Rc<ShardState>) -> Stats {
         match entry.at.activity.state() {
             ClientState::Waiting => {
                 pool.clients_waiting += 1;
-                pool.longest_wait_s = pool
-                    .longest_wait_s
-                    .max(entry.at.activity.state_age_s(now_s));
+                pool.longest_wait_s = pool.longest_wait_s.max(entry.at.activity.state_age_s(now_s));
                 if is_held {
                     holds.now += 1;
                     holds.longest_s = holds.longest_s.max(entry.at.activity.state_age_s(now_s));
@@ -99,11 +95,7 @@ fn topology_stats(shard: &ShardState) -> TopologyStats {
             .map(|standby| StandbyStats {
                 node: shard.node_name(standby.node),
                 lag_s: standby.lag_s,
-                replayed: format!(
-                    "{:X}/{:X}",
-                    standby.replayed.0 >> 32,
-                    standby.replayed.0 & 0xffff_ffff
-                ),
+                replayed: format!("{:X}/{:X}", standby.replayed.0 >> 32, standby.replayed.0 & 0xffff_ffff),
             })
             .collect(),
     }

@@ -16,13 +16,9 @@ use flightmode_pooler::pool::ClientId;
 /// The scan's interval, which suits the shortest timeout. `None` if no timeout is set.
 fn scan_interval(config: &Config) -> Option<Duration> {
     let of_users = config.users.keys().map(|user| config.timeouts_for(user));
-    let limits = of_users.chain([config.times.clone()]).flat_map(|times| {
-        [
-            times.client_idle_s,
-            times.idle_in_transaction_s,
-            times.query_s,
-        ]
-    });
+    let limits = of_users
+        .chain([config.times.clone()])
+        .flat_map(|times| [times.client_idle_s, times.idle_in_transaction_s, times.query_s]);
     let smallest = limits.filter(|s| *s > 0.0).reduce(f64::min)?;
     Some(Duration::from_secs_f64((smallest / 8.0).clamp(0.02, 1.0)))
 }
@@ -80,18 +76,12 @@ fn scan_clients(shard: &Rc<ShardState>) {
                              idle_in_transaction_s";
                 leave(*id, entry, "25P03", words);
             }
-            ClientState::Running
-                if is_over(times.query_s, for_s) && entry.at.activity.on_cancel() =>
-            {
+            ClientState::Running if is_over(times.query_s, for_s) && entry.at.activity.on_cancel() => {
                 entry.at.is_cancelled.set(true);
                 let key = entry.at.key.borrow().clone();
                 if let (Some(server), Some(key)) = (entry.at.server.get(), key) {
                     let (shard, id, pool) = (Rc::clone(shard), *id, Rc::clone(&entry.pool));
-                    tell(
-                        id,
-                        entry,
-                        "cancelled: the statement ran longer than query_s",
-                    );
+                    tell(id, entry, "cancelled: the statement ran longer than query_s");
                     tokio::task::spawn_local(async move {
                         cancel_on_server(&shard, id, &pool, server, &key).await;
                     });
@@ -109,24 +99,13 @@ mod tests {
     #[test]
     fn clients_are_looked_at_as_often_as_the_smallest_limit_needs() {
         let times = |idle: f64, query: f64| {
-            let text = format!(
-                r#"{{"listen":[],"nodes":{{}},"times":{{"client_idle_s":{idle},"query_s":{query}}}}}"#
-            );
+            let text = format!(r#"{{"listen":[],"nodes":{{}},"times":{{"client_idle_s":{idle},"query_s":{query}}}}}"#);
             serde_json::from_str::<Config>(&text).unwrap()
         };
         assert_eq!(scan_interval(&times(0.0, 0.0)), None);
-        assert_eq!(
-            scan_interval(&times(60.0, 0.8)),
-            Some(Duration::from_millis(100))
-        );
-        assert_eq!(
-            scan_interval(&times(600.0, 0.0)),
-            Some(Duration::from_secs(1))
-        );
-        assert_eq!(
-            scan_interval(&times(0.01, 0.0)),
-            Some(Duration::from_millis(20))
-        );
+        assert_eq!(scan_interval(&times(60.0, 0.8)), Some(Duration::from_millis(100)));
+        assert_eq!(scan_interval(&times(600.0, 0.0)), Some(Duration::from_secs(1)));
+        assert_eq!(scan_interval(&times(0.01, 0.0)), Some(Duration::from_millis(20)));
         let mut own = times(0.0, 0.0);
         own.users.entry("ada".to_owned()).or_default().query_s = Some(0.8);
         assert_eq!(scan_interval(&own), Some(Duration::from_millis(100)));

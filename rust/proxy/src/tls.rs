@@ -10,10 +10,7 @@ use rustls::crypto::{verify_tls12_signature, verify_tls13_signature, CryptoProvi
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{
-    ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme,
-    SupportedCipherSuite,
-};
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme, SupportedCipherSuite};
 use tokio_rustls::TlsAcceptor;
 use x509_parser::signature_algorithm::SignatureAlgorithm;
 use x509_parser::x509::AlgorithmIdentifier;
@@ -21,10 +18,7 @@ use x509_parser::x509::AlgorithmIdentifier;
 use crate::config::{ClientTls, ServerTls, ServerTlsMode};
 
 fn file_error(path: &Path, words: impl std::fmt::Display) -> io::Error {
-    io::Error::new(
-        io::ErrorKind::InvalidData,
-        format!("{}: {words}", path.display()),
-    )
+    io::Error::new(io::ErrorKind::InvalidData, format!("{}: {words}", path.display()))
 }
 
 /// Prefers the cipher suites with SHA-256. A login hashes more than it encrypts, and processors
@@ -56,9 +50,7 @@ pub fn read_certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>
 fn read_root_store(path: &Path) -> io::Result<RootCertStore> {
     let mut store = RootCertStore::empty();
     for certificate in read_certificates(path)? {
-        store
-            .add(certificate)
-            .map_err(|why| file_error(path, why))?;
+        store.add(certificate).map_err(|why| file_error(path, why))?;
     }
     Ok(store)
 }
@@ -121,9 +113,7 @@ pub fn build_client_config(tls: &ServerTls) -> io::Result<Option<Arc<ClientConfi
         (ServerTlsMode::VerifyFull, None) => {
             return Err(file_error(anywhere, "verify-full needs `ca`"));
         }
-        (ServerTlsMode::VerifyFull, Some(path)) => {
-            builder.with_root_certificates(read_root_store(path)?)
-        }
+        (ServerTlsMode::VerifyFull, Some(path)) => builder.with_root_certificates(read_root_store(path)?),
         _ => builder
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AnyCertVerifier(crypto_provider()))),
@@ -156,9 +146,7 @@ fn signature_hash(algorithm: &AlgorithmIdentifier) -> Option<EndPointHash> {
     }
     // With RSA-PSS, the hash is a parameter.
     match SignatureAlgorithm::try_from(algorithm).ok()? {
-        SignatureAlgorithm::RSASSA_PSS(more) => {
-            hash_for_oid(&more.hash_algorithm_oid().to_id_string())
-        }
+        SignatureAlgorithm::RSASSA_PSS(more) => hash_for_oid(&more.hash_algorithm_oid().to_id_string()),
         _ => None,
     }
 }
@@ -166,18 +154,10 @@ fn signature_hash(algorithm: &AlgorithmIdentifier) -> Option<EndPointHash> {
 /// The hash for the OID of an RSA signature, an ECDSA signature or a hash.
 fn hash_for_oid(name: &str) -> Option<EndPointHash> {
     Some(match name {
-        "1.2.840.113549.1.1.11" | "1.2.840.10045.4.3.2" | "2.16.840.1.101.3.4.2.1" => {
-            EndPointHash::Sha256
-        }
-        "1.2.840.113549.1.1.12" | "1.2.840.10045.4.3.3" | "2.16.840.1.101.3.4.2.2" => {
-            EndPointHash::Sha384
-        }
-        "1.2.840.113549.1.1.13" | "1.2.840.10045.4.3.4" | "2.16.840.1.101.3.4.2.3" => {
-            EndPointHash::Sha512
-        }
-        "1.2.840.113549.1.1.14" | "1.2.840.10045.4.3.1" | "2.16.840.1.101.3.4.2.4" => {
-            EndPointHash::Sha224
-        }
+        "1.2.840.113549.1.1.11" | "1.2.840.10045.4.3.2" | "2.16.840.1.101.3.4.2.1" => EndPointHash::Sha256,
+        "1.2.840.113549.1.1.12" | "1.2.840.10045.4.3.3" | "2.16.840.1.101.3.4.2.2" => EndPointHash::Sha384,
+        "1.2.840.113549.1.1.13" | "1.2.840.10045.4.3.4" | "2.16.840.1.101.3.4.2.3" => EndPointHash::Sha512,
+        "1.2.840.113549.1.1.14" | "1.2.840.10045.4.3.1" | "2.16.840.1.101.3.4.2.4" => EndPointHash::Sha224,
         // MD5 and SHA-1 are too weak, so the RFC uses SHA-256 instead.
         "1.2.840.113549.1.1.4"
         | "1.2.840.113549.2.5"

@@ -41,18 +41,13 @@ impl UserSecret {
 
     /// Adds the second password, if the rest of a line names one. Other poolers ignore that rest.
     fn with_second_password(self, rest: &str) -> Self {
-        let named = rest
-            .trim_start()
-            .strip_prefix("also ")
-            .and_then(parse_quoted);
+        let named = rest.trim_start().strip_prefix("also ").and_then(parse_quoted);
         match (self, named) {
-            (Self::Password { word, scram, .. }, Some((also, _))) if !also.is_empty() => {
-                Self::Password {
-                    word,
-                    scram: scram.with_second_password(also.as_bytes()),
-                    also: Some(Zeroizing::new(also.into_bytes())),
-                }
-            }
+            (Self::Password { word, scram, .. }, Some((also, _))) if !also.is_empty() => Self::Password {
+                word,
+                scram: scram.with_second_password(also.as_bytes()),
+                also: Some(Zeroizing::new(also.into_bytes())),
+            },
             (known, _) => known,
         }
     }
@@ -105,9 +100,7 @@ impl UsersFile {
 
     pub fn names(&self) -> Vec<String> {
         let names = self.by_name.keys();
-        names
-            .map(|name| String::from_utf8_lossy(name).into_owned())
-            .collect()
+        names.map(|name| String::from_utf8_lossy(name).into_owned()).collect()
     }
 
     pub fn get(&self, user: &[u8]) -> Option<&UserSecret> {
@@ -167,10 +160,7 @@ pub fn read_private_file(path: &Path) -> Result<Zeroizing<String>, UsersError> {
         path: shown.clone(),
         wrong,
     };
-    let mode = std::fs::metadata(path)
-        .map_err(unreadable)?
-        .permissions()
-        .mode();
+    let mode = std::fs::metadata(path).map_err(unreadable)?.permissions().mode();
     if mode & 0o077 != 0 {
         return Err(UsersError::Modes { path: shown });
     }
@@ -197,21 +187,14 @@ pub fn find_auth_method(
             (RuleType::HostSsl, _) => in_tls,
             (RuleType::HostNoSsl, _) => !in_tls,
         };
-        let named = |list: &str, name: &str| {
-            list.split(',')
-                .map(str::trim)
-                .any(|word| word == "all" || word == name)
-        };
+        let named = |list: &str, name: &str| list.split(',').map(str::trim).any(|word| word == "all" || word == name);
         let within = match (address, &rule.address) {
             (Some(address), Some(network)) => is_in_network(address, network),
             _ => true,
         };
         of_kind && within && named(&rule.database, database) && named(&rule.user, user)
     };
-    rules
-        .iter()
-        .find(fits)
-        .map_or(AuthMethod::Reject, |rule| rule.method)
+    rules.iter().find(fits).map_or(AuthMethod::Reject, |rule| rule.method)
 }
 
 /// Whether an address is in a network such as `10.0.0.0/8`, `::1` or `all`.
@@ -228,9 +211,7 @@ fn is_in_network(address: IpAddr, network: &str) -> bool {
         (IpAddr::V4(address), IpAddr::V4(base)) => {
             has_same_prefix(u32::from(address).into(), u32::from(base).into(), 32, bits)
         }
-        (IpAddr::V6(address), IpAddr::V6(base)) => {
-            has_same_prefix(u128::from(address), u128::from(base), 128, bits)
-        }
+        (IpAddr::V6(address), IpAddr::V6(base)) => has_same_prefix(u128::from(address), u128::from(base), 128, bits),
         _ => false,
     }
 }
@@ -265,10 +246,7 @@ mod tests {
         assert_eq!(from("10.9.9.9", false), AuthMethod::Reject);
         assert_eq!(from("127.0.0.1", false), AuthMethod::Trust);
         assert_eq!(from("::ffff:127.0.0.1", false), AuthMethod::Trust);
-        assert_eq!(
-            find_auth_method(&rules, None, false, "app", "app"),
-            AuthMethod::Reject
-        );
+        assert_eq!(find_auth_method(&rules, None, false, "app", "app"), AuthMethod::Reject);
     }
 
     #[test]
@@ -288,10 +266,7 @@ mod tests {
         };
         assert!(asked().is_some());
         assert_eq!(asked(), asked());
-        assert_eq!(
-            asked(),
-            salt(ScramVerifier::mock(b"bob", b"key").to_rolpassword())
-        );
+        assert_eq!(asked(), salt(ScramVerifier::mock(b"bob", b"key").to_rolpassword()));
     }
 
     #[test]
@@ -310,10 +285,7 @@ mod tests {
 
     #[test]
     fn quotes_in_a_list_of_users_are_doubled() {
-        assert_eq!(
-            parse_quoted(r#""a""b" "x""#),
-            Some((r#"a"b"#.to_owned(), r#" "x""#))
-        );
+        assert_eq!(parse_quoted(r#""a""b" "x""#), Some((r#"a"b"#.to_owned(), r#" "x""#)));
         assert_eq!(parse_quoted("a"), None);
     }
 }

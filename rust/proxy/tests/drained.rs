@@ -44,14 +44,9 @@ fn log_in(port: u16) -> TcpStream {
 
 fn assert_is_sent_away(mut visitor: TcpStream) {
     let mut told = Vec::new();
-    visitor
-        .read_to_end(&mut told)
-        .expect("it is told something");
+    visitor.read_to_end(&mut told).expect("it is told something");
     let told = String::from_utf8_lossy(&told);
-    assert!(
-        told.contains("57P03") && told.contains("shutting down"),
-        "{told}"
-    );
+    assert!(told.contains("57P03") && told.contains("shutting down"), "{told}");
 }
 
 #[test]

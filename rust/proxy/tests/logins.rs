@@ -57,10 +57,7 @@ fn who_logs_in_while_the_proxy_stops_is_told_so() {
     let mut told = Vec::new();
     visitor.read_to_end(&mut told).expect("it is not cut off");
     let told = String::from_utf8_lossy(&told);
-    assert!(
-        told.contains("57P03") && told.contains("shutting down"),
-        "{told}"
-    );
+    assert!(told.contains("57P03") && told.contains("shutting down"), "{told}");
     stops.join().expect("it stops");
 }
 

@@ -22,11 +22,7 @@ struct Proxy {
 
 impl Proxy {
     /// Runs a call without the interpreter's lock. Raises `RuntimeError` if the proxy was stopped.
-    fn with_proxy<T: Send>(
-        &self,
-        py: Python<'_>,
-        run: impl FnOnce(&Shell) -> T + Send,
-    ) -> PyResult<T> {
+    fn with_proxy<T: Send>(&self, py: Python<'_>, run: impl FnOnce(&Shell) -> T + Send) -> PyResult<T> {
         py.detach(|| {
             let shell = self.shell.read().unwrap_or_else(PoisonError::into_inner);
             shell.as_ref().map(run)

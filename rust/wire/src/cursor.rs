@@ -113,10 +113,7 @@ pub(crate) fn write_untyped(out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) 
 /// Append a string and its NUL. The string is cut at an embedded NUL, or its tail would be read as
 /// the next field.
 pub(crate) fn write_cstring(out: &mut Vec<u8>, text: &[u8]) {
-    let end = text
-        .iter()
-        .position(|byte| *byte == 0)
-        .unwrap_or(text.len());
+    let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
     out.extend_from_slice(&text[..end]);
     out.push(0);
 }

@@ -119,12 +119,7 @@ impl FrameRules {
         let (least, most) = (least + 4, most + 4);
         match usize::try_from(len) {
             Ok(size) if (least..=most).contains(&size) => Ok(Some(Frame { tag, len: size + 1 })),
-            _ => Err(FrameError::Length {
-                tag,
-                len,
-                least,
-                most,
-            }),
+            _ => Err(FrameError::Length { tag, len, least, most }),
         }
     }
 

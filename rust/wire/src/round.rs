@@ -63,12 +63,10 @@ impl RoundRequest {
                 })
             }
             // The statement's name follows the NUL of the empty portal name.
-            FromClient::Bind(bind) if !bind.statement.is_empty() => {
-                is_bind_execute_sync(first, rest).then_some(Self {
-                    way: RequestForm::Named,
-                    words: HEADER + 1..HEADER + 1 + bind.statement.len(),
-                })
-            }
+            FromClient::Bind(bind) if !bind.statement.is_empty() => is_bind_execute_sync(first, rest).then_some(Self {
+                way: RequestForm::Named,
+                words: HEADER + 1..HEADER + 1 + bind.statement.len(),
+            }),
             _ => None,
         }
     }
@@ -76,20 +74,11 @@ impl RoundRequest {
 
 /// Renames the statement of a round that begins with a `Bind`. Returns the bytes before the new
 /// name, and those after it. `words` is the position of the old name.
-pub fn rename_statement<'a>(
-    bytes: &'a [u8],
-    words: &Range<usize>,
-    name: &[u8],
-) -> ([u8; 6], &'a [u8]) {
-    let length = bytes
-        .get(1..HEADER)
-        .and_then(|length| length.try_into().ok());
+pub fn rename_statement<'a>(bytes: &'a [u8], words: &Range<usize>, name: &[u8]) -> ([u8; 6], &'a [u8]) {
+    let length = bytes.get(1..HEADER).and_then(|length| length.try_into().ok());
     let length = u32::from_be_bytes(length.unwrap_or_default()) as usize;
     let [a, b, c, d] = ((length + name.len() - words.len()) as u32).to_be_bytes();
-    (
-        [b'B', a, b, c, d, 0],
-        bytes.get(words.end..).unwrap_or_default(),
-    )
+    ([b'B', a, b, c, d, 0], bytes.get(words.end..).unwrap_or_default())
 }
 
 /// Splits off the first message.
@@ -110,12 +99,7 @@ fn is_bind_execute_sync(bind: FromClient, behind: &[u8]) -> bool {
 
 /// The command tag, if `bytes` are the complete answer to a round: any rows, one tag, and
 /// `ReadyForQuery` with the status `after`.
-pub fn find_command_tag(
-    rules: FrameRules,
-    bytes: &[u8],
-    way: RequestForm,
-    after: TxStatus,
-) -> Option<&[u8]> {
+pub fn find_command_tag(rules: FrameRules, bytes: &[u8], way: RequestForm, after: TxStatus) -> Option<&[u8]> {
     let opening: &[&[u8]] = match way {
         RequestForm::Query => &[],
         RequestForm::Unnamed(_) => &[PARSED, BOUND],
@@ -179,10 +163,7 @@ mod tests {
     }
 
     fn execute(portal: &'static [u8]) -> FromClient<'static> {
-        FromClient::Execute {
-            portal,
-            max_rows: 0,
-        }
+        FromClient::Execute { portal, max_rows: 0 }
     }
 
     const PORTAL: FromClient = FromClient::Describe(StatementOrPortal::Portal(b""));
@@ -196,21 +177,12 @@ mod tests {
     }
 
     fn asked(bytes: &[u8]) -> Option<RoundRequest> {
-        RoundRequest::read(
-            FrameRules::new(Peer::Client, ConnectionStage::Session),
-            bytes,
-        )
+        RoundRequest::read(FrameRules::new(Peer::Client, ConnectionStage::Session), bytes)
     }
 
     /// The messages that run the statement `name`, with or without its `Parse`.
     fn group(parsed: bool, name: &'static [u8]) -> Vec<FromClient<'static>> {
-        let all = [
-            parse(name),
-            bind(b"", name),
-            PORTAL,
-            execute(b""),
-            FromClient::Sync,
-        ];
+        let all = [parse(name), bind(b"", name), PORTAL, execute(b""), FromClient::Sync];
         all[usize::from(!parsed)..].to_vec()
     }
 

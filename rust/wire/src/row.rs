@@ -8,9 +8,7 @@ pub type RowValues<'a> = Vec<Option<&'a [u8]>>;
 /// Splits the body of a `DataRow`. `None` if it is malformed.
 pub fn parse_data_row(body: &[u8]) -> Option<RowValues<'_>> {
     let mut at = Cursor::new(body, "DataRow");
-    (0..at.read_count().ok()?)
-        .map(|_| at.read_value().ok())
-        .collect()
+    (0..at.read_count().ok()?).map(|_| at.read_value().ok()).collect()
 }
 
 /// Reads the body of a `RowDescription`: the table's OID and the column's number of each field.

@@ -191,11 +191,7 @@ impl<'a> FromServer<'a> {
             Self::CommandComplete(tag) => write_message(out, b'C', |out| write_cstring(out, tag)),
             Self::Error(report) => report.write_error(out),
             Self::Notice(report) => report.write_notice(out),
-            Self::Notification {
-                pid,
-                channel,
-                payload,
-            } => write_message(out, b'A', |out| {
+            Self::Notification { pid, channel, payload } => write_message(out, b'A', |out| {
                 out.extend_from_slice(&pid.to_be_bytes());
                 write_cstring(out, channel);
                 write_cstring(out, payload);

@@ -191,10 +191,7 @@ impl<'a> StartupMessage<'a> {
             }
         }
         at.expect_end()?;
-        let startup = Self {
-            version,
-            parameters,
-        };
+        let startup = Self { version, parameters };
         match startup.parameter(b"user") {
             None | Some(b"") => Err(StartupError::NoUser),
             Some(_) => Ok(startup),

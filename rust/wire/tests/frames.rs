@@ -2,9 +2,7 @@
 //! anywhere.
 
 use flightmode_wire::client::FromClient;
-use flightmode_wire::frame::{
-    ConnectionStage, Frame, FrameError, FrameRules, FrameScanner, Peer, ScanResult,
-};
+use flightmode_wire::frame::{ConnectionStage, Frame, FrameError, FrameRules, FrameScanner, Peer, ScanResult};
 use proptest::prelude::*;
 
 fn session(talker: Peer) -> FrameRules {
@@ -134,11 +132,7 @@ fn pitfall_38_a_server_can_say_nothing_but_its_own_messages() {
     let rules = session(Peer::Server);
     let known = b"123nIscZCStGHWTDdVENA";
     for tag in 0..=u8::MAX {
-        assert_eq!(
-            rules.peek_header(&[tag]).is_ok(),
-            known.contains(&tag),
-            "{tag}"
-        );
+        assert_eq!(rules.peek_header(&[tag]).is_ok(), known.contains(&tag), "{tag}");
     }
 }
 
@@ -148,10 +142,7 @@ fn pitfall_47_a_long_message_goes_on_in_parts_without_being_kept() {
     let mut stream = header(b'd', 4 + 100);
     stream.extend_from_slice(&[7; 100]);
     assert_eq!(scanner.scan(&stream[..10]), Ok(ScanResult::Need(6)));
-    let frame = Frame {
-        tag: b'd',
-        len: 105,
-    };
+    let frame = Frame { tag: b'd', len: 105 };
     let first = ScanResult::Part {
         frame,
         ready: 40,

@@ -1,8 +1,6 @@
 //! Tests that messages of both sides are read back as written, and that invalid ones are refused.
 
-use flightmode_wire::client::{
-    read_bind_names, Bind, FromClient, FunctionCall, Parse, StatementOrPortal,
-};
+use flightmode_wire::client::{read_bind_names, Bind, FromClient, FunctionCall, Parse, StatementOrPortal};
 use flightmode_wire::client::{write_sasl_response, SaslInitialResponse};
 use flightmode_wire::error_fields::ErrorFields;
 use flightmode_wire::server::{Authentication, FromServer, TxStatus};
@@ -12,10 +10,7 @@ use proptest::prelude::*;
 
 /// Checks that `bytes` are exactly one valid frame, and returns it with its body.
 fn framed(bytes: &[u8], talker: Peer, stage: ConnectionStage) -> (Frame, &[u8]) {
-    let frame = FrameRules::new(talker, stage)
-        .peek_header(bytes)
-        .unwrap()
-        .unwrap();
+    let frame = FrameRules::new(talker, stage).peek_header(bytes).unwrap().unwrap();
     assert_eq!(frame.len, bytes.len());
     (frame, frame.body(bytes).unwrap())
 }
@@ -35,9 +30,7 @@ fn server_round(message: &FromServer, stage: ConnectionStage) {
 }
 
 /// One format, two values of which one is NULL, one result format.
-const VALUES: &[u8] = &[
-    0, 1, 0, 0, 0, 2, 0, 0, 0, 2, b'4', b'2', 255, 255, 255, 255, 0, 1, 0, 1,
-];
+const VALUES: &[u8] = &[0, 1, 0, 0, 0, 2, 0, 0, 0, 2, b'4', b'2', 255, 255, 255, 255, 0, 1, 0, 1];
 
 #[test]
 fn every_message_of_a_client_is_read_as_it_was_written() {
@@ -83,8 +76,7 @@ fn pitfall_45_a_function_call_is_read_and_written() {
 
 #[test]
 fn every_message_of_a_server_is_read_as_it_was_written() {
-    let report =
-        ErrorFields::new("ERROR", "40001", "rolled back by a failover").with_field(b'H', "retry");
+    let report = ErrorFields::new("ERROR", "40001", "rolled back by a failover").with_field(b'H', "retry");
     for message in [
         FromServer::ParameterStatus {
             name: b"TimeZone",
@@ -141,11 +133,7 @@ fn every_message_of_a_server_is_read_as_it_was_written() {
 #[test]
 fn pitfall_26_a_cancel_key_has_4_to_256_bytes() {
     for (length, fits) in [(3, false), (4, true), (32, true), (256, true), (257, false)] {
-        assert_eq!(
-            CancelKey::new(1, &vec![0; length]).is_some(),
-            fits,
-            "{length}"
-        );
+        assert_eq!(CancelKey::new(1, &vec![0; length]).is_some(), fits, "{length}");
     }
 }
 
@@ -184,20 +172,14 @@ fn pitfall_09_a_bind_is_renamed_without_touching_its_values() {
     FromClient::Bind(bind).write(&mut whole);
     bind.write_head(&mut head);
     assert_eq!([&head[..], VALUES].concat(), whole);
-    assert_eq!(
-        read_bind_names(&whole[5..16]),
-        Ok((&b"p"[..], &b"renamed"[..]))
-    );
+    assert_eq!(read_bind_names(&whole[5..16]), Ok((&b"p"[..], &b"renamed"[..])));
 }
 
 #[test]
 fn a_nul_in_a_text_cannot_smuggle_a_second_field() {
     let mut out = Vec::new();
     FromClient::Query(b"select 1\0; drop table t").write(&mut out);
-    assert_eq!(
-        FromClient::read(b'Q', &out[5..]),
-        Ok(FromClient::Query(b"select 1"))
-    );
+    assert_eq!(FromClient::read(b'Q', &out[5..]), Ok(FromClient::Query(b"select 1")));
 }
 
 #[test]
@@ -226,10 +208,7 @@ fn a_sasl_answer_is_read_as_it_was_written() {
     }
     let mut out = Vec::new();
     write_sasl_response(&mut out, b"c=biws");
-    assert_eq!(
-        framed(&out, Peer::Client, ConnectionStage::Login).1,
-        b"c=biws"
-    );
+    assert_eq!(framed(&out, Peer::Client, ConnectionStage::Login).1, b"c=biws");
 }
 
 proptest! {

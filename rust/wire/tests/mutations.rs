@@ -166,23 +166,13 @@ fn walk_openings(mut rest: &[u8]) {
 #[test]
 fn unspoiled_conversations_are_read_to_their_end() {
     let client = FrameRules::new(Peer::Client, ConnectionStage::Session);
+    assert_eq!(walk(&client_talk(), client), 10, "one of eleven comes in parts");
     assert_eq!(
-        walk(&client_talk(), client),
-        10,
-        "one of eleven comes in parts"
-    );
-    assert_eq!(
-        walk(
-            &server_talk(),
-            FrameRules::new(Peer::Server, ConnectionStage::Session)
-        ),
+        walk(&server_talk(), FrameRules::new(Peer::Server, ConnectionStage::Session)),
         9
     );
     assert_eq!(
-        walk(
-            &login_talk(),
-            FrameRules::new(Peer::Server, ConnectionStage::Login)
-        ),
+        walk(&login_talk(), FrameRules::new(Peer::Server, ConnectionStage::Login)),
         6
     );
 }
@@ -193,23 +183,13 @@ fn spoiled_conversations_never_panic_or_stand_still() {
         text.parse().expect("FLIGHTMODE_FUZZ_ROUNDS is a number")
     });
     let seconds: f64 = std::env::var("FLIGHTMODE_FUZZ_SECONDS").map_or(0.0, |text| {
-        text.parse()
-            .expect("FLIGHTMODE_FUZZ_SECONDS is a number of seconds")
+        text.parse().expect("FLIGHTMODE_FUZZ_SECONDS is a number of seconds")
     });
     let began = std::time::Instant::now();
     let talks = [
-        (
-            client_talk(),
-            FrameRules::new(Peer::Client, ConnectionStage::Session),
-        ),
-        (
-            server_talk(),
-            FrameRules::new(Peer::Server, ConnectionStage::Session),
-        ),
-        (
-            login_talk(),
-            FrameRules::new(Peer::Server, ConnectionStage::Login),
-        ),
+        (client_talk(), FrameRules::new(Peer::Client, ConnectionStage::Session)),
+        (server_talk(), FrameRules::new(Peer::Server, ConnectionStage::Session)),
+        (login_talk(), FrameRules::new(Peer::Server, ConnectionStage::Login)),
     ];
     let openings = opening_talk();
     let mut seed = 0;

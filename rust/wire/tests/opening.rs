@@ -1,9 +1,7 @@
 //! Tests of the packets before the login: their order, versions and options.
 
 use flightmode_wire::handshake::{EncryptionOffer, Handshake, HandshakeError, HandshakeStep};
-use flightmode_wire::startup::{
-    CancelKey, StartupError, StartupMessage, StartupPacket, V3_0, V3_2,
-};
+use flightmode_wire::startup::{CancelKey, StartupError, StartupMessage, StartupPacket, V3_0, V3_2};
 use proptest::prelude::*;
 
 const OFFER: EncryptionOffer = EncryptionOffer {
@@ -38,10 +36,7 @@ fn packets_are_read_as_they_were_written_and_waited_for_in_pieces() {
         for cut in 0..bytes.len() {
             assert_eq!(StartupPacket::read(&bytes[..cut]), Ok(None));
         }
-        assert_eq!(
-            StartupPacket::read(&bytes),
-            Ok(Some((opening, bytes.len())))
-        );
+        assert_eq!(StartupPacket::read(&bytes), Ok(Some((opening, bytes.len()))));
     }
 }
 
@@ -63,29 +58,17 @@ fn pitfall_34_a_packet_that_does_not_end_where_it_says_is_refused() {
     let mut longer = whole.clone();
     longer.push(0);
     longer[3] += 1;
-    assert!(matches!(
-        StartupPacket::read(&longer),
-        Err(StartupError::Malformed(_))
-    ));
+    assert!(matches!(StartupPacket::read(&longer), Err(StartupError::Malformed(_))));
     let mut shorter = whole[..whole.len() - 1].to_vec();
     shorter[3] -= 1;
-    assert!(matches!(
-        StartupPacket::read(&shorter),
-        Err(StartupError::Malformed(_))
-    ));
+    assert!(matches!(StartupPacket::read(&shorter), Err(StartupError::Malformed(_))));
 }
 
 #[test]
 fn a_client_without_a_name_or_with_an_old_protocol_is_refused() {
-    let nobody = packet(&StartupPacket::Startup(startup(
-        V3_0,
-        &[("database", "shop")],
-    )));
+    let nobody = packet(&StartupPacket::Startup(startup(V3_0, &[("database", "shop")])));
     assert_eq!(StartupPacket::read(&nobody), Err(StartupError::NoUser));
-    let old = packet(&StartupPacket::Startup(startup(
-        2 << 16,
-        &[("user", "ada")],
-    )));
+    let old = packet(&StartupPacket::Startup(startup(2 << 16, &[("user", "ada")])));
     let refused = StartupPacket::read(&old).unwrap_err();
     assert_eq!(refused.to_string(), "unsupported frontend protocol 2.0");
 }
@@ -93,19 +76,13 @@ fn a_client_without_a_name_or_with_an_old_protocol_is_refused() {
 #[test]
 fn the_database_is_the_users_name_unless_said_and_the_last_word_counts() {
     assert_eq!(startup(V3_0, &[("user", "ada")]).database(), b"ada");
-    let twice = startup(
-        V3_0,
-        &[("user", "ada"), ("database", "a"), ("database", "b")],
-    );
+    let twice = startup(V3_0, &[("user", "ada"), ("database", "a"), ("database", "b")]);
     assert_eq!(twice.database(), b"b");
 }
 
 #[test]
 fn pitfall_28_an_unknown_minor_version_or_option_is_negotiated_once() {
-    let grease = startup(
-        V3_0 + 9999,
-        &[("user", "a"), ("_pq_.test_protocol_negotiation", "")],
-    );
+    let grease = startup(V3_0 + 9999, &[("user", "a"), ("_pq_.test_protocol_negotiation", "")]);
     let outcome = grease.negotiate_version();
     assert_eq!((outcome.version, outcome.must_answer), (V3_2, true));
     assert_eq!(outcome.unknown, [b"_pq_.test_protocol_negotiation"]);
@@ -117,28 +94,14 @@ fn pitfall_28_an_unknown_minor_version_or_option_is_negotiated_once() {
 
 #[test]
 fn pitfall_26_clients_of_protocol_3_0_get_a_secret_of_4_bytes() {
-    assert_eq!(
-        startup(V3_0, &[("user", "a")])
-            .negotiate_version()
-            .secret_len(),
-        4
-    );
+    assert_eq!(startup(V3_0, &[("user", "a")]).negotiate_version().secret_len(), 4);
 }
 
 #[test]
 fn pitfall_29_encryption_is_asked_for_once_of_each_kind() {
-    let mut greeting = Handshake::new(EncryptionOffer {
-        tls: false,
-        ..OFFER
-    });
-    assert_eq!(
-        greeting.on_packet(StartupPacket::Gss, 0),
-        Ok(HandshakeStep::Refuse)
-    );
-    assert_eq!(
-        greeting.on_packet(StartupPacket::Ssl, 0),
-        Ok(HandshakeStep::Refuse)
-    );
+    let mut greeting = Handshake::new(EncryptionOffer { tls: false, ..OFFER });
+    assert_eq!(greeting.on_packet(StartupPacket::Gss, 0), Ok(HandshakeStep::Refuse));
+    assert_eq!(greeting.on_packet(StartupPacket::Ssl, 0), Ok(HandshakeStep::Refuse));
     assert_eq!(
         greeting.on_packet(StartupPacket::Gss, 0),
         Err(HandshakeError::AskedAgain)
@@ -152,10 +115,7 @@ fn pitfall_29_encryption_is_asked_for_once_of_each_kind() {
 #[test]
 fn pitfall_29_nothing_is_asked_for_inside_tls() {
     let mut greeting = Handshake::new(OFFER);
-    assert_eq!(
-        greeting.on_packet(StartupPacket::Ssl, 0),
-        Ok(HandshakeStep::AcceptTls)
-    );
+    assert_eq!(greeting.on_packet(StartupPacket::Ssl, 0), Ok(HandshakeStep::AcceptTls));
     greeting.on_tls_done();
     assert_eq!(
         greeting.on_packet(StartupPacket::Gss, 0),
@@ -167,10 +127,7 @@ fn pitfall_29_nothing_is_asked_for_inside_tls() {
 fn pitfall_30_no_byte_may_lie_between_the_request_and_the_handshake() {
     for opening in [StartupPacket::Ssl, StartupPacket::Gss] {
         let mut greeting = Handshake::new(OFFER);
-        assert_eq!(
-            greeting.on_packet(opening, 1),
-            Err(HandshakeError::BytesBeforeTls)
-        );
+        assert_eq!(greeting.on_packet(opening, 1), Err(HandshakeError::BytesBeforeTls));
     }
 }
 
@@ -179,21 +136,12 @@ fn pitfall_31_direct_tls_needs_its_protocol_name() {
     let mut greeting = Handshake::new(OFFER);
     assert_eq!(greeting.is_direct_tls(0x16), Ok(true));
     assert_eq!(greeting.is_direct_tls(0x00), Ok(false));
-    assert_eq!(
-        greeting.on_direct_tls_done(None),
-        Err(HandshakeError::NoAlpn)
-    );
-    assert_eq!(
-        greeting.on_direct_tls_done(Some(b"h2")),
-        Err(HandshakeError::NoAlpn)
-    );
+    assert_eq!(greeting.on_direct_tls_done(None), Err(HandshakeError::NoAlpn));
+    assert_eq!(greeting.on_direct_tls_done(Some(b"h2")), Err(HandshakeError::NoAlpn));
     assert!(!greeting.is_encrypted());
     assert_eq!(greeting.on_direct_tls_done(Some(b"postgresql")), Ok(()));
     assert!(greeting.is_encrypted());
-    let bare = Handshake::new(EncryptionOffer {
-        tls: false,
-        ..OFFER
-    });
+    let bare = Handshake::new(EncryptionOffer { tls: false, ..OFFER });
     assert_eq!(bare.is_direct_tls(0x16), Err(HandshakeError::NoTls));
 }
 

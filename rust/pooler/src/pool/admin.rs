@@ -94,9 +94,7 @@ impl Pool {
             let mut surplus = self.count_on_node(node).saturating_sub(limits.size);
             let of_node = |idle: bool| {
                 self.find_servers(|server| {
-                    server.node == node
-                        && !server.closing
-                        && matches!(server.state, ServerState::Idle) == idle
+                    server.node == node && !server.closing && matches!(server.state, ServerState::Idle) == idle
                 })
             };
             let (idle, others) = (of_node(true), of_node(false));

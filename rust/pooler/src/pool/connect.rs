@@ -14,29 +14,14 @@ impl Pool {
             return;
         }
         let standbys = self.topology.standbys.iter().map(|standby| standby.node);
-        let nodes: Vec<_> = self
-            .topology
-            .serving_primary()
-            .into_iter()
-            .chain(standbys)
-            .collect();
+        let nodes: Vec<_> = self.topology.serving_primary().into_iter().chain(standbys).collect();
         let needed = self.demand_per_node(&nodes);
-        let warm = if self.unwelcome {
-            0
-        } else {
-            self.min_servers(now_s)
-        };
+        let warm = if self.unwelcome { 0 } else { self.min_servers(now_s) };
         for node in nodes {
             let logins = self.count_connecting(node);
             let needed = needed.get(&node).copied().unwrap_or(0);
-            let wanted = needed
-                .saturating_sub(logins)
-                .max(self.count_probe_logins(node));
-            let warm = if self.gave_way.contains(&node) {
-                0
-            } else {
-                warm
-            };
+            let wanted = needed.saturating_sub(logins).max(self.count_probe_logins(node));
+            let warm = if self.gave_way.contains(&node) { 0 } else { warm };
             let warm = warm.saturating_sub(self.count_on_node(node));
             self.start_logins(node, warm.max(wanted), logins, now_s, acts);
         }
@@ -49,10 +34,7 @@ impl Pool {
     }
 
     /// The nodes that may serve this client, in round-robin order.
-    fn candidate_nodes<'a>(
-        &'a self,
-        routing: &'a RouteOptions,
-    ) -> impl Iterator<Item = NodeId> + 'a {
+    fn candidate_nodes<'a>(&'a self, routing: &'a RouteOptions) -> impl Iterator<Item = NodeId> + 'a {
         let turns = self.topology.standbys.len().max(1);
         (0..turns).filter_map(|step| self.choose_route(routing, step).node())
     }
@@ -63,15 +45,8 @@ impl Pool {
     /// client takes the first node that has room.
     fn demand_per_node(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, usize> {
         let mut needed = BTreeMap::new();
-        let mut room: BTreeMap<_, _> = nodes
-            .iter()
-            .map(|node| (*node, self.spare_capacity(*node)))
-            .collect();
-        let waits = || {
-            self.queue
-                .iter()
-                .filter(|one| !self.is_backing_off(one.client))
-        };
+        let mut room: BTreeMap<_, _> = nodes.iter().map(|node| (*node, self.spare_capacity(*node))).collect();
+        let waits = || self.queue.iter().filter(|one| !self.is_backing_off(one.client));
         if let Some(primary) = self.topology.serving_primary() {
             let writers = waits().filter(|one| !one.routing.may_use_standby()).count();
             let left = room.entry(primary).or_default();
@@ -100,14 +75,7 @@ impl Pool {
         (self.limits.size + self.count_connecting(node)).saturating_sub(self.count_on_node(node))
     }
 
-    fn start_logins(
-        &mut self,
-        node: NodeId,
-        wanted: usize,
-        logins: usize,
-        now_s: f64,
-        acts: &mut Vec<PoolAction>,
-    ) {
+    fn start_logins(&mut self, node: NodeId, wanted: usize, logins: usize, now_s: f64, acts: &mut Vec<PoolAction>) {
         if self.retry_at_s.contains_key(&node) {
             return;
         }

@@ -36,8 +36,7 @@ impl Pool {
     }
 
     pub(super) fn is_backing_off(&self, client: ClientId) -> bool {
-        let is =
-            |suspect: BackoffClient| suspect.client == client && suspect.rests_until_s.is_some();
+        let is = |suspect: BackoffClient| suspect.client == client && suspect.rests_until_s.is_some();
         self.suspect.is_some_and(is)
     }
 

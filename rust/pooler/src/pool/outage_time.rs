@@ -22,9 +22,7 @@ impl Pool {
     pub(super) fn update_outage_time(&mut self, now_s: f64) {
         // Stop at the first open server: this runs for each client that has to wait.
         let serving = self.topology.serving_primary();
-        let is_open = |server: &PooledServer| {
-            Some(server.node) == serving && server.state != ServerState::Connecting
-        };
+        let is_open = |server: &PooledServer| Some(server.node) == serving && server.state != ServerState::Connecting;
         let serves = self.servers.values().any(is_open);
         self.absence = OutageTime {
             before_s: self.outage_s(now_s),

@@ -84,9 +84,7 @@ impl Pool {
             self.used_at_s = Some(now_s);
         }
         let (kept, idle_s) = (self.min_servers(now_s), self.limits.idle_s);
-        let is_unused = |found: &PooledServer| {
-            found.state == ServerState::Idle && found.idle_since_s + idle_s <= now_s
-        };
+        let is_unused = |found: &PooledServer| found.state == ServerState::Idle && found.idle_since_s + idle_s <= now_s;
         for server in self.find_servers(is_unused) {
             let node = self.servers[&server].node;
             if self.count_on_node(node) > kept {
@@ -147,8 +145,7 @@ impl Pool {
     }
 
     pub(super) fn count_connecting(&self, node: NodeId) -> usize {
-        let is =
-            |server: &&PooledServer| server.node == node && server.state == ServerState::Connecting;
+        let is = |server: &&PooledServer| server.node == node && server.state == ServerState::Connecting;
         self.servers.values().filter(is).count()
     }
 }

@@ -24,11 +24,7 @@ impl Pool {
     /// How many probing logins to start: one for a standby that is cut off, while the pool is in
     /// use.
     pub(super) fn count_probe_logins(&self, node: NodeId) -> usize {
-        let serves = || {
-            self.servers
-                .values()
-                .any(|one| one.state != ServerState::Connecting)
-        };
+        let serves = || self.servers.values().any(|one| one.state != ServerState::Connecting);
         // Readers that the primary refuses may be waiting for exactly this standby.
         let waits = || self.queue.iter().any(|one| one.routing.may_use_standby());
         let is_used = || waits() || (!self.unwelcome && serves());

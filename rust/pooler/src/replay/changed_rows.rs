@@ -56,8 +56,7 @@ impl<'a> RowFilter<'a> {
     /// VACUUM can erase an `xmax`. So an old row without one counts, if the first run had left one.
     /// On another server, `xid_horizon` asks for that VACUUM.
     pub fn build_lock_query(&self, bounds: &XidBounds) -> Vec<u8> {
-        let [is_new, was_held] =
-            ["made", "locked"].map(|column| bounds.build_gap_condition(column));
+        let [is_new, was_held] = ["made", "locked"].map(|column| bounds.build_gap_condition(column));
         let lost = bounds.lost_xid.unwrap_or(0) as u32;
         let is_erased = format!("{} AND NOT {is_new}", bounds.has_first_run);
         let (action, lock) = if self.deletes {

@@ -157,13 +157,7 @@ impl TrackedCommit {
     }
 
     /// Appends what the server gets in place of `request`, which is one query or one whole group.
-    pub fn write_request(
-        &mut self,
-        kind: CommitKind,
-        token: CommitToken,
-        request: &[u8],
-        out: &mut Vec<u8>,
-    ) {
+    pub fn write_request(&mut self, kind: CommitKind, token: CommitToken, request: &[u8], out: &mut Vec<u8>) {
         self.reset();
         self.sent = Some((kind, token));
         self.is_query = request.first() == Some(&b'Q');
@@ -246,19 +240,14 @@ impl TrackedCommit {
     }
 
     /// Handles the first message of `rest`, and returns the bytes used. `None` if it is incomplete.
-    fn consume_message(
-        &mut self,
-        rest: &[u8],
-        out: &mut BytesMut,
-    ) -> Option<(usize, CommitProgress)> {
+    fn consume_message(&mut self, rest: &[u8], out: &mut BytesMut) -> Option<(usize, CommitProgress)> {
         if self.passing > 0 {
             let length = self.passing.min(rest.len());
             out.extend_from_slice(&rest[..length]);
             self.passing -= length;
             return Some((length, CommitProgress::Waits));
         }
-        let Ok(frame) = FrameRules::new(Peer::Server, ConnectionStage::Session).peek_header(rest)
-        else {
+        let Ok(frame) = FrameRules::new(Peer::Server, ConnectionStage::Session).peek_header(rest) else {
             // The session reports it, and gives the server up.
             out.extend_from_slice(rest);
             return Some((rest.len(), CommitProgress::Waits));
@@ -290,11 +279,10 @@ impl TrackedCommit {
             (b'N', Some(report)) if self.hides_warnings && is_warning(&report) => (),
             (b'N' | b'S' | b'A', _) => out.extend_from_slice(message),
             (b'E', report) if matches!(self.part, ReplySection::Token | ReplySection::Begin) => {
-                self.part =
-                    ReplySection::Skipped(match report.as_ref().and_then(ErrorFields::sqlstate) {
-                        Some("57014" | "55000") => TokenRefusal::Once,
-                        _ => TokenRefusal::Lasting,
-                    });
+                self.part = ReplySection::Skipped(match report.as_ref().and_then(ErrorFields::sqlstate) {
+                    Some("57014" | "55000") => TokenRefusal::Once,
+                    _ => TokenRefusal::Lasting,
+                });
             }
             (b'Z', _) => return self.on_ready(message, out),
             _ => self.on_reply(message),
@@ -401,10 +389,9 @@ pub fn build_end_answer(request: &[u8], tag: &[u8]) -> Vec<u8> {
             FromClient::Bind(_) => &[FromServer::BindComplete],
             FromClient::Close(_) => &[FromServer::CloseComplete],
             FromClient::Describe(StatementOrPortal::Portal(_)) => &[FromServer::NoData],
-            FromClient::Describe(StatementOrPortal::Statement(_)) => &[
-                FromServer::ParameterDescription(&[0, 0]),
-                FromServer::NoData,
-            ],
+            FromClient::Describe(StatementOrPortal::Statement(_)) => {
+                &[FromServer::ParameterDescription(&[0, 0]), FromServer::NoData]
+            }
             FromClient::Execute { .. } => std::slice::from_ref(&done),
             FromClient::Sync => std::slice::from_ref(&ready),
             _ => &[],
@@ -430,8 +417,6 @@ pub fn is_one_statement(request: &[u8]) -> bool {
     let tags = super::split_messages(Peer::Client, request).map(|raw| raw[0]);
     // A Close makes room for a statement. It may come anywhere.
     let tags: Vec<u8> = tags.filter(|tag| *tag != b'C').collect();
-    let forms: [&[u8]; 7] = [
-        b"Q", b"BES", b"BDES", b"PBES", b"PBDES", b"PDBES", b"PDBDES",
-    ];
+    let forms: [&[u8]; 7] = [b"Q", b"BES", b"BDES", b"PBES", b"PBDES", b"PDBES", b"PDBDES"];
     forms.contains(&&tags[..])
 }

@@ -81,11 +81,7 @@ impl<'a> Insert<'a> {
         if !has_tokens_at(all, 0, &["insert", "into"]) || (0..all.len()).any(is_other) {
             return None;
         }
-        let ends_name = |at| {
-            ["(", "default", "values", "select"]
-                .iter()
-                .any(|word| is(at, word))
-        };
+        let ends_name = |at| ["(", "default", "values", "select"].iter().any(|word| is(at, word));
         let mut at = (3..all.len()).find(|at| ends_name(*at))?;
         let (from, mut columns) = (all[at - 1].to, Vec::new());
         let text = |item: &[Span]| Some(&sql[item.first()?.from..item.last()?.to]);
@@ -103,8 +99,7 @@ impl<'a> Insert<'a> {
                 let mut rows = Vec::new();
                 while rows.is_empty() || is(at, ",") {
                     at += 1;
-                    let row: Option<Vec<_>> =
-                        split_list(all, &mut at)?.into_iter().map(text).collect();
+                    let row: Option<Vec<_>> = split_list(all, &mut at)?.into_iter().map(text).collect();
                     rows.push(row.filter(|row| columns.is_empty() || row.len() == columns.len())?);
                 }
                 RowSource::Values(rows)
@@ -157,10 +152,7 @@ impl<'a> Insert<'a> {
     /// The statement with these values in place of the generated ones.
     pub fn rewrite_with_values(&self, kept: &[SeenValues]) -> Vec<u8> {
         let mut names: Vec<Vec<u8>> = self.columns.iter().map(|(_, sql)| sql.to_vec()).collect();
-        for one in kept
-            .iter()
-            .filter(|one| self.column_position(one.column).is_none())
-        {
+        for one in kept.iter().filter(|one| self.column_position(one.column).is_none()) {
             let parts: Vec<_> = one.column.name.split(|byte| *byte == b'"').collect();
             names.push([b"\"", &parts.join(&b"\"\""[..])[..], b"\""].concat());
         }

@@ -16,9 +16,7 @@ pub fn holds_key(words: &[Token], routines: &Routines) -> bool {
     let names = || words.iter().filter_map(Token::name);
     if words[0].is_keyword("set") {
         // A deferred foreign key takes its lock now.
-        return words
-            .get(1)
-            .is_some_and(|word| word.is_keyword("constraints"));
+        return words.get(1).is_some_and(|word| word.is_keyword("constraints"));
     } else if !stores_values(words) && !routines.find_access(words).stores {
         return false;
     } else if names().any(|name| routines.hides_keys(&name)) {
@@ -27,8 +25,7 @@ pub fn holds_key(words: &[Token], routines: &Routines) -> bool {
     match parse_plain_write(words) {
         Some((write, table, columns)) => {
             let mut columns = columns.iter().filter_map(Token::name);
-            routines.takes_key(write, &table, b"")
-                || columns.any(|column| routines.takes_key(write, &table, &column))
+            routines.takes_key(write, &table, b"") || columns.any(|column| routines.takes_key(write, &table, &column))
         }
         None => names().any(|name| routines.has_keys(&name)),
     }
@@ -36,9 +33,7 @@ pub fn holds_key(words: &[Token], routines: &Routines) -> bool {
 
 /// Reads an UPDATE, or an INSERT that names its columns. Returns the table, and words among which
 /// are all the columns that get a value.
-fn parse_plain_write<'w, 'a>(
-    words: &'w [Token<'a>],
-) -> Option<(WriteKind, Vec<u8>, &'w [Token<'a>])> {
+fn parse_plain_write<'w, 'a>(words: &'w [Token<'a>]) -> Option<(WriteKind, Vec<u8>, &'w [Token<'a>])> {
     let (write, rest) = match words {
         [insert, into, rest @ ..] if insert.is_keyword("insert") && into.is_keyword("into") => {
             (WriteKind::Insert, rest)
@@ -76,9 +71,7 @@ fn find_filter(words: &[Token]) -> usize {
             Token::Sign(b')') => depth = depth.saturating_sub(1),
             _ => (),
         }
-        depth == 0
-            && pair[0] != Token::Sign(b'.')
-            && pair[1].is_any_keyword(&["where", "returning"])
+        depth == 0 && pair[0] != Token::Sign(b'.') && pair[1].is_any_keyword(&["where", "returning"])
     };
     (words.windows(2).position(ends_list)).map_or(words.len(), |at| at + 1)
 }

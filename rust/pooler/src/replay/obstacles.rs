@@ -37,27 +37,21 @@ const CONTROL: [&str; 11] = [
 
 /// Why the unit must not go on after a gap. `keeps_snapshot` says that its session's default level
 /// is REPEATABLE READ or SERIALIZABLE.
-pub fn find_obstacle(
-    script: &ReplayScript,
-    routines: &Routines,
-    keeps_snapshot: bool,
-) -> Option<NoReplayReason> {
+pub fn find_obstacle(script: &ReplayScript, routines: &Routines, keeps_snapshot: bool) -> Option<NoReplayReason> {
     let has_answer = |one: &Exchange| one.answers().next().is_some();
     let is_answered: Vec<bool> = script.exchanges.iter().map(has_answer).collect();
     let answered = (script.statements.iter()).filter(|(at, ..)| is_answered[*at]);
-    let (control, others): (Vec<_>, Vec<_>) =
-        answered.partition(|(.., words)| words[0].is_any_keyword(&CONTROL));
-    let has_parsed = (script.parsed_words.iter())
-        .any(|(at, first)| is_answered[*at] && !first.is_any_keyword(&CONTROL));
-    let keeps_snapshot =
-        keeps_snapshot || control.iter().any(|(.., words)| raises_isolation(words));
+    let (control, others): (Vec<_>, Vec<_>) = answered.partition(|(.., words)| words[0].is_any_keyword(&CONTROL));
+    let has_parsed =
+        (script.parsed_words.iter()).any(|(at, first)| is_answered[*at] && !first.is_any_keyword(&CONTROL));
+    let keeps_snapshot = keeps_snapshot || control.iter().any(|(.., words)| raises_isolation(words));
     if keeps_snapshot && (has_parsed || !others.is_empty()) {
         return Some(NoReplayReason::Snapshot);
     }
     let is_unfinished = |all: Vec<RecordedStep>| has_unfinished_result(&all, script.has_commit());
-    let mut found = others.iter().filter_map(|(at, _, words)| {
-        check_statement(words, routines, !script.with_several.contains(at))
-    });
+    let mut found = others
+        .iter()
+        .filter_map(|(at, _, words)| check_statement(words, routines, !script.with_several.contains(at)));
     let unfinished = || list_steps(&script.exchanges).is_some_and(is_unfinished);
     // The new server would get that lock without its mark.
     let locks = |(_, one, words): &(usize, Statement, Vec<Token>)| {
@@ -66,13 +60,7 @@ pub fn find_obstacle(
     };
     (found.next())
         .or_else(|| unfinished().then_some(NoReplayReason::Snapshot))
-        .or_else(|| {
-            script
-                .statements
-                .iter()
-                .any(locks)
-                .then_some(NoReplayReason::Locks)
-        })
+        .or_else(|| script.statements.iter().any(locks).then_some(NoReplayReason::Locks))
 }
 
 /// The most that a unit's answered statements have locked by the way.
@@ -135,10 +123,8 @@ fn may_write(words: &[Token], routines: &Routines) -> bool {
 }
 
 fn raises_isolation(words: &[Token]) -> bool {
-    let raises = |word: &Token| {
-        word.is_any_keyword(&["repeatable", "serializable"])
-            || word.is_name("transaction_isolation")
-    };
+    let raises =
+        |word: &Token| word.is_any_keyword(&["repeatable", "serializable"]) || word.is_name("transaction_isolation");
     words.iter().any(raises)
 }
 
@@ -152,8 +138,7 @@ fn check_statement(words: &[Token], routines: &Routines, is_alone: bool) -> Opti
     };
     let hidden = routines.find_access(words);
     let reads = hidden.reads || reads_tables(rest);
-    let stores =
-        hidden.stores || stores_values(words) || words.iter().any(|word| word.is_keyword("into"));
+    let stores = hidden.stores || stores_values(words) || words.iter().any(|word| word.is_keyword("into"));
     if words[0].is_any_keyword(&["declare", "fetch", "move"]) {
         Some(NoReplayReason::Snapshot)
     } else if hidden.holds || takes_locks(rest) {
@@ -171,9 +156,7 @@ fn check_statement(words: &[Token], routines: &Routines, is_alone: bool) -> Opti
 
 /// Whether a WHERE clause calls a function that stores something. `changed_rows` would call it too.
 fn has_storing_filter(words: &[Token], routines: &Routines) -> bool {
-    let pairs = words
-        .windows(2)
-        .skip_while(|pair| !pair[0].is_keyword("where"));
+    let pairs = words.windows(2).skip_while(|pair| !pair[0].is_keyword("where"));
     let mut calls = pairs.filter(|pair| pair[1] == Token::Sign(b'('));
     calls.any(|call| stores_values(call) || routines.find_access(call).stores)
 }
@@ -181,10 +164,7 @@ fn has_storing_filter(words: &[Token], routines: &Routines) -> bool {
 /// Whether the client may get more rows of a result that has begun. They belong to its snapshot.
 fn has_unfinished_result(steps: &[RecordedStep], commits: bool) -> bool {
     let mut portals = BTreeSet::new();
-    for step in steps
-        .iter()
-        .filter(|step| step.state != AnswerState::Skipped)
-    {
+    for step in steps.iter().filter(|step| step.state != AnswerState::Skipped) {
         let is_open = step.state == AnswerState::Open;
         if is_open && (step.has_answer_tag(b'D') || step.has_answer_tag(b'C')) {
             return true;

@@ -57,10 +57,7 @@ impl NoReplayReason {
                 "wal_level is logical, and a consumer could skip a commit with a token",
             ),
             Self::Differs => ("differs", "it gets another answer when it runs again"),
-            Self::Locks => (
-                "locks",
-                "it holds a lock that somebody else may have had in between",
-            ),
+            Self::Locks => ("locks", "it holds a lock that somebody else may have had in between"),
             Self::Snapshot => (
                 "snapshot",
                 "it relies on a snapshot, or has stored what it read without showing it",
@@ -81,10 +78,7 @@ impl NoReplayReason {
                 "elsewhere",
                 "the pool has moved to another database or a restored cluster, or replay is off now",
             ),
-            Self::NoRecord => (
-                "no_commit_times",
-                "the new primary could not tell: see the proxy's log",
-            ),
+            Self::NoRecord => ("no_commit_times", "the new primary could not tell: see the proxy's log"),
         }
     }
 }

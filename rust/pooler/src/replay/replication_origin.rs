@@ -17,15 +17,13 @@ use flightmode_wire::row::parse_data_row;
 use super::xid_horizon::{SeenCommit, XidHorizon};
 use super::{keeps_snapshot, split_messages, ISOLATION, SETTING};
 
-const ALLOWS_SLOTS: &str =
-    "pg_catalog.current_setting('wal_level') OPERATOR(pg_catalog.=) 'logical'";
+const ALLOWS_SLOTS: &str = "pg_catalog.current_setting('wal_level') OPERATOR(pg_catalog.=) 'logical'";
 const LAST_COMMIT: &str = "CASE WHEN pg_catalog.current_setting('track_commit_timestamp') \
     OPERATOR(pg_catalog.=) 'on' THEN (SELECT pg_catalog.concat(xid, ' ', \
     pg_catalog.encode(pg_catalog.timestamptz_send(timestamp), 'hex')) \
     FROM pg_catalog.pg_last_committed_xact()) END";
 /// An older release has not created the function.
-pub const TAKES_MARKS: &str =
-    "pg_catalog.to_regproc('pg_catalog.flightmode_mark_table_lock') IS NOT NULL";
+pub const TAKES_MARKS: &str = "pg_catalog.to_regproc('pg_catalog.flightmode_mark_table_lock') IS NOT NULL";
 const FLOOR: &str = "pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())";
 /// Takes a free origin. The steward creates the function
 /// (`flightmode/postgres/replication_origins.py`).
@@ -113,9 +111,7 @@ impl OriginCheck {
                 is_prepared,
             } => {
                 if !is_prepared {
-                    let floor = format!(
-                        "CASE WHEN $2 THEN pg_catalog.pg_current_xact_id() ELSE {FLOOR} END"
-                    );
+                    let floor = format!("CASE WHEN $2 THEN pg_catalog.pg_current_xact_id() ELSE {FLOOR} END");
                     let sql = facts(&floor) + ", pg_catalog.flightmode_set_token('0/1', $1)";
                     write_prepare(WATCH_NAME, sql.as_bytes(), WATCH_TYPES, out);
                 }
@@ -215,9 +211,7 @@ fn parse_last_commit(text: &[u8], near: u64) -> Option<SeenCommit> {
 }
 
 fn parse_check_row(row: &[u8]) -> Option<CheckResult> {
-    let [floor, xmin, commit, slots, marks, Some(temporary), setting, level, origin] =
-        parse_data_row(row)?[..]
-    else {
+    let [floor, xmin, commit, slots, marks, Some(temporary), setting, level, origin] = parse_data_row(row)?[..] else {
         return None;
     };
     let number = |text| std::str::from_utf8(text).ok()?.parse::<u64>().ok();

@@ -111,9 +111,7 @@ impl<'a> ReplayScript<'a> {
                 if split_statements(&words).count() > 1 {
                     with_several.insert(at);
                 }
-                statements.extend(
-                    split_statements(&words).map(|one| (at, classify_statement(one), one.to_vec())),
-                );
+                statements.extend(split_statements(&words).map(|one| (at, classify_statement(one), one.to_vec())));
             }
         }
         Ok(Self {
@@ -132,8 +130,8 @@ impl<'a> ReplayScript<'a> {
         let answers = self.exchanges.iter().flat_map(Exchange::answers);
         let ready = answers.filter(|message| message[0] == b'Z').last();
         let has_failed = ready.is_some_and(|ready| ready.last() == Some(&b'E'));
-        let rolls_back = self.ends_with(&StatementKind::Rollback)
-            || (has_failed && self.ends_with(&StatementKind::Commit));
+        let rolls_back =
+            self.ends_with(&StatementKind::Rollback) || (has_failed && self.ends_with(&StatementKind::Commit));
         (is_plain && rolls_back && self.is_in_one_block()).then_some(last.sent)
     }
 
@@ -153,14 +151,12 @@ impl<'a> ReplayScript<'a> {
                 StatementKind::Commit | StatementKind::Rollback | StatementKind::PrepareTransaction
             )
         };
-        let ends_last =
-            self.ends_with(&StatementKind::Commit) || self.ends_with(&StatementKind::Rollback);
-        let begins = self.statements.first().is_some_and(|(_, one, _)| {
-            one.said == StatementKind::Begin && one.effect == Effect::ReadOnly
-        });
-        begins
-            && self.statements.iter().filter(ends).count() == usize::from(ends_last)
-            && self.has_surely_begun()
+        let ends_last = self.ends_with(&StatementKind::Commit) || self.ends_with(&StatementKind::Rollback);
+        let begins = self
+            .statements
+            .first()
+            .is_some_and(|(_, one, _)| one.said == StatementKind::Begin && one.effect == Effect::ReadOnly);
+        begins && self.statements.iter().filter(ends).count() == usize::from(ends_last) && self.has_surely_begun()
     }
 
     /// Whether the BEGIN has succeeded, or nothing can have run if it has failed.
@@ -170,10 +166,7 @@ impl<'a> ReplayScript<'a> {
         if let Some(first) = ready.next() {
             return first.last() != Some(&b'I');
         }
-        let sent = self
-            .exchanges
-            .iter()
-            .flat_map(|one| split_requests(one.sent));
+        let sent = self.exchanges.iter().flat_map(|one| split_requests(one.sent));
         let ends_group = |one: &FromClient| matches!(one, FromClient::Sync | FromClient::Query(_));
         sent.skip_while(|one| !ends_group(one)).count() <= 1
     }
@@ -194,8 +187,7 @@ impl<'a> ReplayScript<'a> {
             StatementKind::Pins(_) | StatementKind::Unpins(_) | StatementKind::Listen(_) => false,
             _ => {
                 let first = words.iter().find(|token| **token != Token::Sign(b'('));
-                first.is_some_and(|first| first.is_any_keyword(&ALLOWED))
-                    && !truncates_unnamed(words)
+                first.is_some_and(|first| first.is_any_keyword(&ALLOWED)) && !truncates_unnamed(words)
             }
         };
         // This finds the name also where it is a parameter of `set_config`.
@@ -203,8 +195,7 @@ impl<'a> ReplayScript<'a> {
             let mut all = exchange.sent.windows(SETTING.len());
             all.any(|part| part.eq_ignore_ascii_case(SETTING.as_bytes()))
         };
-        let in_words =
-            |(.., words): &(usize, Statement, Vec<Token>)| mentions_replay_setting(words);
+        let in_words = |(.., words): &(usize, Statement, Vec<Token>)| mentions_replay_setting(words);
         if self.exchanges.iter().any(in_bytes) || self.statements.iter().any(in_words) {
             Some(NoReplayReason::OptedOut)
         } else {
@@ -218,9 +209,7 @@ impl<'a> ReplayScript<'a> {
         for (_, one, words) in &self.statements {
             if words[0].is_any_keyword(&["do", "execute"]) {
                 return UsedObjects::Anything;
-            } else if one.effect != Effect::ReadOnly
-                || matches!(one.said, StatementKind::SetConfig(_))
-            {
+            } else if one.effect != Effect::ReadOnly || matches!(one.said, StatementKind::SetConfig(_)) {
                 names.extend(words.iter().filter_map(Token::name));
             }
         }
@@ -239,9 +228,7 @@ impl<'a> ReplayScript<'a> {
                 None if words[0].is_keyword("select") => 0,
                 None => return false,
             };
-            let mut columns = words[from..]
-                .iter()
-                .take_while(|word| !word.is_keyword("from"));
+            let mut columns = words[from..].iter().take_while(|word| !word.is_keyword("from"));
             columns.any(|word| word.is_any_keyword(&FLEETING))
         };
         self.is_in_one_block() && self.statements.iter().any(returns)

@@ -61,13 +61,7 @@ impl SeenCommits {
 
 /// The query for the highest ID among the witnesses that a server has. It gives NULL for none.
 pub fn build_last_xid_query(witnesses: &[SeenCommit]) -> String {
-    let write = |one: &SeenCommit| {
-        format!(
-            ", ({}, {})",
-            one.xid,
-            format_timestamp("timestamptz", one.micros)
-        )
-    };
+    let write = |one: &SeenCommit| format!(", ({}, {})", one.xid, format_timestamp("timestamptz", one.micros));
     let rows = witnesses.iter().map(write).collect::<Vec<_>>().concat();
     format!(
         "SELECT max(x) FROM (VALUES (3::int8, NULL::timestamptz){rows}) AS witnesses (x, at) \
@@ -112,8 +106,7 @@ impl XidBounds {
     /// mark that a proxy sets for a table lock (see `table_locks`), and the traces of DDL.
     pub fn build_table_query(&self) -> String {
         let is_late = |table: &str| {
-            let [made, changed] = ["xmin", "xmax"]
-                .map(|column| self.build_gap_condition(&format!("{table}.{column}")));
+            let [made, changed] = ["xmin", "xmax"].map(|column| self.build_gap_condition(&format!("{table}.{column}")));
             format!("({made} OR {changed})")
         };
         format!(

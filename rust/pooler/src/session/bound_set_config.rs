@@ -23,10 +23,7 @@ pub(super) fn classify_with_values(text: Rc<ClassifiedSql>, values: &[u8]) -> Rc
     })
 }
 
-fn reclassify(
-    text: Rc<ClassifiedSql>,
-    again: impl Fn(&SetConfigCalls) -> Option<StatementKind>,
-) -> Rc<ClassifiedSql> {
+fn reclassify(text: Rc<ClassifiedSql>, again: impl Fn(&SetConfigCalls) -> Option<StatementKind>) -> Rc<ClassifiedSql> {
     let [statement] = &text.statements[..] else {
         return text;
     };

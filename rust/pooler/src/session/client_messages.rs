@@ -2,9 +2,9 @@
 
 use super::bound_set_config::{classify_with_types, classify_with_values};
 use super::{
-    classify_parse, classify_query, is_commit, ClassifiedSql, Effect, FromClient, Invalidation,
-    ListenState, PendingParseOrClose, Pin, Rc, RequestKind, RunningRequest, Session, SettingValues,
-    Statement, StatementKind, StatementOrPortal,
+    classify_parse, classify_query, is_commit, ClassifiedSql, Effect, FromClient, Invalidation, ListenState,
+    PendingParseOrClose, Pin, Rc, RequestKind, RunningRequest, Session, SettingValues, Statement, StatementKind,
+    StatementOrPortal,
 };
 use crate::statement::set_config::Argument;
 
@@ -60,20 +60,12 @@ impl LexerSettings {
     /// Whether this setting may change how later SQL must be read.
     fn depends_on_setting(self, name: &[u8], value: Option<&[u8]>) -> bool {
         const ON: [&[u8]; 6] = [b"on", b"true", b"t", b"yes", b"y", b"1"];
-        const PLAIN: [&[u8]; 6] = [
-            b"utf8",
-            b"unicode",
-            b"sqlascii",
-            b"latin1",
-            b"latin9",
-            b"win1252",
-        ];
+        const PLAIN: [&[u8]; 6] = [b"utf8", b"unicode", b"sqlascii", b"latin1", b"latin9", b"win1252"];
         let small = |value: &[u8]| {
             let letters = value.iter().filter(|byte| byte.is_ascii_alphanumeric());
             letters.map(u8::to_ascii_lowercase).collect::<Vec<_>>()
         };
-        let is_one_of =
-            |known: &[&[u8]]| value.is_some_and(|value| known.contains(&&*small(value)));
+        let is_one_of = |known: &[&[u8]]| value.is_some_and(|value| known.contains(&&*small(value)));
         match name {
             b"standard_conforming_strings" => is_one_of(&ON) != self.standard_strings,
             b"client_encoding" => value.is_some() && self.is_possible && !is_one_of(&PLAIN),
@@ -86,9 +78,7 @@ impl LexerSettings {
 /// state.
 ///
 /// Source: `pg_proc.dat`; libpq's `fe-lobj.c`.
-const LARGE_OBJECTS: [u32; 13] = [
-    715, 952, 953, 954, 955, 956, 957, 958, 964, 1004, 3170, 3171, 3172,
-];
+const LARGE_OBJECTS: [u32; 13] = [715, 952, 953, 954, 955, 956, 957, 958, 964, 1004, 3170, 3171, 3172];
 
 impl Default for LexerSettings {
     fn default() -> Self {
@@ -201,11 +191,7 @@ impl Session {
                 StatementKind::Notify => self.update_listen_state(ListenState::on_notify_sent),
                 // Pipelined SQL after it may already be classified, and the server may read it
                 // differently.
-                said if said
-                    .parts()
-                    .iter()
-                    .any(|part| self.reading.is_changed_by(part)) =>
-                {
+                said if said.parts().iter().any(|part| self.reading.is_changed_by(part)) => {
                     self.pins.insert(Pin::Setting);
                 }
                 StatementKind::Touches(touch @ Invalidation::Database(_)) => {

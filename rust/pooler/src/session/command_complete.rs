@@ -15,9 +15,7 @@ impl Session {
         let done = running.and_then(|running| {
             let is_query = running.step == RequestKind::Query;
             // Most statements do not affect the session, and are not copied.
-            let done = running
-                .pop()
-                .filter(|done| done.said != StatementKind::Other);
+            let done = running.pop().filter(|done| done.said != StatementKind::Other);
             let done = done.cloned();
             // A simple query's last tag comes after its commit (`exec_simple_query`).
             self.has_ended = is_query && running.remaining().is_empty();
@@ -29,9 +27,7 @@ impl Session {
     pub(super) fn on_statement_done(&mut self, done: Statement, tag: &[u8]) -> Option<Deallocated> {
         match done.said {
             // Outside a transaction block, the server warns, sends this tag, and commits.
-            StatementKind::PrepareTransaction
-                if tag == b"ROLLBACK" && self.replies.tx_status() != TxStatus::Failed =>
-            {
+            StatementKind::PrepareTransaction if tag == b"ROLLBACK" && self.replies.tx_status() != TxStatus::Failed => {
                 self.on_committed();
             }
             // COMMIT of a failed transaction is a ROLLBACK, and its tag says so.
@@ -92,14 +88,10 @@ impl Session {
             StatementKind::MayUnpin(pin) => {
                 self.schedule_pin_check(pin);
                 if pin == Pin::Temporary {
-                    self.touched
-                        .get_or_insert_default()
-                        .add(&Invalidation::Plans);
+                    self.touched.get_or_insert_default().add(&Invalidation::Plans);
                 }
             }
-            StatementKind::Touches(
-                touch @ (Invalidation::Plans | Invalidation::Routines | Invalidation::Settings),
-            ) => {
+            StatementKind::Touches(touch @ (Invalidation::Plans | Invalidation::Routines | Invalidation::Settings)) => {
                 self.touched.get_or_insert_default().add(&touch);
             }
             StatementKind::Deallocate(name) => {
@@ -143,9 +135,8 @@ impl Session {
             return self.settings.set_local(&name, value.as_deref());
         }
         // The proxy repeats a value as a quoted literal, in the client's encoding of that moment.
-        let knows_encoding = self.reading.is_possible
-            && !self.has_changed_encoding
-            && !self.settings.has_unknown_locals();
+        let knows_encoding =
+            self.reading.is_possible && !self.has_changed_encoding && !self.settings.has_unknown_locals();
         if !knows_encoding && value.as_ref().is_some_and(|value| !value.is_ascii()) {
             self.pin_for_setting();
         }
@@ -180,11 +171,7 @@ impl Session {
             return value;
         }
         let held = self.settings.effective_value(name);
-        let told = self
-            .told
-            .client_values()
-            .get(&b"DateStyle"[..])
-            .map(Vec::as_slice);
+        let told = self.told.client_values().get(&b"DateStyle"[..]).map(Vec::as_slice);
         let mut before = held.into_iter().chain(told);
         let full = before.find_map(|said| predict_reported_value(name, &value, said));
         full.unwrap_or(value)

@@ -2,9 +2,7 @@
 
 use flightmode_wire::server::TxStatus;
 
-use super::{
-    ClassifiedSql, Effect, FastRequest, LossAction, RerunBudget, Session, Statement, StatementKind,
-};
+use super::{ClassifiedSql, Effect, FastRequest, LossAction, RerunBudget, Session, Statement, StatementKind};
 use crate::hold::{on_committed_unanswered, on_not_committed, on_token_refused, ClientActivity};
 use crate::replay::commit::CommitKind;
 use crate::replay::{forbids_replay, keeps_snapshot, ISOLATION, SETTING};
@@ -67,10 +65,7 @@ impl Session {
         self.find_commit_kind(std::iter::once(&*round.text))
     }
 
-    fn find_commit_kind<'a>(
-        &self,
-        mut texts: impl Iterator<Item = &'a ClassifiedSql> + Clone,
-    ) -> Option<CommitKind> {
+    fn find_commit_kind<'a>(&self, mut texts: impl Iterator<Item = &'a ClassifiedSql> + Clone) -> Option<CommitKind> {
         let kind = match self.replies.tx_status() {
             TxStatus::Open => {
                 let only = (texts.next()?, texts.next());

@@ -10,12 +10,10 @@ use crate::statement::{Pin, StatementKind};
 impl RunningRequest {
     /// Whether one of its remaining statements needs this pin.
     fn needs_pin(&self, pin: Pin) -> bool {
-        self.remaining()
-            .iter()
-            .any(|statement| match &statement.said {
-                StatementKind::Listen(_) => pin == Pin::Listen,
-                said => *said == StatementKind::Pins(pin),
-            })
+        self.remaining().iter().any(|statement| match &statement.said {
+            StatementKind::Listen(_) => pin == Pin::Listen,
+            said => *said == StatementKind::Pins(pin),
+        })
     }
 }
 

@@ -90,10 +90,7 @@ impl Session {
         }
         self.unit.on_sent(said, text.effect(), budget);
         self.unit.on_answer_forwarded();
-        let others = text
-            .statements
-            .iter()
-            .filter(|one| one.said != StatementKind::Other);
+        let others = text.statements.iter().filter(|one| one.said != StatementKind::Other);
         for one in others {
             self.on_statement_done(one.clone(), tag);
         }
@@ -113,12 +110,8 @@ fn status_after(text: &ClassifiedSql, before: TxStatus) -> Option<TxStatus> {
     } else if let [one] = &text.statements[..] {
         match (&one.said, before) {
             (StatementKind::Begin, TxStatus::Idle) => Some(TxStatus::Open),
-            (StatementKind::Savepoint(_) | StatementKind::Release(_), TxStatus::Open) => {
-                Some(before)
-            }
-            (StatementKind::Commit | StatementKind::Rollback, TxStatus::Open) if !one.chains => {
-                Some(TxStatus::Idle)
-            }
+            (StatementKind::Savepoint(_) | StatementKind::Release(_), TxStatus::Open) => Some(before),
+            (StatementKind::Commit | StatementKind::Rollback, TxStatus::Open) if !one.chains => Some(TxStatus::Idle),
             _ => None,
         }
     } else {

@@ -39,11 +39,7 @@ impl Session {
     /// lock or a temporary table is really left.
     pub fn pin_for_calls(&mut self, routines: &Routines) {
         let called = self.called.take().unwrap_or_default();
-        for pin in called
-            .0
-            .iter()
-            .flat_map(|name| routines.pins_for_call(name))
-        {
+        for pin in called.0.iter().flat_map(|name| routines.pins_for_call(name)) {
             self.pins.insert(pin);
             self.schedule_pin_check(pin);
         }

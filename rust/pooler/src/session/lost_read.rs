@@ -25,9 +25,9 @@ fn changes_transaction_mode(said: &StatementKind) -> bool {
         StatementKind::Set { name, .. } | StatementKind::SetLocal { name, .. } => {
             name == b"default_transaction_read_only"
         }
-        StatementKind::SetConfig(calls) => calls.arguments().any(|(name, _)| {
-            name == b"default_transaction_read_only" || name.starts_with(b"transaction_")
-        }),
+        StatementKind::SetConfig(calls) => calls
+            .arguments()
+            .any(|(name, _)| name == b"default_transaction_read_only" || name.starts_with(b"transaction_")),
         _ => false,
     }
 }
@@ -63,9 +63,9 @@ impl Session {
                     needs_right = true;
                 }
                 StatementKind::Rollback => is_open = false,
-                StatementKind::ResetAll
-                | StatementKind::DiscardAll
-                | StatementKind::SetTransaction => needs_right = true,
+                StatementKind::ResetAll | StatementKind::DiscardAll | StatementKind::SetTransaction => {
+                    needs_right = true
+                }
                 said @ (StatementKind::Set { .. }
                 | StatementKind::SetLocal { .. }
                 | StatementKind::Sets(_)

@@ -25,10 +25,7 @@ const SIGNS: [(Pin, &str); 4] = [
          AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()",
     ),
     (Pin::HeldCursor, "pg_catalog.pg_cursors WHERE is_holdable"),
-    (
-        Pin::SqlPrepare,
-        "pg_catalog.pg_prepared_statements WHERE from_sql",
-    ),
+    (Pin::SqlPrepare, "pg_catalog.pg_prepared_statements WHERE from_sql"),
 ];
 
 fn can_recheck(pin: Pin) -> bool {
@@ -50,10 +47,7 @@ impl Session {
 
     /// The simple query that checks the pins now. `None` if another pin would remain anyway.
     pub fn pin_check_query(&mut self) -> Option<Vec<u8>> {
-        if self.doubted.is_empty()
-            || self.mode == ReleaseMode::Session
-            || !self.replies.can_release_server()
-        {
+        if self.doubted.is_empty() || self.mode == ReleaseMode::Session || !self.replies.can_release_server() {
             return None;
         }
         let doubted = self.doubted.intersection(self.pins);
@@ -63,10 +57,7 @@ impl Session {
         self.doubted = PinSet::default();
         self.asked = doubted;
         // The row count has one bit for each pin that is still needed.
-        let parts = SIGNS
-            .iter()
-            .enumerate()
-            .filter(|(_, (pin, _))| doubted.contains(*pin));
+        let parts = SIGNS.iter().enumerate().filter(|(_, (pin, _))| doubted.contains(*pin));
         let parts: Vec<_> = parts
             .map(|(at, (_, sign))| {
                 let rows = 1 << at;

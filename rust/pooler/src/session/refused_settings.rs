@@ -107,16 +107,14 @@ impl Session {
         if is_used && (name == b"temp_buffers" || (code == "42501" && !is_identity)) {
             return SetErrorCause::Server;
         }
-        let is_own = self.settings.get(&name) == Some(&value)
-            && self.settings.startup_values().get(&name) != Some(&value);
+        let is_own =
+            self.settings.get(&name) == Some(&value) && self.settings.startup_values().get(&name) != Some(&value);
         // 57014 is a cancel request or a timeout.
         if !is_own || code == "57014" {
             return SetErrorCause::Other;
         }
         let error = build_setting_error(&name, code, report);
-        restoring
-            .refused
-            .push(RefusedSetting { name, value, error });
+        restoring.refused.push(RefusedSetting { name, value, error });
         SetErrorCause::Value
     }
 

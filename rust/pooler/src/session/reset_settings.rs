@@ -37,12 +37,8 @@ impl Session {
 
     /// Whether a statement in flight removes prepared statements.
     pub fn is_deallocating(&self) -> bool {
-        self.statements_in_flight().any(|one| {
-            matches!(
-                one.said,
-                StatementKind::DiscardAll | StatementKind::Deallocate(_)
-            )
-        })
+        self.statements_in_flight()
+            .any(|one| matches!(one.said, StatementKind::DiscardAll | StatementKind::Deallocate(_)))
     }
 
     /// The name that an Execute of this portal deallocates.

@@ -8,8 +8,7 @@ use super::lost_read::RerunMode;
 use super::{LossAction, Session};
 use crate::aborted_transaction::AbortedTransaction;
 use crate::hold::{
-    on_idle_terminated, on_rerun_wrote, on_server_lost, on_write_refused, ClientActivity,
-    LossVerdict, ProxyError,
+    on_idle_terminated, on_rerun_wrote, on_server_lost, on_write_refused, ClientActivity, LossVerdict, ProxyError,
 };
 use crate::pending_replies::{PendingReplies, SubstituteReply};
 use crate::statement::{Pin, Statement, StatementKind};
@@ -45,11 +44,7 @@ impl Session {
     /// with the old description, so it must get the error.
     pub fn on_stale_plan(&mut self, budget: &mut RerunBudget) -> Option<Vec<Bytes>> {
         let sent = self.unit.messages_to_resend()?;
-        let count = |tag: u8| {
-            sent.iter()
-                .filter(|message| message.first() == Some(&tag))
-                .count()
-        };
+        let count = |tag: u8| sent.iter().filter(|message| message.first() == Some(&tag)).count();
         if count(b'D') < count(b'E') {
             return None;
         }
@@ -93,8 +88,7 @@ impl Session {
         budget: &mut RerunBudget,
     ) -> LossAction {
         // A client that could return to a savepoint must hear why it no longer can.
-        let was_failed =
-            self.replies.tx_status() == TxStatus::Failed && !self.settings.has_savepoints();
+        let was_failed = self.replies.tx_status() == TxStatus::Failed && !self.settings.has_savepoints();
         let moment = self.activity();
         self.called = None;
         let how = self.rerun_mode();
@@ -126,9 +120,7 @@ impl Session {
                 };
             }
             (LossVerdict::RunAgain, Ok(_)) if again => unknown_outcome_error(),
-            (LossVerdict::Tell(_), _)
-                if moment == ClientActivity::Read { seen: true } && leaves_no_trace =>
-            {
+            (LossVerdict::Tell(_), _) if moment == ClientActivity::Read { seen: true } && leaves_no_trace => {
                 rollback_error()
             }
             (LossVerdict::RunAgain, _) => rollback_error(),
@@ -143,8 +135,7 @@ impl Session {
     /// Whether the client knows that all its statements have committed, and only waits for
     /// `ReadyForQuery`.
     fn awaits_only_ready(&self) -> bool {
-        let waits_for_ready =
-            self.replies.pending_count() == 1 && self.replies.pending_ready_count() == 1;
+        let waits_for_ready = self.replies.pending_count() == 1 && self.replies.pending_ready_count() == 1;
         self.has_ended && waits_for_ready && !self.failed && !self.replies.is_in_group()
     }
 
@@ -159,9 +150,7 @@ impl Session {
     /// Whether the statements in flight leave a transaction open. The client's later messages then
     /// belong to that transaction, and MUST NOT run outside it.
     fn will_be_in_transaction(&self) -> bool {
-        let is_open = self
-            .opened
-            .unwrap_or(self.replies.tx_status() != TxStatus::Idle);
+        let is_open = self.opened.unwrap_or(self.replies.tx_status() != TxStatus::Idle);
         if self.is_lone_begin() && !self.unit.was_pipelined() {
             // A failed BEGIN opens no transaction, so some drivers send no ROLLBACK after it. A
             // pipelining client, however, has already sent more.
@@ -184,9 +173,7 @@ impl Session {
         if failure.after == TxStatus::Failed || is_quiet {
             let is_told = was_failed || instead.contains(&SubstituteReply::Error);
             self.enter_aborted_state((!is_told || is_quiet).then(|| failure.clone()));
-            if let (Some(aborted), false) =
-                (&mut self.aborted, instead.contains(&SubstituteReply::Error))
-            {
+            if let (Some(aborted), false) = (&mut self.aborted, instead.contains(&SubstituteReply::Error)) {
                 aborted.for_savepoint = was_failed.then(|| failure.clone());
             }
         }
@@ -196,11 +183,7 @@ impl Session {
     /// Begins the emulated failed transaction. The client needs no server until it ends that
     /// transaction or group.
     pub(super) fn enter_aborted_state(&mut self, unsent_error: Option<ProxyError>) {
-        let mut aborted = AbortedTransaction::new(
-            unsent_error,
-            self.replies.is_skipping(),
-            self.replies.tx_status(),
-        );
+        let mut aborted = AbortedTransaction::new(unsent_error, self.replies.is_skipping(), self.replies.tx_status());
         for (name, text) in self.statements.iter() {
             if let Some(exit) = text.exit {
                 aborted.register_statement(name, exit);
@@ -242,15 +225,10 @@ impl Session {
 }
 
 /// Whether a transaction is open after these statements.
-pub(super) fn leaves_transaction_open<'a>(
-    is_open: bool,
-    all: impl Iterator<Item = &'a Statement>,
-) -> bool {
+pub(super) fn leaves_transaction_open<'a>(is_open: bool, all: impl Iterator<Item = &'a Statement>) -> bool {
     all.fold(is_open, |is_open, one| match one.said {
         StatementKind::Begin => true,
-        StatementKind::Commit | StatementKind::Rollback | StatementKind::PrepareTransaction => {
-            is_open && one.chains
-        }
+        StatementKind::Commit | StatementKind::Rollback | StatementKind::PrepareTransaction => is_open && one.chains,
         _ => is_open,
     })
 }

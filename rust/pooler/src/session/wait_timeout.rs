@@ -28,16 +28,13 @@ impl Session {
             FromClient::Query(sql) => self.classify_query(sql),
             FromClient::Parse(parse) => self.classify_parse(parse.sql, parse.types),
             // The unnamed statement was handled at its Parse.
-            FromClient::Bind(bind) if !bind.statement.is_empty() => {
-                match self.statements.get(bind.statement) {
-                    Some(text) => text.clone(),
-                    None => return,
-                }
-            }
+            FromClient::Bind(bind) if !bind.statement.is_empty() => match self.statements.get(bind.statement) {
+                Some(text) => text.clone(),
+                None => return,
+            },
             _ => return,
         };
-        self.begins_unserved =
-            leaves_transaction_open(self.begins_unserved, text.statements.iter());
+        self.begins_unserved = leaves_transaction_open(self.begins_unserved, text.statements.iter());
     }
 
     /// Ends the failed query or group, and returns the client's transaction status. `None`: no

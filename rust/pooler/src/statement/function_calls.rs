@@ -40,8 +40,7 @@ fn add_all_calls(words: &[Token], calls: &mut Vec<Rc<[u8]>>) {
         };
         let word = &words[at];
         // The proxy knows the built-in functions that leave state by their names.
-        let is_known =
-            word.is_any_keyword(&USUAL) || (word.has_name_prefix("pg_") && is_lock(word));
+        let is_known = word.is_any_keyword(&USUAL) || (word.has_name_prefix("pg_") && is_lock(word));
         if !is_table && !is_known && !is_harmless_call(words, at) {
             let name = word.name().map(Rc::from);
             calls.extend(name.filter(|name| !calls.contains(name)));
@@ -60,8 +59,7 @@ pub fn find_pins_in_body(words: &[Token]) -> Vec<Pin> {
     for (at, word) in words.iter().enumerate() {
         let begins = at.checked_sub(1).is_none_or(|before| {
             let before = &words[before];
-            *before == Token::Sign(b';')
-                || before.is_any_keyword(&["begin", "then", "else", "loop"])
+            *before == Token::Sign(b';') || before.is_any_keyword(&["begin", "then", "else", "loop"])
         });
         let next = words.get(at + 1);
         let is_next = |names: &[&str]| next.is_some_and(|next| next.is_any_keyword(names));
@@ -70,12 +68,9 @@ pub fn find_pins_in_body(words: &[Token]) -> Vec<Pin> {
             pins.push(Pin::AdvisoryLock);
         } else if begins && word.is_any_keyword(&["set", "reset"]) && !is_local {
             pins.push(Pin::Setting);
-        } else if word.is_any_keyword(&["temp", "temporary"])
-            && is_next(&["table", "view", "sequence"])
-        {
+        } else if word.is_any_keyword(&["temp", "temporary"]) && is_next(&["table", "view", "sequence"]) {
             pins.push(Pin::Temporary);
-        } else if keeps_session_state(word) || (begins && word.is_any_keyword(&["listen", "load"]))
-        {
+        } else if keeps_session_state(word) || (begins && word.is_any_keyword(&["listen", "load"])) {
             pins.push(Pin::Function);
         }
     }

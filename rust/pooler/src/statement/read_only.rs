@@ -54,9 +54,7 @@ pub(super) fn is_harmless_call(words: &[Token], at: usize) -> bool {
         (Token::Word(name), [.., Token::Word(schema), Token::Sign(b'.')]) => {
             schema.eq_ignore_ascii_case(b"pg_catalog") && is_harmless_builtin(name)
         }
-        (Token::Word(_) | Token::Quoted(_), [.., Token::Sign(b'.')]) | (Token::Quoted(_), _) => {
-            false
-        }
+        (Token::Word(_) | Token::Quoted(_), [.., Token::Sign(b'.')]) | (Token::Quoted(_), _) => false,
         (Token::Word(name), _) => is_key_word(words, at) || is_harmless_builtin(name),
         _ => true,
     }
@@ -76,16 +74,13 @@ fn may_read_transaction_mode(call: &[Token]) -> bool {
 
 fn is_harmless_builtin(name: &[u8]) -> bool {
     let name = name.to_ascii_lowercase();
-    FUNCTIONS
-        .binary_search_by(|known| known.as_bytes().cmp(&name))
-        .is_ok()
+    FUNCTIONS.binary_search_by(|known| known.as_bytes().cmp(&name)).is_ok()
 }
 
 /// The built-in functions that change nothing, sorted, one on each line. Names that users often
 /// give their own functions (`log`, `broadcast`) are left out.
 /// `tests/integration/proxy/test_reads.py` checks the list against a real server's catalogue.
-static FUNCTIONS: LazyLock<Vec<&str>> =
-    LazyLock::new(|| include_str!("functions.txt").lines().collect());
+static FUNCTIONS: LazyLock<Vec<&str>> = LazyLock::new(|| include_str!("functions.txt").lines().collect());
 
 /// Whether the word before a parenthesis is part of the grammar, and not a function.
 fn is_key_word(words: &[Token], at: usize) -> bool {

@@ -15,17 +15,11 @@ pub(super) fn parse_set(rest: &[Token]) -> StatementKind {
 /// can't cause deep recursion.
 fn parse_set_target(rest: &[Token]) -> StatementKind {
     match rest {
-        [first, ..] if first.is_any_keyword(&["transaction", "constraints"]) => {
-            StatementKind::SetTransaction
-        }
-        [first, second, rest @ ..]
-            if first.is_keyword("session") && second.is_keyword("characteristics") =>
-        {
+        [first, ..] if first.is_any_keyword(&["transaction", "constraints"]) => StatementKind::SetTransaction,
+        [first, second, rest @ ..] if first.is_keyword("session") && second.is_keyword("characteristics") => {
             parse_characteristics(rest)
         }
-        [first, second, value @ ..]
-            if first.is_keyword("session") && second.is_keyword("authorization") =>
-        {
+        [first, second, value @ ..] if first.is_keyword("session") && second.is_keyword("authorization") => {
             parse_set_value(b"session_authorization", value)
         }
         [first, rest @ ..] if first.is_keyword("session") => parse_set_session(rest),
@@ -35,15 +29,9 @@ fn parse_set_target(rest: &[Token]) -> StatementKind {
 
 fn parse_set_session(rest: &[Token]) -> StatementKind {
     match rest {
-        [first, second, value @ ..] if first.is_keyword("time") && second.is_keyword("zone") => {
-            parse_time_zone(value)
-        }
-        [first, value @ ..] if first.is_keyword("names") => {
-            parse_set_value(b"client_encoding", value)
-        }
-        [first, value @ ..] if first.is_keyword("role") && !is_to_or_equals(value) => {
-            parse_set_value(b"role", value)
-        }
+        [first, second, value @ ..] if first.is_keyword("time") && second.is_keyword("zone") => parse_time_zone(value),
+        [first, value @ ..] if first.is_keyword("names") => parse_set_value(b"client_encoding", value),
+        [first, value @ ..] if first.is_keyword("role") && !is_to_or_equals(value) => parse_set_value(b"role", value),
         [first, value @ ..] if first.is_keyword("schema") => parse_set_value(b"search_path", value),
         rest => {
             let end = rest
@@ -85,9 +73,7 @@ fn is_utc_offset(text: &[u8]) -> bool {
 fn is_hours(unit: &[Token]) -> bool {
     match unit {
         [] => true,
-        [hour, to, minute] => {
-            hour.is_keyword("hour") && to.is_keyword("to") && minute.is_keyword("minute")
-        }
+        [hour, to, minute] => hour.is_keyword("hour") && to.is_keyword("to") && minute.is_keyword("minute"),
         _ => false,
     }
 }
@@ -102,11 +88,7 @@ fn is_to_or_equals(tokens: &[Token]) -> bool {
 fn parse_setting_name(tokens: &[Token]) -> Option<Vec<u8>> {
     match tokens {
         [name] => Some(name.name()?.to_ascii_lowercase()),
-        [class, Token::Sign(b'.'), name] => Some(
-            [class.name()?, name.name()?]
-                .join(&b'.')
-                .to_ascii_lowercase(),
-        ),
+        [class, Token::Sign(b'.'), name] => Some([class.name()?, name.name()?].join(&b'.').to_ascii_lowercase()),
         _ => None,
     }
 }
@@ -138,9 +120,7 @@ fn flatten_values(name: &[u8], value: &[Token]) -> Option<Vec<u8>> {
                 zero if zero == b"0" => Some(zero),
                 digits => Some([b"-", &digits[..]].concat()),
             },
-            [Token::Number(digits)] | [Token::Sign(b'+'), Token::Number(digits)] => {
-                Some(normalize_integer(digits))
-            }
+            [Token::Number(digits)] | [Token::Sign(b'+'), Token::Number(digits)] => Some(normalize_integer(digits)),
             [Token::Text(text)] if is_quoted => Some(quote_name(text)),
             [Token::Text(text)] => Some(text.clone()),
             [word] if is_quoted => identifier_text(word).map(|name| quote_name(&name)),
@@ -163,9 +143,7 @@ fn identifier_text(token: &Token) -> Option<Vec<u8>> {
 /// Normalises an integer as the server does: `60_000` is 60000, and `010` is 10. As the text of a
 /// value, they would mean something else. A fraction, or a number beyond 32 bits, stays as written.
 fn normalize_integer(written: &[u8]) -> Vec<u8> {
-    let text = String::from_utf8_lossy(written)
-        .replace('_', "")
-        .to_ascii_lowercase();
+    let text = String::from_utf8_lossy(written).replace('_', "").to_ascii_lowercase();
     let whole = match text.strip_prefix("0x") {
         Some(digits) => i32::from_str_radix(digits, 16),
         None => text.parse::<i32>(),
@@ -200,8 +178,7 @@ pub(super) fn parse_reset(rest: &[Token]) -> StatementKind {
             default(b"session_authorization")
         }
         [first, ..] if first.is_keyword("transaction") => StatementKind::SetTransaction,
-        rest => parse_setting_name(rest)
-            .map_or(StatementKind::Pins(Pin::Setting), |name| default(&name)),
+        rest => parse_setting_name(rest).map_or(StatementKind::Pins(Pin::Setting), |name| default(&name)),
     }
 }
 
@@ -280,11 +257,7 @@ mod tests {
                 "timezone",
                 "INTERVAL '+00:00'",
             ),
-            (
-                &serializable,
-                "default_transaction_isolation",
-                "serializable",
-            ),
+            (&serializable, "default_transaction_isolation", "serializable"),
         ] {
             let value = Some(value.into());
             let name = name.into();

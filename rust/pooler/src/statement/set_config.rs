@@ -92,9 +92,7 @@ impl SetConfigCalls {
             let &Argument::Parameter(number) = argument else {
                 return false;
             };
-            let uses = tokens
-                .iter()
-                .filter(|one| **one == Token::Parameter(number));
+            let uses = tokens.iter().filter(|one| **one == Token::Parameter(number));
             uses.count() > 1
         };
         let is_unsure = |call: &SetConfigCall| is_reused(&call.name) || is_reused(&call.is_local);
@@ -142,17 +140,12 @@ impl SetConfigCalls {
             let &Argument::Parameter(number) = argument else {
                 return 0;
             };
-            let declared = types
-                .chunks_exact(4)
-                .nth(usize::from(number).wrapping_sub(1));
-            declared.map_or(0, |oid| {
-                u32::from_be_bytes([oid[0], oid[1], oid[2], oid[3]])
-            })
+            let declared = types.chunks_exact(4).nth(usize::from(number).wrapping_sub(1));
+            declared.map_or(0, |oid| u32::from_be_bytes([oid[0], oid[1], oid[2], oid[3]]))
         };
         self.list.iter().all(|call| {
             let flag = type_of(&call.is_local);
-            TEXT_TYPES.contains(&type_of(&call.name))
-                && (flag == BOOL_TYPE || TEXT_TYPES.contains(&flag))
+            TEXT_TYPES.contains(&type_of(&call.name)) && (flag == BOOL_TYPE || TEXT_TYPES.contains(&flag))
         })
     }
 
@@ -172,9 +165,7 @@ impl SetConfigCalls {
         let calls = self.list.iter().map(|call| SetConfigCall {
             column: call.column,
             // A text has the same bytes in both formats.
-            name: bound(&call.name, |name, _| {
-                Argument::Text(name.to_ascii_lowercase())
-            }),
+            name: bound(&call.name, |name, _| Argument::Text(name.to_ascii_lowercase())),
             value: bound(&call.value, |_, _| Argument::Unknown),
             is_local: bound(&call.is_local, |flag, is_binary| match (flag, is_binary) {
                 (word, false) => Argument::Text(word.to_vec()),
@@ -203,9 +194,7 @@ impl SetConfigCalls {
                 // value.
                 Argument::Null => None,
                 // The proxy has sent the server another value (see `keep_warnings`).
-                Argument::Text(wanted) if value_for_server(name, wanted) != wanted => {
-                    Some(wanted.clone())
-                }
+                Argument::Text(wanted) if value_for_server(name, wanted) != wanted => Some(wanted.clone()),
                 _ => Some(row[call.column]?.to_vec()),
             };
             let said = classify_setting(name.clone(), value);
@@ -271,11 +260,7 @@ fn parse_call(at: usize, column: &[Token]) -> Option<SetConfigCall> {
 fn parse_argument(tokens: &[Token]) -> Option<Argument> {
     const COLON: Token = Token::Sign(b':');
     let value = match tokens {
-        [value, COLON, COLON, kind]
-            if kind.is_any_keyword(&["text", "varchar", "bool", "boolean"]) =>
-        {
-            value
-        }
+        [value, COLON, COLON, kind] if kind.is_any_keyword(&["text", "varchar", "bool", "boolean"]) => value,
         [value] => value,
         _ => return None,
     };
@@ -307,10 +292,7 @@ mod tests {
     use crate::statement::classify_statements;
 
     fn said(sql: &str) -> StatementKind {
-        classify_statements(sql.as_bytes(), true)
-            .unwrap()
-            .remove(0)
-            .said
+        classify_statements(sql.as_bytes(), true).unwrap().remove(0).said
     }
 
     fn calls(said: StatementKind) -> SetConfigCalls {
@@ -344,14 +326,10 @@ mod tests {
     #[test]
     fn a_bound_value_comes_from_the_answer_and_not_from_its_bytes() {
         let prepared = calls(said("SELECT set_config($2, $1::text, $3)"));
-        let bound =
-            calls(prepared.bind_parameters(&[binary(b"12"), binary(b"App.Tenant"), binary(&[0])]));
+        let bound = calls(prepared.bind_parameters(&[binary(b"12"), binary(b"App.Tenant"), binary(&[0])]));
         let expected = vec![set("app.tenant", Some("12594"))];
         assert_eq!(bound.settings_from_row(&[Some(b"12594")]), Some(expected));
-        assert_eq!(
-            prepared.bind_parameters(&[]),
-            StatementKind::Pins(Pin::Setting)
-        );
+        assert_eq!(prepared.bind_parameters(&[]), StatementKind::Pins(Pin::Setting));
     }
 
     #[test]
@@ -359,10 +337,7 @@ mod tests {
         let prepared = calls(said("SELECT set_config($1::text, 'x', $2::bool)"));
         let types = |oids: [u32; 2]| oids.map(u32::to_be_bytes).concat();
         assert!(prepared.accepts_types(&[]) && prepared.accepts_types(&types([1043, 16])));
-        assert!(
-            !prepared.accepts_types(&types([1042, 16]))
-                && !prepared.accepts_types(&types([25, 23]))
-        );
+        assert!(!prepared.accepts_types(&types([1042, 16])) && !prepared.accepts_types(&types([25, 23])));
         // In binary, the letter `f` is a byte other than zero, and so it is true.
         let bound = calls(prepared.bind_parameters(&[binary(b"a.b"), binary(b"f")]));
         assert_eq!(bound.settings_from_row(&[Some(b"x")]), None);

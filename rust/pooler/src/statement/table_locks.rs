@@ -15,9 +15,7 @@ pub const MARK_ALONE: &str = "SELECT pg_catalog.flightmode_mark_table_lock(), \
     pg_catalog.set_config('synchronous_commit', 'local', true)";
 
 /// The first words of the statements that take such a lock.
-const LOCKERS: [&str; 7] = [
-    "alter", "cluster", "create", "drop", "refresh", "reindex", "truncate",
-];
+const LOCKERS: [&str; 7] = ["alter", "cluster", "create", "drop", "refresh", "reindex", "truncate"];
 
 /// Whether a statement may take such a lock. The functions that it calls are left to `routines`.
 pub fn locks_table(words: &[Token], said: &StatementKind) -> bool {
@@ -25,8 +23,7 @@ pub fn locks_table(words: &[Token], said: &StatementKind) -> bool {
     if first.is_keyword("lock") {
         let is_weak = |mode: &[Token]| {
             mode[0].is_keyword("in")
-                && (mode[1].is_keyword("row")
-                    || (mode[1].is_keyword("access") && mode[2].is_keyword("share")))
+                && (mode[1].is_keyword("row") || (mode[1].is_keyword("access") && mode[2].is_keyword("share")))
         };
         !words.windows(3).any(is_weak)
     } else if first.is_keyword("vacuum") {
@@ -70,7 +67,6 @@ fn takes_snapshot_or_ends(words: &[Token]) -> bool {
         "show",
         "start",
     ];
-    let returns_to_savepoint =
-        words[0].is_keyword("rollback") && words.iter().any(|word| word.is_keyword("to"));
+    let returns_to_savepoint = words[0].is_keyword("rollback") && words.iter().any(|word| word.is_keyword("to"));
     !words[0].is_any_keyword(&EARLY) && !returns_to_savepoint
 }

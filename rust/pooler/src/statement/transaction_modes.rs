@@ -11,11 +11,7 @@ const READ_ONLY: &str = "default_transaction_read_only";
 const DEFERRABLE: &str = "default_transaction_deferrable";
 
 const MODES: [TransactionMode; 8] = [
-    (
-        &["isolation", "level", "serializable"],
-        ISOLATION,
-        "serializable",
-    ),
+    (&["isolation", "level", "serializable"], ISOLATION, "serializable"),
     (
         &["isolation", "level", "repeatable", "read"],
         ISOLATION,
@@ -59,9 +55,7 @@ pub(super) fn parse_modes(mut rest: &[Token]) -> Option<Vec<TransactionMode>> {
 /// Reads what follows `SET SESSION CHARACTERISTICS`.
 pub(super) fn parse_characteristics(rest: &[Token]) -> StatementKind {
     let modes = match rest {
-        [word, transaction, rest @ ..]
-            if word.is_keyword("as") && transaction.is_keyword("transaction") =>
-        {
+        [word, transaction, rest @ ..] if word.is_keyword("as") && transaction.is_keyword("transaction") => {
             parse_modes(rest)
         }
         _ => None,

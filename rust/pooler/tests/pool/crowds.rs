@@ -93,19 +93,14 @@ fn who_is_never_to_be_held_waits_for_a_login_and_nothing_is_looked_at_all_the_ti
     let mut looks = 0;
     let mut now_s = 1.0;
     while now_s < 11.0 {
-        now_s = pool
-            .next_tick_s()
-            .expect("somebody waits")
-            .max(now_s + 1e-3);
+        now_s = pool.next_tick_s().expect("somebody waits").max(now_s + 1e-3);
         assert_eq!(granted(&pool.tick(now_s)), []);
         looks += 1;
     }
     assert!(looks < 30, "{looks}");
     let (_, acts) = pool.on_topology(topology(2, None, &[]), 11.0);
     let held = pool.checkout(ClientId(3), WRITER, 12.0, 12.0);
-    let expired = PoolAction::Expired {
-        client: ClientId(3),
-    };
+    let expired = PoolAction::Expired { client: ClientId(3) };
     assert!(pool.tick(12.0).contains(&expired), "{acts:?} {held:?}");
 }
 
@@ -115,10 +110,7 @@ fn a_place_that_was_given_up_is_not_taken_back_before_a_client_comes() {
     let acts = pool.tick(0.0);
     log_in(&mut pool, &acts, 0.0);
     let server = pool.list_servers()[0].server;
-    assert_eq!(
-        pool.evict_server(server, 1.0),
-        [PoolAction::Close { server }]
-    );
+    assert_eq!(pool.evict_server(server, 1.0), [PoolAction::Close { server }]);
     assert_eq!(pool.tick(5.0), []);
 
     let acts = checkout(&mut pool, 7, 6.0);

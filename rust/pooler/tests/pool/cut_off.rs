@@ -31,9 +31,7 @@ fn read(pool: &mut Pool, client: u64, now_s: f64) -> Vec<PoolAction> {
 
 fn logins_to(pool: &Pool, node: u32) -> Vec<ServerId> {
     let seen = pool.list_servers();
-    let logs_in = seen
-        .iter()
-        .filter(|seen| seen.connecting && seen.node == NodeId(node));
+    let logs_in = seen.iter().filter(|seen| seen.connecting && seen.node == NodeId(node));
     logs_in.map(|seen| seen.server).collect()
 }
 

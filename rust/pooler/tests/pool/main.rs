@@ -76,10 +76,7 @@ fn checkout(pool: &mut Pool, client: u64, now_s: f64) -> Vec<PoolAction> {
 
 /// A pool of `size` on node 1, whose servers are all busy with clients 0, 1, ….
 fn busy(size: u64) -> (Pool, Vec<ServerId>) {
-    let mut pool = Pool::new(
-        limits(usize::try_from(size).unwrap(), 0),
-        topology(1, Some(1), &[]),
-    );
+    let mut pool = Pool::new(limits(usize::try_from(size).unwrap(), 0), topology(1, Some(1), &[]));
     let mut servers = Vec::new();
     for client in 0..size {
         let acts = checkout(&mut pool, client, 0.0);
@@ -167,12 +164,7 @@ fn a_session_of_the_old_term_is_never_handed_out_even_if_the_node_leads_again() 
     let (_, acts) = pool.on_topology(topology(2, Some(1), &[]), 1.0);
     assert!(matches!(
         acts[..],
-        [
-            PoolAction::Close {
-                server: ServerId(0)
-            },
-            PoolAction::Connect { .. }
-        ]
+        [PoolAction::Close { server: ServerId(0) }, PoolAction::Connect { .. }]
     ));
 }
 
@@ -196,21 +188,13 @@ fn a_fenced_primary_loses_its_sessions_in_its_own_term() {
 #[test]
 fn a_login_to_a_dead_primary_is_given_up_when_the_news_come() {
     let mut pool = Pool::new(limits(1, 0), topology(1, Some(1), &[]));
-    assert!(matches!(
-        checkout(&mut pool, 1, 0.0)[..],
-        [PoolAction::Connect { .. }]
-    ));
+    assert!(matches!(checkout(&mut pool, 1, 0.0)[..], [PoolAction::Connect { .. }]));
     let (_, acts) = pool.on_topology(topology(2, Some(2), &[]), 0.5);
     assert!(matches!(
         acts[..],
         [
-            PoolAction::Close {
-                server: ServerId(0)
-            },
-            PoolAction::Connect {
-                node: NodeId(2),
-                ..
-            }
+            PoolAction::Close { server: ServerId(0) },
+            PoolAction::Connect { node: NodeId(2), .. }
         ]
     ));
     assert_eq!(pool.on_connected(ServerId(0), 0.6), [], "too late");
@@ -250,15 +234,8 @@ fn pitfall_23_a_server_is_not_reused_while_a_cancel_for_it_is_under_way() {
     let (mut pool, servers) = busy(1);
     assert!(pool.on_cancel_begin(servers[0], ClientId(0)));
     checkout(&mut pool, 5, 0.0);
-    assert_eq!(
-        pool.checkin(servers[0], 1.0),
-        [],
-        "the next client would be hit"
-    );
-    assert_eq!(
-        granted(&pool.on_cancel_end(servers[0], 2.0)),
-        [(5, servers[0])]
-    );
+    assert_eq!(pool.checkin(servers[0], 1.0), [], "the next client would be hit");
+    assert_eq!(granted(&pool.on_cancel_end(servers[0], 2.0)), [(5, servers[0])]);
 }
 
 #[test]
@@ -292,11 +269,7 @@ fn pitfall_52_a_primary_found_in_recovery_holds_everybody_until_there_are_news()
     let (mut pool, servers) = busy(2);
     pool.checkin(servers[1], 0.5);
     assert!(pool.on_found_in_recovery(servers[0]));
-    assert_eq!(
-        checkout(&mut pool, 9, 1.0),
-        [],
-        "the idle one is of the same node"
-    );
+    assert_eq!(checkout(&mut pool, 9, 1.0), [], "the idle one is of the same node");
     assert_eq!(
         pool.checkin(servers[0], 1.0),
         [PoolAction::Close { server: servers[0] }]
@@ -324,15 +297,8 @@ fn pitfall_56_who_waits_long_is_told_once_how_many_are_ahead() {
 fn a_budget_that_is_over_ends_the_wait_and_not_before() {
     let mut pool = Pool::new(limits(1, 0), Topology::default());
     pool.checkout(ClientId(1), WRITER, 0.0, 30.0);
-    assert!(!pool.tick(29.9).contains(&PoolAction::Expired {
-        client: ClientId(1)
-    }));
-    assert_eq!(
-        pool.tick(30.0),
-        [PoolAction::Expired {
-            client: ClientId(1)
-        }]
-    );
+    assert!(!pool.tick(29.9).contains(&PoolAction::Expired { client: ClientId(1) }));
+    assert_eq!(pool.tick(30.0), [PoolAction::Expired { client: ClientId(1) }]);
     assert_eq!(pool.waiting_count(), 0);
 }
 
@@ -348,9 +314,7 @@ fn a_full_queue_refuses_and_a_client_that_leaves_makes_room() {
     checkout(&mut pool, 1, 0.0);
     assert_eq!(
         checkout(&mut pool, 2, 0.0),
-        [PoolAction::Refuse {
-            client: ClientId(2)
-        }]
+        [PoolAction::Refuse { client: ClientId(2) }]
     );
     pool.dequeue_client(ClientId(1));
     assert_eq!(checkout(&mut pool, 2, 0.0), []);
@@ -369,10 +333,7 @@ fn a_paused_pool_grants_nothing_until_it_is_resumed() {
 fn reconnect_closes_idle_servers_at_once_and_busy_ones_when_they_come_back() {
     let (mut pool, servers) = busy(2);
     pool.checkin(servers[1], 0.0);
-    assert_eq!(
-        pool.reconnect(1.0),
-        [PoolAction::Close { server: servers[1] }]
-    );
+    assert_eq!(pool.reconnect(1.0), [PoolAction::Close { server: servers[1] }]);
     assert_eq!(
         pool.checkin(servers[0], 2.0),
         [PoolAction::Close { server: servers[0] }]
@@ -435,10 +396,7 @@ impl World {
         for act in acts {
             match *act {
                 PoolAction::Connect { server, node } => {
-                    assert!(
-                        self.node_of.insert(server, node).is_none(),
-                        "a number used twice"
-                    );
+                    assert!(self.node_of.insert(server, node).is_none(), "a number used twice");
                     self.connecting.insert(server);
                 }
                 PoolAction::Close { server } => {
@@ -467,9 +425,9 @@ impl World {
     }
 
     fn any_idle_on(&self, node: NodeId) -> bool {
-        self.node_of.iter().any(|(server, on)| {
-            *on == node && !self.held.contains_key(server) && !self.connecting.contains(server)
-        })
+        self.node_of
+            .iter()
+            .any(|(server, on)| *on == node && !self.held.contains_key(server) && !self.connecting.contains(server))
     }
 }
 

@@ -12,9 +12,7 @@ fn a_full_pool_is_waited_for_longer_than_a_primary_that_is_not_there() {
     let acts = checkout(&mut pool, 1, 0.0);
     log_in(&mut pool, &acts, 0.0);
     assert_eq!(pool.checkout(ClientId(2), WRITER, 0.0, 30.0), []);
-    let expired = PoolAction::Expired {
-        client: ClientId(2),
-    };
+    let expired = PoolAction::Expired { client: ClientId(2) };
     let until = |pool: &mut Pool, end_s: f64| loop {
         let at_s = pool.next_tick_s().expect("somebody waits");
         if at_s > end_s {
@@ -78,13 +76,7 @@ fn who_is_unknown_to_the_primary_is_asked_for_only_while_somebody_waits() {
     }
     let acts = checkout(&mut pool, 1, 100.0);
     assert!(
-        matches!(
-            acts[..],
-            [PoolAction::Connect {
-                node: NodeId(1),
-                ..
-            }]
-        ),
+        matches!(acts[..], [PoolAction::Connect { node: NodeId(1), .. }]),
         "{acts:?}"
     );
     log_in(&mut pool, &acts, 100.0);
@@ -109,10 +101,7 @@ fn a_standby_that_has_not_heard_of_a_user_is_asked_again_seldom() {
     assert_eq!(pool.tick(0.9), []);
     assert!(matches!(
         pool.tick(1.1)[..],
-        [PoolAction::Connect {
-            node: NodeId(2),
-            ..
-        }]
+        [PoolAction::Connect { node: NodeId(2), .. }]
     ));
 }
 
@@ -137,8 +126,7 @@ fn a_server_that_dies_before_it_serves_is_asked_with_pauses_whoever_else_comes_i
 #[test]
 fn a_client_that_each_server_dies_of_pauses_alone() {
     let mut pool = Pool::new(limits(4, 0), topology(1, Some(1), &[]));
-    let of =
-        |acts: &[PoolAction], client: u64| granted(acts).into_iter().find(|one| one.0 == client);
+    let of = |acts: &[PoolAction], client: u64| granted(acts).into_iter().find(|one| one.0 == client);
     let mut acts = checkout(&mut pool, 1, 0.0);
     for now_s in [0.0, 0.2] {
         let (_, server) = of(&log_in(&mut pool, &acts, now_s), 1).expect("it has its turn");

@@ -77,8 +77,5 @@ fn only_rows_that_the_client_was_told_of_are_asked_for() {
 fn the_question_keeps_the_parameters_and_gets_text() {
     let parameters = b"\0\x01\0\x01\0\x02\0\0\0\x01x\xff\xff\xff\xff";
     let values = [&parameters[..], b"\0\x02\0\x01\0\x01"].concat();
-    assert_eq!(
-        with_text_results(&values),
-        Some([&parameters[..], b"\0\0"].concat())
-    );
+    assert_eq!(with_text_results(&values), Some([&parameters[..], b"\0\0"].concat()));
 }

@@ -2,8 +2,7 @@
 
 use bytes::BytesMut;
 use flightmode_pooler::replay::commit::{
-    build_end_answer, is_one_statement, CommitKind, CommitProgress, CommitToken, TokenRefusal,
-    TrackedCommit,
+    build_end_answer, is_one_statement, CommitKind, CommitProgress, CommitToken, TokenRefusal, TrackedCommit,
 };
 use flightmode_wire::frame::Peer;
 
@@ -73,20 +72,10 @@ fn output_that_is_cut_at_any_byte_gives_the_same_answer() {
     let answer = [rows(), ready(b'I')].concat();
     for cut in 0..all.len() {
         let mut commit = write();
-        assert_eq!(
-            sifted(&mut commit, &all[..cut]),
-            (CommitProgress::Waits, vec![])
-        );
+        assert_eq!(sifted(&mut commit, &all[..cut]), (CommitProgress::Waits, vec![]));
         let is_whole = cut >= output(&[bare("12"), done("BEGIN"), rows()]).len();
-        assert_eq!(
-            commit.build_success_answer(),
-            is_whole.then(|| answer.clone()),
-            "{cut}"
-        );
-        assert_eq!(
-            sifted(&mut commit, &all[cut..]),
-            (CommitProgress::Over, answer.clone())
-        );
+        assert_eq!(commit.build_success_answer(), is_whole.then(|| answer.clone()), "{cut}");
+        assert_eq!(sifted(&mut commit, &all[cut..]), (CommitProgress::Over, answer.clone()));
         assert!(commit.in_flight().is_none());
     }
 }
@@ -98,25 +87,16 @@ fn the_last_output_of_a_lost_server_completes_the_answer() {
         let mut commit = write();
         sifted(&mut commit, &all[..cut]);
         commit.on_last_output(&all[cut..]);
-        assert_eq!(
-            commit.build_success_answer(),
-            Some([rows(), ready(b'I')].concat())
-        );
+        assert_eq!(commit.build_success_answer(), Some([rows(), ready(b'I')].concat()));
     }
 }
 
 #[test]
 fn a_refused_token_shows_the_session_nothing() {
-    for (code, why) in [
-        ("42501", TokenRefusal::Lasting),
-        ("57014", TokenRefusal::Once),
-    ] {
+    for (code, why) in [("42501", TokenRefusal::Lasting), ("57014", TokenRefusal::Once)] {
         let mut commit = write();
         let failed = [bare("2"), error(code)].concat();
-        assert_eq!(
-            sifted(&mut commit, &failed),
-            (CommitProgress::Waits, vec![])
-        );
+        assert_eq!(sifted(&mut commit, &failed), (CommitProgress::Waits, vec![]));
         let found = sifted(&mut commit, &ready(b'I'));
         assert_eq!(found, (CommitProgress::Refused(why), vec![]));
         assert!(commit.is_refused());
@@ -157,10 +137,7 @@ fn a_failed_commit_takes_the_tag_from_a_query_but_not_from_a_group() {
     let mut commit = sent(CommitKind::Alone, &group("INSERT"), true).0;
     sifted(&mut commit, &output(&[answer.concat(), end[0].clone()]));
     assert_eq!(commit.build_success_answer(), None);
-    assert_eq!(
-        sifted(&mut commit, &end[1]).1,
-        [answer, end.clone()].concat().concat()
-    );
+    assert_eq!(sifted(&mut commit, &end[1]).1, [answer, end.clone()].concat().concat());
     let seen = sifted(&mut write(), &[wrapped(rows()), end.concat()].concat()).1;
     assert_eq!(tags(Peer::Server, &seen), "TDEZ");
 }
@@ -169,10 +146,7 @@ fn a_failed_commit_takes_the_tag_from_a_query_but_not_from_a_group() {
 fn a_notice_passes_at_once_and_what_follows_the_answer_stays() {
     let (notice, mut commit) = (report(b'N', "NOTICE", "00000", "hello"), write());
     let front = wrapped([notice.clone(), rows()].concat());
-    assert_eq!(
-        sifted(&mut commit, &front),
-        (CommitProgress::Waits, notice.clone())
-    );
+    assert_eq!(sifted(&mut commit, &front), (CommitProgress::Waits, notice.clone()));
     let seen = sifted(&mut commit, &[ready(b'I'), notice[..7].to_vec()].concat()).1;
     assert_eq!(seen, [rows(), ready(b'I'), notice[..7].to_vec()].concat());
 }
@@ -180,25 +154,14 @@ fn a_notice_passes_at_once_and_what_follows_the_answer_stays() {
 #[test]
 fn a_long_answer_flows_but_its_tag_waits_for_the_commit() {
     for (length, count) in [(1000, 300), (300_000, 2)] {
-        let front = [
-            message(b'T', b"\0\0"),
-            row(&[&vec![b'x'; length]]).repeat(count),
-        ]
-        .concat();
+        let front = [message(b'T', b"\0\0"), row(&[&vec![b'x'; length]]).repeat(count)].concat();
         let (mut commit, mut seen) = (write(), BytesMut::new());
         for part in wrapped([front.clone(), done("X")].concat()).chunks(4099) {
             assert_eq!(feed(&mut commit, part, &mut seen), CommitProgress::Waits);
         }
-        assert!(
-            seen == front
-                && commit.is_partly_forwarded()
-                && commit.build_success_answer().is_none()
-        );
+        assert!(seen == front && commit.is_partly_forwarded() && commit.build_success_answer().is_none());
         let end = [done("X"), ready(b'I')].concat();
-        assert_eq!(
-            sifted(&mut commit, &ready(b'I')),
-            (CommitProgress::Over, end)
-        );
+        assert_eq!(sifted(&mut commit, &ready(b'I')), (CommitProgress::Over, end));
     }
 }
 
@@ -207,13 +170,8 @@ fn the_answer_to_a_commit_is_known_without_its_server() {
     let end = [done("COMMIT"), ready(b'I')].concat();
     assert_eq!(build_end_answer(&query("END"), b"COMMIT"), end);
     let commit = sent(CommitKind::Commit, &group("END"), true).0;
-    assert_eq!(
-        commit.build_success_answer(),
-        Some([bare("12"), end].concat())
-    );
+    assert_eq!(commit.build_success_answer(), Some([bare("12"), end].concat()));
     assert!(is_one_statement(&group("END")) && is_one_statement(&query("END")));
     assert!(!is_one_statement(&group("END").repeat(2)));
-    assert!(!is_one_statement(
-        group("END").strip_suffix(&bare("S")[..]).unwrap()
-    ));
+    assert!(!is_one_statement(group("END").strip_suffix(&bare("S")[..]).unwrap()));
 }

@@ -43,12 +43,7 @@ fn only_a_default_is_replaced_and_an_unseen_row_keeps_it() {
         "INSERT INTO t (ID) OVERRIDING SYSTEM VALUE VALUES (7), ($1), (DEFAULT) RETURNING id"
     );
     assert_eq!(
-        with(
-            "INSERT INTO t DEFAULT VALUES RETURNING id",
-            "id",
-            &["7"],
-            None
-        ),
+        with("INSERT INTO t DEFAULT VALUES RETURNING id", "id", &["7"], None),
         "INSERT INTO t OVERRIDING SYSTEM VALUE VALUES (DEFAULT, DEFAULT, 7) RETURNING id"
     );
 }
@@ -121,14 +116,8 @@ fn rows_that_may_have_been_skipped_have_no_known_place() {
 #[test]
 fn only_a_uuid_is_written() {
     let text = "0a0a0a0a-0a0a-0a0a-0a0a-0a0a0a0a0a0a";
-    assert_eq!(
-        uuid_literal(false, text.as_bytes()),
-        Some(format!("'{text}'"))
-    );
-    assert_eq!(
-        uuid_literal(true, &[10; 16]),
-        Some(format!("'{}'", "0a".repeat(16)))
-    );
+    assert_eq!(uuid_literal(false, text.as_bytes()), Some(format!("'{text}'")));
+    assert_eq!(uuid_literal(true, &[10; 16]), Some(format!("'{}'", "0a".repeat(16))));
     for text in ["5", "2020-01-01 00:00:00+00", &"'".repeat(36)] {
         assert_eq!(uuid_literal(false, text.as_bytes()), None);
     }

@@ -31,11 +31,7 @@ fn answer(sql: &str) -> Exchange {
     (query(sql), [done("X"), ready(b'T')].concat())
 }
 
-fn judge(
-    over: &[Exchange],
-    open: Option<Exchange>,
-    keeps_snapshot: bool,
-) -> Option<NoReplayReason> {
+fn judge(over: &[Exchange], open: Option<Exchange>, keeps_snapshot: bool) -> Option<NoReplayReason> {
     let (recording, before) = (recording(over, open), PreparedSqlMap::new());
     let routines = Routines::new(CATALOG.iter().map(|row| row.map(str::as_bytes)));
     let script = ReplayScript::from_recording(&recording, &before, true).unwrap();
@@ -101,30 +97,20 @@ fn a_write_holds_a_key_unless_the_server_draws_it_or_it_stays() {
         ("SELECT name FROM named", HeldLocks::Reads),
         ("INSERT INTO keyless VALUES (1)", HeldLocks::Tables),
         ("INSERT INTO t DEFAULT VALUES", HeldLocks::Tables),
-        (
-            "INSERT INTO s.t (a) VALUES (1) RETURNING id",
-            HeldLocks::Tables,
-        ),
+        ("INSERT INTO s.t (a) VALUES (1) RETURNING id", HeldLocks::Tables),
         ("UPDATE t SET a = 1 WHERE id = 1", HeldLocks::Tables),
         ("INSERT INTO t (a, ID) VALUES (1, 2)", HeldLocks::Keys),
         ("INSERT INTO t VALUES (1)", HeldLocks::Keys),
         ("INSERT INTO t (SELECT 1)", HeldLocks::Keys),
         ("INSERT INTO named (a) VALUES (1)", HeldLocks::Keys),
-        (
-            "WITH x AS (INSERT INTO t DEFAULT VALUES) SELECT",
-            HeldLocks::Keys,
-        ),
+        ("WITH x AS (INSERT INTO t DEFAULT VALUES) SELECT", HeldLocks::Keys),
         ("UPDATE ONLY t SET a = f(t.where), id = 2", HeldLocks::Keys),
         ("DELETE FROM t", HeldLocks::Keys),
         ("INSERT INTO noted (a) VALUES (1)", HeldLocks::Keys),
         ("SELECT note()", HeldLocks::Keys),
         ("SET CONSTRAINTS ALL IMMEDIATE", HeldLocks::Keys),
     ] {
-        assert_eq!(
-            find(&[answer("BEGIN"), answer(sql)], None),
-            holdings,
-            "{sql}"
-        );
+        assert_eq!(find(&[answer("BEGIN"), answer(sql)], None), holdings, "{sql}");
         let open = Some((query(sql), Vec::new()));
         assert_eq!(find(&[answer("BEGIN")], open), HeldLocks::Nothing, "{sql}");
     }
@@ -174,10 +160,7 @@ fn a_cursor_or_a_write_of_what_was_read_is_an_obstacle() {
 fn a_filter_that_stores_something_is_not_evaluated_twice() {
     let found = judge_answered("DELETE FROM t WHERE audit(a)");
     assert_eq!(found, Some(NoReplayReason::Statement));
-    assert_eq!(
-        judge_answered("DELETE FROM audited WHERE audited.a IN (1)"),
-        None
-    );
+    assert_eq!(judge_answered("DELETE FROM audited WHERE audited.a IN (1)"), None);
 }
 
 #[test]
@@ -218,12 +201,7 @@ fn a_snapshot_for_the_whole_transaction_is_an_obstacle_once_it_is_taken() {
 #[test]
 fn a_result_that_has_begun_is_an_obstacle_while_more_of_it_can_come() {
     let suspend = |portal| {
-        let sent = [
-            parse("", "TABLE t"),
-            bind(portal, ""),
-            execute(portal),
-            bare("S"),
-        ];
+        let sent = [parse("", "TABLE t"), bind(portal, ""), execute(portal), bare("S")];
         let seen = [bare("12"), row(&[b"1"]), bare("s"), ready(b'T')];
         [answer("BEGIN"), (sent.concat(), seen.concat())]
     };

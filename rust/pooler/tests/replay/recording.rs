@@ -21,10 +21,7 @@ fn exchanges_end_where_no_reply_is_outstanding() {
     recording.on_received(b"3");
     assert!(!recording.has_only_sent(1));
     let all = recording.exchanges().unwrap();
-    let all: Vec<_> = all
-        .iter()
-        .map(|one| (one.sent, one.seen, one.is_over))
-        .collect();
+    let all: Vec<_> = all.iter().map(|one| (one.sent, one.seen, one.is_over)).collect();
     assert_eq!(all, [(&b"ab"[..], &b"12"[..], true), (b"c", b"3", false)]);
 }
 

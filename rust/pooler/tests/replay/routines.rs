@@ -11,10 +11,7 @@ fn routines(rows: &[[&str; 3]]) -> Routines {
 }
 
 fn has_effects(routines: &Routines, sql: &str) -> bool {
-    let (recording, before) = (
-        recording(&[], Some((query(sql), Vec::new()))),
-        PreparedSqlMap::new(),
-    );
+    let (recording, before) = (recording(&[], Some((query(sql), Vec::new()))), PreparedSqlMap::new());
     ReplayScript::from_recording(&recording, &before, true)
         .unwrap()
         .used_objects()
@@ -25,33 +22,20 @@ fn has_effects(routines: &Routines, sql: &str) -> bool {
 fn an_effect_reaches_all_users_through_a_cycle_and_no_others() {
     let all = routines(&[
         ["u", "orders", "audit"],
-        [
-            "b",
-            "audit",
-            "BEGIN PERFORM Again(); PERFORM harmless(); END",
-        ],
+        ["b", "audit", "BEGIN PERFORM Again(); PERFORM harmless(); END"],
         ["b", "again", "SELECT audit(), public.send()"],
         ["b", "harmless", "SELECT 'send()' -- send()"],
         ["o", "send", ""],
     ]);
-    assert!(has_effects(
-        &all,
-        "INSERT INTO public.ORDERS DEFAULT VALUES"
-    ));
-    assert!(!has_effects(
-        &all,
-        "SELECT harmless(), 'orders' FROM \"Orders\""
-    ));
+    assert!(has_effects(&all, "INSERT INTO public.ORDERS DEFAULT VALUES"));
+    assert!(!has_effects(&all, "SELECT harmless(), 'orders' FROM \"Orders\""));
 }
 
 #[test]
 fn a_body_that_hides_what_it_runs_has_effects() {
     for body in ["BEGIN EXECUTE q; END", "COPY t TO '/x'", "SELECT 'open"] {
         let all = routines(&[["b", "f", body]]);
-        assert!(
-            has_effects(&all, "SELECT f()") && all.has_any_effects(),
-            "{body}"
-        );
+        assert!(has_effects(&all, "SELECT f()") && all.has_any_effects(), "{body}");
     }
     assert!(!routines(&[["x", "setval", ""], ["b", "f", "SELECT 1"]]).has_any_effects());
 }
@@ -82,9 +66,7 @@ fn a_function_or_a_trigger_that_may_turn_warnings_off_is_known() {
     let quiet = ["b", "quiet", "BEGIN SET client_min_messages = ERROR; END"];
     let loud = ["b", "loud", "BEGIN SET client_min_messages = notice; END"];
     let all = routines(&[quiet, loud, ["b", "outer", "SELECT quiet()"]]);
-    assert!(
-        all.mutes_warnings(b"outer") && !all.mutes_warnings(b"loud") && !all.may_mute_implicitly()
-    );
+    assert!(all.mutes_warnings(b"outer") && !all.mutes_warnings(b"loud") && !all.may_mute_implicitly());
     assert!(routines(&[quiet, ["u", "t", "quiet"]]).may_mute_implicitly());
 }
 
@@ -100,11 +82,7 @@ fn a_name_is_found_as_the_server_stores_it() {
 fn only_state_that_outlives_the_transaction_pins_a_caller() {
     let all = routines(&[
         ["b", "take", "SELECT pg_try_advisory_lock(k)"],
-        [
-            "b",
-            "outer",
-            "SELECT take(1), set_config('a.b', 'c', false)",
-        ],
+        ["b", "outer", "SELECT take(1), set_config('a.b', 'c', false)"],
         [
             "b",
             "brief",

@@ -2,9 +2,7 @@
 
 use flightmode_pooler::replay::reason::NoReplayReason;
 use flightmode_pooler::replay::recording::Recording;
-use flightmode_pooler::replay::script::{
-    find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript,
-};
+use flightmode_pooler::replay::script::{find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript};
 
 use crate::wire::{bind, done, error, group, parse, query, ready, recording};
 
@@ -87,18 +85,9 @@ fn a_write_after_a_begin_that_may_have_failed_is_in_no_block() {
 
 #[test]
 fn only_a_plain_rollback_is_answered_without_a_server() {
-    let is_plain = |sql| {
-        read(&unit(&["BEGIN"], Some(query(sql))))
-            .pending_rollback()
-            .is_some()
-    };
+    let is_plain = |sql| read(&unit(&["BEGIN"], Some(query(sql)))).pending_rollback().is_some();
     assert!(is_plain("ROLLBACK") && is_plain("abort"));
-    for sql in [
-        "COMMIT",
-        "ROLLBACK TO a",
-        "ROLLBACK AND CHAIN",
-        "ROLLBACK; SELECT 1",
-    ] {
+    for sql in ["COMMIT", "ROLLBACK TO a", "ROLLBACK AND CHAIN", "ROLLBACK; SELECT 1"] {
         assert!(!is_plain(sql), "{sql}");
     }
 }
@@ -112,15 +101,9 @@ fn a_bind_runs_the_latest_statement_of_its_name() {
         ReplayScript::from_recording(&recording, &before, true).map(|one| one.has_commit())
     };
     assert_eq!(commits(bind("", "s")), Ok(true));
-    assert_eq!(
-        commits([parse("s", "SELECT"), bind("", "s")].concat()),
-        Ok(false)
-    );
+    assert_eq!(commits([parse("s", "SELECT"), bind("", "s")].concat()), Ok(false));
     assert_eq!(commits(bind("", "other")), Err(NoReplayReason::Statement));
-    assert_eq!(
-        commits(query("SELECT 'open")),
-        Err(NoReplayReason::Statement)
-    );
+    assert_eq!(commits(query("SELECT 'open")), Err(NoReplayReason::Statement));
 }
 
 #[test]

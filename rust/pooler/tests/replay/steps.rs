@@ -1,8 +1,6 @@
 //! Each answer belongs to one request, and each row to one statement.
 
-use flightmode_pooler::replay::generated_uuids::steps::{
-    collect_returned_rows, list_steps, AnswerState,
-};
+use flightmode_pooler::replay::generated_uuids::steps::{collect_returned_rows, list_steps, AnswerState};
 use flightmode_pooler::replay::recording::Recording;
 
 use crate::wire::{bare, bind, done, error, execute, group, query, ready, recording, row};
@@ -30,10 +28,7 @@ fn an_error_skips_the_rest_of_its_group_also_in_a_later_exchange() {
     let rest = ([execute(""), query("x"), bare("S")].concat(), ready(b'E'));
     let next = (query("y"), [error("25P02"), ready(b'E')].concat());
     let open = Some((query("z"), vec![]));
-    assert_eq!(
-        states(&recording(&[failed, rest, next], open)).unwrap(),
-        "asssaao"
-    );
+    assert_eq!(states(&recording(&[failed, rest, next], open)).unwrap(), "asssaao");
 }
 
 #[test]
@@ -53,13 +48,7 @@ fn answers_that_do_not_fit_are_refused() {
 
 #[test]
 fn a_suspended_portal_collects_its_rows_across_exchanges() {
-    let sent = [
-        bind("p", "s"),
-        bind("q", "s"),
-        execute("q"),
-        execute("p"),
-        bare("S"),
-    ];
+    let sent = [bind("p", "s"), bind("q", "s"), execute("q"), execute("p"), bare("S")];
     let seen = [
         bare("22"),
         row(&[b"1"]),
@@ -79,10 +68,7 @@ fn a_suspended_portal_collects_its_rows_across_exchanges() {
 fn a_new_bind_ends_the_rows_of_its_portal_and_a_failure_has_none() {
     let answer = |value, end| [bare("12"), row(&[value]), end, ready(b'T')].concat();
     let all = [(b"1", bare("s")), (b"2", error("23505"))];
-    let recording = recording(
-        &all.map(|(value, end)| (group("a"), answer(value, end))),
-        None,
-    );
+    let recording = recording(&all.map(|(value, end)| (group("a"), answer(value, end))), None);
     assert_eq!(rows(&recording, 1), Some((b"1".to_vec(), false)));
     assert_eq!(rows(&recording, 5), None);
 }

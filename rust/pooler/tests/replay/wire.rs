@@ -61,9 +61,7 @@ pub fn error(code: &str) -> Vec<u8> {
 }
 
 pub fn tags(talker: Peer, bytes: &[u8]) -> String {
-    split_messages(talker, bytes)
-        .map(|raw| raw[0] as char)
-        .collect()
+    split_messages(talker, bytes).map(|raw| raw[0] as char).collect()
 }
 
 /// A recording with these complete exchanges, and perhaps one in flight.

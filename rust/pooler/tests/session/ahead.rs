@@ -8,9 +8,7 @@ use crate::client::{words, Client};
 
 /// Fails a query that got no server in time, and returns the client's status.
 fn is_refused(client: &mut Client, sql: &str, waits: AwaitsError) -> Option<TxStatus> {
-    client
-        .session
-        .on_unserved_message(&FromClient::Query(sql.as_bytes()));
+    client.session.on_unserved_message(&FromClient::Query(sql.as_bytes()));
     client.session.end_unserved_request(waits)
 }
 
@@ -56,9 +54,7 @@ fn the_same_in_a_group_whatever_the_last_one_without_a_name_was() {
         statement: b"",
         values: &[0; 6],
     };
-    client
-        .session
-        .on_unserved_message(&FromClient::Parse(parse));
+    client.session.on_unserved_message(&FromClient::Parse(parse));
     client.session.on_unserved_message(&FromClient::Bind(bind));
     let status = client.session.end_unserved_request(AwaitsError::No);
     assert_eq!(status, Some(TxStatus::Failed));
@@ -83,11 +79,7 @@ fn who_has_waited_for_its_begin_or_has_begun_nothing_goes_on() {
 fn who_may_have_sent_more_behind_a_refused_begin_is_in_no_state_at_all() {
     for sql in ["begin", "commit and chain; begin"] {
         let mut client = Client::new();
-        assert_eq!(
-            is_refused(&mut client, sql, AwaitsError::Unknown),
-            None,
-            "{sql}"
-        );
+        assert_eq!(is_refused(&mut client, sql, AwaitsError::Unknown), None, "{sql}");
     }
 }
 
@@ -105,10 +97,7 @@ fn a_begin_that_was_sent_ahead_is_not_the_last_that_was() {
 
 #[test]
 fn an_end_that_begins_the_next_transaction_leaves_one_open() {
-    for (end, told) in [
-        ("commit and chain", "08007"),
-        ("rollback and chain", "40001"),
-    ] {
+    for (end, told) in [("commit and chain", "08007"), ("rollback and chain", "40001")] {
         let mut client = Client::new();
         client.query("begin", "BEGIN", TxStatus::Open);
         client.query("insert into t values (1)", "INSERT 0 1", TxStatus::Open);

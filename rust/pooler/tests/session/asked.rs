@@ -5,15 +5,11 @@ use super::*;
 
 /// Sends the query that checks the pins, and answers it with this many rows.
 fn is_asked(client: &mut Client, rows: u32) {
-    let sql = client
-        .session
-        .pin_check_query()
-        .expect("there is something to ask");
+    let sql = client.session.pin_check_query().expect("there is something to ask");
     let question = FromClient::Query(&sql);
-    let sent =
-        client
-            .session
-            .on_client_message(&question, &[], Requester::Ours, &mut client.budget);
+    let sent = client
+        .session
+        .on_client_message(&question, &[], Requester::Ours, &mut client.budget);
     assert_eq!(sent, SendAction::Forward);
     let answer = format!("SELECT {rows}");
     assert!(!client.done(&answer).reply.forward);
@@ -28,11 +24,7 @@ fn pitfall_06_what_is_over_pins_no_more() {
     is_asked(&mut client, 4);
     assert!(!client.session.may_release_server(), "it is there");
     client.query("fetch c", "FETCH 1", TxStatus::Idle);
-    assert_eq!(
-        client.session.pin_check_query(),
-        None,
-        "nothing has changed that"
-    );
+    assert_eq!(client.session.pin_check_query(), None, "nothing has changed that");
     client.query("close c", "CLOSE CURSOR", TxStatus::Idle);
     is_asked(&mut client, 0);
     assert!(client.session.may_release_server());
@@ -48,21 +40,14 @@ fn pitfall_06_one_reason_may_go_and_another_stay() {
     assert_eq!(client.session.pins().collect::<Vec<_>>(), [Pin::Temporary]);
     client.query("load 'x'", "LOAD", TxStatus::Idle);
     client.query("drop table t", "DROP TABLE", TxStatus::Idle);
-    assert_eq!(
-        client.session.pin_check_query(),
-        None,
-        "LOAD can't be undone"
-    );
+    assert_eq!(client.session.pin_check_query(), None, "LOAD can't be undone");
 }
 
 #[test]
 fn pitfall_06_an_answer_that_is_an_error_changes_nothing() {
     let mut client = Client::new();
     client.query("create temp table t ()", "CREATE TABLE", TxStatus::Idle);
-    let sql = client
-        .session
-        .pin_check_query()
-        .expect("there is something to ask");
+    let sql = client.session.pin_check_query().expect("there is something to ask");
     let question = FromClient::Query(&sql);
     client
         .session

@@ -32,10 +32,7 @@ impl Client {
     }
 
     pub fn asks(&mut self, sql: &str) {
-        assert_eq!(
-            self.says(&FromClient::Query(sql.as_bytes())),
-            SendAction::Forward
-        );
+        assert_eq!(self.says(&FromClient::Query(sql.as_bytes())), SendAction::Forward);
     }
 
     /// Sends Parse, Bind and Execute for the unnamed statement, without a Sync.
@@ -86,11 +83,7 @@ impl Client {
     }
 
     pub fn fails(&mut self) {
-        self.hears(&FromServer::Error(ErrorFields::new(
-            "ERROR",
-            "23505",
-            "duplicate",
-        )));
+        self.hears(&FromServer::Error(ErrorFields::new("ERROR", "23505", "duplicate")));
     }
 
     pub fn setting(&self, name: &str) -> Option<&[u8]> {
@@ -117,14 +110,12 @@ pub fn words(mut rest: &[u8]) -> Vec<String> {
     let rules = FrameRules::new(Peer::Server, ConnectionStage::Session);
     let mut words = Vec::new();
     while let Some(frame) = rules.peek_header(rest).unwrap() {
-        words.push(
-            match FromServer::read(frame.tag, frame.body(rest).unwrap()).unwrap() {
-                FromServer::Error(report) => report.sqlstate().unwrap().to_owned(),
-                FromServer::ReadyForQuery(status) => format!("{status:?}"),
-                FromServer::CommandComplete(tag) => String::from_utf8(tag.to_vec()).unwrap(),
-                other => format!("{other:?}"),
-            },
-        );
+        words.push(match FromServer::read(frame.tag, frame.body(rest).unwrap()).unwrap() {
+            FromServer::Error(report) => report.sqlstate().unwrap().to_owned(),
+            FromServer::ReadyForQuery(status) => format!("{status:?}"),
+            FromServer::CommandComplete(tag) => String::from_utf8(tag.to_vec()).unwrap(),
+            other => format!("{other:?}"),
+        });
         rest = &rest[frame.len..];
     }
     words

@@ -20,10 +20,7 @@ fn a_read_of_its_own_runs_again_with_all_that_was_sent() {
     let LossAction::ReadAgain(sent) = client.loses() else {
         panic!("it only read")
     };
-    assert_eq!(
-        sent.iter().map(|message| message[0]).collect::<Vec<_>>(),
-        b"PBES"
-    );
+    assert_eq!(sent.iter().map(|message| message[0]).collect::<Vec<_>>(), b"PBES");
     assert!(client.session.may_release_server());
 }
 
@@ -40,10 +37,7 @@ fn what_may_have_been_committed_runs_again_only_where_it_cannot_write() {
         let lost = client.loses();
         let is_as_it_was = matches!(lost, LossAction::RunAgain(_));
         assert_eq!(is_as_it_was, may_write, "{sql}");
-        assert!(
-            is_as_it_was || matches!(lost, LossAction::ReadAgain(_)),
-            "{sql}"
-        );
+        assert!(is_as_it_was || matches!(lost, LossAction::ReadAgain(_)), "{sql}");
     }
     for texts in [
         &["begin; rollback; select 1; begin"][..],
@@ -115,10 +109,7 @@ fn binds(client: &mut Client) {
 fn a_group_that_has_only_prepared_goes_on_at_another_server() {
     let mut client = Client::new();
     prepares(&mut client, "select 1");
-    assert!(
-        !client.session.may_release_server(),
-        "its group is not over"
-    );
+    assert!(!client.session.may_release_server(), "its group is not over");
     assert_eq!(client.loses(), LossAction::Nothing);
     assert!(!client.session.is_aborted() && !client.session.may_release_server());
     binds(&mut client);
@@ -172,11 +163,7 @@ fn nobody_is_told_what_nobody_has_asked_for() {
     prepares(&mut bound, "select 1");
     binds(&mut bound);
     bound.hears(&FromServer::BindComplete);
-    assert_eq!(
-        bound.is_told(),
-        [""; 0],
-        "an error now would answer nothing"
-    );
+    assert_eq!(bound.is_told(), [""; 0], "an error now would answer nothing");
     assert!(bound.session.is_aborted());
     let mut out = Vec::new();
     let execute = FromClient::Execute {
@@ -224,10 +211,7 @@ fn a_text_that_opens_a_transaction_and_does_not_end_it_has_had_no_effect() {
             "begin; insert into t values (1); rollback; insert into t values (2)",
             "Idle",
         ),
-        (
-            "insert into t values (1); begin; insert into t values (2)",
-            "Failed",
-        ),
+        ("insert into t values (1); begin; insert into t values (2)", "Failed"),
     ] {
         let mut client = Client::new();
         client.asks(sql);
@@ -359,10 +343,7 @@ fn a_commit_in_flight_is_in_doubt_however_it_was_sent() {
 
 #[test]
 fn a_rollback_in_flight_has_nothing_to_lose_unless_more_was_sent_behind_it() {
-    for (sql, code) in [
-        ("rollback", "40001"),
-        ("rollback; insert into t values (1)", "08007"),
-    ] {
+    for (sql, code) in [("rollback", "40001"), ("rollback; insert into t values (1)", "08007")] {
         let mut client = Client::new();
         client.query("begin", "BEGIN", TxStatus::Open);
         client.asks(sql);
@@ -384,11 +365,7 @@ fn pitfall_53_a_second_statement_sent_ahead_does_not_run_again() {
 fn who_had_what_only_the_server_knew_is_the_one_who_must_notice() {
     for (sql, busy, code) in [
         ("select pg_advisory_lock(1)", "select 1", "57P01"),
-        (
-            "create temp table t ()",
-            "insert into u values (1)",
-            "08007",
-        ),
+        ("create temp table t ()", "insert into u values (1)", "08007"),
     ] {
         let mut client = Client::new();
         client.query(sql, "OK", TxStatus::Idle);
@@ -509,15 +486,9 @@ fn read_under(reported: (&[u8], &[u8]), sql: &str) -> LossAction {
 fn a_text_is_read_as_the_server_reads_it_from_the_first_one_on() {
     let hidden = r"select 'O\'Neil'; insert into log values ('D\'Arcy')";
     let lost = read_under((b"standard_conforming_strings", b"off"), hidden);
-    assert!(
-        matches!(lost, LossAction::Tell(_) | LossAction::End(_)),
-        "{lost:?}"
-    );
+    assert!(matches!(lost, LossAction::Tell(_) | LossAction::End(_)), "{lost:?}");
     let lost = read_under((b"client_encoding", b"SJIS"), "select 'ソ'");
-    assert!(
-        matches!(lost, LossAction::Tell(_) | LossAction::End(_)),
-        "{lost:?}"
-    );
+    assert!(matches!(lost, LossAction::Tell(_) | LossAction::End(_)), "{lost:?}");
     let lost = read_under((b"client_encoding", b"UTF8"), "select 1");
     assert!(matches!(lost, LossAction::ReadAgain(_)), "{lost:?}");
 }
@@ -530,10 +501,7 @@ fn who_has_asked_by_a_flush_asks_the_next_server_by_one_too() {
     let LossAction::RunAgain(sent) = client.loses() else {
         panic!("it only read")
     };
-    assert_eq!(
-        sent.iter().map(|message| message[0]).collect::<Vec<_>>(),
-        b"PBEH"
-    );
+    assert_eq!(sent.iter().map(|message| message[0]).collect::<Vec<_>>(), b"PBEH");
 }
 
 #[test]
@@ -568,9 +536,7 @@ fn who_has_heard_that_it_is_done_hears_of_no_doubt() {
     client.query("set a to 1", "SET", TxStatus::Idle);
     let ours = FromClient::Query(b"select 1");
     let budget = &mut client.budget;
-    client
-        .session
-        .on_client_message(&ours, &[], Requester::Ours, budget);
+    client.session.on_client_message(&ours, &[], Requester::Ours, budget);
     assert_eq!(client.loses(), LossAction::RunAgain(Vec::new()));
 }
 

@@ -29,10 +29,7 @@ fn a_server_is_given_back_after_each_transaction() {
     assert!(client.session.may_release_server());
     let mut session = Session::new(ReleaseMode::Session, SettingValues::new());
     assert!(!session.may_release_server());
-    assert_eq!(
-        session.on_server_lost(&mut RerunBudget::new(1, 1)),
-        LossAction::Nothing
-    );
+    assert_eq!(session.on_server_lost(&mut RerunBudget::new(1, 1)), LossAction::Nothing);
 }
 
 #[test]
@@ -151,10 +148,7 @@ fn pitfall_06_a_pin_keeps_the_server_until_it_is_undone() {
     assert!(client.session.may_release_server());
     client.listens_itself("listen a");
     client.asks("discard all");
-    assert_eq!(
-        client.done("DISCARD ALL").deallocated,
-        Some(Deallocated::All)
-    );
+    assert_eq!(client.done("DISCARD ALL").deallocated, Some(Deallocated::All));
     client.ready(TxStatus::Idle);
     assert!(client.session.may_release_server());
 }
@@ -179,10 +173,7 @@ fn pitfall_06_a_rollback_brings_back_what_pinned() {
         client.query(unpins, "X", TxStatus::Open);
         client.query("rollback to a", "ROLLBACK", TxStatus::Open);
         client.query("commit", "COMMIT", TxStatus::Idle);
-        assert!(
-            !client.session.may_release_server(),
-            "{unpins}; rollback to"
-        );
+        assert!(!client.session.may_release_server(), "{unpins}; rollback to");
         client.asks(&format!("{unpins}; select 1/0"));
         client.done("X");
         client.fails();
@@ -191,10 +182,7 @@ fn pitfall_06_a_rollback_brings_back_what_pinned() {
         client.query("begin", "BEGIN", TxStatus::Open);
         client.query(unpins, "X", TxStatus::Open);
         client.query("commit", "ROLLBACK", TxStatus::Idle);
-        assert!(
-            !client.session.may_release_server(),
-            "{unpins}; a commit that is none"
-        );
+        assert!(!client.session.may_release_server(), "{unpins}; a commit that is none");
         client.query("begin", "BEGIN", TxStatus::Open);
         client.query(unpins, "X", TxStatus::Open);
         client.query("commit", "COMMIT", TxStatus::Idle);
@@ -208,10 +196,7 @@ fn pitfall_06_what_undoes_a_pin_undoes_none_that_comes_behind_it() {
         ("discard temp; create temp table t ()", Pin::Temporary),
         ("unlisten *; listen a", Pin::Listen),
         ("deallocate all; prepare a as select 1", Pin::SqlPrepare),
-        (
-            "close all; declare c cursor with hold for select 1",
-            Pin::HeldCursor,
-        ),
+        ("close all; declare c cursor with hold for select 1", Pin::HeldCursor),
         (
             "select pg_advisory_unlock_all(); select pg_advisory_lock(1)",
             Pin::AdvisoryLock,
@@ -263,11 +248,7 @@ fn pitfall_11_what_a_text_means_is_not_known_while_a_setting_is_under_way() {
     assert_eq!(client.session.parser_settings(), utc);
     client.asks("begin");
     client.asks("commit");
-    assert_eq!(
-        client.session.parser_settings(),
-        utc,
-        "they change no setting"
-    );
+    assert_eq!(client.session.parser_settings(), utc, "they change no setting");
     client.asks("select set_config('timezone', $1, false)");
     assert_eq!(client.session.parser_settings(), None);
 }
@@ -284,11 +265,7 @@ fn pitfall_02_a_setting_of_the_transaction_alone_costs_no_server() {
     client.hears(&FromServer::BindComplete);
     client.hears(&FromServer::PortalSuspended);
     client.ready(TxStatus::Open);
-    assert_eq!(
-        client.session.parser_settings(),
-        None,
-        "only the server knows it"
-    );
+    assert_eq!(client.session.parser_settings(), None, "only the server knows it");
     client.query("commit", "COMMIT", TxStatus::Idle);
     assert_eq!(client.session.parser_settings(), plain);
     assert!(client.session.may_release_server());
@@ -321,10 +298,7 @@ fn what_is_prepared_and_closed_in_an_aborted_transaction_counts_after_it() {
     };
     let mut out = Vec::new();
     let session = &mut client.session;
-    assert!(
-        !session.answer_while_aborted(&parse(b"select 1"), &mut out),
-        "it fails"
-    );
+    assert!(!session.answer_while_aborted(&parse(b"select 1"), &mut out), "it fails");
     assert!(
         !session.answer_while_aborted(&parse(b"rollback"), &mut out),
         "it is skipped"
@@ -344,11 +318,7 @@ fn what_is_prepared_and_closed_in_an_aborted_transaction_counts_after_it() {
         portal: b"",
         max_rows: 0,
     });
-    assert_eq!(
-        client.session.pins().count(),
-        0,
-        "it is known for a ROLLBACK"
-    );
+    assert_eq!(client.session.pins().count(), 0, "it is known for a ROLLBACK");
 }
 
 #[test]

@@ -45,12 +45,10 @@ impl Database {
             ("commit", TxStatus::Idle | TxStatus::Open) => ("COMMIT", TxStatus::Idle),
             ("commit" | "rollback", _) => ("ROLLBACK", TxStatus::Idle),
             ("commit and chain", TxStatus::Open) => ("COMMIT", TxStatus::Open),
-            ("commit and chain", TxStatus::Failed)
-            | ("rollback to s", TxStatus::Failed | TxStatus::Open) => ("ROLLBACK", TxStatus::Open),
-            (
-                "savepoint s" | "release s" | "rollback to s" | "commit and chain",
-                TxStatus::Idle,
-            )
+            ("commit and chain", TxStatus::Failed) | ("rollback to s", TxStatus::Failed | TxStatus::Open) => {
+                ("ROLLBACK", TxStatus::Open)
+            }
+            ("savepoint s" | "release s" | "rollback to s" | "commit and chain", TxStatus::Idle)
             | ("select 1/0", _)
             | (_, TxStatus::Failed) => {
                 if self.status == TxStatus::Open {
@@ -101,13 +99,7 @@ fn round(how: How, sql: &'static str) -> Vec<FromClient<'static>> {
 }
 
 /// Handles the request message by message. Without a `tag`, it fails.
-fn goes_by_messages(
-    client: &mut Client,
-    how: How,
-    said: &[FromClient],
-    tag: Option<&str>,
-    after: TxStatus,
-) {
+fn goes_by_messages(client: &mut Client, how: How, said: &[FromClient], tag: Option<&str>, after: TxStatus) {
     for message in said {
         client.says(message);
     }
@@ -141,18 +133,9 @@ fn goes_in_one_piece(
 ) -> bool {
     let session = &client.session;
     let (plain, way) = match how {
-        How::Query => (
-            session.classify_fast(sql.as_bytes(), true),
-            RequestForm::Query,
-        ),
-        How::Unnamed => (
-            session.classify_fast(sql.as_bytes(), false),
-            RequestForm::Unnamed(0),
-        ),
-        How::Named => (
-            session.classify_fast_prepared(sql.as_bytes()),
-            RequestForm::Named,
-        ),
+        How::Query => (session.classify_fast(sql.as_bytes(), true), RequestForm::Query),
+        How::Unnamed => (session.classify_fast(sql.as_bytes(), false), RequestForm::Unnamed(0)),
+        How::Named => (session.classify_fast_prepared(sql.as_bytes()), RequestForm::Named),
     };
     let (Some(plain), Some(tag), true) = (plain, tag, session.allows_fast_path()) else {
         return false;
@@ -214,12 +197,7 @@ proptest! {
 /// The comparison above would also pass if nothing ever took the fast path.
 #[test]
 fn a_transaction_goes_in_rounds_from_its_begin_to_its_end() {
-    let (mut client, mut database) = (
-        Client::new(),
-        Database {
-            status: TxStatus::Idle,
-        },
-    );
+    let (mut client, mut database) = (Client::new(), Database { status: TxStatus::Idle });
     for sql in [
         "begin",
         "select 1",
@@ -241,11 +219,7 @@ fn a_transaction_goes_in_rounds_from_its_begin_to_its_end() {
 #[test]
 fn what_binds_a_client_or_is_left_open_is_no_round() {
     let mut client = Client::new();
-    for (sql, after) in [
-        ("set a to 1", None),
-        ("commit", None),
-        ("select 1; begin", None),
-    ] {
+    for (sql, after) in [("set a to 1", None), ("commit", None), ("select 1; begin", None)] {
         let found = client.session.classify_fast(sql.as_bytes(), true);
         assert_eq!(found.map(|plain| plain.after), after, "{sql}");
     }
@@ -257,10 +231,7 @@ fn what_binds_a_client_or_is_left_open_is_no_round() {
         "set local a to 1",
         "prepare transaction 'a'",
     ] {
-        assert!(
-            client.session.classify_fast(sql.as_bytes(), true).is_none(),
-            "{sql}"
-        );
+        assert!(client.session.classify_fast(sql.as_bytes(), true).is_none(), "{sql}");
     }
     client.asks("select 1/0");
     client.fails();

@@ -38,8 +38,7 @@ pub fn show_listeners(shard: &Rc<ShardState>) -> Vec<Row> {
             seen.listening_clients.into(),
             at.map(|(node, ..)| shard.node_name(node)).into(),
             at.map_or(Cell::Null, |(_, pid, _)| u64::from(pid).into()),
-            at.map(|(.., since_s)| format_time_ago(now_s - since_s))
-                .into(),
+            at.map(|(.., since_s)| format_time_ago(now_s - since_s)).into(),
             seen.notifications.into(),
             seen.notifications_sent.into(),
             seen.listen_gaps.into(),

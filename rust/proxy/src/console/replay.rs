@@ -21,9 +21,7 @@ pub fn show_replay(stats: &Stats) -> Vec<Row> {
         let mut fates: Vec<_> = pool.replay.0.iter().collect();
         fates.sort_by_key(|((fate, _), count)| (*fate, std::cmp::Reverse(**count)));
         for ((fate, reason), count) in &fates {
-            let alike = fates
-                .iter()
-                .filter(|((of, _), _)| of.is_sampled() == fate.is_sampled());
+            let alike = fates.iter().filter(|((of, _), _)| of.is_sampled() == fate.is_sampled());
             let all: u64 = alike.map(|(_, count)| **count).sum();
             let (result, meaning) = fate.name_and_meaning();
             let (reason, meaning) = reason.map_or(

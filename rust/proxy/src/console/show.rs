@@ -37,9 +37,7 @@ pub async fn build_table(shard: &Rc<ShardState>, what: &str) -> Option<Table> {
         "config" => (CONFIG, config_rows(&shard.config())),
         "version" => (
             &[("version", Text)] as Columns,
-            vec![vec![
-                format!("Flightmode {}", env!("CARGO_PKG_VERSION")).into()
-            ]],
+            vec![vec![format!("Flightmode {}", env!("CARGO_PKG_VERSION")).into()]],
         ),
         _ => return None,
     };
@@ -189,14 +187,8 @@ fn user_rows(shard: &Rc<ShardState>, stats: &Stats) -> Vec<Row> {
         vec![
             name.as_str().into(),
             // As in `PgBouncer`, this is a text, which is empty if the database's value applies.
-            settings
-                .pool_size
-                .map_or_else(String::new, |n| n.to_string())
-                .into(),
-            settings
-                .reserve
-                .map_or_else(String::new, |n| n.to_string())
-                .into(),
+            settings.pool_size.map_or_else(String::new, |n| n.to_string()).into(),
+            settings.reserve.map_or_else(String::new, |n| n.to_string()).into(),
             settings.pool_mode.map_or(Cell::Null, pool_mode_cell),
             settings.max_servers.into(),
             of.iter().map(|p| p.server_count()).sum::<usize>().into(),
@@ -269,9 +261,7 @@ fn list_rows(shard: &Rc<ShardState>, stats: &Stats) -> Vec<Row> {
         ("dns_queries", 0_usize.into()),
         ("dns_pending", 0_usize.into()),
     ];
-    rows.into_iter()
-        .map(|(name, items)| vec![name.into(), items])
-        .collect()
+    rows.into_iter().map(|(name, items)| vec![name.into(), items]).collect()
 }
 
 const MEM: Columns = &[("name", Text), ("memtotal", Int)];
@@ -301,12 +291,7 @@ fn state_rows(shard: &Rc<ShardState>, stats: &Stats) -> Vec<Row> {
 }
 
 /// The keys are the paths of the proxy's settings. Two more have the names that exporters expect.
-const CONFIG: Columns = &[
-    ("key", Text),
-    ("value", Text),
-    ("default", Text),
-    ("changeable", Text),
-];
+const CONFIG: Columns = &[("key", Text), ("value", Text), ("default", Text), ("changeable", Text)];
 
 fn config_rows(config: &Config) -> Vec<Row> {
     let flat = |config: &Config| {
@@ -329,14 +314,8 @@ fn config_rows(config: &Config) -> Vec<Row> {
         ("max_client_conn", config.limits.max_clients),
         ("max_user_connections", 0),
     ];
-    let as_there = as_there.map(|(name, value)| -> Row {
-        vec![
-            name.into(),
-            value.to_string().into(),
-            Cell::Null,
-            "no".into(),
-        ]
-    });
+    let as_there =
+        as_there.map(|(name, value)| -> Row { vec![name.into(), value.to_string().into(), Cell::Null, "no".into()] });
     let rows = flat(config).into_iter().map(row);
     rows.chain(as_there).collect()
 }
@@ -456,10 +435,7 @@ fn pid_cell(key: Option<&flightmode_wire::startup::CancelKey>) -> Cell {
 
 fn server_rows(shard: &Rc<ShardState>) -> Vec<Row> {
     let pools = shard.all_pools();
-    pools
-        .iter()
-        .flat_map(|pool| pool_server_rows(shard, pool))
-        .collect()
+    pools.iter().flat_map(|pool| pool_server_rows(shard, pool)).collect()
 }
 
 fn pool_server_rows(shard: &Rc<ShardState>, pool: &Rc<ServerPool>) -> Vec<Row> {
@@ -484,21 +460,14 @@ fn pool_server_rows(shard: &Rc<ShardState>, pool: &Rc<ServerPool>) -> Vec<Row> {
             pool.key.database.as_str().into(),
             state.into(),
             target.as_ref().map(|target| target.host.clone()).into(),
-            target
-                .as_ref()
-                .map_or(0, |target| usize::from(target.port))
-                .into(),
+            target.as_ref().map_or(0, |target| usize::from(target.port)).into(),
             format_time_ago(now_s - born_s).into(),
             0_usize.into(),
             0_usize.into(),
             seen.closing.into(),
             seen.client.map(|client| client.0.to_string()).into(),
             key,
-            Cell::from(
-                target
-                    .filter(|target| target.tls.is_some())
-                    .map(|_| "TLS".to_owned()),
-            ),
+            Cell::from(target.filter(|target| target.tls.is_some()).map(|_| "TLS".to_owned())),
             entry
                 .map(|entry| entry.about.application.clone())
                 .unwrap_or_default()
@@ -511,12 +480,7 @@ fn pool_server_rows(shard: &Rc<ShardState>, pool: &Rc<ServerPool>) -> Vec<Row> {
             },
         ]
     };
-    pool.machine
-        .borrow()
-        .list_servers()
-        .into_iter()
-        .map(row)
-        .collect()
+    pool.machine.borrow().list_servers().into_iter().map(row).collect()
 }
 
 #[cfg(test)]
@@ -528,12 +492,8 @@ mod tests {
         let text = r#"{"listen":[],"nodes":{},"limits":{"max_clients":7}}"#;
         let config: Config = serde_json::from_str(text).unwrap();
         let rows = super::config_rows(&config);
-        let row = rows
-            .iter()
-            .find(|row| row[0] == "limits.max_clients".into());
-        let expected: Row = ["limits.max_clients", "7", "10000", "yes"]
-            .map(Cell::from)
-            .into();
+        let row = rows.iter().find(|row| row[0] == "limits.max_clients".into());
+        let expected: Row = ["limits.max_clients", "7", "10000", "yes"].map(Cell::from).into();
         assert_eq!(row, Some(&expected));
     }
 }

@@ -127,10 +127,7 @@ mod tests {
 
     #[test]
     fn a_moment_is_told_as_a_log_tells_it() {
-        assert_eq!(
-            format_timestamp(OffsetDateTime::UNIX_EPOCH),
-            "1970-01-01 00:00:00 UTC"
-        );
+        assert_eq!(format_timestamp(OffsetDateTime::UNIX_EPOCH), "1970-01-01 00:00:00 UTC");
     }
 
     #[test]

@@ -72,10 +72,7 @@ mod tests {
         release_buffer(&mut buffer);
         assert_eq!((buffer.capacity(), spare()), (0, 1));
         acquire_buffer(&mut buffer);
-        assert_eq!(
-            (buffer.as_ptr(), buffer.capacity(), spare()),
-            (place, SIZE, 0)
-        );
+        assert_eq!((buffer.as_ptr(), buffer.capacity(), spare()), (place, SIZE, 0));
     }
 
     #[test]

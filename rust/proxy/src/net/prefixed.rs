@@ -15,11 +15,7 @@ pub struct PrefixedStream {
 }
 
 impl AsyncRead for PrefixedStream {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context,
-        into: &mut ReadBuf,
-    ) -> Poll<io::Result<()>> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context, into: &mut ReadBuf) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.front.is_empty() {
             return Pin::new(&mut this.stream).poll_read(cx, into);

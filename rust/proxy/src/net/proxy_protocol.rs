@@ -18,10 +18,7 @@ const LONGEST: usize = 4096;
 
 /// Reads the header, and returns the client's address. For the balancer's own connections it
 /// returns `address`. Fails with `InvalidData` if there is no valid header.
-pub async fn read_header(
-    stream: &mut Stream,
-    address: Option<SocketAddr>,
-) -> io::Result<Option<SocketAddr>> {
+pub async fn read_header(stream: &mut Stream, address: Option<SocketAddr>) -> io::Result<Option<SocketAddr>> {
     let mut head = [0; 16];
     stream.read_exact(&mut head).await?;
     let length = usize::from(u16::from_be_bytes([head[14], head[15]]));

@@ -64,12 +64,7 @@ impl BackendInfo {
     }
 
     /// Takes the result of a check. Returns whether the server is fit for further clients.
-    pub fn on_checked(
-        &mut self,
-        check: OriginCheck,
-        found: Result<CheckResult, CheckFailure>,
-        now_s: f64,
-    ) -> bool {
+    pub fn on_checked(&mut self, check: OriginCheck, found: Result<CheckResult, CheckFailure>, now_s: f64) -> bool {
         let Ok(found) = found else {
             // A refused `Take` has got nothing. After any other failure, the origin is in doubt.
             let is_known = (check, found) == (OriginCheck::Take, Err(CheckFailure::Refused));
@@ -78,13 +73,7 @@ impl BackendInfo {
             }
             return is_known;
         };
-        if !matches!(
-            check,
-            OriginCheck::Watch {
-                is_inside: true,
-                ..
-            }
-        ) {
+        if !matches!(check, OriginCheck::Watch { is_inside: true, .. }) {
             (self.floor, self.checked_s) = (found.floor, now_s);
             (self.horizon, self.takes_marks) = (Some(found.horizon), found.takes_marks);
             (self.opts_out, self.keeps_snapshots) = (found.opts_out, found.keeps_snapshots);

@@ -14,11 +14,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// can't change after that. `false` if the server can't tell.
 ///
 /// A backend that waits for its standby is left alone: ending it would show its rows too early.
-pub async fn wait_for_backend_exit(
-    server: &mut ServerConn,
-    pid: u32,
-    started: i64,
-) -> io::Result<bool> {
+pub async fn wait_for_backend_exit(server: &mut ServerConn, pid: u32, started: i64) -> io::Result<bool> {
     let started = format_timestamp("timestamptz", started);
     let sql = format!(
         "SELECT NOT pg_is_in_recovery() AND 0 = count(CASE WHEN wait_event = 'SyncRep' \
@@ -40,13 +36,8 @@ pub async fn wait_for_backend_exit(
 /// `None` if the server can't tell: a commit has no time, has the token under another origin, or
 /// has its blurred form. The status is read before the time, because a commit sets them in the
 /// other order.
-pub async fn has_committed(
-    server: &mut ServerConn,
-    of: CommitToken,
-    floor: u64,
-) -> io::Result<Option<bool>> {
-    let [token, blurred] =
-        [of.micros, of.inexact_time()].map(|micros| format_timestamp("timestamptz", micros));
+pub async fn has_committed(server: &mut ServerConn, of: CommitToken, floor: u64) -> io::Result<Option<bool>> {
+    let [token, blurred] = [of.micros, of.inexact_time()].map(|micros| format_timestamp("timestamptz", micros));
     let origin = of.origin;
     let sql = format!(
         "SELECT bool_or(c.timestamp = {token} AND roident = {origin}), \

@@ -64,9 +64,7 @@ async fn replay_steps<'a>(
 ) -> Result<PreparedSqlMap, ReplayAbort> {
     let steps = list_steps(&script.exchanges).ok_or(ReplayAbort::Differs)?;
     let mut statements = ReplayStatements::prepare_earlier(line, script, unit).await?;
-    let open = steps
-        .iter()
-        .position(|step| step.state == AnswerState::Open);
+    let open = steps.iter().position(|step| step.state == AnswerState::Open);
     let mut has_failed = false;
     for (at, step) in steps.iter().enumerate() {
         if at > 0 && steps[at - 1].exchange != step.exchange {

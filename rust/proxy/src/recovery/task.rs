@@ -29,9 +29,7 @@ pub struct ServerTask {
 impl ServerTask {
     /// Sends the client its server. If it has left, a server that `is_clean` returns to the pool.
     pub fn return_server(&self, result: Result<GrantedServer, TaskFailure>, is_clean: bool) {
-        if let Err(ClientEvent::Returned(Ok(granted))) =
-            self.events.send(ClientEvent::Returned(result))
-        {
+        if let Err(ClientEvent::Returned(Ok(granted))) = self.events.send(ClientEvent::Returned(result)) {
             if is_clean {
                 self.pool.checkin(&self.shard, granted.id, granted.server);
             } else {
@@ -41,11 +39,7 @@ impl ServerTask {
     }
 
     /// Runs `work` until it ends, the pool drops its server, or the deadline has passed.
-    pub async fn run_until_lost<T>(
-        &self,
-        id: ServerId,
-        work: impl Future<Output = io::Result<T>>,
-    ) -> io::Result<T> {
+    pub async fn run_until_lost<T>(&self, id: ServerId, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         let watch = async {
             while self.pool.node_of(id).is_some() && self.shard.now_s() < self.deadline_s {
                 tokio::time::sleep(TICK).await;
@@ -56,9 +50,7 @@ impl ServerTask {
             () = watch => return Err(io::ErrorKind::TimedOut.into()),
         };
         let is_there = self.pool.node_of(id).is_some();
-        is_there
-            .then_some(done)
-            .ok_or(io::ErrorKind::TimedOut.into())
+        is_there.then_some(done).ok_or(io::ErrorKind::TimedOut.into())
     }
 
     /// Returns when the client has left.
@@ -80,9 +72,7 @@ impl ServerTask {
             return None;
         }
         let (shard, client) = (&self.shard, self.client);
-        let mut granted = self
-            .pool
-            .checkout(shard, client, &sender, self.routing, wait_s);
+        let mut granted = self.pool.checkout(shard, client, &sender, self.routing, wait_s);
         self.pool.machine.borrow_mut().move_to_queue_front(client);
         while granted.is_none() {
             match tokio::time::timeout(TICK, events.recv()).await {

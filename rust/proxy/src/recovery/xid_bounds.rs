@@ -8,10 +8,7 @@ use super::InterruptedUnit;
 use crate::server::ServerConn;
 
 /// `None` if nothing is proven, or if the proxies can set no marks on this server.
-pub async fn find_bounds(
-    server: &mut ServerConn,
-    unit: &InterruptedUnit,
-) -> io::Result<Option<XidBounds>> {
+pub async fn find_bounds(server: &mut ServerConn, unit: &InterruptedUnit) -> io::Result<Option<XidBounds>> {
     let (old, new) = (&unit.recorder, server.recorder.as_ref());
     let new = new.map(|new| new.backend).filter(|new| new.takes_marks);
     let (Some(new), Some(first)) = (new, old.backend.horizon) else {

@@ -25,10 +25,8 @@ impl Relay {
     /// Applies the startup settings again that a RESET has removed, but only between transactions.
     /// Returns whether the client must wait for that.
     pub fn try_reapply_settings(&mut self) -> bool {
-        let is_between =
-            self.session.replies().can_release_server() && !self.source.is_mid_message();
-        if !self.session.settings().needs_reapply() || self.phase.server().is_none() || !is_between
-        {
+        let is_between = self.session.replies().can_release_server() && !self.source.is_mid_message();
+        if !self.session.settings().needs_reapply() || self.phase.server().is_none() || !is_between {
             return false;
         }
         let changes = self.session.settings_to_reapply();
@@ -55,11 +53,7 @@ impl Relay {
 
     /// Begins to prepare a newly granted server. `changes` are the settings in which it differs
     /// from the client.
-    pub(super) fn begin_server_setup(
-        &mut self,
-        changes: &[SettingChange],
-        asks_value: Option<bool>,
-    ) {
+    pub(super) fn begin_server_setup(&mut self, changes: &[SettingChange], asks_value: Option<bool>) {
         if let (true, Some(held)) = (self.session.lacks_settings(), self.phase.server()) {
             self.pool.machine.borrow_mut().close_at_checkin(held.id);
         }
@@ -147,10 +141,7 @@ impl Relay {
         if self.is_in_recovery() {
             // It is still being promoted, and a read now could miss committed data.
             self.set_server_work(ServerWork::Settling(start_timer(RECOVERY_PAUSE)));
-            let node = self
-                .phase
-                .server()
-                .and_then(|held| self.pool.node_of(held.id));
+            let node = self.phase.server().and_then(|held| self.pool.node_of(held.id));
             if let Some(node) = node {
                 self.shard.report_in_recovery(node);
             }

@@ -12,11 +12,7 @@ impl Relay {
     #[cold]
     pub(super) fn count_error(&self, report: &ErrorFields) {
         // Some tools give their name with SET, after the login.
-        let name = self
-            .session
-            .settings()
-            .values()
-            .get(&b"application_name"[..]);
+        let name = self.session.settings().values().get(&b"application_name"[..]);
         self.at.activity.on_error();
         self.pool.counts.errors.borrow_mut().record(
             report.sqlstate().unwrap_or("XX000"),
@@ -29,10 +25,7 @@ impl Relay {
     /// Sends whole messages that the proxy has made, and counts the errors among them.
     pub(super) fn send_own_answer(&mut self, bytes: &[u8]) {
         self.to_client.extend_from_slice(bytes);
-        let (rules, mut rest) = (
-            FrameRules::new(Peer::Server, ConnectionStage::Session),
-            bytes,
-        );
+        let (rules, mut rest) = (FrameRules::new(Peer::Server, ConnectionStage::Session), bytes);
         while let Ok(Some(frame)) = rules.peek_header(rest) {
             let Some((message, after)) = rest.split_at_checked(frame.len) else {
                 return;
@@ -52,14 +45,8 @@ impl Relay {
         self.record_progress();
         let (activity, now_s) = (&self.at.activity, self.shard.now_s());
         let (waited_s, message) = match activity.state() {
-            ClientState::Waiting => (
-                activity.state_age_s(now_s),
-                "the client gave up waiting for a server",
-            ),
-            _ => (
-                activity.unanswered_s(now_s),
-                "the client gave up waiting for an answer",
-            ),
+            ClientState::Waiting => (activity.state_age_s(now_s), "the client gave up waiting for a server"),
+            _ => (activity.unanswered_s(now_s), "the client gave up waiting for an answer"),
         };
         if waited_s > GIVES_UP_S && !self.phase.is_ending() {
             self.count_error(&ErrorFields::new("FATAL", GAVE_UP, message));

@@ -5,8 +5,8 @@ use tokio::time::timeout;
 
 use super::takeover::KeepAliveGuard;
 use super::{
-    hold_timeout_error, server, Duration, ErrorFields, FromClient, FromServer, HeldServer, Phase,
-    Rc, Relay, ServerListens, TxStatus, CANCEL_ABANDONED,
+    hold_timeout_error, server, Duration, ErrorFields, FromClient, FromServer, HeldServer, Phase, Rc, Relay,
+    ServerListens, TxStatus, CANCEL_ABANDONED,
 };
 
 /// How long a statement may keep running after its client has left.
@@ -70,17 +70,13 @@ impl Relay {
             Phase::Waiting(_) => self.phase = Phase::Idle,
             Phase::Idle | Phase::Skipping => (),
             // The event concerns a wait that has already ended.
-            Phase::Serving(_) | Phase::WithTask(_) | Phase::ServerEnded(_) | Phase::Ending(_) => {
-                return
-            }
+            Phase::Serving(_) | Phase::WithTask(_) | Phase::ServerEnded(_) | Phase::Ending(_) => return,
         }
         self.held_since_s = None;
         self.reset_retries();
         let dropped = self.source.drop_statement();
         let raw = dropped.as_deref();
-        match raw.map_or(Ok(FromClient::Sync), |raw| {
-            FromClient::read(raw[0], &raw[5..])
-        }) {
+        match raw.map_or(Ok(FromClient::Sync), |raw| FromClient::read(raw[0], &raw[5..])) {
             Ok(said) => self.refuse_message(&said, report),
             Err(wrong) => self.disconnect("08P01", &wrong.to_string()),
         }
@@ -140,9 +136,7 @@ impl Relay {
         while let Some(event) = self.events.try_recv() {
             self.discard_event(event);
         }
-        let _ = self
-            .session
-            .on_server_lost(&mut self.shard.budget.borrow_mut());
+        let _ = self.session.on_server_lost(&mut self.shard.budget.borrow_mut());
         self.shard.memory.record_usage(self.kept, 0);
         self.shard.on_client_left(self.id);
     }
@@ -152,14 +146,8 @@ impl Relay {
     pub(super) fn abandon_server(&self, mut held: HeldServer, within: Duration) {
         self.at.detach_server();
         let (shard, pool) = (Rc::clone(&self.shard), Rc::clone(&self.pool));
-        let target = pool
-            .node_of(held.id)
-            .and_then(|node| shard.node_endpoint(node));
-        let (Some(target), Some(key), true) = (
-            target,
-            &held.server.key,
-            self.session.replies().is_running(),
-        ) else {
+        let target = pool.node_of(held.id).and_then(|node| shard.node_endpoint(node));
+        let (Some(target), Some(key), true) = (target, &held.server.key, self.session.replies().is_running()) else {
             return pool.remove_lost(&shard, held.id);
         };
         let (key, owed) = (key.clone(), self.session.replies().pending_ready_count());
@@ -188,9 +176,8 @@ impl Relay {
         self.to_client.clear();
         let has_state = self.session.pins().next().is_some() || self.session.has_unchecked_calls();
         let is_clean = self.session.replies().can_release_server() && !has_state;
-        let is_quiet = |held: &HeldServer| {
-            held.server.is_flushed() && held.listens != ServerListens::Yes && !held.is_in_setup()
-        };
+        let is_quiet =
+            |held: &HeldServer| held.server.is_flushed() && held.listens != ServerListens::Yes && !held.is_in_setup();
         if is_clean && self.phase.server().is_some_and(is_quiet) {
             self.check_in();
         } else if let Some(held) = self.phase.take_server() {

@@ -94,11 +94,7 @@ impl Relay {
     pub(super) fn may_need_epilogue(&self, text: &ClassifiedSql) -> bool {
         let (known, routines) = (&self.pool.routines, self.pool.routines.get());
         let mut calls = self.session.called_functions().chain(&text.calls);
-        let commits = || {
-            text.statements
-                .iter()
-                .any(|one| one.said == StatementKind::Commit)
-        };
+        let commits = || text.statements.iter().any(|one| one.said == StatementKind::Commit);
         self.epilogue.may_be_muted
             || text.may_mute
             || routines.may_mute_implicitly()
@@ -120,17 +116,11 @@ impl Relay {
         let may_defer = routines.has_deferred_triggers() || self.pool.routines.is_outdated();
         let is_in_block = self.session.replies().tx_status() == TxStatus::Open;
         let is_heard = replay::is_committing(&self.phase) && is_in_block && !may_defer;
-        let commits = matches!(
-            self.session.activity(),
-            ClientActivity::Write | ClientActivity::Commit
-        );
+        let commits = matches!(self.session.activity(), ClientActivity::Write | ClientActivity::Commit);
         let is_primary = (self.phase.server()).is_some_and(|held| !held.server.is_standby);
         self.epilogue.has_commit = commits && is_primary;
         self.epilogue.has_unheard_commit = commits && is_primary && !is_heard;
-        let all = self
-            .session
-            .sql_in_flight()
-            .flat_map(|text| &text.statements);
+        let all = self.session.sql_in_flight().flat_map(|text| &text.statements);
         self.epilogue.after_commit = all.fold(AfterCommit::NoCommit, AfterCommit::add_statement);
     }
 
@@ -146,21 +136,15 @@ impl Relay {
     }
 
     fn is_commit_in_doubt(&self) -> bool {
-        let may_be_muted =
-            || self.epilogue.may_be_muted || self.pool.routines.get().may_mute_implicitly();
+        let may_be_muted = || self.epilogue.may_be_muted || self.pool.routines.get().may_mute_implicitly();
         self.epilogue.has_unheard_commit && may_be_muted()
     }
 
     /// Like `is_commit_in_doubt`, but also if only a new reading of the catalog can tell.
     fn may_be_in_doubt(&self) -> bool {
         let known = &self.pool.routines;
-        let is_unknown = || {
-            known.is_outdated()
-                || !self
-                    .session
-                    .called_functions()
-                    .all(|name| known.covers_function(name))
-        };
+        let is_unknown =
+            || known.is_outdated() || !self.session.called_functions().all(|name| known.covers_function(name));
         self.is_commit_in_doubt() || (self.epilogue.has_unheard_commit && is_unknown())
     }
 
@@ -173,11 +157,7 @@ impl Relay {
                 && replies.is_running()
                 && !replies.is_in_copy_in()
                 && !replies.is_in_group()
-                && self
-                    .source
-                    .whole_messages()
-                    .next()
-                    .is_some_and(begins_request))
+                && self.source.whole_messages().next().is_some_and(begins_request))
     }
 
     /// Notes an error for the client. If it answers the last request, no success is reported.
@@ -190,8 +170,7 @@ impl Relay {
     /// Decides at a `ReadyForQuery` whether to hold it back.
     pub(super) fn try_hold_ready(&mut self) -> bool {
         let (replies, after_commit) = (self.session.replies(), self.epilogue.after_commit);
-        let is_empty =
-            replies.tx_status() == TxStatus::Open && after_commit == AfterCommit::Nothing;
+        let is_empty = replies.tx_status() == TxStatus::Open && after_commit == AfterCommit::Nothing;
         if !replies.is_idle() {
             return false;
         }
@@ -253,11 +232,9 @@ impl Relay {
                 let is_deaf = is_in_doubt
                     || (reads && read_mutes_warnings(&task, &mut server, since_s, &called).await?)
                     || (looks && calls_mute_warnings(&known.get(), &called));
-                let target =
-                    (task.pool.node_of(id)).and_then(|node| task.shard.node_endpoint(node));
+                let target = (task.pool.node_of(id)).and_then(|node| task.shard.node_endpoint(node));
                 let target = target.as_ref();
-                is_safe
-                    .set(!is_deaf || confirm_on_standby(&mut server, target, is_in_block).await?);
+                is_safe.set(!is_deaf || confirm_on_standby(&mut server, target, is_in_block).await?);
                 if is_in_block {
                     reopen_block(&mut server).await?;
                 }

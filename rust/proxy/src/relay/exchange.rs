@@ -48,10 +48,7 @@ impl Relay {
         let owed_much = self.has_reply_backlog(limit);
         // The current message.
         let mut raw = BytesMut::new();
-        while self.phase.accepts_messages()
-            && self.has_buffer_room(limit)
-            && !replay::is_committing(&self.phase)
-        {
+        while self.phase.accepts_messages() && self.has_buffer_room(limit) && !replay::is_committing(&self.phase) {
             if self.source.is_mid_message() {
                 if !self.forward_row_part() {
                     break;
@@ -61,8 +58,7 @@ impl Relay {
             if self.waits_for_epilogue() {
                 break;
             }
-            if self.waits_for_reread() || self.try_reapply_settings() || replay::check_reread(self)
-            {
+            if self.waits_for_reread() || self.try_reapply_settings() || replay::check_reread(self) {
                 break;
             }
             match self.source.peek_next() {
@@ -91,18 +87,14 @@ impl Relay {
     /// Whether too many replies are outstanding. The proxy's own replies that queue behind the
     /// server's are in no buffer, but still use memory.
     pub fn has_reply_backlog(&self, limit: usize) -> bool {
-        self.session.replies().pending_count() >= MOST_OWED
-            || self.statements.pending_bytes() >= limit
+        self.session.replies().pending_count() >= MOST_OWED || self.statements.pending_bytes() >= limit
     }
 
     /// The proxy's own replies count too: no server slows down a client that only sends Sync.
     fn has_buffer_room(&self, limit: usize) -> bool {
         self.to_client.len() < limit
             && !self.has_reply_backlog(limit)
-            && self
-                .phase
-                .server()
-                .is_none_or(|held| held.server.unsent.len() < limit)
+            && self.phase.server().is_none_or(|held| held.server.unsent.len() < limit)
     }
 
     /// Returns whether the message was consumed. If not, it waits for a server.
@@ -118,9 +110,7 @@ impl Relay {
         if self.must_wait_for_replies(tag) {
             return false;
         }
-        if matches!(self.phase, Phase::Skipping)
-            || (self.session.is_aborted() && !self.try_leave_aborted(tag))
-        {
+        if matches!(self.phase, Phase::Skipping) || (self.session.is_aborted() && !self.try_leave_aborted(tag)) {
             self.take_message(length, raw);
             self.answer_without_server(raw);
             return true;
@@ -184,9 +174,7 @@ impl Relay {
             FromClient::Flush => (),
             _ => {
                 let replies = self.session.replies();
-                if let (FromClient::Execute { portal, .. }, false) =
-                    (message, replies.is_skipping())
-                {
+                if let (FromClient::Execute { portal, .. }, false) = (message, replies.is_skipping()) {
                     self.send_placeholder(portal);
                 } else if let (FromClient::Query(sql), false) = (message, replies.is_skipping()) {
                     self.statements.on_query_sent(replies.is_in_group());
@@ -205,16 +193,9 @@ impl Relay {
         }
     }
 
-    fn track_in_session(
-        &mut self,
-        message: &FromClient,
-        raw: &[u8],
-        whose: Requester,
-    ) -> SendAction {
+    fn track_in_session(&mut self, message: &FromClient, raw: &[u8], whose: Requester) -> SendAction {
         let mut budget = self.shard.budget.borrow_mut();
-        let sent = self
-            .session
-            .on_client_message(message, raw, whose, &mut budget);
+        let sent = self.session.on_client_message(message, raw, whose, &mut budget);
         drop(budget);
         if self.session.listen_state().is_some() {
             self.track_listen(message);
@@ -346,12 +327,10 @@ impl Relay {
                         }
                     }
                 }
-                if matches!(frame.tag, b't' | b'T' | b'n') && self.session.replies().is_describing()
-                {
+                if matches!(frame.tag, b't' | b'T' | b'n') && self.session.replies().is_describing() {
                     self.on_description(frame.tag, &rest[HEADER..frame.len]);
                 }
-                if frame.tag == b'Z' && self.subscriber.is_some() && self.try_hold_for_notify(rest)
-                {
+                if frame.tag == b'Z' && self.subscriber.is_some() && self.try_hold_for_notify(rest) {
                     break;
                 }
                 let length = match frame.tag {
@@ -406,17 +385,11 @@ impl Relay {
                 return self.on_fatal_error(report);
             }
             // This concerns only the server. The client stays, and gets its statement's outcome.
-            FromServer::Notice(report) if report.is_immediate_shutdown() => {
-                return self.phase.mark_server_exiting()
-            }
+            FromServer::Notice(report) if report.is_immediate_shutdown() => return self.phase.mark_server_exiting(),
             FromServer::Notice(report) if report.is_unconfirmed_commit() => {
                 self.set_unconfirmed(UnconfirmedCommit::Noted);
             }
-            FromServer::Notification { channel, .. }
-                if !self.forwards_own_notification(channel) =>
-            {
-                return
-            }
+            FromServer::Notification { channel, .. } if !self.forwards_own_notification(channel) => return,
             FromServer::ParameterStatus { name, .. } if self.is_rerun_setting(name) => return,
             FromServer::ParameterStatus { name, value } => {
                 if let Some(held) = self.phase.server_mut() {
@@ -449,16 +422,12 @@ impl Relay {
                 return;
             }
         }
-        let heard = self
-            .session
-            .on_reply(&message, &mut self.shard.budget.borrow_mut());
+        let heard = self.session.on_reply(&message, &mut self.shard.budget.borrow_mut());
         let Ok(heard) = heard else {
             return self.on_protocol_error("unexpected reply");
         };
         let is_settling = self.phase.is_in_setup() && !self.session.is_checking_pins();
-        if let (FromServer::Error(report), false, true) =
-            (&message, heard.reply.forward, is_settling)
-        {
+        if let (FromServer::Error(report), false, true) = (&message, heard.reply.forward, is_settling) {
             // The server rejects the client's settings, so it must not run its statements.
             return self.on_settings_refused(report);
         }
@@ -472,14 +441,8 @@ impl Relay {
             }
         }
         self.on_steps_done(&heard.reply);
-        let is_answered = matches!(
-            heard.reply.done,
-            Some(RequestKind::Query | RequestKind::Sync)
-        );
-        if self.phase.is_in_setup()
-            && is_answered
-            && self.session.replies().pending_ready_count() == 0
-        {
+        let is_answered = matches!(heard.reply.done, Some(RequestKind::Query | RequestKind::Sync));
+        if self.phase.is_in_setup() && is_answered && self.session.replies().pending_ready_count() == 0 {
             self.on_setup_done();
         }
         match heard.deallocated {
@@ -508,10 +471,7 @@ impl Relay {
 
     /// The server violated the protocol: treat it as lost.
     fn on_protocol_error(&mut self, wrong: &str) {
-        let node = self
-            .phase
-            .server()
-            .and_then(|held| self.pool.node_of(held.id));
+        let node = self.phase.server().and_then(|held| self.pool.node_of(held.id));
         tracing::error!(?node, "dropping a server connection: {wrong}");
         self.on_server_gone(true);
     }

@@ -8,9 +8,7 @@ impl Relay {
     /// Postgres waits a few seconds for them.
     pub(super) fn vacate_databases(&mut self) {
         for name in self.session.take_databases_to_vacate() {
-            self.shard
-                .shards
-                .run_on_each(move |shard| shard.vacate_database(&name));
+            self.shard.shards.run_on_each(move |shard| shard.vacate_database(&name));
         }
     }
 

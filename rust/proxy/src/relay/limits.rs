@@ -19,9 +19,10 @@ const NO_BLOCKS: &str = "transaction blocks are not allowed with pool_mode = sta
 impl Relay {
     /// Runs after each turn: counts the client's memory, and disconnects the client if that is due.
     pub fn enforce_limits(&mut self) {
-        let of_server = self.phase.server().map_or(0, |held| {
-            held.server.unsent.len() + held.server.unread.len()
-        });
+        let of_server = self
+            .phase
+            .server()
+            .map_or(0, |held| held.server.unsent.len() + held.server.unread.len());
         let of_mail = self
             .subscriber
             .as_ref()
@@ -31,17 +32,13 @@ impl Relay {
         let before = std::mem::replace(&mut self.kept, kept);
         let shard = &self.shard;
         shard.memory.record_usage(before, kept);
-        if self.source.is_mid_long_message()
-            && !self.phase.is_ending()
-            && shard.is_short_of_memory()
-        {
+        if self.source.is_mid_long_message() && !self.phase.is_ending() && shard.is_short_of_memory() {
             let words = "this message is larger than the memory that is left (memory_mb)";
             self.disconnect("53200", words);
         }
         let of_names = self.statements.bytes_of_names() + self.session.settings().memory_bytes();
         if of_names > MOST_NAMES && !self.phase.is_ending() && self.shard.is_short_of_memory() {
-            let words =
-                "this client's settings and statement names fill the remaining memory (memory_mb)";
+            let words = "this client's settings and statement names fill the remaining memory (memory_mb)";
             self.disconnect("53200", words);
         }
         self.disconnect_if_idle();
@@ -50,14 +47,9 @@ impl Relay {
     /// Whether to pause reading. Above the memory cap, buffered data must drain first. And a
     /// commit's own notifications must arrive before its `ReadyForQuery` is forwarded.
     pub fn must_pause_reading(&self) -> bool {
-        let unsent = self
-            .phase
-            .server()
-            .map_or(0, |held| held.server.unsent.len());
+        let unsent = self.phase.server().map_or(0, |held| held.server.unsent.len());
         let waits = self.to_client.len() + unsent;
-        self.subscriber
-            .as_ref()
-            .is_some_and(|one| one.holds_replies())
+        self.subscriber.as_ref().is_some_and(|one| one.holds_replies())
             || (waits > FREE && self.shard.is_short_of_memory())
     }
 
@@ -66,9 +58,7 @@ impl Relay {
         self.statements.on_ready();
         let behind = self.session.replies().is_running();
         let now_s = self.shard.now_s();
-        self.at
-            .activity
-            .on_ready(status, behind, now_s, &self.pool.counts);
+        self.at.activity.on_ready(status, behind, now_s, &self.pool.counts);
         if status == TxStatus::Idle && self.session.has_invalidations() {
             self.broadcast_invalidations();
         }
@@ -95,12 +85,7 @@ impl Relay {
     }
 
     /// Disconnects the client, at once or when it is between two transactions.
-    pub fn on_disconnect_order(
-        &mut self,
-        sqlstate: &'static str,
-        words: &'static str,
-        at_once: bool,
-    ) {
+    pub fn on_disconnect_order(&mut self, sqlstate: &'static str, words: &'static str, at_once: bool) {
         if at_once {
             self.disconnect(sqlstate, words);
         } else {

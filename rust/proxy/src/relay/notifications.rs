@@ -136,8 +136,7 @@ impl Relay {
         subscriber.cork = Some(fence);
         // Drop nothing if the client has pipelined: an earlier query may be committing.
         let is_query = matches!(message, FromClient::Query(_));
-        subscriber.drops_early =
-            self.session.replies().pending_ready_count() == usize::from(is_query);
+        subscriber.drops_early = self.session.replies().pending_ready_count() == usize::from(is_query);
         if begins_own {
             subscriber.own = OwnNotifications::Before;
         }
@@ -162,8 +161,7 @@ impl Relay {
             // The listener uses the pool's encoding. In another one, names and payloads would
             // differ.
             let has = if is_known {
-                self.pool
-                    .listen(&self.shard, self.id, &subscriber.queue, &channel)
+                self.pool.listen(&self.shard, self.id, &subscriber.queue, &channel)
             } else {
                 ChannelStatus::Never
             };
@@ -203,9 +201,7 @@ impl Relay {
         let hears = match &self.phase {
             Phase::Idle | Phase::Waiting(_) => true,
             Phase::Serving(held) => held.passing.is_none(),
-            Phase::Skipping | Phase::WithTask(_) | Phase::ServerEnded(_) | Phase::Ending(_) => {
-                false
-            }
+            Phase::Skipping | Phase::WithTask(_) | Phase::ServerEnded(_) | Phase::Ending(_) => false,
         };
         if hears && self.session.replies().can_release_server() && !self.session.is_aborted() {
             self.unsubscribe_unused();
@@ -216,8 +212,7 @@ impl Relay {
 
     /// Moves the queued notifications on the client's current channels to its output.
     pub(crate) fn flush_notifications(&mut self) {
-        let (Some(subscriber), Some(listening)) = (&self.subscriber, self.session.listen_state())
-        else {
+        let (Some(subscriber), Some(listening)) = (&self.subscriber, self.session.listen_state()) else {
             return;
         };
         let (limit, own) = (self.buffer_limit(), self.id.0 as u32);
@@ -283,10 +278,7 @@ impl Relay {
                 subscriber.queue.retain(|note| hears(&note.channel));
             }
             if subscriber.own == OwnNotifications::Before {
-                let key = self
-                    .phase
-                    .server()
-                    .and_then(|held| held.server.key.as_ref());
+                let key = self.phase.server().and_then(|held| held.server.key.as_ref());
                 subscriber.own = OwnNotifications::Yes;
                 subscriber.queue.own.set(key.map(|key| key.pid()));
             }
@@ -322,16 +314,9 @@ impl Relay {
     /// precede that commit.
     fn drop_uncommitted(&self) {
         let is_running = self.session.replies().is_running();
-        let listening = self
-            .session
-            .listen_state()
-            .filter(|all| all.has_uncommitted());
-        if let (Some(subscriber), Some(listening), false) =
-            (&self.subscriber, listening, is_running)
-        {
-            subscriber
-                .queue
-                .retain(|note| listening.listens_on(&note.channel));
+        let listening = self.session.listen_state().filter(|all| all.has_uncommitted());
+        if let (Some(subscriber), Some(listening), false) = (&self.subscriber, listening, is_running) {
+            subscriber.queue.retain(|note| listening.listens_on(&note.channel));
         }
     }
 

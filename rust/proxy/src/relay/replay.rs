@@ -14,9 +14,7 @@ mod start_recovery;
 
 use flightmode_pooler::hold::ClientActivity;
 use flightmode_pooler::replay::commit::{is_one_request, CommitProgress, TokenRefusal};
-use flightmode_pooler::replay::replication_origin::{
-    take_answer, CheckAnswer, CheckFailure, OriginCheck,
-};
+use flightmode_pooler::replay::replication_origin::{take_answer, CheckAnswer, CheckFailure, OriginCheck};
 use flightmode_pooler::session::FastRequest;
 use flightmode_pooler::transaction::Effect;
 use flightmode_wire::server::TxStatus;
@@ -26,9 +24,7 @@ use crate::net::buffers::acquire_buffer;
 use crate::recorder::{CommitSent, ExchangePosition, LockMark, Recorder};
 pub use catalog_lookup::{check_reread, on_client_input, try_start_lookup, PendingReread};
 pub use server_task::build_task;
-pub use start_recovery::{
-    on_server_died, on_socket_error, on_task_done, spawn_recovery, take_interrupted_unit,
-};
+pub use start_recovery::{on_server_died, on_socket_error, on_task_done, spawn_recovery, take_interrupted_unit};
 
 /// A server that has made temporary objects can't prove a commit. It is replaced at this age.
 const TEMPORARY_FOR_S: f64 = 10.0;
@@ -41,9 +37,7 @@ pub fn active_recorder(phase: &mut Phase) -> Option<&mut Recorder> {
 
 /// Whether a commit with a token is in flight. The client's next request waits for its answer.
 pub fn is_committing(phase: &Phase) -> bool {
-    let recorder = phase
-        .server()
-        .and_then(|held| held.server.recorder.as_ref());
+    let recorder = phase.server().and_then(|held| held.server.recorder.as_ref());
     recorder.is_some_and(|one| one.commit.in_flight().is_some())
 }
 
@@ -51,9 +45,7 @@ pub fn is_committing(phase: &Phase) -> bool {
 /// request still runs if the client hangs up, as it would without a proxy.
 pub fn holds_requests(relay: &Relay) -> bool {
     relay.source.has_whole_message()
-        && (is_committing(&relay.phase)
-            || catalog_lookup::is_looking_up(relay)
-            || relay.waits_for_epilogue())
+        && (is_committing(&relay.phase) || catalog_lookup::is_looking_up(relay) || relay.waits_for_epilogue())
 }
 
 /// Gives the request that was just queued a token, if it commits and can carry one.
@@ -66,8 +58,7 @@ pub fn add_commit_token(relay: &mut Relay) {
         return;
     };
     let moment = relay.session.activity();
-    let is_whole =
-        recorder.recording.has_only_sent(server.unsent.len()) && server.unread.is_empty();
+    let is_whole = recorder.recording.has_only_sent(server.unsent.len()) && server.unread.is_empty();
     let is_first = moment == ClientActivity::Commit || !recorder.recording.has_executed();
     // A marked commit would make each request behind it wait for a round trip.
     let is_last = (relay.source.whole_messages().next()).is_none_or(|next| next[0] == b'X');
@@ -92,15 +83,9 @@ pub fn prepend_check(relay: &mut Relay) {
     };
     let replies = relay.session.replies();
     // The rest of an open group may write.
-    let may_commit = replies.is_in_group()
-        || matches!(
-            relay.session.activity(),
-            ClientActivity::Write | ClientActivity::Commit
-        );
-    let (writes, marks) = (
-        relay.session.is_about_to_write(),
-        can_send_lock_mark(relay, at),
-    );
+    let may_commit =
+        replies.is_in_group() || matches!(relay.session.activity(), ClientActivity::Write | ClientActivity::Commit);
+    let (writes, marks) = (relay.session.is_about_to_write(), can_send_lock_mark(relay, at));
     if replies.is_skipping() || !(marks || wants_check(relay, at, may_commit, writes)) {
         return;
     }
@@ -114,9 +99,7 @@ pub fn prepend_check(relay: &mut Relay) {
 /// Notes that the unit needs a mark, if a statement in flight may lock a table against others.
 fn track_table_lock(relay: &mut Relay) {
     let is_primary = (relay.phase.server()).is_some_and(|held| !held.server.is_standby);
-    let Some(one) =
-        active_recorder(&mut relay.phase).filter(|one| is_primary && one.backend.takes_marks)
-    else {
+    let Some(one) = active_recorder(&mut relay.phase).filter(|one| is_primary && one.backend.takes_marks) else {
         return;
     };
     let (session, routines) = (&relay.session, relay.pool.routines.get());
@@ -125,9 +108,7 @@ fn track_table_lock(relay: &mut Relay) {
         LockMark::Early if one.recording.is_idle_in_block() => true,
         // An earlier mark may belong to an earlier transaction of the unit.
         LockMark::Early | LockMark::Set if one.unsent.is_none() => false,
-        _ => session
-            .sql_in_flight()
-            .any(|text| routines.locks_table(text)),
+        _ => session.sql_in_flight().any(|text| routines.locks_table(text)),
     };
     if is_owed {
         one.mark = LockMark::Owed;
@@ -136,9 +117,7 @@ fn track_table_lock(relay: &mut Relay) {
 
 /// Whether the client's unit has had no room for its mark so far.
 pub fn owes_lock_mark(phase: &Phase) -> bool {
-    let recorder = phase
-        .server()
-        .and_then(|held| held.server.recorder.as_ref());
+    let recorder = phase.server().and_then(|held| held.server.recorder.as_ref());
     recorder.is_some_and(|one| one.mark == LockMark::Owed)
 }
 
@@ -149,8 +128,7 @@ fn can_send_lock_mark(relay: &Relay, at: ExchangePosition) -> bool {
         ExchangePosition::First => relay.session.replies().tx_status() == TxStatus::Idle,
         ExchangePosition::Later => {
             recorder.is_some_and(|one| one.recording.is_idle_in_block())
-                && (relay.session.sql_in_flight().next())
-                    .is_some_and(|text| text.allows_query_before)
+                && (relay.session.sql_in_flight().next()).is_some_and(|text| text.allows_query_before)
         }
     };
     owes_lock_mark(&relay.phase) && has_room()
@@ -158,9 +136,7 @@ fn can_send_lock_mark(relay: &Relay, at: ExchangePosition) -> bool {
 
 /// Whether an exchange gets a check: as the first of its unit, or as the first write of its block.
 fn wants_check(relay: &Relay, at: ExchangePosition, may_commit: bool, writes: bool) -> bool {
-    let Some((held, Some(recorder))) =
-        (relay.phase.server()).map(|one| (one, &one.server.recorder))
-    else {
+    let Some((held, Some(recorder))) = (relay.phase.server()).map(|one| (one, &one.server.recorder)) else {
         return false;
     };
     match at {
@@ -238,13 +214,10 @@ pub fn filter_server_output(relay: &mut Relay) -> bool {
     let Some(server) = relay.phase.server_mut().map(|held| &mut *held.server) else {
         return true;
     };
-    let Some(recorder) = (server.recorder.as_mut()).filter(|one| one.commit.in_flight().is_some())
-    else {
+    let Some(recorder) = (server.recorder.as_mut()).filter(|one| one.commit.in_flight().is_some()) else {
         return !server.unread.is_empty();
     };
-    let progress = recorder
-        .commit
-        .filter_output(&mut server.unread, recorder.released);
+    let progress = recorder.commit.filter_output(&mut server.unread, recorder.released);
     recorder.released = server.unread.len();
     let CommitProgress::Refused(refusal) = progress else {
         return !server.unread.is_empty();
@@ -262,9 +235,7 @@ fn take_check_answer(relay: &mut Relay) -> bool {
     let Some(HeldServer { id, server, .. }) = relay.phase.server_mut() else {
         return true;
     };
-    let Some((check, recorder)) =
-        (server.recorder.as_mut()).and_then(|one| Some((one.check?, one)))
-    else {
+    let Some((check, recorder)) = (server.recorder.as_mut()).and_then(|one| Some((one.check?, one))) else {
         return true;
     };
     let answer = take_answer(&mut server.unread);
@@ -277,13 +248,7 @@ fn take_check_answer(relay: &mut Relay) -> bool {
     if check == OriginCheck::Mark {
         return true;
     }
-    if let (
-        OriginCheck::Watch {
-            is_inside: true, ..
-        },
-        Ok(found),
-    ) = (check, found)
-    {
+    if let (OriginCheck::Watch { is_inside: true, .. }, Ok(found)) = (check, found) {
         (recorder.xid, recorder.horizon) = (Some(found.floor), Some(found.horizon));
     }
     if let Some(witness) = found.ok().and_then(|found| found.horizon.last_commit) {
@@ -321,8 +286,7 @@ pub fn end_exchange_if_idle(relay: &mut Relay) {
         return;
     }
     let is_over = replies.can_release_server();
-    let Some(one) = active_recorder(&mut relay.phase).filter(|one| !one.recording.is_empty())
-    else {
+    let Some(one) = active_recorder(&mut relay.phase).filter(|one| !one.recording.is_empty()) else {
         return;
     };
     if !is_over {

@@ -21,11 +21,7 @@ impl Relay {
             last.is_some() && (last, Some(held.id)) != (Some(self.id), self.last_server)
         };
         self.phase.server().is_some_and(is_anothers)
-            && asks_value.unwrap_or_else(|| {
-                self.source
-                    .whole_messages()
-                    .any(|raw| self.may_read_sequence(raw))
-            })
+            && asks_value.unwrap_or_else(|| self.source.whole_messages().any(|raw| self.may_read_sequence(raw)))
     }
 
     fn may_read_sequence(&self, raw: &[u8]) -> bool {
@@ -33,10 +29,9 @@ impl Relay {
             return matches!(raw[0], b'Q' | b'P') && mentions_lastval_or_currval(raw);
         }
         match FromClient::read(raw[0], &raw[5..]) {
-            Ok(FromClient::Bind(bind)) if bind.statement.is_empty() => self
-                .statements
-                .unnamed_parse()
-                .is_some_and(mentions_lastval_or_currval),
+            Ok(FromClient::Bind(bind)) if bind.statement.is_empty() => {
+                self.statements.unnamed_parse().is_some_and(mentions_lastval_or_currval)
+            }
             Ok(FromClient::Bind(bind)) => {
                 let id = self.statements.find(bind.statement);
                 id.is_some_and(|id| self.shard.catalog.borrow().may_read_sequence(id))

@@ -13,11 +13,7 @@ impl Relay {
     }
 
     /// Like `on_server_gone`. `meaning` decides what the loss means for the session.
-    pub fn lose_server(
-        &mut self,
-        found: bool,
-        meaning: fn(&mut Session, &mut RerunBudget) -> LossAction,
-    ) {
+    pub fn lose_server(&mut self, found: bool, meaning: fn(&mut Session, &mut RerunBudget) -> LossAction) {
         let only_reads = self.is_read_only_rerun();
         if let Some(in_message) = self.discard_server(found) {
             self.apply_loss_action(in_message, only_reads, meaning);

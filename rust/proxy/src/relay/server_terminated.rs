@@ -65,10 +65,7 @@ impl Relay {
     pub(super) fn on_fatal_error(&mut self, report: &ErrorFields) {
         let cause = classify_cause(report);
         let is_calm = self.phase.is_in_setup() || self.session.replies().can_release_server();
-        let node = self
-            .phase
-            .server()
-            .and_then(|held| self.pool.node_of(held.id));
+        let node = self.phase.server().and_then(|held| self.pool.node_of(held.id));
         let (Some(node), false, false) = (node, is_calm, cause == TerminationCause::Server) else {
             return replay::on_server_died(self, true);
         };
@@ -154,8 +151,7 @@ impl Relay {
     /// Whether the node still serves in the same term, according to the topology.
     fn is_node_serving(&self, ended: &TerminatedSession) -> bool {
         let topology = self.shard.topology.borrow();
-        let serves =
-            topology.serving_primary() == Some(ended.node) || topology.is_standby(ended.node);
+        let serves = topology.serving_primary() == Some(ended.node) || topology.is_standby(ended.node);
         serves && topology.term == ended.term
     }
 }

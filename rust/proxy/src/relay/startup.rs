@@ -37,9 +37,7 @@ pub fn create_relay(
         secret,
         pool: Rc::clone(&pool),
         at: Rc::clone(&at),
-        address: address
-            .map(|address| address.ip().to_string())
-            .unwrap_or_default(),
+        address: address.map(|address| address.ip().to_string()).unwrap_or_default(),
         events: events_in.clone(),
         about: client_details(&guest, shard, address),
         replicates: false,
@@ -87,15 +85,8 @@ pub fn release_mode(pool: &ServerPool) -> ReleaseMode {
     }
 }
 
-pub fn client_details(
-    guest: &LoggedInClient,
-    shard: &ShardState,
-    address: Option<SocketAddr>,
-) -> ClientDetails {
-    let named = guest
-        .settings
-        .iter()
-        .find(|(name, _)| name == b"application_name");
+pub fn client_details(guest: &LoggedInClient, shard: &ShardState, address: Option<SocketAddr>) -> ClientDetails {
+    let named = guest.settings.iter().find(|(name, _)| name == b"application_name");
     ClientDetails {
         user: guest.user.clone(),
         port: address.map_or(0, |address| address.port()),
@@ -192,11 +183,7 @@ impl Relay {
         const STANDBY: &[u8] = b"in_hot_standby";
         let reads_elsewhere = self.routing.target != TargetRole::Primary;
         let has_standby = !self.shard.topology.borrow().standbys.is_empty();
-        let is_standby: &[u8] = if reads_elsewhere && has_standby {
-            b"on"
-        } else {
-            b"off"
-        };
+        let is_standby: &[u8] = if reads_elsewhere && has_standby { b"on" } else { b"off" };
         let said = reported.get(STANDBY)?;
         (said != is_standby).then(|| {
             let mut routed = reported.clone();
@@ -216,9 +203,7 @@ impl Relay {
                     self.phase = Phase::Idle;
                     // The login's wait does not count against the first statement's budget.
                     self.held_since_s = None;
-                    self.at
-                        .activity
-                        .end_uncounted(TxStatus::Idle, self.shard.now_s());
+                    self.at.activity.end_uncounted(TxStatus::Idle, self.shard.now_s());
                     self.pool.record_parameters(&mut server);
                     let pool = Rc::clone(&self.pool);
                     pool.checkin(&self.shard, id, server);

@@ -182,9 +182,7 @@ impl Relay {
             user: entry.about.user.clone(),
             database: self.pool.key.database.clone(),
             proof: self.save_credential().map(|known| match known {
-                Credential::Password(word) | Credential::Either(word, _) => {
-                    SavedCredential::Password(word.to_vec())
-                }
+                Credential::Password(word) | Credential::Either(word, _) => SavedCredential::Password(word.to_vec()),
                 Credential::Keys(keys) => SavedCredential::Keys(keys.to_bytes().to_vec()),
             }),
             settings: carried.settings.into_iter().collect(),
@@ -262,13 +260,9 @@ pub fn check_state(state: &[u8]) -> Result<(), String> {
 }
 
 fn parse_state(state: &[u8]) -> Result<SavedClient, String> {
-    let state: SavedClient =
-        serde_json::from_slice(state).map_err(|wrong| format!("invalid client state: {wrong}"))?;
+    let state: SavedClient = serde_json::from_slice(state).map_err(|wrong| format!("invalid client state: {wrong}"))?;
     if state.version != VERSION {
-        return Err(format!(
-            "unsupported client state version {}",
-            state.version
-        ));
+        return Err(format!("unsupported client state version {}", state.version));
     }
     if state.user.is_empty() || CancelKey::new(state.id, &state.secret).is_none() {
         return Err("invalid client state: no user name or no cancel key".to_owned());
@@ -280,11 +274,7 @@ fn parse_state(state: &[u8]) -> Result<SavedClient, String> {
 pub fn unpack_client(parcel: PackedClient, stays: bool) -> Result<UnpackedClient, String> {
     let state = parse_state(&parcel.state)?;
     let socket = parcel.socket;
-    Ok(UnpackedClient {
-        socket,
-        state,
-        stays,
-    })
+    Ok(UnpackedClient { socket, state, stays })
 }
 
 impl UnpackedClient {
@@ -319,17 +309,12 @@ impl UnpackedClient {
         };
         let credential = state.proof.take().and_then(|proof| match proof {
             SavedCredential::Password(word) => Some(Credential::Password(Zeroizing::new(word))),
-            SavedCredential::Keys(keys) => {
-                KeyPair::from_bytes(&Zeroizing::new(keys)).map(Credential::Keys)
-            }
+            SavedCredential::Keys(keys) => KeyPair::from_bytes(&Zeroizing::new(keys)).map(Credential::Keys),
         });
         let credential = credential.filter(|_| !shard.can_log_in(&key));
         let Some(pool) = shard.get_or_create_pool(&key, credential) else {
             let words = format!("database \"{}\" is no longer served here", key.database);
-            let (shard, who) = (
-                Rc::clone(shard),
-                LoginAttempt::new(address, ClientKind::Application),
-            );
+            let (shard, who) = (Rc::clone(shard), LoginAttempt::new(address, ClientKind::Application));
             tokio::task::spawn_local(async move {
                 refuse_client(stream, &shard, "57P01", &words, &who).await;
             });
@@ -396,14 +381,13 @@ impl UnpackedClient {
             (named.name, content)
         });
         relay.statements = ClientStatements::from_takeover(named.collect(), unnamed, &relay.shard);
-        relay.routing =
-            RouteOptions {
-                target: state.max_lag_s.map_or(TargetRole::Primary, |max_lag_s| {
-                    TargetRole::Standby { max_lag_s }
-                }),
-                seen: Lsn(state.seen),
-                stale_ok: state.stale_ok,
-            };
+        relay.routing = RouteOptions {
+            target: state
+                .max_lag_s
+                .map_or(TargetRole::Primary, |max_lag_s| TargetRole::Standby { max_lag_s }),
+            seen: Lsn(state.seen),
+            stale_ok: state.stale_ok,
+        };
         if state.warns_of_gaps {
             relay.on_gap = GapPolicy::Warn;
         }
@@ -493,9 +477,7 @@ mod tests {
             socket: socket.into(),
             state: serde_json::to_vec(&state).expect("a text"),
         };
-        unpack_client(parcel, false)
-            .expect("a client")
-            .start_serving(shard);
+        unpack_client(parcel, false).expect("a client").start_serving(shard);
     }
 
     #[test]

@@ -26,9 +26,7 @@ pub struct QueryResult {
 
 impl QueryResult {
     pub fn rows(&self) -> impl Iterator<Item = RowValues<'_>> {
-        self.rows
-            .iter()
-            .filter_map(|row| parse_data_row(&row[HEADER..]))
+        self.rows.iter().filter_map(|row| parse_data_row(&row[HEADER..]))
     }
 
     /// The last row as texts, if nothing has failed and it has `N` values. NULL is empty.

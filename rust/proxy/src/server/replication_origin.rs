@@ -3,9 +3,7 @@
 
 use std::io;
 
-use flightmode_pooler::replay::replication_origin::{
-    take_answer, CheckAnswer, OriginCheck, TAKES_MARKS,
-};
+use flightmode_pooler::replay::replication_origin::{take_answer, CheckAnswer, OriginCheck, TAKES_MARKS};
 
 use super::ServerConn;
 use crate::recorder::{BackendInfo, DataIdentity};
@@ -19,12 +17,7 @@ const WHO: &str = "pid, \
     FROM pg_stat_get_activity(pg_backend_pid())";
 
 /// Asks a new server who it is, and takes an origin if `takes` is true.
-pub async fn identify_server(
-    server: &mut ServerConn,
-    life: u64,
-    takes: bool,
-    now_s: f64,
-) -> io::Result<()> {
+pub async fn identify_server(server: &mut ServerConn, life: u64, takes: bool, now_s: f64) -> io::Result<()> {
     let read = |[marks, pid, started, database, system, booted, reset]: [String; 7]| {
         let mut backend = BackendInfo::UNKNOWN;
         backend.process = Some((pid.parse().ok()?, started.parse().ok()?));
@@ -40,8 +33,7 @@ pub async fn identify_server(
     let who = server
         .query_as_login_user(&format!("SELECT {TAKES_MARKS}, {WHO}"))
         .await?;
-    let (Some(backend), Some(recorder)) = (who.last_row().and_then(read), &mut server.recorder)
-    else {
+    let (Some(backend), Some(recorder)) = (who.last_row().and_then(read), &mut server.recorder) else {
         return Ok(());
     };
     recorder.backend = backend;
@@ -55,12 +47,7 @@ pub async fn identify_server(
 /// Takes an origin for a primary that has none, and waits for the result.
 pub async fn acquire_origin(server: &mut ServerConn, now_s: f64) -> io::Result<()> {
     let lacks = |backend: BackendInfo| backend.process.is_some() && backend.origin.is_err();
-    if server.is_standby
-        || !server
-            .recorder
-            .as_ref()
-            .is_some_and(|one| lacks(one.backend))
-    {
+    if server.is_standby || !server.recorder.as_ref().is_some_and(|one| lacks(one.backend)) {
         return Ok(());
     }
     let (mut request, mut output) = (Vec::new(), bytes::BytesMut::new());
@@ -72,7 +59,7 @@ pub async fn acquire_origin(server: &mut ServerConn, now_s: f64) -> io::Result<(
             break found;
         }
     };
-    let is_fit = (server.recorder.as_mut())
-        .is_none_or(|recorder| recorder.backend.on_checked(OriginCheck::Take, found, now_s));
+    let is_fit =
+        (server.recorder.as_mut()).is_none_or(|recorder| recorder.backend.on_checked(OriginCheck::Take, found, now_s));
     (is_fit.then_some(())).ok_or(io::Error::other("its replication origin is in doubt"))
 }

@@ -21,10 +21,7 @@ const CANCELLED_WITHIN: Duration = Duration::from_secs(2);
 
 impl Shards<ShardState> {
     /// Builds the job that each shard runs for a command.
-    pub fn build_job(
-        &self,
-        command: &AdminCommand,
-    ) -> impl Fn(&Rc<ShardState>) -> CommandOutcome + Clone + Send {
+    pub fn build_job(&self, command: &AdminCommand) -> impl Fn(&Rc<ShardState>) -> CommandOutcome + Clone + Send {
         if let AdminCommand::Drain { .. } = command {
             self.lock_sockets().retain(is_shared_socket);
         }
@@ -39,12 +36,10 @@ impl ShardState {
     pub fn reload(self: &Rc<Self>, fresh: &LoadedConfig) {
         let before = self.config();
         self.update_nodes(fresh);
-        self.memory
-            .set_cap(fresh.config.limits.memory_mb, self.shards.count());
+        self.memory.set_cap(fresh.config.limits.memory_mb, self.shards.count());
         *self.config.borrow_mut() = Rc::new(fresh.config.clone());
         *self.auth.borrow_mut() = Some(self.build_authenticator(fresh));
-        let moved =
-            before.nodes != fresh.config.nodes || before.server_tls != fresh.config.server_tls;
+        let moved = before.nodes != fresh.config.nodes || before.server_tls != fresh.config.server_tls;
         for pool in self.all_pools() {
             self.reload_pool(&pool, moved);
         }
@@ -87,8 +82,7 @@ impl ShardState {
             return;
         };
         let now_s = self.now_s();
-        pool.mode
-            .set(config.pool_mode_for(&database, &pool.key.user));
+        pool.mode.set(config.pool_mode_for(&database, &pool.key.user));
         let wait_s = config.query_wait_s_for(&database, &pool.key.user);
         pool.query_wait_s.set(wait_s);
         pool.in_reserve.set(false);
@@ -118,11 +112,7 @@ impl ShardState {
     }
 
     /// Runs a command on this shard. `left` counts the shards that are not drained yet.
-    pub fn run_command(
-        self: &Rc<Self>,
-        command: &AdminCommand,
-        left: &Arc<AtomicUsize>,
-    ) -> CommandOutcome {
+    pub fn run_command(self: &Rc<Self>, command: &AdminCommand, left: &Arc<AtomicUsize>) -> CommandOutcome {
         let database = match command {
             AdminCommand::Pause { database }
             | AdminCommand::Resume { database }
@@ -260,10 +250,7 @@ impl ShardState {
         let within = Duration::from_secs_f64(within_s.clamp(0.0, 86_400.0));
         let (shard, left) = (Rc::clone(self), Arc::clone(left));
         tokio::task::spawn_local(async move {
-            if tokio::time::timeout(within, shard.wait_until_drained())
-                .await
-                .is_err()
-            {
+            if tokio::time::timeout(within, shard.wait_until_drained()).await.is_err() {
                 shard.disconnect_clients(None, "the proxy is shutting down", true);
                 // Replication clients disconnect when the term's channel signals.
                 shard.term.send_modify(|_| ());

@@ -22,11 +22,7 @@ const OUTDATED_FOR_S: f64 = 1.0;
 impl ShardState {
     /// The pool's password from the proxy's files. `None` if they have none that a server login can
     /// use.
-    pub fn configured_password(
-        &self,
-        key: &PoolKey,
-        database: &DatabaseConfig,
-    ) -> Option<Credential> {
+    pub fn configured_password(&self, key: &PoolKey, database: &DatabaseConfig) -> Option<Credential> {
         let auth = self.authenticator()?;
         match &database.user {
             Some(user) if *user == key.user => {
@@ -44,9 +40,9 @@ impl ShardState {
     /// Whether the pool has a credential that the primary has not refused.
     pub fn can_log_in(&self, key: &PoolKey) -> bool {
         let pools = self.pools.borrow();
-        pools.get(key).is_some_and(|pool| {
-            pool.identity.borrow().credential.is_some() && pool.outdated_since_s.get().is_none()
-        })
+        pools
+            .get(key)
+            .is_some_and(|pool| pool.identity.borrow().credential.is_some() && pool.outdated_since_s.get().is_none())
     }
 }
 

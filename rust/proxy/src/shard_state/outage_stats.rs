@@ -35,10 +35,7 @@ impl ShardState {
         let serving = self.topology.borrow().serving_primary();
         self.serving
             .send_if_modified(|known| std::mem::replace(known, serving) != serving);
-        let (now_s, is_there) = (
-            self.now_s(),
-            self.topology.borrow().writable_node().is_some(),
-        );
+        let (now_s, is_there) = (self.now_s(), self.topology.borrow().writable_node().is_some());
         match (self.no_primary_since_s.get(), is_there) {
             (Some(_), true) => {
                 self.no_primary_since_s.set(None);
@@ -52,15 +49,10 @@ impl ShardState {
     /// Counts a client's wait as a hold, if there was no primary for part of it.
     pub fn record_hold(&self, waited_s: f64, served: bool) {
         let began_s = self.now_s() - waited_s;
-        let held =
-            self.no_primary_since_s.get().is_some() || self.no_primary_until_s.get() > began_s;
+        let held = self.no_primary_since_s.get().is_some() || self.no_primary_until_s.get() > began_s;
         if held {
             let mut holds = self.holds.borrow_mut();
-            *(if served {
-                &mut holds.resumed
-            } else {
-                &mut holds.expired
-            }) += 1;
+            *(if served { &mut holds.resumed } else { &mut holds.expired }) += 1;
             holds.longest_s = holds.longest_s.max(waited_s);
             holds.pauses.record_wait(began_s, waited_s);
         }
@@ -87,11 +79,7 @@ impl ShardState {
             return;
         }
         let node = self.node_name(node);
-        tracing::warn!(
-            node,
-            term,
-            "the expected primary is in recovery: writers are held"
-        );
+        tracing::warn!(node, term, "the expected primary is in recovery: writers are held");
         self.sink.send(ProxyEvent::FoundInRecovery { node, term });
     }
 
@@ -104,9 +92,7 @@ impl ShardState {
         *logins.refused.entry(sqlstate.to_owned()).or_default() += 1;
         if caller.kind != ClientKind::Stranger {
             let (by_hand, now_s) = (caller.kind == ClientKind::Person, self.now_s());
-            logins
-                .failed
-                .record(sqlstate, reason.as_bytes(), by_hand, now_s);
+            logins.failed.record(sqlstate, reason.as_bytes(), by_hand, now_s);
         }
         self.sink.send(ProxyEvent::LoginRefused {
             client: client.to_owned(),

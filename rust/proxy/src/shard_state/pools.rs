@@ -1,8 +1,8 @@
 //! Carries out the actions of a pool's state machine, and runs its timers.
 
 use super::{
-    inbox, server, CancelKey, ClientEvent, ClientId, DatabaseConfig, Duration, NodeId, PoolAction,
-    ProxyEvent, Rc, ServerConn, ServerId, ServerInfo, ServerPool, ServerSlot, ShardState, SWEEP_S,
+    inbox, server, CancelKey, ClientEvent, ClientId, DatabaseConfig, Duration, NodeId, PoolAction, ProxyEvent, Rc,
+    ServerConn, ServerId, ServerInfo, ServerPool, ServerSlot, ShardState, SWEEP_S,
 };
 use crate::client_event::GrantedServer;
 use crate::login_refusal::ConnectError;
@@ -16,9 +16,7 @@ impl ServerPool {
         let bytes = |text: &String| text.clone().into_bytes();
         let name = bytes(database.dbname.as_ref().unwrap_or(&self.key.database));
         let settings = database.settings.iter();
-        let startup = settings
-            .map(|(name, value)| (bytes(name), bytes(value)))
-            .collect();
+        let startup = settings.map(|(name, value)| (bytes(name), bytes(value))).collect();
         let listed = shard.configured_password(&self.key, database);
         if listed.is_some() || database.user.as_ref() == Some(&self.key.user) {
             self.set_credential(listed);
@@ -79,10 +77,7 @@ impl ServerPool {
                     stale_s,
                 } => self.grant_server(shard, client, server, stale_s),
                 PoolAction::Connect { server, node } if !self.has_room(shard, server, node) => {
-                    let acts = self
-                        .machine
-                        .borrow_mut()
-                        .cancel_login(server, shard.now_s());
+                    let acts = self.machine.borrow_mut().cancel_login(server, shard.now_s());
                     self.apply_actions(shard, acts);
                 }
                 PoolAction::Connect { server, node } => {
@@ -92,12 +87,7 @@ impl ServerPool {
                         idle: None,
                     };
                     self.servers.borrow_mut().insert(server, opened);
-                    tokio::task::spawn_local(open_server(
-                        Rc::clone(shard),
-                        Rc::clone(self),
-                        server,
-                        node,
-                    ));
+                    tokio::task::spawn_local(open_server(Rc::clone(shard), Rc::clone(self), server, node));
                 }
                 PoolAction::Expired { client } => self.notify_waiter(client, ClientEvent::Expired),
                 PoolAction::Notice { client, ahead } => {
@@ -121,23 +111,13 @@ impl ServerPool {
         }
     }
 
-    fn grant_server(
-        self: &Rc<Self>,
-        shard: &Rc<ShardState>,
-        client: ClientId,
-        id: ServerId,
-        stale_s: Option<f64>,
-    ) {
+    fn grant_server(self: &Rc<Self>, shard: &Rc<ShardState>, client: ClientId, id: ServerId, stale_s: Option<f64>) {
         let events = self.waiting.borrow_mut().remove(&client);
         let (Some(server), Some(events)) = (self.take_idle_server(id), events) else {
             tracing::error!(?client, ?id, "a grant without a server or without a client");
             return;
         };
-        let event = ClientEvent::Granted(GrantedServer {
-            id,
-            server,
-            stale_s,
-        });
+        let event = ClientEvent::Granted(GrantedServer { id, server, stale_s });
         if let Err(ClientEvent::Granted(GrantedServer { id, server, .. })) = events.send(event) {
             // The client has just left, and has sent nothing to the server.
             self.checkin(shard, id, server);
@@ -161,20 +141,14 @@ impl ServerPool {
     ) -> Option<GrantedServer> {
         let granted = self.machine.borrow_mut().grant_server(client, &routing);
         if let Some(PoolAction::Grant {
-            server: id,
-            stale_s,
-            ..
+            server: id, stale_s, ..
         }) = granted
         {
             let Some(server) = self.take_idle_server(id) else {
                 tracing::error!(?client, ?id, "a grant without a server");
                 return None;
             };
-            return Some(GrantedServer {
-                id,
-                server,
-                stale_s,
-            });
+            return Some(GrantedServer { id, server, stale_s });
         }
         let now_s = shard.now_s();
         let until_s = now_s + wait_s;
@@ -215,19 +189,11 @@ impl ServerPool {
 
     /// Like `remove_lost`, for a server that has not received any of its client's messages.
     pub fn remove_lost_unused(self: &Rc<Self>, shard: &Rc<ShardState>, id: ServerId) {
-        let acts = self
-            .machine
-            .borrow_mut()
-            .on_closed_unused(id, shard.now_s());
+        let acts = self.machine.borrow_mut().on_closed_unused(id, shard.now_s());
         self.on_server_removed(shard, id, acts);
     }
 
-    fn on_server_removed(
-        self: &Rc<Self>,
-        shard: &Rc<ShardState>,
-        id: ServerId,
-        mut acts: Vec<PoolAction>,
-    ) {
+    fn on_server_removed(self: &Rc<Self>, shard: &Rc<ShardState>, id: ServerId, mut acts: Vec<PoolAction>) {
         self.servers.borrow_mut().remove(&id);
         acts.retain(|act| !matches!(act, PoolAction::Lost { .. }));
         self.apply_actions(shard, acts);
@@ -301,10 +267,7 @@ async fn open_server(shard: Rc<ShardState>, pool: Rc<ServerPool>, id: ServerId, 
         let most = config.max_prepared;
         let mut server = server::connect_for_pool(&target, &identity, within, most).await?;
         if pool.replay.records.get() {
-            server.recorder = Some(Recorder::new(
-                Rc::clone(&shard.taped),
-                pool.replay.mode.get(),
-            ));
+            server.recorder = Some(Recorder::new(Rc::clone(&shard.taped), pool.replay.mode.get()));
             let (now_s, server) = (shard.now_s(), &mut server);
             let life = shard.topology.borrow().life;
             let takes = pool.replay.allows_origins(now_s);
@@ -337,10 +300,7 @@ async fn open_server(shard: Rc<ShardState>, pool: Rc<ServerPool>, id: ServerId, 
         }
         Err(failure) => {
             let words = failure.to_string();
-            let passes = pool
-                .barred
-                .borrow_mut()
-                .may_be_temporary(&failure, shard.now_s());
+            let passes = pool.barred.borrow_mut().may_be_temporary(&failure, shard.now_s());
             let lasts = failure.permanent_error().is_some() && !passes;
             if lasts {
                 pool.deny_logins(&shard, node, &failure);
@@ -427,10 +387,7 @@ impl ServerPool {
             return;
         };
         if shard.now_s() - born(oldest) >= lifetime_s {
-            let acts = self
-                .machine
-                .borrow_mut()
-                .retire_server(oldest.server, shard.now_s());
+            let acts = self.machine.borrow_mut().retire_server(oldest.server, shard.now_s());
             self.apply_actions(shard, acts);
         }
     }
@@ -481,9 +438,7 @@ mod tests {
             database: "app".to_owned(),
             user: "ada".to_owned(),
         };
-        let pool = shard
-            .get_or_create_pool(&key, None)
-            .expect("every database is served");
+        let pool = shard.get_or_create_pool(&key, None).expect("every database is served");
         (shard, pool)
     }
 

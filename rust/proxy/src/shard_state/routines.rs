@@ -72,11 +72,7 @@ impl RoutineCache {
     }
 
     /// Makes the reading outdated if somebody else may have added a way to turn warnings off.
-    pub async fn invalidate_if_changed(
-        &self,
-        server: &mut ServerConn,
-        now_s: f64,
-    ) -> io::Result<()> {
+    pub async fn invalidate_if_changed(&self, server: &mut ServerConn, now_s: f64) -> io::Result<()> {
         self.looked_s.set(now_s);
         let answer = server.query_as_login_user(STAMP).await?;
         let stamp = answer.rows().next().and_then(|row| *row.first()?);
@@ -96,19 +92,13 @@ impl RoutineCache {
 impl ServerPool {
     /// Whether the pool's knowledge is recent enough to pin by it.
     pub fn has_fresh_routines(&self, server: &ServerConn, now_s: f64) -> bool {
-        let is_fresh = |one: CatalogRead| {
-            now_s < one.began_s + FRESH_S && one.changes == self.routines.changes.get()
-        };
+        let is_fresh = |one: CatalogRead| now_s < one.began_s + FRESH_S && one.changes == self.routines.changes.get();
         self.routines.last_read_for(server).is_some_and(is_fresh)
     }
 
     /// Reads the catalog during the pool's first logins. Later ones don't try, so that a slow
     /// catalog can't make every login fail.
-    pub(super) async fn read_at_login(
-        &self,
-        shard: &ShardState,
-        server: &mut ServerConn,
-    ) -> io::Result<()> {
+    pub(super) async fn read_at_login(&self, shard: &ShardState, server: &mut ServerConn) -> io::Result<()> {
         let now_s = shard.now_s();
         let first_s = self.routines.first_login_s.get().unwrap_or(now_s);
         self.routines.first_login_s.set(Some(first_s));

@@ -46,12 +46,7 @@ impl SharedLimit<'_> {
 impl ShardState {
     /// Handles a login that hit the connection limit of a node, user or database. Closes the
     /// longest idle of the servers that count towards that limit.
-    pub fn on_too_many_connections(
-        self: &Rc<Self>,
-        node: NodeId,
-        at: &ServerPool,
-        failure: &ConnectError,
-    ) {
+    pub fn on_too_many_connections(self: &Rc<Self>, node: NodeId, at: &ServerPool, failure: &ConnectError) {
         let Some(crowded) = failure.exceeded_limit() else {
             return;
         };
@@ -63,9 +58,7 @@ impl ShardState {
                 let open: usize = pools.iter().map(|pool| pool.count_open_on(node)).sum();
                 let most = open.saturating_sub(LEFT_TO_OTHERS).max(1);
                 let until_s = self.now_s() + FULL_FOR_S;
-                self.full
-                    .borrow_mut()
-                    .insert(node, LearnedLimit { most, until_s });
+                self.full.borrow_mut().insert(node, LearnedLimit { most, until_s });
                 for _ in most..open {
                     self.evict_idle_server(&pools, Some(node), None);
                 }
@@ -91,19 +84,14 @@ impl ShardState {
                     && node.is_none_or(|node| seen.node == node)
             };
             let longest = seen.iter().filter(is_free);
-            let longest =
-                longest.min_by(|left, right| left.idle_since_s.total_cmp(&right.idle_since_s))?;
+            let longest = longest.min_by(|left, right| left.idle_since_s.total_cmp(&right.idle_since_s))?;
             Some((Rc::clone(pool), *longest))
         });
-        let longest =
-            idle.min_by(|(_, left), (_, right)| left.idle_since_s.total_cmp(&right.idle_since_s));
+        let longest = idle.min_by(|(_, left), (_, right)| left.idle_since_s.total_cmp(&right.idle_since_s));
         let Some((pool, longest)) = longest else {
             return false;
         };
-        let acts = pool
-            .machine
-            .borrow_mut()
-            .evict_server(longest.server, self.now_s());
+        let acts = pool.machine.borrow_mut().evict_server(longest.server, self.now_s());
         pool.apply_actions(self, acts);
         true
     }
@@ -126,12 +114,7 @@ impl ServerPool {
     }
 
     /// Whether the limits of the node, the database and the user allow this login.
-    pub fn has_room(
-        self: &Rc<Self>,
-        shard: &Rc<ShardState>,
-        server: ServerId,
-        node: NodeId,
-    ) -> bool {
+    pub fn has_room(self: &Rc<Self>, shard: &Rc<ShardState>, server: ServerId, node: NodeId) -> bool {
         let config = shard.config();
         let of_database = config.database(&self.key.database);
         let most = of_database.map_or(0, |database| database.max_db_connections);
@@ -176,10 +159,7 @@ impl ServerPool {
         if shard.evict_idle_server(&pools, limit.node, Some(server)) {
             return true;
         }
-        let words = format!(
-            "{} is {}, which leaves no server for this pool",
-            limit.name, limit.most
-        );
+        let words = format!("{} is {}, which leaves no server for this pool", limit.name, limit.most);
         *self.failure.borrow_mut() = Some(words);
         false
     }

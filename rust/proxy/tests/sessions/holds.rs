@@ -18,9 +18,7 @@ fn a_wait_is_a_hold_even_if_no_update_said_that_the_primary_was_gone() {
     let news = r#"{"term":2,"revision":2,"primary":"mute"}"#;
     let news = serde_json::from_str(news).expect("news");
     stage.proxy.update_topology(&news);
-    until("each shard knows", || {
-        stage.proxy.stats().topology.term == 2
-    });
+    until("each shard knows", || stage.proxy.stats().topology.term == 2);
     say(&mut client, "select 2");
     until("it waits", || held(&stage) == 1);
     stage.elect();

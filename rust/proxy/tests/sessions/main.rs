@@ -38,8 +38,7 @@ fn free_port() -> u16 {
 /// How long each test runs.
 fn seconds() -> f64 {
     std::env::var("FLIGHTMODE_FUZZ_SECONDS").map_or(4.0, |text| {
-        text.parse()
-            .expect("FLIGHTMODE_FUZZ_SECONDS is a number of seconds")
+        text.parse().expect("FLIGHTMODE_FUZZ_SECONDS is a number of seconds")
     })
 }
 
@@ -100,8 +99,7 @@ impl Bench {
                 "standbys":[{{"node":"{other}","lag_bytes":0,"lag_s":0.0,"replayed":"0/0"}}]}}"#,
             self.term
         );
-        self.proxy
-            .update_topology(&serde_json::from_str(&news).expect("news"));
+        self.proxy.update_topology(&serde_json::from_str(&news).expect("news"));
     }
 
     fn hostile(&self, seed: Option<u64>) {
@@ -153,8 +151,7 @@ fn talk(dice: &mut Dice, token: &str) -> Vec<u8> {
             2 => query(&setting, &mut out),
             3 => {
                 query("copy t from stdin", &mut out);
-                FromClient::CopyData(if dice.roll(4) == 0 { &long } else { b"1\n" })
-                    .write(&mut out);
+                FromClient::CopyData(if dice.roll(4) == 0 { &long } else { b"1\n" }).write(&mut out);
                 FromClient::CopyDone.write(&mut out);
             }
             4 => {
@@ -187,11 +184,7 @@ fn group(dice: &mut Dice, text: &str, out: &mut Vec<u8>) {
     .write(out);
     FromClient::Describe(StatementOrPortal::Statement(name)).write(out);
     let max_rows = 0;
-    FromClient::Execute {
-        portal: b"",
-        max_rows,
-    }
-    .write(out);
+    FromClient::Execute { portal: b"", max_rows }.write(out);
     if dice.roll(4) == 0 {
         FromClient::Close(StatementOrPortal::Statement(name)).write(out);
     }
@@ -264,10 +257,7 @@ fn ask(stage: &Bench, token: &str) -> Result<Vec<Vec<u8>>, String> {
             return Err("closed".to_owned());
         }
         unread.extend_from_slice(&space[..length]);
-        while let Some(frame) = rules
-            .peek_header(&unread)
-            .map_err(|wrong| wrong.to_string())?
-        {
+        while let Some(frame) = rules.peek_header(&unread).map_err(|wrong| wrong.to_string())? {
             if unread.len() < frame.len {
                 break;
             }
@@ -320,8 +310,8 @@ fn pitfall_38_spoiled_sessions_never_panic_hang_or_reach_a_server() {
     let mut stage = Bench::new();
     is_well(&stage, 0);
     let (began, at_first_kb) = (Instant::now(), resident_kb());
-    let first: u64 = std::env::var("FLIGHTMODE_FUZZ_SEED")
-        .map_or(1, |text| text.parse().expect("FLIGHTMODE_FUZZ_SEED"));
+    let first: u64 =
+        std::env::var("FLIGHTMODE_FUZZ_SEED").map_or(1, |text| text.parse().expect("FLIGHTMODE_FUZZ_SEED"));
     let mut seed = first;
     while began.elapsed().as_secs_f64() < seconds {
         // In one round of three, only clients are corrupt. Then servers must receive valid
@@ -345,11 +335,7 @@ fn pitfall_38_spoiled_sessions_never_panic_hang_or_reach_a_server() {
         is_well(&stage, seed);
         seed += 1;
     }
-    let faults: usize = stage
-        .shams
-        .iter()
-        .map(|sham| sham.faults.load(Ordering::Relaxed))
-        .sum();
+    let faults: usize = stage.shams.iter().map(|sham| sham.faults.load(Ordering::Relaxed)).sum();
     let rounds = seed - first;
     eprintln!("{} sessions, {rounds} rounds", rounds * VISITORS * VISITS);
     assert!(rounds > 0);

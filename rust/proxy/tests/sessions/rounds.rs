@@ -104,9 +104,7 @@ fn hear(stream: &mut TcpStream, ready: usize, stage: ConnectionStage) -> Vec<u8>
 
 fn enter(bench: &Bench, settings: &[(&'static [u8], &'static [u8])]) -> TcpStream {
     let mut stream = bench.connect();
-    stream
-        .write_all(&opening_with(settings))
-        .expect("it listens");
+    stream.write_all(&opening_with(settings)).expect("it listens");
     hear(&mut stream, 1, ConnectionStage::Login);
     stream
 }
@@ -142,9 +140,7 @@ fn a_round_in_one_piece_is_answered_as_its_messages_are() {
         while began.elapsed().as_secs_f64() < seconds() / 3.0 {
             seed += 1;
             let mut dice = Dice::new(seed);
-            let steps: Vec<_> = (0..12)
-                .map(|number| step(&mut dice, number, blocks))
-                .collect();
+            let steps: Vec<_> = (0..12).map(|number| step(&mut dice, number, blocks)).collect();
             let (one, other) = (play(&bench, &steps, true), play(&bench, &steps, false));
             for (number, (one, other)) in one.iter().zip(&other).enumerate() {
                 let said = String::from_utf8_lossy(&steps[number].said);
@@ -161,10 +157,7 @@ fn a_round_in_one_piece_is_answered_as_its_messages_are() {
 fn what_has_gone_to_a_server_is_not_refused_any_more() {
     let bench = Bench::pooling("statement");
     let mut stream = enter(&bench, &[]);
-    for step in [
-        prepared(Some("select 1; begin"), b"", true),
-        query("select 2"),
-    ] {
+    for step in [prepared(Some("select 1; begin"), b"", true), query("select 2")] {
         stream.write_all(&step.said).expect("it is there");
         hear(&mut stream, 1, ConnectionStage::Session);
     }
@@ -204,10 +197,7 @@ fn a_text_is_read_as_the_server_reads_it_that_gets_it() {
     }
     let texts = bench.shams[0].texts.lock().expect("nobody fails with it");
     let at = |text: &str| texts.iter().position(|(_, heard)| heard == text);
-    let (set, third) = (
-        at(hidden).expect("it came"),
-        at("select 'third'").expect("too"),
-    );
+    let (set, third) = (at(hidden).expect("it came"), at("select 'third'").expect("too"));
     let is_undone = texts[set..third]
         .iter()
         .any(|(_, heard)| heard.contains("RESET \"search_path\""));
@@ -237,9 +227,7 @@ fn a_commit_behind_its_servers_farewell_was_surely_rolled_back() {
         let server = found.expect("one of them has it");
         (&*server).write_all(&farewell).expect("it is there");
         server.shutdown(Shutdown::Both).expect("it was open");
-        stream
-            .write_all(&query("commit").said)
-            .expect("it is there");
+        stream.write_all(&query("commit").said).expect("it is there");
         let heard = hear(&mut stream, 1, ConnectionStage::Session);
         let words = String::from_utf8_lossy(&heard);
         assert!(words.contains("40001"), "{number}: {words:?}");

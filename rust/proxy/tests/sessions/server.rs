@@ -114,10 +114,7 @@ impl Sham {
     fn note(&self, session: u64, message: &FromClient) {
         if let FromClient::Query(sql) | FromClient::Parse(Parse { sql, .. }) = message {
             let text = String::from_utf8_lossy(sql).into_owned();
-            self.texts
-                .lock()
-                .expect("nobody fails with it")
-                .push((session, text));
+            self.texts.lock().expect("nobody fails with it").push((session, text));
         }
     }
 
@@ -218,14 +215,11 @@ impl Session {
                 FromServer::ReadyForQuery(self.status).write(out);
             }
             // A server takes one statement in a Parse.
-            FromClient::Parse(parse)
-                if parse.sql.starts_with(b"fail") || parse.sql.contains(&b';') =>
-            {
+            FromClient::Parse(parse) if parse.sql.starts_with(b"fail") || parse.sql.contains(&b';') => {
                 self.fail(out);
             }
             FromClient::Parse(parse) => {
-                self.statements
-                    .insert(parse.name.to_vec(), parse.sql.to_vec());
+                self.statements.insert(parse.name.to_vec(), parse.sql.to_vec());
                 FromServer::ParseComplete.write(out);
             }
             FromClient::Bind(bind) => match self.statements.get(bind.statement) {
@@ -235,9 +229,7 @@ impl Session {
                 }
                 None => self.fail(out),
             },
-            FromClient::Describe(StatementOrPortal::Portal(_))
-                if self.sql.starts_with(b"select") =>
-            {
+            FromClient::Describe(StatementOrPortal::Portal(_)) if self.sql.starts_with(b"select") => {
                 FromServer::RowDescription(&[0, 0]).write(out);
             }
             FromClient::Describe(StatementOrPortal::Portal(_)) => FromServer::NoData.write(out),

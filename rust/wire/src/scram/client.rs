@@ -4,9 +4,7 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use super::keys::{decode_base64, encode_base64, hmac_sha256, parse_iterations, xor, KEY};
-use super::{
-    decode_utf8, is_nonce, read_attribute, ChannelBinding, KeyPair, ScramError, PLAIN, PLUS,
-};
+use super::{decode_utf8, is_nonce, read_attribute, ChannelBinding, KeyPair, ScramError, PLAIN, PLUS};
 
 /// The secret for a login.
 #[derive(Clone, PartialEq, Eq)]
@@ -21,10 +19,7 @@ pub enum Credential {
 
 enum ClientStage {
     First,
-    Proven {
-        server: [u8; KEY],
-        auth_message: String,
-    },
+    Proven { server: [u8; KEY], auth_message: String },
     Done,
 }
 
@@ -98,9 +93,7 @@ impl ScramClient {
         }
         let (salt, iterations) = (decode_base64(salt)?, parse_iterations(iterations)?);
         let keys = match &self.credential {
-            Credential::Password(word) | Credential::Either(word, _) => {
-                KeyPair::from_password(word, &salt, iterations)
-            }
+            Credential::Password(word) | Credential::Either(word, _) => KeyPair::from_password(word, &salt, iterations),
             Credential::Keys(keys) => keys.clone(),
         };
         let without_proof = format!("c={},r={nonce}", encode_base64(&self.binding.cbind_input()));
@@ -116,11 +109,7 @@ impl ScramClient {
 
     /// Checks the server's final message, which must prove that it knows the secret too.
     pub fn verify_server(&mut self, last: &[u8]) -> Result<(), ScramError> {
-        let ClientStage::Proven {
-            server,
-            auth_message,
-        } = std::mem::replace(&mut self.state, ClientStage::Done)
-        else {
+        let ClientStage::Proven { server, auth_message } = std::mem::replace(&mut self.state, ClientStage::Done) else {
             return Err(ScramError::Malformed);
         };
         let signature = decode_utf8(last)?

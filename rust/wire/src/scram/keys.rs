@@ -146,9 +146,7 @@ impl FromStr for ScramVerifier {
     type Err = ScramError;
 
     fn from_str(line: &str) -> Result<Self, ScramError> {
-        let rest = line
-            .strip_prefix("SCRAM-SHA-256$")
-            .ok_or(ScramError::Malformed)?;
+        let rest = line.strip_prefix("SCRAM-SHA-256$").ok_or(ScramError::Malformed)?;
         let (front, keys) = rest.split_once('$').ok_or(ScramError::Malformed)?;
         let (iterations, salt) = front.split_once(':').ok_or(ScramError::Malformed)?;
         let (stored, server) = keys.split_once(':').ok_or(ScramError::Malformed)?;
@@ -173,9 +171,7 @@ pub(super) fn parse_iterations(text: &str) -> Result<u32, ScramError> {
 }
 
 pub(super) fn decode_base64(text: &str) -> Result<Vec<u8>, ScramError> {
-    BASE64_STANDARD
-        .decode(text)
-        .map_err(|_| ScramError::Malformed)
+    BASE64_STANDARD.decode(text).map_err(|_| ScramError::Malformed)
 }
 
 pub(super) fn encode_base64(bytes: &[u8]) -> String {
@@ -183,9 +179,7 @@ pub(super) fn encode_base64(bytes: &[u8]) -> String {
 }
 
 pub(super) fn decode_key(text: &str) -> Result<[u8; KEY], ScramError> {
-    decode_base64(text)?
-        .try_into()
-        .map_err(|_| ScramError::Malformed)
+    decode_base64(text)?.try_into().map_err(|_| ScramError::Malformed)
 }
 
 fn derive_salt(user: &[u8], process_key: &[u8]) -> Vec<u8> {
@@ -200,9 +194,7 @@ pub(super) fn hmac_sha256(key: &[u8], message: &[u8]) -> [u8; KEY] {
 }
 
 pub(super) fn xor(mut left: [u8; KEY], right: &[u8; KEY]) -> [u8; KEY] {
-    left.iter_mut()
-        .zip(right)
-        .for_each(|(left, right)| *left ^= right);
+    left.iter_mut().zip(right).for_each(|(left, right)| *left ^= right);
     left
 }
 

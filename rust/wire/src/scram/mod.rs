@@ -108,10 +108,7 @@ impl EndPointHash {
 
 /// Whether this is a valid nonce: printable, and without commas.
 fn is_nonce(nonce: &str) -> bool {
-    !nonce.is_empty()
-        && nonce
-            .bytes()
-            .all(|byte| (0x21..=0x7e).contains(&byte) && byte != b',')
+    !nonce.is_empty() && nonce.bytes().all(|byte| (0x21..=0x7e).contains(&byte) && byte != b',')
 }
 
 /// Reads `name=value` up to the next comma. Returns the value and the rest.

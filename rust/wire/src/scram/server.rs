@@ -4,10 +4,7 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use super::keys::{decode_base64, decode_key, encode_base64, hmac_sha256, xor, KEY};
-use super::{
-    decode_utf8, is_nonce, read_attribute, ChannelBinding, KeyPair, ScramError, ScramVerifier,
-    PLAIN, PLUS,
-};
+use super::{decode_utf8, is_nonce, read_attribute, ChannelBinding, KeyPair, ScramError, ScramVerifier, PLAIN, PLUS};
 
 enum ServerStage {
     First,
@@ -46,11 +43,7 @@ impl ScramServer {
     }
 
     /// Begins an exchange. `nonce` is this side's half: fresh, printable and without a comma.
-    pub fn new(
-        secret: ScramVerifier,
-        binding: ChannelBinding,
-        nonce: &str,
-    ) -> Result<Self, ScramError> {
+    pub fn new(secret: ScramVerifier, binding: ChannelBinding, nonce: &str) -> Result<Self, ScramError> {
         if !is_nonce(nonce) {
             return Err(ScramError::Nonce);
         }
@@ -63,11 +56,7 @@ impl ScramServer {
     }
 
     /// Answers the client's first message with a challenge.
-    pub fn build_challenge(
-        &mut self,
-        mechanism: &[u8],
-        first: &[u8],
-    ) -> Result<String, ScramError> {
+    pub fn build_challenge(&mut self, mechanism: &[u8], first: &[u8]) -> Result<String, ScramError> {
         if !matches!(self.state, ServerStage::First) {
             return Err(ScramError::Malformed);
         }
@@ -106,9 +95,7 @@ impl ScramServer {
         else {
             return Err(ScramError::Malformed);
         };
-        let (without_proof, proof) = decode_utf8(last)?
-            .rsplit_once(",p=")
-            .ok_or(ScramError::Malformed)?;
+        let (without_proof, proof) = decode_utf8(last)?.rsplit_once(",p=").ok_or(ScramError::Malformed)?;
         let (bound, rest) = read_attribute(without_proof, "c=")?;
         let (answered, _) = read_attribute(rest, "r=")?;
         if !bool::from(decode_base64(bound)?.ct_eq(&input)) {

@@ -100,9 +100,7 @@ pub fn collect_returned_rows<'a>(steps: &[RecordedStep<'a>]) -> Option<ReturnedR
     let runs = find_runs(steps);
     let answers = runs.iter().flat_map(|step| &step.answers);
     let rows = answers.filter(|answer| answer[0] == b'D');
-    let rows: Vec<_> = rows
-        .map(|row| parse_data_row(&row[HEADER..]))
-        .collect::<Option<_>>()?;
+    let rows: Vec<_> = rows.map(|row| parse_data_row(&row[HEADER..])).collect::<Option<_>>()?;
     let first = *runs.first()?;
     (!rows.is_empty() && !first.has_answer_tag(b'E')).then(|| ReturnedRows {
         rows,
@@ -114,18 +112,13 @@ pub fn collect_returned_rows<'a>(steps: &[RecordedStep<'a>]) -> Option<ReturnedR
 pub fn find_runs<'s, 'a>(steps: &'s [RecordedStep<'a>]) -> Vec<&'s RecordedStep<'a>> {
     match steps.first().map(|first| (first, first.request)) {
         Some((first, FromClient::Query(_))) => vec![first],
-        Some((first, FromClient::Bind(bind))) if first.has_answer_tag(b'2') => {
-            find_executions(steps, bind.portal)
-        }
+        Some((first, FromClient::Bind(bind))) if first.has_answer_tag(b'2') => find_executions(steps, bind.portal),
         _ => Vec::new(),
     }
 }
 
 /// The steps that execute the portal which the first step binds.
-fn find_executions<'s, 'a>(
-    steps: &'s [RecordedStep<'a>],
-    name: &[u8],
-) -> Vec<&'s RecordedStep<'a>> {
+fn find_executions<'s, 'a>(steps: &'s [RecordedStep<'a>], name: &[u8]) -> Vec<&'s RecordedStep<'a>> {
     let mut found = Vec::new();
     let all = steps.iter().skip(1);
     for step in all.filter(|step| step.state != AnswerState::Skipped) {

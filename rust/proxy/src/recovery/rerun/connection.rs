@@ -53,10 +53,7 @@ impl QueryReply {
 
     /// The types of a statement's parameters, as a Parse lists them.
     pub fn parameter_types(&self) -> Vec<u8> {
-        let body = self
-            .message_bodies(b't')
-            .next()
-            .and_then(|body| body.get(2..));
+        let body = self.message_bodies(b't').next().and_then(|body| body.get(2..));
         body.unwrap_or_default().to_vec()
     }
 
@@ -107,11 +104,7 @@ impl<'a> ReplayConnection<'a> {
     }
 
     /// Parses a statement, and describes it.
-    pub async fn parse(
-        &mut self,
-        name: &[u8],
-        source: &PreparedSql,
-    ) -> Result<QueryReply, ReplayAbort> {
+    pub async fn parse(&mut self, name: &[u8], source: &PreparedSql) -> Result<QueryReply, ReplayAbort> {
         self.verify_answers().await?;
         self.queue_parse(name, &source.sql, &source.types);
         self.describe(name).await
@@ -142,11 +135,7 @@ impl<'a> ReplayConnection<'a> {
         Ok(reply)
     }
 
-    pub async fn execute(
-        &mut self,
-        statement: &[u8],
-        values: &[u8],
-    ) -> Result<QueryReply, ReplayAbort> {
+    pub async fn execute(&mut self, statement: &[u8], values: &[u8]) -> Result<QueryReply, ReplayAbort> {
         self.verify_answers().await?;
         let (portal, max_rows) = (OWN, 0);
         self.server
@@ -156,8 +145,7 @@ impl<'a> ReplayConnection<'a> {
             statement,
             values,
         }));
-        self.server
-            .queue_message(&FromClient::Execute { portal, max_rows });
+        self.server.queue_message(&FromClient::Execute { portal, max_rows });
         self.read_until(b"C").await
     }
 
@@ -184,9 +172,7 @@ impl<'a> ReplayConnection<'a> {
             all.push(raw);
             has_failed |= tag == b'E';
             if last.contains(&tag) || (has_failed && self.is_in_group) {
-                return (!has_failed)
-                    .then_some(QueryReply(all))
-                    .ok_or(ReplayAbort::Differs);
+                return (!has_failed).then_some(QueryReply(all)).ok_or(ReplayAbort::Differs);
             }
         }
     }

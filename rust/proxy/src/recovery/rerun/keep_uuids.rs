@@ -17,14 +17,11 @@ pub async fn keep_uuids(
     statements: &ReplayStatements<'_>,
     steps: &[RecordedStep<'_>],
 ) -> Result<Option<PreparedSql>, ReplayAbort> {
-    let (Some(seen), Some((sql, bind))) =
-        (collect_returned_rows(steps), statements.find_sql(&steps[0]))
-    else {
+    let (Some(seen), Some((sql, bind))) = (collect_returned_rows(steps), statements.find_sql(&steps[0])) else {
         return Ok(None);
     };
     let insert = Insert::parse(sql, statements.standard_strings);
-    let Some(insert) = insert.filter(|one| one.returns_first_rows(seen.rows.len(), seen.is_whole))
-    else {
+    let Some(insert) = insert.filter(|one| one.returns_first_rows(seen.rows.len(), seen.is_whole)) else {
         return Ok(None);
     };
     let described = if let Some(bind) = bind {
@@ -58,10 +55,7 @@ pub async fn keep_uuids(
     }
     let name = bind.map(|bind| bind.statement);
     statements.check_constants(line, sql, name).await?;
-    let (sql, types) = (
-        insert.rewrite_with_values(&kept),
-        described.parameter_types(),
-    );
+    let (sql, types) = (insert.rewrite_with_values(&kept), described.parameter_types());
     Ok(Some(PreparedSql { sql, types }))
 }
 

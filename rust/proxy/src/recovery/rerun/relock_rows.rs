@@ -14,10 +14,7 @@ use super::statements::ReplayStatements;
 use super::GapEvidence;
 
 /// Ends the replay if others may have had its tables or keys. Call it once it holds them again.
-pub async fn check_held_locks(
-    line: &mut ReplayConnection<'_>,
-    gap: GapEvidence,
-) -> Result<(), ReplayAbort> {
+pub async fn check_held_locks(line: &mut ReplayConnection<'_>, gap: GapEvidence) -> Result<(), ReplayAbort> {
     if gap.holdings == HeldLocks::Nothing {
         return Ok(());
     }

@@ -15,9 +15,7 @@ use flightmode_pooler::lexer::{tokenize, tokenize_with_spans, Span, Token};
 use flightmode_pooler::replay::changed_rows::RowFilter;
 use flightmode_pooler::replay::generated_uuids::steps::{AnswerState, RecordedStep};
 use flightmode_pooler::replay::generated_uuids::Insert;
-use flightmode_pooler::replay::script::{
-    find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript,
-};
+use flightmode_pooler::replay::script::{find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript};
 use flightmode_pooler::statement_description::infers_types;
 use flightmode_wire::client::{Bind, FromClient, StatementOrPortal};
 
@@ -156,9 +154,7 @@ impl<'a> ReplayStatements<'a> {
     /// Records a step that was sent.
     pub fn record_step(&mut self, step: &RecordedStep<'_>) {
         match step.request {
-            FromClient::Parse(parse)
-                if step.has_answer_tag(b'1') || step.state == AnswerState::Open =>
-            {
+            FromClient::Parse(parse) if step.has_answer_tag(b'1') || step.state == AnswerState::Open => {
                 let (sql, types) = (parse.sql.to_vec(), parse.types.to_vec());
                 let source = PreparedSql { sql, types };
                 self.parsed.insert(parse.name.to_vec(), source);
@@ -182,9 +178,7 @@ impl<'a> ReplayStatements<'a> {
         let now = read_settings(line, &OF_CONSTANTS).await?;
         let is_same = name.is_none_or(|name| self.under.get(name) == Some(&now));
         let is_read_right = (now[0] == b"on") == self.standard_strings;
-        (is_same && is_read_right)
-            .then_some(())
-            .ok_or(ReplayAbort::Differs)
+        (is_same && is_read_right).then_some(()).ok_or(ReplayAbort::Differs)
     }
 
     /// Checks an earlier statement at its first use. `is_next` says that nothing runs before it.
@@ -194,8 +188,7 @@ impl<'a> ReplayStatements<'a> {
         name: &[u8],
         is_next: bool,
     ) -> Result<(), ReplayAbort> {
-        let (Some(types), Some(source)) = (self.unchecked.remove(name), self.before.get(name))
-        else {
+        let (Some(types), Some(source)) = (self.unchecked.remove(name), self.before.get(name)) else {
             return Ok(());
         };
         if self.has_constants(&source.sql) {
@@ -221,9 +214,9 @@ impl<'a> ReplayStatements<'a> {
     fn has_constants(&self, sql: &[u8]) -> bool {
         let is_one = |pair: &[Span]| match pair[1].token {
             Token::Text(_) | Token::Escaped => true,
-            _ => [(0, 1), (1, 0)].into_iter().any(|(sign, word)| {
-                pair[sign].token == Token::Sign(b'=') && pair[word].token.is_keyword("null")
-            }),
+            _ => [(0, 1), (1, 0)]
+                .into_iter()
+                .any(|(sign, word)| pair[sign].token == Token::Sign(b'=') && pair[word].token.is_keyword("null")),
         };
         let all = tokenize_with_spans(sql, self.standard_strings).ok();
         !sql.is_ascii() || all.is_none_or(|all| all.windows(2).any(is_one))
@@ -232,9 +225,7 @@ impl<'a> ReplayStatements<'a> {
     /// Whether this SQL may change a setting.
     fn may_change_setting(&self, sql: &[u8]) -> bool {
         tokenize(sql, self.standard_strings).ok().is_none_or(|all| {
-            let mut firsts = all
-                .split(|one| *one == Token::Sign(b';'))
-                .filter_map(<[_]>::first);
+            let mut firsts = all.split(|one| *one == Token::Sign(b';')).filter_map(<[_]>::first);
             firsts.any(|first| first.is_any_keyword(&["set", "reset", "rollback"]))
                 || all.iter().any(|one| one.is_name("set_config"))
         })
@@ -251,10 +242,7 @@ fn needed_statement<'a>(request: &FromClient<'a>) -> Option<&'a [u8]> {
 }
 
 /// Reads settings. Unlike a SELECT, SHOW does not take the transaction's snapshot.
-async fn read_settings(
-    line: &mut ReplayConnection<'_>,
-    names: &[&str],
-) -> Result<ShownSettings, ReplayAbort> {
+async fn read_settings(line: &mut ReplayConnection<'_>, names: &[&str]) -> Result<ShownSettings, ReplayAbort> {
     let mut all = Vec::new();
     for name in names {
         let reply = line.query(format!("SHOW {name}")).await?;

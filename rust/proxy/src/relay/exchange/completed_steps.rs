@@ -32,9 +32,7 @@ impl Relay {
     fn on_steps_skipped(&mut self, failed: &SkippedSteps) {
         for (behind, step) in failed.dropped.iter().enumerate() {
             if matches!(step, RequestKind::Parse | RequestKind::Close) {
-                let failed = self
-                    .statements
-                    .on_parse_or_close_failed(behind == 0, &self.shard);
+                let failed = self.statements.on_parse_or_close_failed(behind == 0, &self.shard);
                 self.forget_failed_parse(failed);
             } else if *step == RequestKind::Query {
                 self.statements.on_query_done(true);

@@ -37,10 +37,8 @@ impl Relay {
     /// Tries the most likely cause of a wake-up first: the answer to the round, or the next
     /// request.
     pub(in crate::relay) fn try_fast_read(&mut self) -> Option<WakeReason> {
-        let is_calm = self.to_client.is_empty()
-            && self.source.is_empty()
-            && self.events.is_empty()
-            && self.subscriber.is_none();
+        let is_calm =
+            self.to_client.is_empty() && self.source.is_empty() && self.events.is_empty() && self.subscriber.is_none();
         if !is_calm {
             return None;
         }
@@ -120,9 +118,7 @@ impl Relay {
         match &self.phase {
             Phase::Idle => true,
             Phase::Serving(held) => {
-                matches!(held.work, ServerWork::Open)
-                    && held.right == AccessMode::Writes
-                    && held.is_drained()
+                matches!(held.work, ServerWork::Open) && held.right == AccessMode::Writes && held.is_drained()
             }
             _ => false,
         }

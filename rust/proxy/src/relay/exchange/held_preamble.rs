@@ -34,16 +34,9 @@ pub(super) fn is_preamble(tag: u8) -> bool {
 
 impl Relay {
     /// Decides about the messages at the start of `bytes`.
-    pub(super) fn preamble_action(
-        &self,
-        rules: FrameRules,
-        bytes: &[u8],
-        first: Frame,
-    ) -> PreambleAction {
+    pub(super) fn preamble_action(&self, rules: FrameRules, bytes: &[u8], first: Frame) -> PreambleAction {
         let found = scan_preamble(rules, bytes, first);
-        if matches!(found, PreambleAction::GoesOn(_))
-            || self.session.replies().pending_ready_count() > 0
-        {
+        if matches!(found, PreambleAction::GoesOn(_)) || self.session.replies().pending_ready_count() > 0 {
             found
         } else {
             PreambleAction::GoesOn(first.len)
@@ -126,11 +119,7 @@ mod tests {
         let row = FromServer::DataRow(&[0, 0]);
         assert_eq!(after(&[ROWS, row], 0), PreambleAction::GoesOn(7));
         let row = FromServer::DataRow(&[0, 0]);
-        assert_eq!(
-            after(&[ROWS, row], 5),
-            PreambleAction::GoesOn(7),
-            "a part of it"
-        );
+        assert_eq!(after(&[ROWS, row], 5), PreambleAction::GoesOn(7), "a part of it");
         let both = [FromServer::ParseComplete, FromServer::BindComplete, ROWS];
         assert_eq!(after(&both, 0), PreambleAction::Waits);
         assert_eq!(after(&both, 3), PreambleAction::Waits);
@@ -152,20 +141,14 @@ mod tests {
             let ends = [FromServer::BindComplete, ROWS, error("FATAL", code)];
             assert_eq!(after(&ends, 1), PreambleAction::Waits, "nobody knows yet");
         }
-        assert_eq!(
-            after(&[ROWS, error("ERROR", "22012")], 0),
-            PreambleAction::GoesOn(7)
-        );
+        assert_eq!(after(&[ROWS, error("ERROR", "22012")], 0), PreambleAction::GoesOn(7));
     }
 
     #[test]
     fn a_warning_that_the_server_stops_waits_for_its_end_and_no_other_notice_does() {
         assert_eq!(after(&[ROWS, notice("57P01")], 0), PreambleAction::Waits);
         assert_eq!(after(&[ROWS, notice("57P02")], 0), PreambleAction::Waits);
-        assert_eq!(
-            after(&[ROWS, notice("01000")], 0),
-            PreambleAction::GoesOn(7)
-        );
+        assert_eq!(after(&[ROWS, notice("01000")], 0), PreambleAction::GoesOn(7));
         // A row follows, so a function has raised this notice, and the server is alive.
         let row = FromServer::DataRow(&[0, 0]);
         let raised = [ROWS, notice("57P01"), row];

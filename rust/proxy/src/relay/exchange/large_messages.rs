@@ -34,9 +34,7 @@ impl Relay {
     }
 
     pub(super) fn on_long_reply(&mut self, message: &FromServer, length: usize) {
-        let heard = self
-            .session
-            .on_reply(message, &mut self.shard.budget.borrow_mut());
+        let heard = self.session.on_reply(message, &mut self.shard.budget.borrow_mut());
         match (heard, self.phase.server_mut()) {
             (Ok(heard), Some(held)) => held.passing = Some((length, heard.reply.forward)),
             _ => self.on_protocol_error("unexpected reply"),

@@ -33,18 +33,13 @@ impl Relay {
             }
             self.send_own_answer(&bytes);
             if !self.session.is_aborted() {
-                self.at
-                    .activity
-                    .end_uncounted(TxStatus::Idle, self.shard.now_s());
+                self.at.activity.end_uncounted(TxStatus::Idle, self.shard.now_s());
             }
         } else if message == FromClient::Sync {
             self.phase = Phase::Idle;
             self.track_in_session(&message, raw, Requester::Local);
             let Some(status) = self.session.end_unserved_request(self.awaits_error()) else {
-                return self.disconnect(
-                    "57P03",
-                    "the statement was refused, so no transaction was started",
-                );
+                return self.disconnect("57P03", "the statement was refused, so no transaction was started");
             };
             FromServer::ReadyForQuery(status).write(&mut bytes);
             self.send_own_answer(&bytes);

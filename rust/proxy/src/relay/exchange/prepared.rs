@@ -48,18 +48,13 @@ impl Relay {
         }
         let louder = self.session.rewrite_to_keep_warnings(parse.sql).map(|sql| {
             let mut bytes = Vec::new();
-            FromClient::Parse(Parse {
-                sql: &sql,
-                ..*parse
-            })
-            .write(&mut bytes);
+            FromClient::Parse(Parse { sql: &sql, ..*parse }).write(&mut bytes);
             bytes
         });
         let raw = louder.as_deref().unwrap_or(raw);
         self.send_to_server(raw);
         let is_first_here = self.may_have_foreign_unnamed();
-        self.statements
-            .on_unnamed_sent(raw, in_group, is_first_here);
+        self.statements.on_unnamed_sent(raw, in_group, is_first_here);
         if let Some(held) = self.phase.server_mut() {
             held.has_unnamed = true;
         }
@@ -71,9 +66,7 @@ impl Relay {
             self.track_in_session(&message, raw, Requester::Clients);
             return;
         }
-        if self.shard.is_short_of_memory()
-            && self.statements.bytes_with_sql(&self.shard) > MOST_TEXTS
-        {
+        if self.shard.is_short_of_memory() && self.statements.bytes_with_sql(&self.shard) > MOST_TEXTS {
             // The client keeps preparing statements without closing any.
             let words = "this client's prepared statements use up the remaining memory (memory_mb)";
             return self.disconnect("53200", words);
@@ -90,11 +83,7 @@ impl Relay {
         let meaning = self.session.parser_settings();
         let under = self.shard.catalog.borrow_mut().intern_settings(meaning);
         let mut found = build_statement_key(parse, under, self.pool.stale_plans.get());
-        found.description = self
-            .shard
-            .catalog
-            .borrow_mut()
-            .description(parse.sql, parse.types);
+        found.description = self.shard.catalog.borrow_mut().description(parse.sql, parse.types);
         let describes = found.description != Description::Unasked;
         let id = match taken.flatten() {
             // The name exists. Send the Parse under the existing statement's name, so that the
@@ -127,9 +116,7 @@ impl Relay {
             let kept = (!is_taken).then_some(id);
             self.statements.on_parse_sent(parse.name, kept, true);
             if describes && !is_taken {
-                self.send_own_message(&FromClient::Describe(StatementOrPortal::Statement(
-                    name.as_bytes(),
-                )));
+                self.send_own_message(&FromClient::Describe(StatementOrPortal::Statement(name.as_bytes())));
             }
         }
     }
@@ -138,8 +125,7 @@ impl Relay {
     pub(super) fn on_description(&mut self, tag: u8, body: &[u8]) {
         if let Some(held) = self.phase.server_mut() {
             let server = &mut held.server.prepared;
-            self.statements
-                .on_description(tag, body, server, &self.shard);
+            self.statements.on_description(tag, body, server, &self.shard);
         }
     }
 
@@ -170,11 +156,7 @@ impl Relay {
                 let meaning = self.session.parser_settings();
                 let mut catalog = self.shard.catalog.borrow_mut();
                 let under = catalog.intern_settings(meaning);
-                let id = catalog.acquire(build_statement_key(
-                    &parse,
-                    under,
-                    self.pool.stale_plans.get(),
-                ));
+                let id = catalog.acquire(build_statement_key(&parse, under, self.pool.stale_plans.get()));
                 drop(catalog);
                 self.statements.repoint_name(parse.name, id, &self.shard);
             }
@@ -193,9 +175,7 @@ impl Relay {
         let held = self.phase.server_mut();
         let known = held.and_then(|held| held.server.prepared.remove(id));
         if let Some(old) = known {
-            self.send_own_message(&FromClient::Close(StatementOrPortal::Statement(
-                old.as_bytes(),
-            )));
+            self.send_own_message(&FromClient::Close(StatementOrPortal::Statement(old.as_bytes())));
         }
     }
 
@@ -204,9 +184,7 @@ impl Relay {
     fn prepare_on_server(&mut self, id: StatementId, inject: bool) -> Option<(Rc<str>, bool)> {
         let prepared = self.phase.server_mut()?.server.prepared.prepare(id);
         if let Some(old) = &prepared.close {
-            self.send_own_message(&FromClient::Close(StatementOrPortal::Statement(
-                old.as_bytes(),
-            )));
+            self.send_own_message(&FromClient::Close(StatementOrPortal::Statement(old.as_bytes())));
         }
         if prepared.parse {
             self.pool.counts.on_server_parse();
@@ -269,8 +247,7 @@ impl Relay {
         match renamed {
             Some(renamed) => {
                 let mut bytes = Vec::new();
-                FromClient::Describe(StatementOrPortal::Statement(renamed.as_bytes()))
-                    .write(&mut bytes);
+                FromClient::Describe(StatementOrPortal::Statement(renamed.as_bytes())).write(&mut bytes);
                 self.send_to_server(&bytes);
             }
             None => self.send_to_server(raw),
@@ -357,11 +334,7 @@ impl Relay {
     /// current settings apply. If they differ from the original ones, it becomes a separate
     /// statement.
     fn resolve_statement(&mut self, name: &[u8], id: StatementId) -> StatementId {
-        if self
-            .phase
-            .server()
-            .is_none_or(|held| held.server.prepared.contains(id))
-        {
+        if self.phase.server().is_none_or(|held| held.server.prepared.contains(id)) {
             return id;
         }
         let meaning = self.session.parser_settings();

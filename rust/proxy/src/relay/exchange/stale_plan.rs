@@ -20,9 +20,7 @@ impl Relay {
         if self.stale_plans >= MOST_STALE_PLANS {
             return false;
         }
-        let again = self
-            .session
-            .on_stale_plan(&mut self.shard.budget.borrow_mut());
+        let again = self.session.on_stale_plan(&mut self.shard.budget.borrow_mut());
         let Some(messages) = again else { return false };
         self.stale_plans += 1;
         let only_reads = self.is_read_only_rerun();

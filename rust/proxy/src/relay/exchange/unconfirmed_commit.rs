@@ -14,9 +14,7 @@ impl Relay {
         let is_ready = matches!(message, FromServer::ReadyForQuery(_));
         let is_news = matches!(
             message,
-            FromServer::Notice(_)
-                | FromServer::ParameterStatus { .. }
-                | FromServer::Notification { .. }
+            FromServer::Notice(_) | FromServer::ParameterStatus { .. } | FromServer::Notification { .. }
         );
         let unconfirmed = self.unconfirmed_state();
         if unconfirmed == UnconfirmedCommit::Told && !is_ready && !is_news {

@@ -31,11 +31,8 @@ pub fn try_start_lookup(relay: &mut Relay) -> bool {
     if !session.has_unchecked_calls() && !pool.replay.wants_routines.get() {
         return false;
     }
-    let is_between =
-        |held: &&HeldServer| held.is_drained() && session.replies().can_release_server();
-    let Some(held) =
-        (relay.phase.server().filter(is_between)).filter(|_| !relay.source.is_mid_message())
-    else {
+    let is_between = |held: &&HeldServer| held.is_drained() && session.replies().can_release_server();
+    let Some(held) = (relay.phase.server().filter(is_between)).filter(|_| !relay.source.is_mid_message()) else {
         return false;
     };
     let now_s = relay.shard.now_s();
@@ -55,11 +52,7 @@ pub fn try_start_lookup(relay: &mut Relay) -> bool {
 /// Pins the client for its calls after a reading, also after one that has failed.
 pub(super) fn pin_after_lookup(relay: &mut Relay) {
     let known = &relay.pool.routines;
-    if !relay
-        .session
-        .called_functions()
-        .all(|name| known.covers_function(name))
-    {
+    if !relay.session.called_functions().all(|name| known.covers_function(name)) {
         relay.session.add_pin(Pin::Function);
     }
     relay.session.pin_for_calls(&known.get());
@@ -85,10 +78,7 @@ pub(super) fn apply_deferred_events(relay: &mut Relay) {
     };
     let is_cancelled = relay.at.is_cancelled.get() && relay.source.has_whole_message();
     let is_closing = relay.pool.machine.borrow().is_closing(held.id) && relay.reread.is_none();
-    if (is_cancelled || is_closing)
-        && held.listens == ServerListens::No
-        && relay.may_release_server()
-    {
+    if (is_cancelled || is_closing) && held.listens == ServerListens::No && relay.may_release_server() {
         relay.check_in();
         if is_cancelled {
             relay.fail_request("57014", "canceling statement due to user request");
@@ -134,9 +124,8 @@ fn spawn_lookup(relay: &mut Relay, since_s: f64) {
     let (id, mut server, session) = (held.id, held.server, &relay.session);
     server.settings = Rc::clone(session.settings().shared_values());
     server.last_client = Some(relay.id);
-    let is_free = session.may_release_server()
-        && held.listens == ServerListens::No
-        && !session.settings().needs_reapply();
+    let is_free =
+        session.may_release_server() && held.listens == ServerListens::No && !session.settings().needs_reapply();
     let called: Vec<_> = session.called_functions().cloned().collect();
     let task = build_task(relay, relay.hold_budget_s().max(READS_WITHIN_S));
     tokio::task::spawn_local(async move {
@@ -148,11 +137,7 @@ fn spawn_lookup(relay: &mut Relay, since_s: f64) {
         server.restore_notifications();
         let is_clean = is_free && routines.is_some_and(|known| !known.any_needs_pin(&called));
         let stale_s = None;
-        let granted = GrantedServer {
-            id,
-            server,
-            stale_s,
-        };
+        let granted = GrantedServer { id, server, stale_s };
         task.return_server(Ok(granted), is_clean);
     });
 }

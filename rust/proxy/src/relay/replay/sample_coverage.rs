@@ -16,9 +16,7 @@ const SERVES_AFTER_CHANGE_S: f64 = 5.0;
 
 /// Counts the unit `weight` times, unless the catalog must be read first.
 pub fn record_coverage(relay: &Relay, weight: u64) {
-    let Some((held, Some(recorder))) =
-        (relay.phase.server()).map(|one| (one, &one.server.recorder))
-    else {
+    let Some((held, Some(recorder))) = (relay.phase.server()).map(|one| (one, &one.server.recorder)) else {
         return;
     };
     let (pool, now_s) = (&relay.pool, relay.shard.now_s());
@@ -29,36 +27,24 @@ pub fn record_coverage(relay: &Relay, weight: u64) {
             now_s < one.began_s + SERVES_AFTER_CHANGE_S
         }
     };
-    let is_known = pool
-        .routines
-        .last_read_for(&held.server)
-        .is_some_and(serves);
+    let is_known = pool.routines.last_read_for(&held.server).is_some_and(serves);
     pool.replay.wants_routines.set(!is_known);
     match check_replayable(relay, held, recorder) {
         Ok(false) => (),
         Ok(true) | Err(NoReplayReason::Effects) if !is_known => (),
         Ok(true) => pool.replay.record(ReplayOutcome::Covered, None, weight),
-        Err(reason) => pool
-            .replay
-            .record(ReplayOutcome::NotCovered, Some(reason), weight),
+        Err(reason) => pool.replay.record(ReplayOutcome::NotCovered, Some(reason), weight),
     }
 }
 
 /// `Ok(false)` for a unit that has touched no table, such as a SET.
-fn check_replayable(
-    relay: &Relay,
-    held: &HeldServer,
-    recorder: &Recorder,
-) -> Result<bool, NoReplayReason> {
+fn check_replayable(relay: &Relay, held: &HeldServer, recorder: &Recorder) -> Result<bool, NoReplayReason> {
     let sources = collect_prepared_sql(relay, held, recorder);
     let standard_strings = relay.session.lexer_settings().standard_strings;
     let script = ReplayScript::from_recording(&recorder.recording, &sources, standard_strings)?;
     if script.touches_no_table() {
         return Ok(false);
-    } else if script
-        .used_objects()
-        .has_effects(&relay.pool.routines.get())
-    {
+    } else if script.used_objects().has_effects(&relay.pool.routines.get()) {
         return Err(NoReplayReason::Effects);
     } else if script.is_lone_read() && relay.session.can_change_server() {
         return Ok(true);
@@ -88,10 +74,6 @@ fn check_replayable(
     if recorder.committed == CommitSent::WithToken || is_rolled_back {
         Ok(true)
     } else {
-        Err(recorder
-            .backend
-            .origin
-            .err()
-            .unwrap_or(NoReplayReason::Pipelined))
+        Err(recorder.backend.origin.err().unwrap_or(NoReplayReason::Pipelined))
     }
 }

@@ -7,9 +7,7 @@ use flightmode_pooler::prepared::ServerStatements;
 use flightmode_pooler::replay::commit::CommitKind;
 use flightmode_pooler::replay::reason::NoReplayReason;
 use flightmode_pooler::replay::replication_origin::{take_answer, CheckAnswer};
-use flightmode_pooler::replay::script::{
-    find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript, UsedObjects,
-};
+use flightmode_pooler::replay::script::{find_unparsed_names, PreparedSql, PreparedSqlMap, ReplayScript, UsedObjects};
 use flightmode_pooler::route::TargetRole;
 use flightmode_pooler::session::Session;
 
@@ -19,9 +17,7 @@ use crate::client_event::{GrantedServer, TaskFailure};
 use crate::net::stream::read_now;
 use crate::recorder::Recorder;
 use crate::recovery::InterruptedUnit;
-use crate::relay::{
-    AccessMode, GrantTerms, HeldServer, Phase, Relay, UnconfirmedCommit, MOST_RERUNS,
-};
+use crate::relay::{AccessMode, GrantTerms, HeldServer, Phase, Relay, UnconfirmedCommit, MOST_RERUNS};
 use crate::replay_state::ReplayOutcome;
 use crate::server::ServerConn;
 
@@ -29,8 +25,7 @@ use crate::server::ServerConn;
 /// say that an operator has ended the session.
 pub fn on_socket_error(relay: &mut Relay) {
     let has_words = |server: &mut ServerConn| {
-        server.recorder.is_some()
-            && read_now(&mut server.stream, &mut server.unread).is_ok_and(|length| length > 0)
+        server.recorder.is_some() && read_now(&mut server.stream, &mut server.unread).is_ok_and(|length| length > 0)
     };
     if !(relay.phase.server_mut()).is_some_and(|held| has_words(&mut held.server)) {
         on_server_died(relay, true);
@@ -112,16 +107,9 @@ fn take_last_output(server: &mut ServerConn, recorder: &mut Recorder) {
 
 /// The statements that the unit has used without parsing them. One whose constants would change is
 /// left out, so that the unit can't be read and does not run again.
-pub(super) fn collect_prepared_sql(
-    relay: &Relay,
-    held: &HeldServer,
-    of: &Recorder,
-) -> PreparedSqlMap {
+pub(super) fn collect_prepared_sql(relay: &Relay, held: &HeldServer, of: &Recorder) -> PreparedSqlMap {
     let exchanges = of.recording.exchanges().unwrap_or_default();
-    let used: Vec<_> = exchanges
-        .iter()
-        .flat_map(|one| find_unparsed_names(one.sent))
-        .collect();
+    let used: Vec<_> = exchanges.iter().flat_map(|one| find_unparsed_names(one.sent)).collect();
     let catalog = relay.shard.catalog.borrow();
     let source = |(name, id): (&str, _)| {
         let content = catalog.key_of(id)?;
@@ -171,9 +159,7 @@ fn check_recoverable(
     } else if !relay.pool.replay.mode.get().allows_replay() {
         Err(NoReplayReason::OutcomeOnly)
     } else {
-        may_run_again(relay, of)
-            .then_some(())
-            .ok_or(NoReplayReason::TooOften)
+        may_run_again(relay, of).then_some(()).ok_or(NoReplayReason::TooOften)
     }
 }
 
