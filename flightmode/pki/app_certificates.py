@@ -15,8 +15,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
 from flightmode.pki.authority import CA_DAYS, CertificateAuthority
-from flightmode.pki.certificate_checks import APPS, is_signed_by_cluster_ca, read_certificate
-from flightmode.pki.private_files import write_public
+from flightmode.pki.certificate_checks import is_signed_by_cluster_ca, read_certificate
+from flightmode.pki.private_files import APPS, write_public
 
 _STEM: Final = "client"
 _RETIRED: Final = "retired.crl"

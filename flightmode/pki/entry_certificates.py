@@ -9,8 +9,7 @@ from pathlib import Path
 from flightmode.model.entry import entry_common_name
 from flightmode.model.entry_settings import PEER_NAME
 from flightmode.pki.authority import CertificateAuthority
-from flightmode.pki.certificate_checks import APPS
-from flightmode.pki.private_files import write_public
+from flightmode.pki.private_files import APPS, write_public
 
 
 def issue_entry_certificate(apps: CertificateAuthority, cluster: CertificateAuthority, machine: str, tls: Path) -> None:

@@ -26,8 +26,8 @@ from flightmode.model.cluster_state import ClusterRequest, RequestKind, RequestO
 from flightmode.model.deputy_certificate import deputy_common_name
 from flightmode.model.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from flightmode.pki import CertificateAuthority, server_context
-from flightmode.pki.certificate_checks import APPS
 from flightmode.pki.deputy_certificates import DeputyCertificate, issue_deputy_certificate
+from flightmode.pki.private_files import APPS
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore

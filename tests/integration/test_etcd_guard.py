@@ -26,8 +26,7 @@ from flightmode.daemon.proxy_api_check import list_unreachable_nodes
 from flightmode.errors import StoreRefused, StoreUnknown
 from flightmode.model.deputy_certificate import deputy_common_name
 from flightmode.pki import CertificateAuthority, app_certificates, client_context, server_context
-from flightmode.pki.certificate_checks import APPS
-from flightmode.pki.private_files import write_public
+from flightmode.pki.private_files import APPS, write_public
 from flightmode.store import keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put

@@ -13,8 +13,7 @@ from flightmode.model.member import OPERATOR
 from flightmode.model.signing_keys import ORDER_KEY
 from flightmode.notify.build_channels import addresses_secret_name
 from flightmode.pki import SECRETS, CertificateAuthority, app_certificates, create_missing_secrets
-from flightmode.pki.certificate_checks import APPS
-from flightmode.pki.private_files import write_private, write_public
+from flightmode.pki.private_files import APPS, write_private, write_public
 from flightmode.postgres.system.bin_dir import read_programs_major
 from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE
 

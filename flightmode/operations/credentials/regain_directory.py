@@ -26,8 +26,8 @@ from flightmode.pki import (
     read_secret,
     write_private,
 )
-from flightmode.pki.certificate_checks import APPS, subtract_certificates
-from flightmode.pki.private_files import CLIENTS, make_private_directory, write_public
+from flightmode.pki.certificate_checks import subtract_certificates
+from flightmode.pki.private_files import APPS, CLIENTS, make_private_directory, write_public
 from flightmode.provision.node_secrets import copy_secrets_to_node_dir
 from flightmode.provision.referenced_files import read_named_files
 from flightmode.provision.systemd_units import PROXY_HOME

@@ -21,8 +21,7 @@ from flightmode.operations.local.pending_changes import old_ca_path, read_skippe
 from flightmode.operations.local.progress import Caution, Report
 from flightmode.operations.rollout.cluster_access import ClusterAccess
 from flightmode.pki import RENEWAL
-from flightmode.pki.certificate_checks import APPS
-from flightmode.pki.private_files import CLIENTS
+from flightmode.pki.private_files import APPS, CLIENTS
 from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.desired_state import ETC, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host

@@ -214,7 +214,7 @@ async def list_copies(
     names = list_database_nodes(here.config)
     if on is not None:
         check_node_eligible(here, on)
-        names = [on]
+        names = (on,)
     found = await asyncio.gather(*(_read_node_copy(here, name, hands) for name in names))
     return dict(zip(names, found, strict=True))
 
