@@ -19,6 +19,7 @@ from schema_verdict import Grade, Trial, Verdict
 
 from flightmode.config.databases import password_file_name
 from flightmode.errors import FlightmodeError, NotFollowing, UpgradeBlocked, UpgradeFailed
+from flightmode.model.status import Status
 from flightmode.operations import database_access
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress import Caution, News, ignore_progress
@@ -107,7 +108,7 @@ def _write_toml(servers: Servers) -> Path:
 
 async def try_exports(servers: Servers, cases: Sequence[Case]) -> AsyncIterator[Verdict]:
     toml, dump = _write_toml(servers), servers.machine.base / "export.sql"
-    with patch.object(database_access, "fetch_status", AsyncMock(return_value={"writes": "ams"})):
+    with patch.object(database_access, "fetch_status", AsyncMock(return_value=Status(writes="ams"))):
         async with over_ssh(toml):
             for case in cases:
                 trial = Trial("export", case.seed)

@@ -19,8 +19,7 @@ from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import WITNESS
 from flightmode.demo.lab.run_commands import run_in_thread
 from flightmode.errors import FlightmodeError
-from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.clients.requests import freshness_rank
+from flightmode.operations.clients.api import ClusterClient, fetch_freshest_status
 from flightmode.pki import CertificateAuthority, client_context
 
 _PORTS = "udp dport 8009 drop\ntcp dport 8009 drop"
@@ -43,10 +42,9 @@ class Ward:
         tls = client_context(self.cluster.directory / "operator", "client")
         async with ClusterClient(contacts_of(self.cluster.config), tls) as nodes:
             try:
-                found: dict[str, Any] = (await nodes.get_best("/status", freshness_rank)).body
+                return (await fetch_freshest_status(nodes)).body
             except FlightmodeError:
                 return None
-        return found
 
     async def ask(self, path: str, body: dict[str, object] | None = None) -> None:
         """One of the API's verbs, as the operator."""

@@ -16,8 +16,10 @@ from flightmode.model.duration import humanize_duration
 from flightmode.model.network_latency import NEAR_S, describe_commit_latency
 from flightmode.model.pending_updates import REMEDY
 from flightmode.model.printable import escape_json_strings
+from flightmode.model.status import FullStatus, StatusEntryMachine, StatusFinding, StatusNode
 from flightmode.operations.checks.outdated_processes import describe_outdated
 from flightmode.operations.checks.status_concerns import are_customers_affected, list_concerns
+from flightmode.operations.clients.api import decode_status
 from flightmode.operations.local.formatting import format_size, format_time
 
 __all__ = ["err", "format_size", "format_time", "out"]
@@ -39,17 +41,17 @@ def format_json(value: object, *, indent: int | None = None) -> str:
     return "".join(each if each.isprintable() or each == "\n" else json.dumps(each)[1:-1] for each in text)
 
 
-def render_status(status: dict[str, Any]) -> RenderableType:
-    """Render the status: the headline, the findings, the table of nodes, and notes.
+def render_status(body: dict[str, Any]) -> RenderableType:
+    """Render the JSON of a status: the headline, the findings, the table of nodes, and notes.
 
     Names in the status are untrusted.  They are escaped, so that none can forge a line.
     """
-    status = escape_json_strings(status)
-    backups = render_backup_status(status["backups"]) if "backups" in status else []
-    if "backups_unknown" in status:
-        text = f"backups: their state is unknown: {status['backups_unknown']}"
+    status = decode_status(FullStatus, escape_json_strings(body))
+    backups = render_backup_status(status.backups) if status.backups is not None else []
+    if status.backups_unknown is not None:
+        text = f"backups: their state is unknown: {status.backups_unknown}"
         backups.append(Text(text, style="yellow"))
-    mute = map(_render_cannot_alert, status.get("mute", ()))
+    mute = map(_render_cannot_alert, status.mute)
     notes = (
         *_render_notes(status),
         *_render_round_trips(status),
@@ -66,13 +68,13 @@ def render_status(status: dict[str, Any]) -> RenderableType:
     )
 
 
-def _render_pending_updates(status: dict[str, Any]) -> Iterable[Text]:
-    if due := status.get("updates_due"):
+def _render_pending_updates(status: FullStatus) -> Iterable[Text]:
+    if due := status.updates_due:
         yield from (Text(f"updates: {each}", style="yellow") for each in due)
         yield Text("    next: ", style="dim").append(REMEDY, style="not dim")
 
 
-def _render_outdated_processes(status: dict[str, Any]) -> Iterable[Text]:
+def _render_outdated_processes(status: FullStatus) -> Iterable[Text]:
     """The processes that run another release, or an unknown one."""
     for _, text, remedy in describe_outdated(status):
         yield Text(f"- {text}", style="yellow" if remedy else "dim")
@@ -80,40 +82,38 @@ def _render_outdated_processes(status: dict[str, Any]) -> Iterable[Text]:
             yield Text("    next: ", style="dim").append(remedy, style="not dim")
 
 
-def _render_round_trips(status: dict[str, Any]) -> Iterable[Text]:
+def _render_round_trips(status: FullStatus) -> Iterable[Text]:
     """Yield the primary's round trips and what they cost, unless all nodes are in one place."""
-    nodes = {each["name"]: each for each in status["nodes"]}
-    primary = status["writes"]
-    trips_ms = nodes.get(primary, {}).get("round_trips_ms", {})
-    if max(trips_ms.values(), default=0) < NEAR_S * 1e3:
+    primary, in_sync = status.writes, {each.name for each in status.nodes if each.sync}
+    trips_ms = next((each.round_trips_ms for each in status.nodes if each.name == primary), {})
+    if primary is None or max(trips_ms.values(), default=0) < NEAR_S * 1e3:
         return
     for name, ms in trips_ms.items():
-        waits = nodes.get(name, {}).get("sync")
         other = f"the round trip between {primary} and {name} is {ms} ms"
-        yield Text(describe_commit_latency(primary, name, ms / 1e3) if waits else other, style="dim")
+        yield Text(describe_commit_latency(primary, name, ms / 1e3) if name in in_sync else other, style="dim")
 
 
-def _render_web_entries(status: dict[str, Any]) -> Iterable[Text]:
+def _render_web_entries(status: FullStatus) -> Iterable[Text]:
     """Yield the line of the web entries, if the cluster has any."""
-    entry = status.get("entry")
+    entry = status.entry
     if entry is None:
         return
-    machines, ends_s = entry["machines"], entry["certificate_ends_wall_s"]
+    machines, ends_s = entry.machines, entry.certificate_ends_wall_s
     parts = [", ".join(map(_format_entry_machine, machines))]
-    parts += ["maintenance is on"] if entry["maintenance"] else []
-    left_s = 0.0 if ends_s is None else ends_s - status["wall_s"]
+    parts += ["maintenance is on"] if entry.maintenance else []
+    left_s = 0.0 if ends_s is None else ends_s - status.wall_s
     parts += [f"the certificate lasts {humanize_duration(left_s)}"] if left_s > 0 else []
-    serve = all(each["state"] == "serving" and each["in_dns"] is not False for each in machines)
-    is_well = serve and left_s > 0 and not entry["maintenance"]
+    serve = all(each.state == "serving" and each.in_dns is not False for each in machines)
+    is_well = serve and left_s > 0 and not entry.maintenance
     yield Text(f"entries: {'; '.join(parts)}", style="" if is_well else "yellow")
 
 
 _ENTRY_STATES: Final = {"serving": "serves", "no application": "has no application"}
 
 
-def _format_entry_machine(machine: dict[str, Any]) -> str:
-    state = _ENTRY_STATES.get(machine["state"], f"is {machine['state']}")
-    return f"{machine['name']} {state}{' (not in DNS)' if machine['in_dns'] is False else ''}"
+def _format_entry_machine(machine: StatusEntryMachine) -> str:
+    state = _ENTRY_STATES.get(machine.state, f"is {machine.state}")
+    return f"{machine.name} {state}{' (not in DNS)' if machine.in_dns is False else ''}"
 
 
 def _render_cannot_alert(node: str) -> Text:
@@ -121,116 +121,116 @@ def _render_cannot_alert(node: str) -> Text:
     return Text(f"{text}; on {node}: flightmode logs --steward", style="yellow")
 
 
-def _render_headline(status: dict[str, Any]) -> Text:
-    if "headline" not in status:
+def _render_headline(status: FullStatus) -> Text:
+    if not status.headline:
         return _render_legacy_headline(status)
     if are_customers_affected(status):
-        return Text(status["headline"], style="bold red")
-    return Text(status["headline"], style="bold green" if status["green"] else "bold yellow")
+        return Text(status.headline, style="bold red")
+    return Text(status.headline, style="bold green" if status.green else "bold yellow")
 
 
-def _render_legacy_headline(status: dict[str, Any]) -> Text:
+def _render_legacy_headline(status: FullStatus) -> Text:
     """Build the headline for a node whose version reports no findings, as during an upgrade."""
     if are_customers_affected(status):
         return Text("your customers can't save anything", style="bold red")
-    return Text(f"{status['writes']} is primary", style="bold yellow")
+    return Text(f"{status.writes} is primary", style="bold yellow")
 
 
-def _render_findings(status: dict[str, Any]) -> Iterable[Text]:
+def _render_findings(status: FullStatus) -> Iterable[Text]:
     """Yield each finding with its cause, its code, and the command to type next."""
-    for each in status.get("findings", ()):
-        style = "red" if each["level"] == "alarm" else "yellow"
-        yield Text(f"- {each['what']}", style=style).append(f"  {each['code']}", style="dim")
-        yield Text(f"    {_remedy_label(each)}: ", style="dim").append(each["remedy"], style="not dim")
-    if "findings" not in status:
+    for each in status.findings or ():
+        style = "red" if each.level == "alarm" else "yellow"
+        yield Text(f"- {each.what}", style=style).append(f"  {each.code}", style="dim")
+        yield Text(f"    {_remedy_label(each)}: ", style="dim").append(each.remedy, style="not dim")
+    if status.findings is None:
         yield from (Text(f"- {each}", style="yellow") for each in list_concerns(status))
         # The text names no version: that release and the next one both report 0.1.0.
-        text = f"- {status['node']} runs an older release, which does not report everything"
+        text = f"- {status.node} runs an older release, which does not report everything"
         yield Text(text, style="yellow")
 
 
 _ON_THE_NODE: Final = ("flightmode logs", "flightmode check")
 
 
-def _remedy_label(finding: dict[str, Any]) -> str:
+def _remedy_label(finding: StatusFinding) -> str:
     """Return the label of a remedy, which names the node if the command must run there.
 
     Most `flightmode` commands belong on the operator's machine, which has the keys and the CA.
     """
-    remedy, node = finding["remedy"], finding["node"]
+    remedy, node = finding.remedy, finding.node
     ours = remedy.startswith("flightmode ") and not remedy.startswith(_ON_THE_NODE)
     return "next" if ours or node is None else f"next, on {node}"
 
 
-def _build_nodes_table(status: dict[str, Any]) -> Table:
+def _build_nodes_table(status: FullStatus) -> Table:
     titles = ("node", "role", "postgres", "sync", "timeline", "lag", "fence", "disk", "heard")
     # On a phone, or with long names, all columns together leave no room for the names.
-    longest = max((len(each["name"]) for each in status["nodes"]), default=0)
+    longest = max((len(each.name) for each in status.nodes), default=0)
     shown = range(len(titles)) if out.width >= max(76, 66 + longest) else (0, 1, 2, 3, 8)
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     for column in shown:
         table.add_column(titles[column], header_style="dim")
-    for row in map(_node_row, status["nodes"]):
+    for row in map(_node_row, status.nodes):
         table.add_row(*(row[column] for column in shown))
     return table
 
 
-def _node_row(node: dict[str, Any]) -> tuple[str | Text, ...]:
-    witness = node["kind"] == "witness"
-    run = "" if witness or node["run"] is None else node["run"]
-    look = _RUN_STYLE.get(run, "yellow") if node["heard"] else "dim"
-    disk = "" if witness or node["disk_free"] is None else f"{node['disk_free']:.0%} free"
+def _node_row(node: StatusNode) -> tuple[str | Text, ...]:
+    witness = node.kind == "witness"
+    run = "" if witness or node.run is None else node.run
+    look = _RUN_STYLE.get(run, "yellow") if node.heard else "dim"
+    disk = "" if witness or node.disk_free is None else f"{node.disk_free:.0%} free"
     return (
-        Text(node["name"], style="bold"),
-        node["role"],
+        Text(node.name, style="bold"),
+        node.role,
         Text(_format_postgres_column(node, run), style=look),
-        "yes" if node["sync"] else "",
-        "" if node["timeline"] is None else str(node["timeline"]),
-        "" if node["lag_bytes"] is None else format_size(node["lag_bytes"]),
-        "" if witness or node["fence_level"] is None else node["fence_level"],
+        "yes" if node.sync else "",
+        "" if node.timeline is None else str(node.timeline),
+        "" if node.lag_bytes is None else format_size(node.lag_bytes),
+        "" if witness or node.fence_level is None else node.fence_level,
         disk,
         _render_last_heard(node),
     )
 
 
-def _format_postgres_column(node: dict[str, Any], run: str) -> str:
+def _format_postgres_column(node: StatusNode, run: str) -> str:
     """Return a node's `postgres` column.  A silent node's report is marked as possibly outdated."""
-    if run and not node["heard"]:
+    if run and not node.heard:
         return f"last seen as {run}"
-    job = f" ({node['job']})" if node["job"] else ""
-    return f"{run}{' streaming' if node['streaming'] else ''}{job}"
+    job = f" ({node.job})" if node.job else ""
+    return f"{run}{' streaming' if node.streaming else ''}{job}"
 
 
-def _render_last_heard(node: dict[str, Any]) -> Text:
-    if node["heard"]:
+def _render_last_heard(node: StatusNode) -> Text:
+    if node.heard:
         return Text("now", style="green")
-    if node["silent_s"] is None:
-        return Text("never" if node["version"] is None else "not recently", style="red")
-    return Text(f"{humanize_duration(node['silent_s'])} ago", style="red")
+    if node.silent_s is None:
+        return Text("never" if node.version is None else "not recently", style="red")
+    return Text(f"{humanize_duration(node.silent_s)} ago", style="red")
 
 
-def _render_notes(status: dict[str, Any]) -> Iterable[Text]:
+def _render_notes(status: FullStatus) -> Iterable[Text]:
     """Yield notes on a pause, a handover, an upgrade and requests, and say who answered."""
-    state, seen = status["state"], f"as {status['node']} sees it, {status['age_s']:.1f} s ago"
+    state, seen = status.state, f"as {status.node} sees it, {status.age_s:.1f} s ago"
     if state is None:
         yield Text(seen, style="dim")
         return
-    if state["paused_until_wall_s"] is not None:
-        until = format_time(state["paused_until_wall_s"])
-        text = f"PAUSED by {state['paused_by']} until {until}: no failover till then"
+    if state.paused_until_wall_s is not None:
+        until = format_time(state.paused_until_wall_s)
+        text = f"PAUSED by {state.paused_by} until {until}: no failover till then"
         yield Text(text, style="bold yellow")
-    if state["handover_to"] is not None:
-        yield Text(f"handing over to {state['handover_to']}", style="yellow")
-    major = status.get("major_upgrade") or {}
-    if major.get("upgrade") and (major["just_failed"] or not major["upgrade"]["ended_wall_s"]):
-        yield Text(major["says"], style="yellow" if major["just_failed"] else "cyan")
-    for each in status["requests"]:
-        whom = f" of {each['node']}" if each["node"] else ""
-        yield Text(f"requested by {each['asked_by']}: {each['kind']}{whom}", style="cyan")
-    if not status["store_reachable"]:
-        why = status["problem"] or f"etcd does not answer {status['node']}"
+    if state.handover_to is not None:
+        yield Text(f"handing over to {state.handover_to}", style="yellow")
+    major = status.major_upgrade
+    if major and major.upgrade and (major.just_failed or not major.upgrade["ended_wall_s"]):
+        yield Text(major.says, style="yellow" if major.just_failed else "cyan")
+    for each in status.requests:
+        whom = f" of {each.node}" if each.node else ""
+        yield Text(f"requested by {each.asked_by}: {each.kind}{whom}", style="cyan")
+    if not status.store_reachable:
+        why = status.problem or f"etcd does not answer {status.node}"
         yield Text(f"{why}: this may be out of date", style="bold red")
-    since = f"term {state['term']} since {format_time(state['since_wall_s'])} ({state['reason']})"
+    since = f"term {state.term} since {format_time(state.since_wall_s)} ({state.reason})"
     yield Text(f"{since}; {seen}", style="dim")
 
 

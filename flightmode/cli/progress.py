@@ -6,7 +6,9 @@ from rich.text import Text
 from flightmode.cli.output import err, out, print_json, render_status
 from flightmode.cli.terminal import HangingText
 from flightmode.model.provision_progress import ProvisionProgress
+from flightmode.model.status import Status
 from flightmode.operations.checks.status_concerns import are_customers_affected
+from flightmode.operations.clients.api import decode_status
 from flightmode.operations.local.progress import Caution, DecisionMade, News, Provisioned, Report
 
 
@@ -53,5 +55,6 @@ def _show_provisioned(done: Provisioned, *, json: bool) -> None:
         return
     out.print(render_status(done.status))
     but = f", except for {' and '.join(done.without)}" if done.without else ""
-    well = "the machines are set up" if are_customers_affected(done.status) else "the cluster is healthy"
+    is_affected = are_customers_affected(decode_status(Status, done.status))
+    well = "the machines are set up" if is_affected else "the cluster is healthy"
     out.print(f"{well}{but}; this took {took.total_s:.0f} s: {took}")

@@ -12,10 +12,9 @@ from flightmode.fence.client import FenceClient
 from flightmode.model.action import StopPostgres
 from flightmode.operations.backups.restore import NodeRestore
 from flightmode.operations.backups.restore_in_place import PAUSE_S, InPlaceRestore, RestoreTerms
-from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.clients.api import ClusterClient, fetch_freshest_status
 from flightmode.operations.clients.requests import (
     OperatorRequest,
-    freshness_rank,
     operator_client,
     operator_tls_context,
     submit_and_wait,
@@ -49,10 +48,10 @@ class _RestoreRequests:
         """Wait until this node accepts writes in `term` or later.  Raises RequestUnfinished."""
         async for _ in Poll(_SERVES_S, _POLL_S, late_try=False):
             try:
-                status = (await self._cluster.get_best("/status", freshness_rank)).body
+                status = (await fetch_freshest_status(self._cluster)).status
             except NodeUnreachable:
-                status = {"writes": None}
-            if status["writes"] == self._me and status["state"]["term"] >= term:
+                continue
+            if status.writes == self._me and status.state is not None and status.state.term >= term:
                 return
         text = f"{self._me} has the restored data, but does not accept writes yet"
         raise RequestUnfinished(text, hint="flightmode status")

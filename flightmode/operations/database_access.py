@@ -70,7 +70,7 @@ async def connect_to_primary(here: ClusterDir) -> AsyncIterator[SshHost]:
 
 async def _find_primary(here: ClusterDir) -> str:
     status = await fetch_status(here)
-    if status["writes"] is None:
+    if status.writes is None:
         hint = f"flightmode status --config {shell_quote(here.path)}"
-        raise NodeUnreachable(f"there is no primary now: {status['route']}", hint=hint)
-    return str(status["writes"])
+        raise NodeUnreachable(f"there is no primary now: {status.route}", hint=hint)
+    return status.writes

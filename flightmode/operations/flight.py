@@ -26,11 +26,10 @@ from flightmode.health.secret_access_advice import advise_on_secret_access
 from flightmode.hooks import load_hooks
 from flightmode.model.entry_overview import AddressChange
 from flightmode.model.first_aid import AppliedRemedy
-from flightmode.model.status import Status
 from flightmode.notify.build_channels import HEARTBEAT_SECRET
 from flightmode.notify.token_expiry import list_expiring_tokens
 from flightmode.operations.alert_recipients import addresses_of, find_broken_bot_buttons
-from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.clients.api import ClusterClient, fetch_statuses
 from flightmode.operations.clients.best_answer import choose_best_status, fetch_alerts, fetch_or_none
 from flightmode.operations.clients.requests import operator_client
 from flightmode.operations.first_aid import fetch_actions_since
@@ -57,8 +56,7 @@ async def run_preflight_checks(
     async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
         # A test may take minutes, so it comes first: the other answers must be fresh.
         shares = [await part.test_readiness(cluster, config, report) for part in hooks]
-        statuses, _ = await cluster.get_from_all("/status")
-        status = codec.from_data(Status, choose_best_status(statuses))
+        status = choose_best_status(await fetch_statuses(cluster)).status
         alerts, backups, readings, history, limits = await asyncio.gather(
             *(fetch_or_none(cluster, path) for path in ASKED)
         )

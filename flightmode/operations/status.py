@@ -4,40 +4,43 @@ import asyncio
 from typing import Any
 
 from flightmode.errors import FlightmodeError
+from flightmode.model.status import FullStatus
 from flightmode.operations.backups.backup import fetch_backups
 from flightmode.operations.checks.outdated_processes import fetch_process_releases
 from flightmode.operations.checks.pending_updates import fetch_pending_updates
 from flightmode.operations.checks.resource_limits import fetch_limit_findings
 from flightmode.operations.checks.status_concerns import are_customers_affected, list_concerns
 from flightmode.operations.checks.unfinished_passwords import fetch_password_findings
-from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.clients.api import ClusterClient, decode_status, fetch_statuses
 from flightmode.operations.clients.best_answer import choose_best_status
 from flightmode.operations.local.node_addresses import QuickConfig
+from flightmode.store import codec
 
 
 async def fetch_full_status(here: QuickConfig, cluster: ClusterClient) -> dict[str, Any]:
-    """Return the best informed node's status.  Raises NodeUnreachable and related errors.
+    """Return the best informed node's status as the JSON of a `FullStatus`.  Raises like `fetch_statuses`.
 
     If backups are configured, adds `backups`, or `backups_unknown` with the reason why no node
     reports them.  If people are configured, adds `mute`: the nodes that could not alert them.  If
-    `provision` installed the nodes, adds `release` and `processes`.  `fetch_pending_updates` is what
+    `provision` installed the nodes, adds `release` and `processes`.  `updates_due` is what
     `upgrade --system` has to do.  It adds the things that run out, and unfinished changes of a
     password, to the `findings`.  An agent sees none of these, so this function corrects
     its `green` and `headline`.
     """
-    answers, _ = await cluster.get_from_all("/status")
-    seen = choose_best_status(answers)
+    answers = await fetch_statuses(cluster)
+    best = choose_best_status(answers)
+    status, seen = best.status, dict(best.body)
     nodes = [each.node for each in answers]
-    seen |= await fetch_process_releases(cluster, nodes, seen["nodes"])
-    if "findings" in seen:
-        seen["findings"] = [*seen["findings"], *await fetch_limit_findings(cluster, seen)]
-        seen["findings"] += await fetch_password_findings(cluster, nodes)
-        seen |= await fetch_pending_updates(cluster, seen)
-    if here.jobs and "findings" in seen:
-        # Imported here, because `status` must start quickly, and most clusters have no jobs.
-        from flightmode.parts.jobs.operations.job_status import fetch_job_findings
+    seen |= await fetch_process_releases(cluster, nodes, status.nodes)
+    if status.findings is not None:
+        added = [*await fetch_limit_findings(cluster, status), *await fetch_password_findings(cluster, nodes)]
+        seen |= await fetch_pending_updates(cluster, status)
+        if here.jobs:
+            # Imported here, because `status` must start quickly, and most clusters have no jobs.
+            from flightmode.parts.jobs.operations.job_status import fetch_job_findings
 
-        seen["findings"] += await fetch_job_findings(cluster, seen, here.jobs)
+            added += await fetch_job_findings(cluster, status, here.jobs)
+        seen["findings"] = [*seen["findings"], *map(codec.to_data, added)]
     if here.makes_backups:
         try:
             seen["backups"] = await fetch_backups(cluster)
@@ -47,8 +50,8 @@ async def fetch_full_status(here: QuickConfig, cluster: ClusterClient) -> dict[s
         found = await asyncio.gather(*(_cannot_send_alerts(cluster, node) for node in nodes))
         seen["mute"] = [node for node, mute in zip(nodes, found, strict=True) if mute]
     # Only "all is well" is corrected: any other headline says something more urgent.
-    if seen.get("green") and not are_customers_affected(seen) and list_concerns(seen):
-        served = f"{seen['writes']} is primary and your customers are served"
+    if status.green and not are_customers_affected(status) and list_concerns(decode_status(FullStatus, seen)):
+        served = f"{status.writes} is primary and your customers are served"
         seen |= {"green": False, "headline": f"{served}; something needs your attention"}
     return seen
 

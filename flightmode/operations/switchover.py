@@ -3,8 +3,9 @@
 from typing import Any, Final
 
 from flightmode.errors import InterfaceError, RequestRefused
-from flightmode.operations.clients.api import ClusterClient, NodeResponse
-from flightmode.operations.clients.requests import OperatorRequest, freshness_rank
+from flightmode.model.status import Status
+from flightmode.operations.clients.api import ClusterClient, NodeResponse, fetch_freshest_status
+from flightmode.operations.clients.requests import OperatorRequest
 
 USUAL_S: Final = 60
 """The default time limit for the part of a switchover before writes stop."""
@@ -17,16 +18,16 @@ async def build_switchover_request(
 
     Raises RequestRefused if the leader is silent.
     """
-    seen: dict[str, Any] = (await cluster.get_best("/status", freshness_rank)).body
+    seen = (await fetch_freshest_status(cluster)).status
     refuse_if_leader_silent(seen)
-    state = seen["state"]
-    old, in_sync = (state["leader"], next(iter(state["sync"]), None)) if state else (None, None)
+    state = seen.state
+    old, in_sync = (state.leader, next(iter(state.sync), None)) if state else (None, None)
 
-    def done(status: dict[str, Any]) -> bool:
-        leads = status["writes"]
+    def done(status: Status) -> bool:
+        leads = status.writes
         if leads is None or target is not None:
             return leads is not None and leads == target
-        return bool(leads == status["state"]["leader"] != old)
+        return status.state is not None and leads == status.state.leader != old
 
     body: dict[str, object] = {} if target is None else {"to": target}
     if wait_s > USUAL_S:
@@ -35,14 +36,14 @@ async def build_switchover_request(
     return OperatorRequest("/switchover", body, wait_s, done), target or in_sync
 
 
-def refuse_if_leader_silent(status: dict[str, Any]) -> None:
+def refuse_if_leader_silent(status: Status) -> None:
     """Raise RequestRefused if the leader is silent, because only the leader can hand over."""
-    state = status["state"]
-    if state is None or not status["store_reachable"] or status["node"] == state["leader"]:
+    state = status.state
+    if state is None or not status.store_reachable or status.node == state.leader:
         return
-    leader = next((each for each in status["nodes"] if each["name"] == state["leader"]), None)
-    if leader is not None and not leader["heard"]:
-        text = f"{leader['name']} is silent, and only the primary can hand over"
+    leader = next((each for each in status.nodes if each.name == state.leader), None)
+    if leader is not None and not leader.heard:
+        text = f"{leader.name} is silent, and only the primary can hand over"
         raise RequestRefused(f"{text}: nothing was done", hint="flightmode status")
 
 

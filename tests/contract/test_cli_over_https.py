@@ -48,6 +48,7 @@ from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import NAMES, TOKEN, Face
 from tests.unit.commands import Ran
 from tests.unit.commands import flightmode as run_command
+from tests.unit.statuses import status_of
 from tests.unit.views import NOW_S, READY, STATE, WALL_S, member, seen, store, view
 from tests.wait import WAIT_S
 
@@ -492,9 +493,9 @@ def test_who_holds_every_commit_is_promoted_whatever_the_others_said_last() -> N
         return {"name": name, "sync": sync, **known}
 
     state, nodes = {"leader": "ams"}, [node("ams", "0/9"), node("fra", "0/5"), node("par", "0/7")]
-    assert choose_best_candidate({"state": state, "nodes": nodes}) == "par"
+    assert choose_best_candidate(status_of({"state": state, "nodes": nodes})) == "par"
     nodes[1] = node("fra", "0/5", sync=True)
-    assert choose_best_candidate({"state": state, "nodes": nodes}) == "fra"
+    assert choose_best_candidate(status_of({"state": state, "nodes": nodes})) == "fra"
 
 
 def test_a_failover_may_go_on_without_asking(shell: Shell, nodes: Nodes) -> None:

@@ -2,7 +2,6 @@
 
 import json
 import ssl
-from dataclasses import fields
 from pathlib import Path
 from typing import Any
 
@@ -13,8 +12,7 @@ from aiohttp.test_utils import TestServer
 from flightmode.alert.alert_book import AlertBook
 from flightmode.alert.offline_merge import OfflineBook
 from flightmode.alert.status_signals import signals_from_status
-from flightmode.api.routes import status as api
-from flightmode.model.status import Status, StatusFinding, StatusNode, StatusTerm
+from flightmode.model.status import Status
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.store import codec
 
@@ -71,20 +69,6 @@ async def test_a_node_that_says_too_little_is_passed_over(own: dict[str, Any]) -
     found = await status_from(ams=own, fra={**released("67b7881a"), "node": "fra"})
     assert found is not None
     assert found.node == "fra"
-
-
-@pytest.mark.parametrize(
-    ("read", "answered"),
-    [
-        (Status, api.ClusterStatus),
-        (StatusFinding, api.FindingStatus),
-        (StatusNode, api.NodeStatus),
-        (StatusTerm, api.StateStatus),
-    ],
-)
-def test_the_api_has_each_key_that_the_rules_read(read: type, answered: type[api.ApiAnswer]) -> None:
-    """A misspelled field would silently keep its default."""
-    assert {each.name for each in fields(read)} <= answered.model_fields.keys()
 
 
 async def test_its_own_node_is_believed_while_the_agent_there_looks() -> None:

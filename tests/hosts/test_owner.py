@@ -14,6 +14,7 @@ from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.operations.checks.health import list_health_problems
 from flightmode.pki import extract_public_keys
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
+from tests.unit.statuses import status_of
 
 pytestmark = [
     pytest.mark.hosts,
@@ -128,7 +129,7 @@ def until_lost(me: Founder, name: str) -> None:
 
     def is_so(status: dict[str, Any]) -> bool:
         heard = {node["name"] for node in status["nodes"] if node["heard"]}
-        return name not in heard and not list_health_problems(status, [name])
+        return name not in heard and not list_health_problems(status_of(status), [name])
 
     me.until(is_so, f"the others to go on without {name}", 60.0)
 

@@ -24,6 +24,7 @@ from flightmode.errors import (
     SourceUnreachable,
 )
 from flightmode.model.postgres_state import PostgresRole
+from flightmode.model.status import Status
 from flightmode.operations import database_access
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress import News
@@ -356,8 +357,8 @@ async def test_a_promoted_standby_gets_what_only_the_old_primary_had(bed: Bed, m
 async def test_the_worker_imports_over_ssh_and_a_stock_server_loads_the_export(
     bed: Bed, machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def status_of(_: object) -> dict[str, str]:
-        return {"writes": "ams"}
+    async def status_of(_: object) -> Status:
+        return Status(writes="ams")
 
     monkeypatch.setattr(database_access, "fetch_status", status_of)
     node, path, dump = bed.node.config, machine.base / "flightmode.toml", machine.base / "shop.sql"

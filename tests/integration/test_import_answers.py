@@ -10,6 +10,7 @@ import pytest
 from postgres_servers import Server, room
 
 from flightmode.errors import CopyDiffers, ImportRefused, NotFollowing
+from flightmode.model.status import Status
 from flightmode.operations import database_access
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.exports.export import export_database
@@ -220,8 +221,8 @@ CREATE POLICY "TO me" ON sales FOR ALL TO app USING (mail <> 'it''s; TO x');
 async def test_an_export_gives_the_same_answers_where_a_provider_owns_the_extensions(
     bed: Bed, machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def status_of(_: object) -> dict[str, str]:
-        return {"writes": "ams"}
+    async def status_of(_: object) -> Status:
+        return Status(writes="ams")
 
     monkeypatch.setattr(database_access, "fetch_status", status_of)
     await fill(bed.source)

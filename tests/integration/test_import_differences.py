@@ -13,6 +13,7 @@ import pytest
 
 from flightmode.cli.import_report import choose_exit_status
 from flightmode.errors import ImportRefused
+from flightmode.model.status import Status
 from flightmode.operations import database_access
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.parts.exports.export import export_database
@@ -50,7 +51,7 @@ async def bed(machine: Machine, source: Managed) -> Bed:
 async def operate(bed: Bed, machine: Machine) -> AsyncIterator[ClusterDir]:
     node, path = bed.node.config, machine.base / "flightmode.toml"
     path.write_text(_TOML.format(node=node, tls=str(node.tls_dir is not None).lower()))
-    with patch.object(database_access, "fetch_status", AsyncMock(return_value={"writes": "ams"})):
+    with patch.object(database_access, "fetch_status", AsyncMock(return_value=Status(writes="ams"))):
         async with over_ssh(path):
             yield load_cluster_dir(path)
 

@@ -1,7 +1,7 @@
 """`flightmode failover`: promote a node by hand when an automatic failover would be unsafe."""
 
 import asyncio
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 from rich.table import Table
@@ -12,8 +12,15 @@ from flightmode.cli.output import err, format_time
 from flightmode.cli.requests import confirm_cluster_name, submit_and_print
 from flightmode.errors import RequestWrong
 from flightmode.model.duration import humanize_duration
-from flightmode.operations.clients.requests import OperatorRequest, freshness_rank, operator_client
-from flightmode.operations.failover import choose_best_candidate, describe_data_loss, refuse_if_leader_alive
+from flightmode.model.status import Status
+from flightmode.operations.clients.api import fetch_freshest_status
+from flightmode.operations.clients.requests import OperatorRequest, operator_client
+from flightmode.operations.failover import (
+    choose_best_candidate,
+    describe_data_loss,
+    refuse_if_leader_alive,
+    require_term,
+)
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
 
@@ -48,7 +55,7 @@ def failover(
 
     async def go() -> None:
         async with operator_client(here, here.find_operator_cert(tls, None)) as cluster:
-            status: dict[str, Any] = (await cluster.get_best("/status", freshness_rank)).body
+            status = (await fetch_freshest_status(cluster)).status
             refuse_if_leader_alive(status)
             target = wished or choose_best_candidate(status)
             err.print(build_candidates_table(status, target))
@@ -57,30 +64,30 @@ def failover(
             # The target then signs the order itself, so no difference of keys can stop it.
             cluster.prefer_node(target)
             body: dict[str, object] = {"to": target, "accept_data_loss": True}
-            wish = OperatorRequest("/failover", body, wait, lambda s: s["writes"] == target)
+            wish = OperatorRequest("/failover", body, wait, lambda s: s.writes == target)
             await submit_and_print(cluster, wish, json=json)
 
     asyncio.run(go())
 
 
-def build_candidates_table(status: dict[str, Any], target: str) -> Table:
+def build_candidates_table(status: Status, target: str) -> Table:
     """Build a table of each database node's last known WAL position, and what may be lost."""
-    state = status["state"]
+    state = require_term(status)
     table = Table(title=f"promoting {target}: what it may lack", title_justify="left", box=None, expand=False)
     for title in ("node", "last seen as", "timeline", "WAL up to", "last heard"):
         table.add_column(title, header_style="dim")
-    for node in status["nodes"]:
-        if node["kind"] == "database":
-            heard = "now" if node["heard"] else _format_time_ago(node["silent_s"])
-            timeline = "" if node["timeline"] is None else str(node["timeline"])
-            cells = (node["name"], node["role"], timeline, node["position"] or "unknown", heard)
+    for node in status.nodes:
+        if node.kind == "database":
+            heard = "now" if node.heard else _format_time_ago(node.silent_s)
+            timeline = "" if node.timeline is None else str(node.timeline)
+            cells = (node.name, node.role, timeline, node.position or "unknown", heard)
             table.add_row(*cells)
     table.caption_justify = "left"
     table.caption = (
-        f"{state['leader']} leads term {state['term']} since {format_time(state['since_wall_s'])}, mode "
-        f"{state['mode']}. {describe_data_loss(status, target)} Its data directory is kept: when it "
+        f"{state.leader} leads term {state.term} since {format_time(state.since_wall_s)}, mode "
+        f"{state.mode}. {describe_data_loss(status, target)} Its data directory is kept: when it "
         f"comes back, it is not overwritten unless a copy is saved. {target} takes over once "
-        f"{state['leader']} has been silent for its whole ttl. Turn its machine off first."
+        f"{state.leader} has been silent for its whole ttl. Turn its machine off first."
     )
     return table
 

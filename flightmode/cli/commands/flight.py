@@ -17,8 +17,10 @@ from flightmode.model import first_aid
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.duration import humanize_duration
 from flightmode.model.plural import format_count
+from flightmode.model.status import Status
 from flightmode.operations import flight
 from flightmode.operations.backups.parse_time import parse_deadline
+from flightmode.operations.clients.api import decode_status
 from flightmode.operations.flight import FlightSummary, alert_ended_s
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.parts.entry.rules.preflight import UPLOADS
@@ -104,18 +106,19 @@ def _print_flight_summary(found: FlightSummary) -> None:
     dns = [f"{format_time(each.wall_s)}  {each.what}: {each.why}" for each in found.dns_changes or ()]
     _print_titled_list("changes of DNS", ["unknown: no node could say"] if found.dns_changes is None else dns)
     listed = (FirstAidGiven.code, FirstAidFailed.code) if found.first_aid else ()
-    _print_titled_list("alerts", [_format_alert(x, found.status) for x in found.alerts if x["code"] not in listed])
+    status = decode_status(Status, found.status)
+    _print_titled_list("alerts", [_format_alert(x, status) for x in found.alerts if x["code"] not in listed])
     aid = [f"{format_time(each.wall_s)}  {first_aid.describe_applied_remedy(each)}" for each in found.first_aid or ()]
     _print_titled_list("first aid", ["unknown: no node could say"] if found.first_aid is None else aid)
     told = [f"{format_time(each['wall_s'])}  {each['who']}: {each['what']}" for each in found.deeds]
     _print_titled_list("done by people", told)
     is_open = any(alert_ended_s(each) is None and not each.get("outage") for each in found.alerts)
-    if is_open and found.status.get("green"):
+    if is_open and status.green:
         out.print("now: your customers are served, but an alert is still open: flightmode alerts")
     else:
-        out.print(f"now: {found.status['headline']}")
-    for each in found.status["findings"]:
-        out.print(f"look at: {each['what']}\n  type: {each['remedy']}")
+        out.print(f"now: {status.headline}")
+    for finding in status.findings or ():
+        out.print(f"look at: {finding.what}\n  type: {finding.remedy}")
 
 
 def _describe_customer_impact(found: FlightSummary) -> Sequence[str]:
@@ -150,10 +153,10 @@ def _format_failover(each: dict[str, Any]) -> str:
     return f"{format_time(each['wall_s'])}  {each['leader']} took over: {each['reason']}"
 
 
-def _format_alert(each: dict[str, Any], status: dict[str, Any]) -> str:
+def _format_alert(each: dict[str, Any], status: Status) -> str:
     began_s, until_s = each.get("began_wall_s", each["raised_wall_s"]), alert_ended_s(each)
     # The status is a few seconds newer than the steward's last look.
-    is_over = until_s is not None or status.get("customers") == CustomerVerdict.SERVED
+    is_over = until_s is not None or status.customers == CustomerVerdict.SERVED
     notes = [f"{each['acknowledged_by']} took care of it"] if each["acknowledged_by"] else []
     if each.get("outage") and is_over:
         what = f'{each["outage"]} The alarm said: "{each["cause"]}"'

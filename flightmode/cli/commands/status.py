@@ -14,8 +14,9 @@ from flightmode.cli.terminal import FoldedRenderable
 from flightmode.errors import FlightmodeError
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.printable import escape_unprintable
+from flightmode.model.status import FullStatus
 from flightmode.operations.checks.status_concerns import are_customers_affected, list_concerns
-from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.clients.api import ClusterClient, decode_status
 from flightmode.operations.clients.requests import operator_client
 from flightmode.operations.local.node_addresses import DEFAULT_CONFIG, QuickConfig
 from flightmode.operations.status import fetch_full_status
@@ -51,8 +52,9 @@ def status(
             print_json(seen)
         else:
             out.print(render_status(seen))
-        is_closed = seen.get("customers") == CustomerVerdict.MAINTENANCE
-        return not (are_customers_affected(seen) or is_closed) and not (strict and list_concerns(seen))
+        full = decode_status(FullStatus, seen)
+        is_closed = full.customers == CustomerVerdict.MAINTENANCE
+        return not (are_customers_affected(full) or is_closed) and not (strict and list_concerns(full))
 
     if not asyncio.run(look()):
         raise typer.Exit(1)

@@ -1,14 +1,13 @@
 """Calls a demo node's API with the operator's certificate."""
 
-import asyncio
 import json
-import time
 
 from flightmode.config.derived_values import api_url
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.errors import RehearsalFailed
 from flightmode.node_client import NodeApiClient
 from flightmode.pki import client_context
+from flightmode.polling import Poll
 
 _WITHIN_S = 5.0
 _WELL_S = 60.0
@@ -34,10 +33,9 @@ async def wait_until_healthy(cluster: DemoCluster, node: str) -> None:
 
     Before that, it has never seen its PostgreSQL run, and would restart a dead one in place.
     """
-    url, until_s = f"{api_url(cluster.config, node)}/health", time.monotonic() + _WELL_S
+    url = f"{api_url(cluster.config, node)}/health"
     async with _open_client(cluster) as client:
-        while time.monotonic() < until_s:
+        async for _ in Poll(_WELL_S, _POLL_S, late_try=False):
             if (await client.get(url, _WITHIN_S)).status == 200:
                 return
-            await asyncio.sleep(_POLL_S)
     raise RehearsalFailed(f"the agent of {node} is not healthy after {_WELL_S:.0f} s")

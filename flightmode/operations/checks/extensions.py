@@ -4,10 +4,11 @@ It asks PostgreSQL itself, because the nodes' own findings may be older than a p
 """
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from flightmode.config import Config
 from flightmode.errors import DatabaseNotMade, RequestRefused
+from flightmode.model.status import Status
 from flightmode.operations.clients.psql import SuperuserPsql
 from flightmode.provision.postgres_package_check import DATABASES
 from flightmode.remote.port import RemoteHost
@@ -31,10 +32,10 @@ SELECT current_setting('flightmode.unloadable')
 """The first error of each library.  The validator loads it, and looks the function up in it."""
 
 
-def primary_and_standbys(status: Mapping[str, Any], primary: str) -> list[str]:
-    """Return the primary, and the nodes that could take over.  `status` is an answer of /status."""
-    others = (node for node in status["nodes"] if node["name"] != primary)
-    return [primary, *(node["name"] for node in others if node["heard"] and node["streaming"])]
+def primary_and_standbys(status: Status, primary: str) -> list[str]:
+    """Return the primary, and the nodes that could take over."""
+    others = (node for node in status.nodes if node.name != primary)
+    return [primary, *(node.name for node in others if node.heard and node.streaming)]
 
 
 async def check_standby_extensions(config: Config, primary: str, remotes: Mapping[str, RemoteHost]) -> None:

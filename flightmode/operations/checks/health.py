@@ -5,13 +5,14 @@ import time
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any
 
-from flightmode.errors import FlightmodeError, RequestUnfinished, shell_quote
+from flightmode.errors import FlightmodeError, RecordUnreadable, RequestUnfinished, shell_quote
 from flightmode.health.finding_codes import EtcdVoteMissing
 from flightmode.health.service_reachability import ServiceUnproved
 from flightmode.model.plural import format_count
-from flightmode.operations.clients.requests import freshness_rank, operator_client
+from flightmode.model.status import Status
+from flightmode.operations.clients.api import StatusAnswer, fetch_freshest_status, fetch_statuses
+from flightmode.operations.clients.requests import operator_client
 from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.polling import Poll
@@ -29,49 +30,50 @@ _NEWCOMER_S = 45.0
 _OF_A_NEWCOMER = (EtcdVoteMissing.code, ServiceUnproved.code)
 
 
-def list_health_problems(status: dict[str, Any], lost: Collection[str] = ()) -> tuple[str, ...]:
+def list_health_problems(status: Status, lost: Collection[str] = ()) -> tuple[str, ...]:
     """List what the cluster lacks, according to its status.  Empty if its nodes are healthy.
 
     The nodes in `lost` are ignored.
     """
-    if status["writes"] is None:
-        return (str(status["route"]),)
+    if status.writes is None:
+        return (status.route,)
     found = []
-    if not status["store_reachable"]:
-        found.append(f"etcd does not answer {status['node']}")
-    nodes = [node for node in status["nodes"] if node["name"] not in lost]
-    found += [f"{node['name']} is silent" for node in nodes if not node["heard"]]
-    databases = [node for node in nodes if node["kind"] != "witness"]
-    standbys = [node for node in databases if node["name"] != status["writes"]]
-    found += [f"{node['name']} is not streaming" for node in standbys if not node["streaming"]]
-    if standbys and not any(node["sync"] for node in standbys):
+    if not status.store_reachable:
+        found.append(f"etcd does not answer {status.node}")
+    nodes = [node for node in status.nodes if node.name not in lost]
+    found += [f"{node.name} is silent" for node in nodes if not node.heard]
+    databases = [node for node in nodes if node.kind != "witness"]
+    standbys = [node for node in databases if node.name != status.writes]
+    found += [f"{node.name} is not streaming" for node in standbys if not node.streaming]
+    if standbys and not any(node.sync for node in standbys):
         found.append("no standby holds every commit")
     return tuple(found)
 
 
-Lacking = Callable[[dict[str, Any]], tuple[str, ...]]
+Lacking = Callable[[Status], tuple[str, ...]]
 """A function that lists what a cluster lacks, from its status."""
 
 
-async def fetch_status(here: ClusterDir) -> dict[str, Any]:
+async def fetch_status(here: ClusterDir) -> Status:
     """Return the status from the best informed node.  Raises NodeUnreachable and related errors."""
+    return (await _fetch_status_answer(here)).status
+
+
+async def _fetch_status_answer(here: ClusterDir) -> StatusAnswer:
     async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
-        status: dict[str, Any] = (await cluster.get_best("/status", freshness_rank)).body
-    return status
+        return await fetch_freshest_status(cluster)
 
 
-async def wait_until_healthy(
-    here: ClusterDir, wait_s: float, lacking: Lacking = list_health_problems
-) -> dict[str, Any]:
+async def wait_until_healthy(here: ClusterDir, wait_s: float, lacking: Lacking = list_health_problems) -> StatusAnswer:
     """Wait until `lacking` finds nothing, and return the status.  Raises RequestUnfinished."""
-    found: dict[str, Any] = {}
+    found: list[StatusAnswer] = []
 
     async def look() -> tuple[str, ...]:
-        found.update(await fetch_status(here))
-        return lacking(found)
+        found[:] = [await _fetch_status_answer(here)]
+        return lacking(found[0].status)
 
     await _poll_until_no_problems(here, look, wait_s)
-    return found
+    return found[0]
 
 
 async def wait_until_agent_answers(here: ClusterDir, name: str, wait_s: float) -> None:
@@ -141,8 +143,8 @@ async def wait_for_new_member(here: ClusterDir, wait_s: float) -> None:
 
     async def look() -> tuple[str, ...]:
         async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
-            answers, _ = await cluster.get_from_all("/status")
-        codes = (found["code"] for each in answers for found in each.body.get("findings", ()))
+            answers = await fetch_statuses(cluster)
+        codes = (found.code for each in answers for found in each.status.findings or ())
         return tuple(code for code in codes if code in _OF_A_NEWCOMER)
 
     with suppress(RequestUnfinished):
@@ -158,13 +160,13 @@ async def is_etcd_healthy(here: ClusterDir, nodes: Sequence[str], wait_s: float)
     return True
 
 
-async def wait_until_stable(here: ClusterDir, wait_s: float, lacking: Lacking = list_health_problems) -> dict[str, Any]:
+async def wait_until_stable(here: ClusterDir, wait_s: float, lacking: Lacking = list_health_problems) -> Status:
     """Wait until `lacking` has found nothing for `QUIET_S`, and return the status.
 
     Raises RequestUnfinished.
     """
     began_s = time.monotonic()
-    status = await wait_until_healthy(here, wait_s, lacking)
+    status = (await wait_until_healthy(here, wait_s, lacking)).status
     since_s = time.monotonic()
     while time.monotonic() - since_s < QUIET_S:
         await asyncio.sleep(_POLL_S)
@@ -176,23 +178,26 @@ async def wait_until_stable(here: ClusterDir, wait_s: float, lacking: Lacking = 
             is_so = False
         if not is_so:
             left_s = max(wait_s - (time.monotonic() - began_s), 0.0)
-            status = await wait_until_healthy(here, left_s, lacking)
+            status = (await wait_until_healthy(here, left_s, lacking)).status
             since_s = time.monotonic()
     return status
 
 
-async def poll_for_primary(here: ClusterDir, wait_s: float) -> dict[str, Any] | None:
+async def poll_for_primary(here: ClusterDir, wait_s: float) -> Status | None:
     """Return the status as soon as it names a primary, or else the last one after `wait_s`.
 
-    Returns None if no node answered the last request.
+    Returns None if no node answered the last request.  Raises RecordUnreadable, because callers take None for a
+    cluster that is down, and then restart its nodes together.
     """
-    found: dict[str, Any] | None = None
+    found: Status | None = None
     async for _ in Poll(wait_s, _POLL_S):
         try:
             found = await fetch_status(here)
+        except RecordUnreadable:
+            raise
         except FlightmodeError:
             found = None
-        if found is not None and found["writes"] is not None:
+        if found is not None and found.writes is not None:
             break
     return found
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from flightmode.errors import FlightmodeError
 from flightmode.model.processes import AGENT, PROXY, node_process_names
+from flightmode.model.status import FullStatus, StatusNode
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 
 CURRENT, BEHIND, REPLACED, UNKNOWN = "current", "behind", "replaced", "unknown"
@@ -14,7 +15,7 @@ CURRENT, BEHIND, REPLACED, UNKNOWN = "current", "behind", "replaced", "unknown"
 
 
 async def fetch_process_releases(
-    cluster: ClusterClient, asked: Sequence[str], nodes: Sequence[Mapping[str, Any]]
+    cluster: ClusterClient, asked: Sequence[str], nodes: Sequence[StatusNode]
 ) -> dict[str, Any]:
     """Ask these nodes for their processes.  `nodes`: as in the answer of /status."""
 
@@ -27,7 +28,7 @@ async def fetch_process_releases(
     return compare_releases(await asyncio.gather(*map(ask, asked)), nodes)
 
 
-def compare_releases(answers: Sequence[NodeResponse], nodes: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+def compare_releases(answers: Sequence[NodeResponse], nodes: Sequence[StatusNode]) -> dict[str, Any]:
     """The keys `release` and `processes` of the status; none if no node has a release.
 
     The cluster's release is the one that was installed last, so that going back is a change too.
@@ -41,7 +42,7 @@ def compare_releases(answers: Sequence[NodeResponse], nodes: Sequence[Mapping[st
         unknown = [(each.node, AGENT, None, UNKNOWN) for each in failed]
         return _to_status_keys(None, unknown) if unknown else {}
     release = max(installed, key=lambda each: each["installed_wall_s"])["installed"]
-    witnesses = {node["name"] for node in nodes if node["kind"] == "witness"}
+    witnesses = {node.name for node in nodes if node.kind == "witness"}
     rows = [row for each in answers for row in _node_process_rows(each, release, database=each.node not in witnesses)]
     rows += _proxy_process_rows(good, release, all_answered=len(good) == len(nodes))
     return _to_status_keys(release, rows)
@@ -77,21 +78,21 @@ def _proxy_process_rows(bodies: Sequence[Mapping[str, Any]], release: str, *, al
             yield app, PROXY, None, UNKNOWN
 
 
-def describe_outdated(status: Mapping[str, Any]) -> list[tuple[str, str, str]]:
+def describe_outdated(status: FullStatus) -> list[tuple[str, str, str]]:
     """For each process that is not current: its state, a sentence, and the command to type."""
     found = []
-    for each in status.get("processes", ()):
-        state, who = each["state"], f"the {each['name']} of {each['machine']}"
-        runs = each["release"] or "an older release"
+    for each in status.processes:
+        state, who = each.state, f"the {each.name} of {each.machine}"
+        runs = each.release or "an older release"
         if state == BEHIND:
-            found.append((state, f"{who} runs {runs}, not {status['release']}", _UPGRADE))
+            found.append((state, f"{who} runs {runs}, not {status.release}", _UPGRADE))
         elif state == REPLACED:
-            text = f"{each['machine']} has a second proxy, of {runs}: it exits after its last client"
+            text = f"{each.machine} has a second proxy, of {runs}: it exits after its last client"
             found.append((state, text, ""))
-        elif state == UNKNOWN and each["name"] == PROXY:
+        elif state == UNKNOWN and each.name == PROXY:
             why = "it asks no node for the primary, so it is stopped, cut off, or too old"
             found.append((state, f"the release of {who} is unknown: {why}", _UPGRADE))
-        elif state == UNKNOWN and each["name"] == AGENT:
+        elif state == UNKNOWN and each.name == AGENT:
             text = f"the release of {who} is unknown: the node did not report it"
             found.append((state, text, f"{_UPGRADE} --plan"))
         elif state == UNKNOWN:

@@ -1,25 +1,24 @@
 """The findings of `flightmode status` about things that run out."""
 
 import asyncio
-from dataclasses import asdict
-from typing import Any
 
 from flightmode.errors import FlightmodeError
 from flightmode.health.finding import Finding, Level
 from flightmode.health.resource_shortages import UNKNOWN, Shortage, find_cluster_shortages, judge_missing_report
+from flightmode.model.status import Status
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.store.limit_reports import decode_limit_reports
 
 
-async def fetch_limit_findings(cluster: ClusterClient, status: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return the findings in the form of /status, from the node that gave this status.
+async def fetch_limit_findings(cluster: ClusterClient, status: Status) -> list[Finding]:
+    """Return the findings, from the node that gave this status.
 
     There are none without etcd, which is a finding already, and none from an older node.
     """
-    if not status["store_reachable"]:
+    if not status.store_reachable:
         return []
     try:
-        answer = await cluster.get(status["node"], "/limits")
+        answer = await cluster.get(status.node, "/limits")
     except FlightmodeError as failure:
         return [_unknown_limits_finding(failure.message)]
     if answer.status == 404:
@@ -27,7 +26,7 @@ async def fetch_limit_findings(cluster: ClusterClient, status: dict[str, Any]) -
     reports = decode_limit_reports(answer.body if answer.status == 200 else None)
     if reports is None:
         return [_unknown_limits_finding(f"the answer of {answer.node} is of no use (HTTP {answer.status})")]
-    heard = [each["name"] for each in status["nodes"] if each["heard"]]
+    heard = [each.name for each in status.nodes if each.heard]
     found = find_cluster_shortages(reports, heard, answer.body["wall_s"])
     known = {each.node for each in reports}
     missing = [node for node in ("", *heard) if node not in known]
@@ -37,28 +36,28 @@ async def fetch_limit_findings(cluster: ClusterClient, status: dict[str, Any]) -
     return [_shortage_to_finding(each) for each in found]
 
 
-async def _reportable_for_s(cluster: ClusterClient, status: dict[str, Any], node: str) -> float:
+async def _reportable_for_s(cluster: ClusterClient, status: Status, node: str) -> float:
     """Return for how long the report about this node could have been published.
 
     Without a node, that is the leader's report about PostgreSQL.  The time starts again with a new
     term or release.  It is 0 for an older release, and for a node that doesn't answer.
     """
-    state = status["state"]
+    state = status.state
     # With `--node`, the client knows only that node.
-    if state is None or (asked := node or state["leader"]) not in cluster.nodes:
+    if state is None or (asked := node or state.leader) not in cluster.nodes:
         return 0.0
     try:
         answer = await cluster.get(asked, "/limits")
     except FlightmodeError:
         return 0.0
     running_s = answer.body.get("running_s", 0.0) if answer.status == 200 else 0.0
-    return float(min(running_s, status["wall_s"] - state["since_wall_s"]))
+    return float(min(running_s, status.wall_s - state.since_wall_s))
 
 
-def _unknown_limits_finding(why: str) -> dict[str, Any]:
+def _unknown_limits_finding(why: str) -> Finding:
     return _shortage_to_finding(Shortage(UNKNOWN, "", f"It is unknown whether something runs out: {why}."))
 
 
-def _shortage_to_finding(found: Shortage) -> dict[str, Any]:
+def _shortage_to_finding(found: Shortage) -> Finding:
     level = Level.ALARM if found.alarm else Level.WARNING
-    return asdict(Finding(level, found.code, found.text, found.remedy, found.node or None))
+    return Finding(level, found.code, found.text, found.remedy, found.node or None)

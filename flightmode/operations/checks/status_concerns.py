@@ -4,53 +4,54 @@ from typing import Any, Final
 
 from flightmode.model.backup_archive import FAILING_S
 from flightmode.model.customer_verdict import CustomerVerdict
+from flightmode.model.status import FullStatus, Status
 from flightmode.operations.checks.outdated_processes import REPLACED, describe_outdated
 
 
-def find_silent_leader(status: dict[str, Any]) -> str | None:
+def find_silent_leader(status: Status) -> str | None:
     """Return the leader's name if it gives no sign of life.  Otherwise return None.
 
     In mode solo or during a pause, no node replaces it, however long that lasts.
     """
-    writes: str | None = status["writes"]
-    if writes in (None, status["node"]):
+    writes = status.writes
+    if writes in (None, status.node):
         return None
-    heard = any(each["name"] == writes and each["heard"] for each in status["nodes"])
+    heard = any(each.name == writes and each.heard for each in status.nodes)
     # A primary may keep running without its agent.  A standby that streams from it shows that.
-    followed = any(name != writes for name in status["reads"])
+    followed = any(name != writes for name in status.reads)
     return None if heard or followed else writes
 
 
-def are_customers_affected(status: dict[str, Any]) -> bool:
+def are_customers_affected(status: Status) -> bool:
     """Whether customers get errors, have to wait or can't save.
 
     An older node has no verdict, and only tells whether there is a primary.
     """
-    is_down = status["writes"] is None or find_silent_leader(status) is not None
-    return is_down or CustomerVerdict.parse(status.get("customers")).hurts_customers
+    is_down = status.writes is None or find_silent_leader(status) is not None
+    return is_down or CustomerVerdict.parse(status.customers).hurts_customers
 
 
-def list_concerns(status: dict[str, Any]) -> list[str]:
+def list_concerns(status: FullStatus) -> list[str]:
     """List what keeps the cluster from being green.  Empty if it is green."""
-    stewards = _list_backup_concerns(status["backups"]) if "backups" in status else []
-    stewards += ["the state of the backups is unknown"] if "backups_unknown" in status else []
-    stewards += [f"the steward of {node} could not alert anyone" for node in status.get("mute", ())]
+    stewards = _list_backup_concerns(status.backups) if status.backups is not None else []
+    stewards += ["the state of the backups is unknown"] if status.backups_unknown is not None else []
+    stewards += [f"the steward of {node} could not alert anyone" for node in status.mute]
     stewards += [text for state, text, _ in describe_outdated(status) if state != REPLACED]
-    if "findings" in status:
-        return [*(str(each["code"]) for each in status["findings"]), *stewards]
-    state = status["state"]
+    if status.findings is not None:
+        return [*(each.code for each in status.findings), *stewards]
+    state = status.state
     if state is None:
         return ["there is no cluster yet"]
-    found = [] if status["store_reachable"] else ["etcd does not answer"]
-    found += [] if status["writes"] is not None else ["no node accepts writes"]
-    found += [] if state["mode"] == "sync" else ["the primary is alone"]
-    found += [] if state["paused_until_wall_s"] is None else ["paused"]
+    found = [] if status.store_reachable else ["etcd does not answer"]
+    found += [] if status.writes is not None else ["no node accepts writes"]
+    found += [] if state.mode == "sync" else ["the primary is alone"]
+    found += [] if state.paused_until_wall_s is None else ["paused"]
     found += stewards
-    for node in status["nodes"]:
-        found += [] if node["heard"] else [f"{node['name']} is silent"]
-        told = [node["problem"], *node["warnings"]] if node["problem"] else node["warnings"]
-        found += [f"{node['name']}: {each}" for each in told]
-        found += [f"{node['name']} needs a restart"] if node["pending_restart"] else []
+    for node in status.nodes:
+        found += [] if node.heard else [f"{node.name} is silent"]
+        told = (node.problem, *node.warnings) if node.problem else node.warnings
+        found += [f"{node.name}: {each}" for each in told]
+        found += [f"{node.name} needs a restart"] if node.pending_restart else []
     return found
 
 

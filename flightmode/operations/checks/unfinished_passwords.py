@@ -2,9 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import asdict
 from http import HTTPStatus
-from typing import Any
 
 from flightmode.errors import FlightmodeError, PasswordChangeOpen, shell_quote
 from flightmode.health.finding import Finding, Level
@@ -12,8 +10,8 @@ from flightmode.health.finding_codes import Unseen
 from flightmode.operations.clients.api import ClusterClient
 
 
-async def fetch_password_findings(cluster: ClusterClient, nodes: Sequence[str]) -> list[dict[str, Any]]:
-    """Return the findings in the form of /status.  Older nodes add none."""
+async def fetch_password_findings(cluster: ClusterClient, nodes: Sequence[str]) -> list[Finding]:
+    """Return the findings.  Older nodes add none."""
     unseen = []
 
     async def ask(node: str) -> dict[str, str]:
@@ -28,7 +26,7 @@ async def fetch_password_findings(cluster: ClusterClient, nodes: Sequence[str]) 
                 return {}
             why = f"HTTP {answer.status}"
         what = f"It is unknown whether {node} has an unfinished change of a password: {why}."
-        unseen.append(asdict(Unseen.build_finding(what, node)))
+        unseen.append(Unseen.build_finding(what, node))
         return {}
 
     told = await asyncio.gather(*map(ask, nodes))
@@ -38,5 +36,5 @@ async def fetch_password_findings(cluster: ClusterClient, nodes: Sequence[str]) 
         then = "Finish it when every client has the new one" if verb == "finish" else "Continue it"
         what = f"The proxies accept two passwords of {role}: its change is not finished. {then}."
         remedy = f"flightmode passwords {verb} {shell_quote(role)}"
-        found.append(asdict(Finding(Level.WARNING, PasswordChangeOpen.code, what, remedy)))
+        found.append(Finding(Level.WARNING, PasswordChangeOpen.code, what, remedy))
     return [*found, *unseen]

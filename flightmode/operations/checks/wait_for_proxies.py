@@ -1,10 +1,12 @@
 """Waits until the nodes have heard from the proxies that a command has started."""
 
 from collections.abc import Collection, Iterable
-from typing import Any, Final
+from typing import Final
 
 from flightmode.errors import FlightmodeError, shell_quote
 from flightmode.health.finding_codes import CustomersUnseen, ProxySilent
+from flightmode.model.status import Status
+from flightmode.operations.clients.api import fetch_statuses
 from flightmode.operations.clients.requests import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
@@ -27,8 +29,8 @@ async def wait_for_proxies(here: ClusterDir, names: Collection[str], wait_s: flo
     async for _ in Poll(min(wait_s, _WITHIN_S), _POLL_S):
         try:
             async with operator_client(here, here.find_operator_cert(None, None)) as cluster:
-                answers, _ = await cluster.get_from_all("/status")
-            missed = describe_missing_proxies((each.body for each in answers), apps)
+                answers = await fetch_statuses(cluster)
+            missed = describe_missing_proxies((each.status for each in answers), apps)
         except FlightmodeError as failure:
             missed = [f"it is unknown whether the proxies report: {failure.message}"]
         if not missed:
@@ -37,12 +39,12 @@ async def wait_for_proxies(here: ClusterDir, names: Collection[str], wait_s: flo
         report(Caution(f"{text}. Next: flightmode status --config {shell_quote(here.path)}"))
 
 
-def describe_missing_proxies(statuses: Iterable[dict[str, Any]], apps: Collection[str]) -> list[str]:
+def describe_missing_proxies(statuses: Iterable[Status], apps: Collection[str]) -> list[str]:
     """Return one finding's text for each of these proxies that a node misses.  Pure."""
     found = {
-        each["node"]: each["what"]
+        each.node: each.what
         for status in statuses
-        for each in status.get("findings", ())
-        if each["code"] in (ProxySilent.code, CustomersUnseen.code) and each["node"] in apps
+        for each in status.findings or ()
+        if each.code in (ProxySilent.code, CustomersUnseen.code) and each.node in apps
     }
     return list(found.values())

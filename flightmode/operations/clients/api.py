@@ -3,16 +3,20 @@
 import asyncio
 import json
 import ssl
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any, Self
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, fields, is_dataclass
+from typing import Any, Self, TypeVar
 
-from flightmode.errors import FlightmodeError, NodeUnreachable, WrongAnswer, error_from_code
-from flightmode.model.node_contact import NodeContact
+from flightmode.errors import FlightmodeError, NodeUnreachable, RecordUnreadable, WrongAnswer, error_from_code
+from flightmode.model.node_contact import STALE_S, NodeContact
+from flightmode.model.status import OPTIONAL_KEYS, Status
 from flightmode.operations.clients.https import HttpsConnection, RequestNotSent
+from flightmode.store import codec
 
 _CONNECT_S = 2.0
 _ANSWER_S = 5.0
+
+S = TypeVar("S", bound=Status)
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,3 +165,63 @@ def error_from_response(answer: NodeResponse) -> FlightmodeError:
     if not isinstance(told, dict):
         return WrongAnswer(f"{answer.node} answers {answer.status}: {str(answer.body)[:200]}")
     return error_from_code(str(told.get("code")), f"{answer.node} says: {told.get('message')}", str(told.get("hint")))
+
+
+@dataclass(frozen=True, slots=True)
+class StatusAnswer:
+    """One node's answer to GET /status."""
+
+    node: str
+    status: Status
+    body: dict[str, Any]
+    """The same as it was sent, for `--json`.  A newer node's has more keys."""
+
+
+async def fetch_statuses(cluster: ClusterClient) -> list[StatusAnswer]:
+    """Return each node's readable status.  Raises like `get_best`, and RecordUnreadable if none is readable."""
+    answers, _ = await cluster.get_from_all("/status")
+    found, failures = [], []
+    for each in answers:
+        try:
+            found.append(StatusAnswer(each.node, decode_status(Status, each.body), each.body))
+        except RecordUnreadable as failure:
+            failures.append(failure)
+    if not found:
+        raise failures[0]
+    return found
+
+
+async def fetch_freshest_status(cluster: ClusterClient) -> StatusAnswer:
+    """Return the status from the best informed node.  Raises like `fetch_statuses`."""
+    return min(await fetch_statuses(cluster), key=freshness_rank)
+
+
+def freshness_rank(answer: StatusAnswer) -> float:
+    """Rank an answer, lowest first: nodes that reach etcd, then the leader, then the newest.
+
+    The leader knows best what is happening, unless its agent hangs.
+    """
+    status, state = answer.status, answer.status.state
+    away = 0 if status.store_reachable else 1000
+    leads = 0 if state is not None and state.leader == status.node and status.age_s < STALE_S else 10
+    return away + leads - (0 if state is None else state.term) * 20 + min(status.age_s, 9)
+
+
+def decode_status(kind: type[S], body: Mapping[str, Any]) -> S:
+    """Decode a status.  Raises RecordUnreadable, also if it lacks a key that every release sends.
+
+    With a default for `writes` or `heard`, a living primary would look dead.
+    """
+    status = codec.from_data(kind, body)
+    if missing := sorted(set(_list_missing_keys(status, body)) - OPTIONAL_KEYS):
+        raise RecordUnreadable(f"the status from {status.node or 'a node'} lacks {', '.join(missing)}")
+    return status
+
+
+def _list_missing_keys(value: object, data: Any) -> Iterator[str]:
+    if isinstance(value, tuple):
+        for each, its_data in zip(value, data, strict=True):
+            yield from _list_missing_keys(each, its_data)
+    elif is_dataclass(value):
+        for name in (each.name for each in fields(value)):
+            yield from _list_missing_keys(getattr(value, name), data[name]) if name in data else (name,)

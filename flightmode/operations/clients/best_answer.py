@@ -6,27 +6,28 @@ from typing import Any, Final
 from flightmode.errors import FlightmodeError
 from flightmode.model.customer_verdict import CustomerVerdict
 from flightmode.model.node_contact import STALE_S
-from flightmode.operations.clients.api import ClusterClient, NodeResponse
-from flightmode.operations.clients.requests import freshness_rank
+from flightmode.model.status import Status
+from flightmode.operations.clients.api import ClusterClient, NodeResponse, StatusAnswer, freshness_rank
 
 _WITHOUT_ETCD: Final = 1e11
 """More than any Unix time."""
 
 
-def choose_best_status(answers: Sequence[NodeResponse]) -> dict[str, Any]:
+def choose_best_status(answers: Sequence[StatusAnswer]) -> StatusAnswer:
     """Return the freshest /status, unless it has no verdict and an equally current one sees harm.
 
     The leader is upgraded last, and after a restart it has not heard the proxies yet.
     """
-    best, *others = (each.body for each in sorted(answers, key=freshness_rank))
-    if CustomerVerdict.parse(best.get("customers")) is CustomerVerdict.UNKNOWN:
-        current = (e for e in others if e["age_s"] < STALE_S and _etcd_reach_and_term(e) == _etcd_reach_and_term(best))
-        best = next((each for each in current if CustomerVerdict.parse(each.get("customers")).hurts_customers), best)
-    return dict(best)
+    best, *others = sorted(answers, key=freshness_rank)
+    if CustomerVerdict.parse(best.status.customers) is not CustomerVerdict.UNKNOWN:
+        return best
+    known = _etcd_reach_and_term(best.status)
+    current = (each for each in others if each.status.age_s < STALE_S and _etcd_reach_and_term(each.status) == known)
+    return next((each for each in current if CustomerVerdict.parse(each.status.customers).hurts_customers), best)
 
 
-def _etcd_reach_and_term(status: dict[str, Any]) -> tuple[bool, int | None]:
-    return status["store_reachable"], (status["state"] or {}).get("term")
+def _etcd_reach_and_term(status: Status) -> tuple[bool, int | None]:
+    return status.store_reachable, None if status.state is None else status.state.term
 
 
 async def fetch_alerts(cluster: ClusterClient) -> dict[str, Any]:

@@ -6,7 +6,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from flightmode.errors import (
     FlightmodeError,
@@ -16,8 +16,8 @@ from flightmode.errors import (
     RequestUnfinished,
     RequestUnknown,
 )
-from flightmode.model.node_contact import STALE_S
-from flightmode.operations.clients.api import ClusterClient, NodeResponse
+from flightmode.model.status import Status
+from flightmode.operations.clients.api import ClusterClient, fetch_freshest_status
 from flightmode.operations.local.node_addresses import NodeContacts
 from flightmode.operations.local.progress import DecisionMade, Report, ignore_progress
 from flightmode.pki.renewal_hint import add_renewal_hint
@@ -25,6 +25,8 @@ from flightmode.pki.tls_contexts import client_context, fast_client_context
 from flightmode.polling import Poll
 
 _POLL_S = 0.1
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +37,7 @@ class OperatorRequest:
     body: dict[str, object]
     wait_s: float
     """0: only make the request."""
-    then: Callable[[dict[str, Any]], bool] | None = None
+    then: Callable[[Status], bool] | None = None
     """What /status must show before the request counts as done."""
 
 
@@ -96,9 +98,7 @@ async def await_all_requests(asked: Iterable[Awaitable[None]]) -> None:
     raise failures[0]
 
 
-async def _poll_until_result(
-    until_s: float, look: Callable[[], Awaitable[dict[str, Any] | None]]
-) -> dict[str, Any] | None:
+async def _poll_until_result(until_s: float, look: Callable[[], Awaitable[T | None]]) -> T | None:
     """Poll `look` until it returns a result.  Returns None at `until_s`."""
     async for _ in Poll(until_s - time.monotonic(), _POLL_S, late_try=False):
         if (found := await look()) is not None:
@@ -111,7 +111,7 @@ async def _fetch_outcome(
 ) -> dict[str, Any] | None:
     """Return the request's outcome.  None if it is still open, or no node can say now."""
     try:
-        followed.report_new_decision((await cluster.get_best("/status", freshness_rank)).body)
+        followed.report_new_decision((await fetch_freshest_status(cluster)).status)
         outcome: dict[str, Any] = (await cluster.get_best(f"/requests/{request_id}")).body
     except RequestUnknown:
         text = "the request is no longer known: a newer one of the same kind has replaced it"
@@ -128,9 +128,9 @@ async def _wait_until_visible(
 ) -> None:
     """Wait until the cluster shows what was asked for.  Raises RequestUnfinished."""
 
-    async def look() -> dict[str, Any] | None:
+    async def look() -> Status | None:
         try:
-            status: dict[str, Any] = (await cluster.get_best("/status", freshness_rank)).body
+            status = (await fetch_freshest_status(cluster)).status
         except NodeUnreachable:
             return None
         followed.report_new_decision(status)
@@ -138,18 +138,6 @@ async def _wait_until_visible(
 
     if await _poll_until_result(until_s, look) is None:
         raise RequestUnfinished("the request was carried out, but the cluster has not settled yet")
-
-
-def freshness_rank(answer: NodeResponse) -> float:
-    """Rank an answer, lowest first: nodes that reach etcd, then the leader, then the newest.
-
-    The leader knows best what is happening, unless its agent hangs.
-    """
-    status = answer.body
-    state = status["state"] or {}
-    away = 0 if status["store_reachable"] else 1000
-    leads = 0 if state.get("leader") == status["node"] and status["age_s"] < STALE_S else 10
-    return float(away + leads - state.get("term", 0) * 20 + min(status["age_s"], 9))
 
 
 class DecisionReporter:
@@ -166,12 +154,12 @@ class DecisionReporter:
         """The last reported activity, as text to append to a message."""
         return f". Now: {self._why}" if self._why else ""
 
-    def report_new_decision(self, status: dict[str, Any]) -> None:
-        self._why = status["why"] or self._why
-        node, rule = status["node"], status["rule"]
+    def report_new_decision(self, status: Status) -> None:
+        self._why = status.why or self._why
+        node, rule = status.node, status.rule
         # Track it per node: while the leader is silent, the other nodes answer in turns.
         if rule is None or self._rules.get(node) == rule:
             return
         self._rules[node] = rule
         passed_s = time.monotonic() - self._began_s
-        self._report(DecisionMade(passed_s, node, status["why"]))
+        self._report(DecisionMade(passed_s, node, status.why or ""))

@@ -153,7 +153,7 @@ class PasswordChange:
         if lacking := list_health_problems(status):
             text = f"the cluster is not healthy: {'; '.join(lacking)}"
             raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(self.here.path)}")
-        primary, role = str(status["writes"]), self.role
+        primary, role = str(status.writes), self.role
         async with self.access.connect_to_hosts(self.here, [self._desired_host(primary)]) as remotes:
             server = SuperuserPsql(self.here.config, primary, remotes[primary])
 

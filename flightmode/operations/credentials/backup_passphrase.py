@@ -64,7 +64,7 @@ class PassphraseChange:
         return ancestry[-1].stanza
 
     async def _find_primary(self) -> str:
-        primary = (await self.access.fetch_status(self.here))["writes"]
+        primary = (await self.access.fetch_status(self.here)).writes
         if primary is None:
             hint = f"flightmode status --config {shell_quote(self.here.path)}"
             raise StepFailed("no node is the primary", hint=hint)

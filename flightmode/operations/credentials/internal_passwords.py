@@ -66,7 +66,7 @@ async def _require_healthy_primary(here: ClusterDir, access: ClusterAccess) -> s
     if lacking:
         text = f"the cluster is not healthy: {'; '.join(lacking)}"
         raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(here.path)}")
-    return str(status["writes"])
+    return str(status.writes)
 
 
 def _build_password_files(host: DesiredHost, fresh: Mapping[str, str], changes: bytes) -> list[DesiredFile]:

@@ -89,7 +89,7 @@ class OldSecretChecks:
         ]
 
     async def _check_role_passwords(self) -> list[str]:
-        primary = str((await self.access.fetch_status(self.here))["writes"])
+        primary = str((await self.access.fetch_status(self.here)).writes)
         if primary not in self.here.config.nodes:
             return ["no node is the primary, so the passwords of Flightmode's roles are unknown"]
         async with self.access.connect_to_hosts(self.here, [load_desired_host(self.here, primary)]) as remotes:

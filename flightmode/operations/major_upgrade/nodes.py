@@ -171,7 +171,7 @@ class MajorUpgradeNodes:
         return operator_client(self.here, self.here.find_operator_cert(None, None))
 
     async def _wait_for_primary(self) -> str:
-        return str((await wait_until_stable(self.here, self.wait_s))["writes"])
+        return str((await wait_until_stable(self.here, self.wait_s)).writes)
 
     @asynccontextmanager
     async def _connect_database_nodes(self) -> AsyncIterator[Mapping[str, RemoteHost]]:

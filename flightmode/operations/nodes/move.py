@@ -60,7 +60,7 @@ async def _replace_all_nodes(
     while True:
         here = moving.cluster_dir
         status = await access.fetch_status(here)
-        exchange = next_exchange(here.config.nodes, target.nodes, str(status["writes"]))
+        exchange = next_exchange(here.config.nodes, target.nodes, str(status.writes))
         if exchange is None:
             break
         await moving.replace_node(exchange, target)

@@ -10,7 +10,6 @@ without it, and it is updated later.  If the operator has removed it from etcd, 
 import asyncio
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any
 
 from flightmode.errors import (
     FlightmodeError,
@@ -21,6 +20,7 @@ from flightmode.errors import (
     RequestWrong,
     shell_quote,
 )
+from flightmode.model.status import Status
 from flightmode.operations.checks.locales import check_locales
 from flightmode.operations.checks.node_identity import check_etcd_data_present, refuse_moved_nodes
 from flightmode.operations.checks.ports import check_ports
@@ -78,7 +78,7 @@ async def begin_reinstall(
         if status is not None:
             check_quorum_without(status, known, here, name)
             # The new node clones from the primary, so the primary's machine must be updated too.
-            there.append(str(status["writes"]))
+            there.append(str(status.writes))
         others = [each for each in here.config.nodes if each in there and find_member_id(known, each)]
         await check_new_machine(access, here, name, others, report)
         if status is not None:
@@ -239,7 +239,7 @@ async def clear_old_etcd_state(
         await run_plans(plans, remotes, NOTHING_NEW, report)
 
 
-def check_quorum_without(status: dict[str, Any], known: Sequence[EtcdMember], here: ClusterDir, name: str) -> None:
+def check_quorum_without(status: Status, known: Sequence[EtcdMember], here: ClusterDir, name: str) -> None:
     """Raise RequestWrong if etcd would lose its quorum without that member,
     or another node has moved."""
     theirs = describe_moved_nodes(known, here.config)
@@ -248,7 +248,7 @@ def check_quorum_without(status: dict[str, Any], known: Sequence[EtcdMember], he
         # renamed it, and the new member would be one too many.
         theirs = {each: how for each, how in theirs.items() if each != name}
     refuse_moved_nodes(theirs, known)
-    silent = [n["name"] for n in status["nodes"] if not n["heard"] and n["name"] != name]
+    silent = [n.name for n in status.nodes if not n.heard and n.name != name]
     needed = [each for each in silent if find_member_id(known, each) is not None]
     if needed:
         text = f"no answer from {' and '.join(needed)}, and etcd can't lose {name} as well: "
@@ -256,24 +256,24 @@ def check_quorum_without(status: dict[str, Any], known: Sequence[EtcdMember], he
         raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(here.path)}")
 
 
-def check_replaceable(status: dict[str, Any], name: str, *, force: bool) -> None:
+def check_replaceable(status: Status, name: str, *, force: bool) -> None:
     """Raise RequestWrong if the node is the primary or still responds,
     or no primary can be cloned."""
-    silent = [node["name"] for node in status["nodes"] if not node["heard"]]
-    if not status["store_reachable"] and len(silent) > 1:
+    silent = [node.name for node in status.nodes if not node.heard]
+    if not status.store_reachable and len(silent) > 1:
         text = (
             f"{' and '.join(silent)} are silent, and one machine alone has no quorum: start one of "
             "them. If both are lost for good, first recover etcd without them"
         )
         raise RequestWrong(text, hint="flightmode explain etcd-lost-two-members")
-    if status["writes"] is None:
-        text = f"no node accepts writes ({status['route']}): there is no primary to copy from"
+    if status.writes is None:
+        text = f"no node accepts writes ({status.route}): there is no primary to copy from"
         raise RequestWrong(text, hint="flightmode why")
-    heard = any(node["name"] == name and node["heard"] for node in status["nodes"])
-    if status["writes"] == name and not heard:
+    heard = any(node.name == name and node.heard for node in status.nodes)
+    if status.writes == name and not heard:
         text = f"{name} is the primary and is silent: fail over to another node first"
         raise RequestWrong(text, hint="flightmode failover --help")
-    if status["writes"] == name:
+    if status.writes == name:
         text = f"{name} is the primary: to replace its machine, switch over to another node first"
         raise RequestWrong(text, hint="flightmode switchover")
     if not force and heard:

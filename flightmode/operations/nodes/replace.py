@@ -8,7 +8,6 @@ import os
 import shutil
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 from flightmode.config import Config, parse_config
 from flightmode.errors import (
@@ -26,6 +25,7 @@ from flightmode.errors import (
 from flightmode.hooks import load_all_hooks
 from flightmode.model.member import NodeKind
 from flightmode.model.node_contact import canonical_host
+from flightmode.model.status import Status
 from flightmode.operations.checks.extensions import check_standby_extensions, primary_and_standbys
 from flightmode.operations.clients.requests import OperatorRequest
 from flightmode.operations.clients.ssh import ssh_login_of
@@ -114,7 +114,7 @@ class NodeReplacer:
         issue_node_credentials(new, exchange.name)
         self._check_certificates(new)
         status = await self._require_healthy_status(without={exchange.out, *begun})
-        heard = {node["name"] for node in status["nodes"] if node["heard"]}
+        heard = {node.name for node in status.nodes if node.heard}
         others = [name for name in new.config.nodes if name in heard]
         if not others:
             text = f"{exchange.out} is the only machine left: replace the lost machines first"
@@ -124,13 +124,13 @@ class NodeReplacer:
             # They get the new flightmode.toml first, while they keep their release.
             await plan_all_hosts(new.config, staying, remotes, None)
         await check_new_machine(self._access, new, exchange.name, others, self._report)
-        if status["writes"] == exchange.out:
+        if status.writes == exchange.out:
             hosts = [load_desired_host(here, name) for name in primary_and_standbys(status, exchange.out)]
             async with self._access.connect_to_hosts(here, hosts) as remotes:
                 await check_standby_extensions(here.config, exchange.out, remotes)
         # A lost machine serves no customers.
         async with drain_leaving(here, [*heard & {exchange.out}], self._access, self._report):
-            if status["writes"] == exchange.out:
+            if status.writes == exchange.out:
                 await self._switch_over(here, exchange.out)
             write_record(replace_record_path(self._path, exchange.out), text)
             replace_file_text(self._path, new_text)
@@ -280,34 +280,34 @@ class NodeReplacer:
             load_host_bundle(new.config, toml, name)
         list_expiry_warnings(new.config, toml, names)
 
-    async def _require_healthy_status(self, without: set[str]) -> dict[str, Any]:
+    async def _require_healthy_status(self, without: set[str]) -> Status:
         """Return the status if all nodes are healthy, except `without` and those that left etcd.
 
         Raises RequestWrong.
         """
         here = self.cluster_dir
         status = await self._access.fetch_status(here)
-        silent = [n["name"] for n in status["nodes"] if not n["heard"] and n["name"] not in without]
-        if silent and status["writes"] is not None:
+        silent = [n.name for n in status.nodes if not n.heard and n.name not in without]
+        if silent and status.writes is not None:
             async with self._access.connect_to_etcd(here, [*here.config.nodes]) as members:
                 lost = nodes_without_member(await list_members(members), here.config)
             silent = [name for name in silent if name not in lost]
-        if status["writes"] is None or silent:
+        if status.writes is None or silent:
             told = f"; no answer from {', '.join(silent)}" if silent else ""
-            text = f"the cluster is not healthy: {status['route']}{told}"
+            text = f"the cluster is not healthy: {status.route}{told}"
             raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(self._path)}")
         return status
 
     async def _switch_over(self, here: ClusterDir, primary: str) -> None:
         """Switch over to another node.  Raises RequestRefused, RequestUnfinished."""
 
-        def led_by_another(status: dict[str, Any]) -> bool:
-            return status["writes"] not in (None, primary)
+        def led_by_another(status: Status) -> bool:
+            return status.writes not in (None, primary)
 
         self._report_progress(f"switchover: {primary} is the primary")
         wish = OperatorRequest("/switchover", {}, SWITCHOVER_WITHIN_S, led_by_another)
         await self._access.submit_request(here, wish)
-        if (await self._access.fetch_status(here))["writes"] == primary:
+        if (await self._access.fetch_status(here)).writes == primary:
             raise RequestRefused(f"{primary} is the primary again", hint="flightmode why")
 
     async def _switch_over_if_outgoing(self, old: ClusterDir, gone: list[str]) -> None:
@@ -318,8 +318,8 @@ class NodeReplacer:
         It may have taken over again since its handover.  Nodes with the new file don't know it, and
         would neither follow it nor take over from it.
         """
-        status = await self._wait_for_status(lambda status: status["writes"] is not None, "a primary", old)
-        primary = str(status["writes"])
+        status = await self._wait_for_status(lambda status: status.writes is not None, "a primary", old)
+        primary = str(status.writes)
         if primary not in gone:
             return
         try:
@@ -343,9 +343,9 @@ class NodeReplacer:
             plans = await plan_all_hosts(here.config, [host], remotes, None)
             await run_plans(plans, remotes, NOTHING_NEW, self._report)
 
-        def well(status: dict[str, Any]) -> bool:
-            heard = {node["name"] for node in status["nodes"] if node["heard"]}
-            return status["writes"] is not None and heard.issuperset(stayers)
+        def well(status: Status) -> bool:
+            heard = {node.name for node in status.nodes if node.heard}
+            return status.writes is not None and heard.issuperset(stayers)
 
         await self._wait_for_status(well, f"{', '.join(stayers)} to be healthy again")
         node = here.config.nodes.get(name)
@@ -387,11 +387,11 @@ class NodeReplacer:
         """Wait until commits no longer wait for the outgoing node,
         so that its removal delays no client."""
 
-        def spared(status: dict[str, Any]) -> bool:
-            others = [n for n in status["nodes"] if n["streaming"] and n["name"] != gone]
-            sync = status["state"]["sync"]
+        def spared(status: Status) -> bool:
+            others = [n for n in status.nodes if n.streaming and n.name != gone]
+            sync = () if status.state is None else status.state.sync
             # If no other standby is streaming yet, waiting gains nothing.
-            return status["writes"] not in (None, gone) and (not others or (bool(sync) and gone not in sync))
+            return status.writes not in (None, gone) and (not others or (bool(sync) and gone not in sync))
 
         await self._wait_for_status(spared, f"commits to stop waiting for {gone}")
 
@@ -408,8 +408,8 @@ class NodeReplacer:
             self._report_progress(f"could not remove Flightmode from {name}: {away.message}")
 
     async def _wait_for_status(
-        self, holds: Callable[[dict[str, Any]], bool], what: str, asked: ClusterDir | None = None
-    ) -> dict[str, Any]:
+        self, holds: Callable[[Status], bool], what: str, asked: ClusterDir | None = None
+    ) -> Status:
         """Poll until the status satisfies `holds`, and return it.  Raises RequestUnfinished."""
         last = "no node has answered"
         async for _ in Poll(self._wait_s, _POLL_S, late_try=False):
@@ -417,7 +417,7 @@ class NodeReplacer:
                 status = await self._access.fetch_status(asked or self.cluster_dir)
                 if holds(status):
                     return status
-                last = str(status["route"])
+                last = status.route
             except FlightmodeError as failure:
                 last = failure.message
         text = f"waited {self._wait_s:.0f} s for {what}: {last}"

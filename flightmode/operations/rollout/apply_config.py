@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from flightmode.errors import RequestUnfinished, StepFailed
+from flightmode.model.status import Status
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
@@ -75,7 +75,7 @@ async def apply_settings(here: ClusterDir, *, wait_s: float, report: Report) -> 
     return AppliedConfig(steps + databases.steps, tuple(restarts))
 
 
-def _check_settings_took_effect(status: dict[str, Any], name: str, path: Path) -> None:
+def _check_settings_took_effect(status: Status, name: str, path: Path) -> None:
     """Raise StepFailed if the server failed to start with the new settings,
     and has the old ones."""
     refused = list_setting_errors(status, name)
@@ -91,10 +91,10 @@ async def reload_all_postgres(rolling: RollingUpdate) -> None:
         await rolling.submit_node_request("/reload", name)
 
 
-def _pending_restart_settings(status: dict[str, Any]) -> dict[str, tuple[str, ...]]:
+def _pending_restart_settings(status: Status) -> dict[str, tuple[str, ...]]:
     """For each database node the settings that wait for a restart."""
-    nodes = (node for node in status["nodes"] if node["kind"] != "witness")
-    return {node["name"]: tuple(node["pending_restart"]) for node in nodes}
+    nodes = (node for node in status.nodes if node.kind != "witness")
+    return {node.name: node.pending_restart for node in nodes}
 
 
 async def _plan_restarts(here: ClusterDir, rolling: RollingUpdate) -> list[PostgresRestart]:

@@ -4,8 +4,9 @@ import asyncio
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
+from flightmode.model.status import Status
 from flightmode.operations.checks.health import fetch_status
 from flightmode.operations.checks.node_identity import check_no_node_moved
 from flightmode.operations.clients.requests import OperatorRequest, operator_client, submit_and_wait
@@ -25,7 +26,7 @@ from flightmode.store.etcd_members import EtcdMembers
 class ClusterAccess(Protocol):
     """Everything outside the operator's directory that a node replacement touches."""
 
-    async def fetch_status(self, here: ClusterDir) -> dict[str, Any]:
+    async def fetch_status(self, here: ClusterDir) -> Status:
         """Return the status from the best informed node.
 
         Raises NodeUnreachable and related errors.
@@ -94,7 +95,7 @@ class ClusterAccess(Protocol):
 class _NetworkAccess:
     """Implements `ClusterAccess` with the nodes' APIs and SSH."""
 
-    async def fetch_status(self, here: ClusterDir) -> dict[str, Any]:
+    async def fetch_status(self, here: ClusterDir) -> Status:
         return await fetch_status(here)
 
     async def submit_request(self, here: ClusterDir, wish: OperatorRequest) -> None:

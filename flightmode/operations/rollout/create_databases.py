@@ -99,7 +99,7 @@ class DatabaseCreator:
 
     async def _wait_for_primary(self) -> str:
         status = await wait_until_stable(self.here, self.wait_s, partial(list_health_problems, lost=self.lost))
-        return str(status["writes"])
+        return str(status.writes)
 
 
 async def plan_databases(here: ClusterDir, report: Report) -> list[HostPlan]:
@@ -174,7 +174,7 @@ def _report_differences(here: ClusterDir, found: DatabaseInventory, report: Repo
 
 async def _find_healthy_primary(here: ClusterDir) -> str | None:
     status = await poll_for_primary(here, 0.0)
-    return None if status is None or list_health_problems(status) else str(status["writes"])
+    return None if status is None or list_health_problems(status) else str(status.writes)
 
 
 @asynccontextmanager

@@ -8,7 +8,6 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any
 
 from flightmode.errors import BundleMissing
 from flightmode.hooks import load_all_hooks
@@ -31,6 +30,7 @@ from flightmode.operations.checks.outdated_directory import is_directory_current
 from flightmode.operations.checks.ports import check_ports
 from flightmode.operations.checks.release_check import verify_release
 from flightmode.operations.checks.wait_for_proxies import wait_for_proxies
+from flightmode.operations.clients.api import StatusAnswer
 from flightmode.operations.clients.requests import OperatorRequest, operator_client, submit_and_wait
 from flightmode.operations.clients.ssh import connect_to_hosts, tunnel_to_etcd
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -129,7 +129,7 @@ async def provision(
     status = await _wait_for_healthy_status(here, wait_s, lost, has_newcomer=bool(extra))
     ended_s = time.monotonic()
     took = split_time_by_phase(heard, began_s=began_s, stepped_s=stepped_s, settled_s=settled_s, ended_s=ended_s)
-    report(Provisioned(steps, took, status, tuple(sorted(lost))))
+    report(Provisioned(steps, took, status.body, tuple(sorted(lost))))
     _report_next_steps(rollout, heard)
     if not extra:  # The replacement of a node must be able to finish.
         raise_if_unfinished(rollout)
@@ -163,7 +163,7 @@ async def _generate_restored_locales(
 
 async def _wait_for_healthy_status(
     here: ClusterDir, wait_s: float, lost: Collection[str], *, has_newcomer: bool
-) -> dict[str, Any]:
+) -> StatusAnswer:
     if has_newcomer:
         await wait_for_new_member(here, wait_s)
     return await wait_until_healthy(here, wait_s, partial(list_health_problems, lost=lost))

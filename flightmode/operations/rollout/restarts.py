@@ -41,8 +41,8 @@ async def install_on_standbys_first(
     due = {first.name: first for first, _ in apart if first.steps}
     if not due:
         return list(plans)
-    found = await poll_for_primary(here, _FOUND_WITHIN_S) or {"writes": None}
-    for name in order_nodes(here.config, found["writes"]):
+    found = await poll_for_primary(here, _FOUND_WITHIN_S)
+    for name in order_nodes(here.config, None if found is None else found.writes):
         if name in due:
             await does([due[name]])
     return [rest for _, rest in apart]
@@ -60,9 +60,9 @@ async def restart_hosts_in_turn(
     if not any(each.steps for each in plans):
         return
     found = await poll_for_primary(here, _FOUND_WITHIN_S)
-    primary = None if found is None else found["writes"]
+    primary = None if found is None else found.writes
     nodes = [each.name for each in plans if each.name in here.config.nodes]
-    if found is None or not found["store_reachable"]:
+    if found is None or not found.store_reachable:
         # etcd is down, as after expired certificates.  Restart all members together, because one
         # alone would wait for the others.
         apart = [split_off_etcd_restart(each) for each in plans]
@@ -70,8 +70,8 @@ async def restart_hosts_in_turn(
         plans = [others for _, others in apart]
 
     async def ordered() -> list[str]:
-        now = await poll_for_primary(here, 0.0) or {"writes": None}
-        return order_nodes(here.config, now["writes"] or primary)
+        now = await poll_for_primary(here, 0.0)
+        return order_nodes(here.config, (None if now is None else now.writes) or primary)
 
     async def turn(plan: HostPlan) -> None:
         # A member that has just started for the first time may still be joining.

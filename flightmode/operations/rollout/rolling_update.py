@@ -8,7 +8,6 @@ from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from flightmode.config.derived_values import ssh_login_for_host
 from flightmode.config.entry_site import entry_machines
@@ -22,6 +21,7 @@ from flightmode.errors import (
     shell_quote,
 )
 from flightmode.hooks import load_all_hooks
+from flightmode.model.status import Status
 from flightmode.operations.checks.extensions import check_standby_extensions, primary_and_standbys
 from flightmode.operations.checks.health import (
     fetch_status,
@@ -208,13 +208,13 @@ class RollingUpdate:
             await check_standby_extensions(self._here.config, primary, remotes)
         async with operator_client(self._here, self._here.find_operator_cert(None, None)) as cluster:
 
-            def led_by_another(status: dict[str, Any]) -> bool:
-                return status["writes"] not in (None, primary)
+            def led_by_another(status: Status) -> bool:
+                return status.writes not in (None, primary)
 
             wish = OperatorRequest("/switchover", {}, SWITCHOVER_WITHIN_S, led_by_another)
             self.report_progress(f"switchover: {primary} is the primary, and is next to be updated")
             await submit_and_wait(cluster, wish)
-        if (await self.fetch_status())["writes"] == primary:
+        if (await self.fetch_status()).writes == primary:
             raise RequestRefused(f"{primary} is the primary again", hint="flightmode why")
         await self.wait_until_stable()
 
@@ -224,7 +224,7 @@ class RollingUpdate:
             await submit_and_wait(cluster, OperatorRequest(path, {"node": name}, self._wait_s))
         await self.wait_until_stable()
 
-    async def fetch_status(self) -> dict[str, Any]:
+    async def fetch_status(self) -> Status:
         """Return the status from the best informed node."""
         return await fetch_status(self._here)
 
@@ -266,7 +266,7 @@ async def find_primary(here: ClusterDir, lost: Collection[str] = ()) -> str:
     if lacking:
         text = f"the cluster is not healthy: {'; '.join(lacking)}"
         raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(here.path)}")
-    return str(status["writes"])
+    return str(status.writes)
 
 
 def _has_reboot_step(plan: HostPlan) -> bool:

@@ -10,11 +10,11 @@ and the second step runs once etcd has three members again.
 
 from collections.abc import Collection, Mapping
 from dataclasses import replace
-from typing import Any
 
 from flightmode.errors import RequestWrong, shell_quote
 from flightmode.model import cache
 from flightmode.model.entry_settings import DIRECTORY
+from flightmode.model.status import Status
 from flightmode.operations.checks.health import list_health_problems
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.pending_changes import old_ca_path, read_skipped_nodes, require_nothing_pending
@@ -72,12 +72,12 @@ def with_ca_files_only(host: DesiredHost) -> DesiredHost:
     return replace(host, files=tuple(files))
 
 
-def _check_only_lost_are_down(here: ClusterDir, status: dict[str, Any], lost: Collection[str]) -> None:
+def _check_only_lost_are_down(here: ClusterDir, status: Status, lost: Collection[str]) -> None:
     """Raise RequestWrong if a node in `lost` is still alive, or the other nodes are not healthy."""
     config = shell_quote(here.path)
-    silent = [node["name"] for node in status["nodes"] if not node["heard"]]
+    silent = [node.name for node in status.nodes if not node.heard]
     for name in lost:
-        if name not in silent or name == status["writes"]:
+        if name not in silent or name == status.writes:
             how = "is still the primary" if name in silent else "still responds"
             text = f"{name} {how}: only a lost node can be left out"
             raise RequestWrong(text, hint=f"flightmode status --config {config}")
@@ -85,7 +85,7 @@ def _check_only_lost_are_down(here: ClusterDir, status: dict[str, Any], lost: Co
     if not lacking:
         return
     text = f"the cluster is not healthy: {'; '.join(lacking)}"
-    if status["writes"] in silent or list_health_problems(status, silent):
+    if status.writes in silent or list_health_problems(status, silent):
         raise RequestWrong(text, hint=f"flightmode status --config {config}")
     text += (
         f". Start {' and '.join(silent)} again. If a node is lost for good, you can leave it out; "

@@ -5,13 +5,13 @@ than before the first restart.
 A run may be meant to repair something, so it demands no more than it found.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import replace
-from typing import Any
 
 from flightmode.config import Config
 from flightmode.errors import HostRefused, HostUnreachable, RequestUnfinished, StepFailed
 from flightmode.model.member import NodeKind
+from flightmode.model.status import Status
 from flightmode.provision.desired_state import ETCD
 from flightmode.provision.plan import TAKEOVER, HostPlan, ProvisionStep
 from flightmode.provision.user_separation import CLOSING
@@ -92,35 +92,35 @@ def restarts_etcd(plan: HostPlan) -> bool:
     return any(map(_is_etcd_restart, plan.steps))
 
 
-def list_new_problems(before: Mapping[str, Any] | None, now: Mapping[str, Any]) -> tuple[str, ...]:
-    """List what the cluster lacks now and did not lack before.  Both are answers of /status.
+def list_new_problems(before: Status | None, now: Status) -> tuple[str, ...]:
+    """List what the cluster lacks now and did not lack before.
 
     A cluster whose status was unknown, or that took no writes, has nothing to lose.
     """
-    if before is None or before["writes"] is None:
+    if before is None or before.writes is None:
         return ()
-    if now["writes"] is None:
-        return (str(now["route"]),)
+    if now.writes is None:
+        return (now.route,)
     found = []
-    if before["store_reachable"] and not now["store_reachable"]:
-        found.append(f"{now['node']} gets no answer from etcd")
-    nodes = {node["name"]: node for node in now["nodes"]}
-    for old in before["nodes"]:
-        new = nodes.get(old["name"])
+    if before.store_reachable and not now.store_reachable:
+        found.append(f"{now.node} gets no answer from etcd")
+    nodes = {node.name: node for node in now.nodes}
+    for old in before.nodes:
+        new = nodes.get(old.name)
         if new is None:
             continue
-        served = old["streaming"] or old["name"] == before["writes"]
-        if old["heard"] and not new["heard"]:
-            found.append(f"{new['name']} is silent")
-        elif served and not new["streaming"] and new["name"] != now["writes"]:
-            found.append(f"{new['name']} is not streaming")
+        served = old.streaming or old.name == before.writes
+        if old.heard and not new.heard:
+            found.append(f"{new.name} is silent")
+        elif served and not new.streaming and new.name != now.writes:
+            found.append(f"{new.name} is not streaming")
     if _has_sync_standby(before) and not _has_sync_standby(now):
         found.append("no standby holds every commit")
     return tuple(found)
 
 
-def _has_sync_standby(status: Mapping[str, Any]) -> bool:
-    return any(node["sync"] and node["name"] != status["writes"] for node in status["nodes"])
+def _has_sync_standby(status: Status) -> bool:
+    return any(node.sync and node.name != status.writes for node in status.nodes)
 
 
 async def run_host_by_host(

@@ -7,10 +7,10 @@ one has to be on the standbys first, a shrinking one on the primary.
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Any
 
 from flightmode.decide.member_record import KEPT
 from flightmode.errors import RequestWrong
+from flightmode.model.status import Status
 
 FLOORS = (
     "max_connections",
@@ -60,10 +60,10 @@ def must_primary_go_first(directions: Mapping[str, int]) -> bool:
     return bool(down)
 
 
-def list_setting_errors(status: Mapping[str, Any], name: str) -> tuple[str, ...]:
-    """Return the errors of that node's PostgreSQL about its settings, from an answer of /status."""
-    nodes = (node for node in status["nodes"] if node["name"] == name)
-    return tuple(each for node in nodes for each in node["warnings"] if each.endswith(KEPT))
+def list_setting_errors(status: Status, name: str) -> tuple[str, ...]:
+    """Return the errors of that node's PostgreSQL about its settings."""
+    nodes = (node for node in status.nodes if node.name == name)
+    return tuple(each for node in nodes for each in node.warnings if each.endswith(KEPT))
 
 
 def order_restarts(waiting: Mapping[str, Sequence[str]], primary: str, *, primary_first: bool) -> list[PostgresRestart]:

@@ -34,6 +34,7 @@ from flightmode.parts.undo.changes.ranking import ChangesQuery
 from flightmode.parts.undo.operations.changes import ChangesResult
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from tests.unit.commands import flightmode
+from tests.unit.statuses import status_of
 from tests.unit.views import NOW_S, view
 
 pytestmark = pytest.mark.usefixtures("wrapping")
@@ -93,7 +94,7 @@ SCREENS: dict[str, Callable[[], object]] = {
     "why": lambda: out.print(render_decision({**DECISION, "did": [WHY]})),
     "backup list": lambda: backup._print_backups(backups(), 0.02),
     "changes": changed,
-    "failover": lambda: out.print(failover.build_candidates_table(status(), NODE), WHY),
+    "failover": lambda: out.print(failover.build_candidates_table(status_of(status()), NODE), WHY),
     "progress": lambda: make_progress_printer(json=False)(ProvisionProgress(NODE, 3, 40, WHY, ended=True, said=WHY)),
     "plan": lambda: provision.show_plan([HostPlan(NODE, (), (ProvisionStep(WHY),))], json=False),
 }

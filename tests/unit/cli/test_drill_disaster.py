@@ -27,6 +27,7 @@ from flightmode.errors import (
 from flightmode.model.drill import DrillKind, DrillResultRecord, DrillVerdict
 from flightmode.model.provision_progress import ProvisionProgress
 from flightmode.model.stanza import ClusterOrigin
+from flightmode.model.status import Status
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
 from flightmode.operations.rollout.provision import Amend
@@ -39,6 +40,7 @@ from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.repository import ancestry_file
 from tests.unit.provision.disaster.production import HOSTS, TOML
+from tests.unit.statuses import status_of
 
 SECRETS = {"backup-passphrase": "open-1", "backup-key-id": "open-2", "backup-key": "open-3"}
 
@@ -120,12 +122,12 @@ class Site:
         said = f"1042.0\n{ancestry_file.dump(births)}" if self.restores else ""
         report(ProvisionProgress("spare1", 1, 1, RESTORE, True, 0.0, said, ended_s=time.monotonic()))
 
-    async def fetch_copy_status(self, copy: ClusterDir) -> dict[str, Any]:
+    async def fetch_copy_status(self, copy: ClusterDir) -> Status:
         nodes = [
             {"name": name, "kind": each.kind.value} | dict.fromkeys(("heard", "streaming", "sync"), name in self.alive)
             for name, each in copy.config.nodes.items()
         ]
-        return {"writes": "spare1", "store_reachable": True, "nodes": nodes}
+        return status_of({"writes": "spare1", "store_reachable": True, "nodes": nodes})
 
     async def fetch_backup_info(self, production: ClusterDir) -> cluster_access.ProductionBackups:
         return self.own if self.answers else cluster_access.ProductionBackups()

@@ -25,6 +25,7 @@ from flightmode.errors import (
     WrongAnswer,
 )
 from flightmode.model.major_upgrade import SWAPPED, MajorUpgradeRecord, UpgradePhase
+from flightmode.model.status import Status
 from flightmode.model.upgrade_disk_state import LEFT
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.clients.requests import OperatorRequest
@@ -98,8 +99,8 @@ class World:
     async def fetch_backups(self, _: object) -> dict[str, Any]:
         return self.backups
 
-    async def wait_until_stable(self, *_: object) -> dict[str, str]:
-        return {"writes": "ams"}
+    async def wait_until_stable(self, *_: object) -> Status:
+        return Status(writes="ams")
 
     def config_only_rollout(self, here: ClusterDir, **_: object) -> SimpleNamespace:
         async def primary() -> None:

@@ -10,6 +10,7 @@ from flightmode.model.readiness_survey import EtcdMemberHealth, ReadinessSurvey
 from flightmode.operations.checks.status_concerns import list_concerns
 from flightmode.operations.local.formatting import describe_backup_cost, format_time
 from tests.unit.health.sites import A2, SHOP
+from tests.unit.statuses import status_of
 from tests.unit.views import NOW_S, READY, member, seen, store, view
 
 
@@ -52,7 +53,7 @@ def test_a_node_of_an_older_version_is_shown_too() -> None:
     text = drawn(told)
     assert text.startswith("ams is primary\n- fra: disk\n")
     assert "ams runs an older release, which" in text
-    assert list_concerns(told) == ["fra: disk"]
+    assert list_concerns(status_of(told)) == ["fra: disk"]
 
 
 def test_what_span_no_backup_brings_back_is_said() -> None:

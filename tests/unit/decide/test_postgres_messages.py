@@ -9,6 +9,7 @@ from flightmode.model.postgres_state import PostgresRunState, PostgresView
 from flightmode.model.view import JobKind, JobResult
 from flightmode.provision.rollout.postgres_restart_order import list_setting_errors
 from tests.unit.decide.views import CRASHED, FRA, IDLE, NOW_S, PRIMARY, memory, view
+from tests.unit.statuses import status_of
 
 WORDS = 'could not access file "pg_cron": No such file or directory'
 
@@ -37,6 +38,6 @@ def test_a_node_that_keeps_its_old_settings_is_known_by_its_status() -> None:
     refused = replace(PRIMARY, refused_settings=(f"it did not start: {WORDS}",))
     warnings = published(decide(view(server=refused, memory=memory(published_s=0.0))))
     status = {"nodes": [{"name": "ams", "warnings": [*warnings, "its disk is full"]}]}
-    (told,) = list_setting_errors(status, "ams")
+    (told,) = list_setting_errors(status_of(status), "ams")
     assert WORDS in told
-    assert list_setting_errors(status, "fra") == ()
+    assert list_setting_errors(status_of(status), "fra") == ()

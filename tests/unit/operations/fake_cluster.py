@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequen
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
 
 from flightmode.errors import HostUnreachable, RequestRefused, RequestWrong, StepFailed
 from flightmode.model.member import NodeKind
+from flightmode.model.status import Status
 from flightmode.operations.checks.extensions import UNLOADABLE
 from flightmode.operations.checks.locales import MISSING, SUPPORTED, USED
 from flightmode.operations.clients.requests import OperatorRequest
@@ -25,6 +25,7 @@ from flightmode.provision.rollout.etcd_members import HELD, OFFERED, describe_mo
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.store.etcd_members import EtcdMembers
 from tests.unit.provision.rollout.test_etcd_members import Members, three
+from tests.unit.statuses import status_of
 
 
 class Cut(Exception):
@@ -93,7 +94,7 @@ class World:
         databases = [name for name, each in nodes if each.kind is NodeKind.DATABASE]
         return [name for name in databases if name in self.alive and name != self.writes]
 
-    async def fetch_status(self, here: ClusterDir) -> dict[str, Any]:
+    async def fetch_status(self, here: ClusterDir) -> Status:
         standbys = self._standbys(here)
         nodes = [
             {
@@ -108,7 +109,7 @@ class World:
         route = f"{self.writes} takes writes"
         state = {"sync": standbys[:1]}
         told = {"writes": self.writes, "route": route, "nodes": nodes, "state": state}
-        return {**told, "node": self.writes, "store_reachable": self.etcd_decides}
+        return status_of({**told, "node": self.writes or "ams", "store_reachable": self.etcd_decides})
 
     async def submit_request(self, here: ClusterDir, wish: OperatorRequest) -> None:
         if wish.path == "/switchover":

@@ -6,14 +6,15 @@ from typing import Any, cast
 
 import pytest
 
-from flightmode.operations.clients.api import ClusterClient, NodeResponse
+from flightmode.operations.clients.api import ClusterClient, NodeResponse, StatusAnswer
 from flightmode.operations.clients.best_answer import choose_best_status, fetch_alerts
+from tests.unit.statuses import status_of
 
 
-def status(node: str, **changes: object) -> NodeResponse:
+def status(node: str, **changes: object) -> StatusAnswer:
     state = {"leader": "ams", "term": 4}
     body = {"node": node, "state": state, "store_reachable": True, "age_s": 0.1}
-    return NodeResponse(node, 200, body | changes)
+    return StatusAnswer(node, status_of(body | changes), {})
 
 
 @pytest.mark.parametrize(
@@ -30,7 +31,7 @@ def status(node: str, **changes: object) -> NodeResponse:
 def test_a_leader_without_a_verdict_does_not_hide_harm(
     leader: dict[str, Any], standby: dict[str, Any], chosen: str
 ) -> None:
-    assert choose_best_status([status("fra", **standby), status("ams", **leader)])["node"] == chosen
+    assert choose_best_status([status("fra", **standby), status("ams", **leader)]).node == chosen
 
 
 def book(looked_wall_s: float, *, has_etcd: bool) -> dict[str, Any]:

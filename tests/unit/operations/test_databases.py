@@ -3,7 +3,7 @@
 import json
 import re
 import shutil
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,6 +17,7 @@ from flightmode.config.schema import Database
 from flightmode.daemon.proxy import _render_user_list
 from flightmode.errors import DatabaseNotMade, ExtensionMissing, PasswordNotChanged, RequestWrong
 from flightmode.model.database_url import database_url
+from flightmode.model.status import Status
 from flightmode.operations import database_access as ways_in
 from flightmode.operations.credentials.app_password import PasswordChange, check_changeable
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
@@ -138,7 +139,7 @@ class Cluster(World):
 def cluster(here: ClusterDir, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     made = Cluster(verifier=scram_verifier.make_verifier(secret(here)))
 
-    async def status(here: ClusterDir, *_: object) -> Mapping[str, Any]:
+    async def status(here: ClusterDir, *_: object) -> Status:
         return await made.fetch_status(here)
 
     monkeypatch.setattr(create_databases, "poll_for_primary", status)

@@ -8,6 +8,7 @@ from flightmode.api.routes.status import build_cluster_status
 from flightmode.errors import NotNeeded
 from flightmode.model.cluster_state import CommitMode
 from flightmode.operations.failover import refuse_if_leader_alive
+from tests.unit.statuses import status_of
 from tests.unit.views import NOW_S, STATE, member, seen, store, view
 
 ALONE = replace(STATE, mode=CommitMode.SOLO, sync=())
@@ -23,8 +24,8 @@ def said_by_the_witness(*, streaming: bool) -> dict[str, object]:
 
 def test_a_primary_without_its_agent_is_alive_while_a_standby_follows_it() -> None:
     with pytest.raises(NotNeeded, match="Only its agent is silent"):
-        refuse_if_leader_alive(said_by_the_witness(streaming=True))
+        refuse_if_leader_alive(status_of(said_by_the_witness(streaming=True)))
 
 
 def test_a_primary_that_nobody_hears_or_follows_may_be_given_up() -> None:
-    refuse_if_leader_alive(said_by_the_witness(streaming=False))
+    refuse_if_leader_alive(status_of(said_by_the_witness(streaming=False)))

@@ -16,6 +16,7 @@ from flightmode.operations.checks.status_concerns import list_concerns
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.operations.status import fetch_full_status
+from tests.unit.statuses import status_of
 
 Body = dict[str, Any]
 RECORDED = Path(__file__).parents[2] / "contract" / "status_answers" / "67b7881a.json"
@@ -84,7 +85,7 @@ async def test_a_restart_that_is_due_is_shown_with_its_command_and_is_no_concern
 
 async def test_it_stays_green_if_all_is_well() -> None:
     seen, shown = await seen_on(Nodes([BACKUPS]))
-    assert (seen["green"], list_concerns(seen), shown.startswith(GREEN)) == (True, [], True)
+    assert (seen["green"], list_concerns(status_of(seen)), shown.startswith(GREEN)) == (True, [], True)
 
 
 @pytest.mark.parametrize(
@@ -100,7 +101,7 @@ async def test_it_stays_green_if_all_is_well() -> None:
 )
 async def test_the_first_line_and_the_json_agree_with_strict(nodes: Nodes, words: str) -> None:
     seen, shown = await seen_on(nodes)
-    assert list_concerns(seen)
+    assert list_concerns(status_of(seen))
     assert seen["green"] is False
     assert GREEN not in shown
     assert words in shown

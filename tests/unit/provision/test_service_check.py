@@ -13,6 +13,7 @@ from flightmode.config import parse_config
 from flightmode.operations.checks.health import list_health_problems
 from flightmode.provision.service_check import PYTHON, parse_service_problems, render_proxy_probe, render_service_check
 from tests.unit.provision.test_plan import CONFIG, TEXT, want
+from tests.unit.statuses import status_of
 from tests.wait import WAIT_S
 
 
@@ -35,7 +36,7 @@ def with_node(name: str, **more: object) -> dict[str, Any]:
 
 
 def test_a_cluster_with_everything_is_healthy() -> None:
-    assert list_health_problems(status()) == ()
+    assert list_health_problems(status_of(status())) == ()
 
 
 @pytest.mark.parametrize(
@@ -50,15 +51,15 @@ def test_a_cluster_with_everything_is_healthy() -> None:
     ],
 )
 def test_a_cluster_that_lacks_something_is_not_whole(found: dict[str, Any], words: str) -> None:
-    assert list_health_problems(found) == (words,)
+    assert list_health_problems(status_of(found)) == (words,)
 
 
 def test_of_two_standbys_one_holds_every_commit_and_both_follow() -> None:
     found = status()
     found["nodes"][2] = node("ber", streaming=True)
-    assert list_health_problems(found) == ()
+    assert list_health_problems(status_of(found)) == ()
     found["nodes"][2] = node("ber")
-    assert list_health_problems(found) == ("ber is not streaming",)
+    assert list_health_problems(status_of(found)) == ("ber is not streaming",)
 
 
 # ----------------------------------------------------------------------------- on the hosts

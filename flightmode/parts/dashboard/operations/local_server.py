@@ -17,7 +17,7 @@ import uvicorn
 
 from flightmode.config.derived_values import list_database_nodes
 from flightmode.errors import FlightmodeError, NodeTooOld, NotAllowed, PortTaken, WrongAnswer
-from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.clients.api import ClusterClient, fetch_statuses
 from flightmode.operations.clients.requests import operator_client, operator_tls_context
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.parts.dashboard.operations.browser_session import LOOPBACK, BrowserSession
@@ -75,8 +75,7 @@ async def serve_dashboard(
 async def _check_for_stale_node(cluster: ClusterClient, nodes: DashboardNodePool) -> None:
     # If no node answers, the page says so itself.
     with contextlib.suppress(FlightmodeError):
-        statuses, _ = await cluster.get_from_all("/status")
-        nodes.skip_stale_node(statuses)
+        nodes.skip_stale_node(await fetch_statuses(cluster))
 
 
 def listen_on_loopback(port: int) -> socket.socket:

@@ -8,9 +8,8 @@ from typing import Final
 
 from flightmode.errors import AgentUnavailable, NodeUnreachable, RequestUnfinished
 from flightmode.model.node_contact import STALE_S, NodeContact
-from flightmode.operations.clients.api import NodeResponse
+from flightmode.operations.clients.api import StatusAnswer, freshness_rank
 from flightmode.operations.clients.https import HttpsConnection, HttpsReply, RequestNotSent
-from flightmode.operations.clients.requests import freshness_rank
 
 _CONNECT_S: Final = 2.0
 _NOT_AT_A_WITNESS: Final = ("/dashboard/queries", "/first-aid")
@@ -129,12 +128,12 @@ class DashboardNodePool:
             raise _no_node_answers_error(silent)
         return reply
 
-    def skip_stale_node(self, statuses: Sequence[NodeResponse]) -> None:
+    def skip_stale_node(self, statuses: Sequence[StatusAnswer]) -> None:
         """Move on if the first node answers but knows nothing new, as one that is cut off does."""
         current = [
             each.node
             for each in sorted(statuses, key=freshness_rank)
-            if each.body["store_reachable"] and each.body["age_s"] < STALE_S
+            if each.status.store_reachable and each.status.age_s < STALE_S
         ]
         if current and self.order[0] not in current:
             self._prefer_node(current[0])

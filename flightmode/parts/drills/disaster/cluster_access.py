@@ -4,10 +4,11 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from flightmode.errors import FlightmodeError
 from flightmode.model.drill import DISASTER_PATH, DrillResultRecord
+from flightmode.model.status import Status
 from flightmode.operations.checks.health import fetch_status
 from flightmode.operations.clients.requests import operator_client
 from flightmode.operations.clients.ssh import connect_to_hosts
@@ -44,7 +45,7 @@ class DisasterDrillAccess(Protocol):
     async def provision_copy(self, copy: ClusterDir, amend: Amend, wait_s: float, report: Report) -> None:
         """Set up all machines, and wait until the copy is healthy.  Raises like `provision_copy`."""
 
-    async def fetch_copy_status(self, copy: ClusterDir) -> dict[str, Any]:
+    async def fetch_copy_status(self, copy: ClusterDir) -> Status:
         """Return the copy's status.  Raises NodeUnreachable and related errors."""
 
     async def fetch_backup_info(self, production: ClusterDir) -> ProductionBackups:
@@ -64,7 +65,7 @@ class _NetworkAccess:
         # A flight is production's affair, and the copy has none.
         await provision(copy, copy.machines, amend=amend, during_flight=True, wait_s=wait_s, report=report)
 
-    async def fetch_copy_status(self, copy: ClusterDir) -> dict[str, Any]:
+    async def fetch_copy_status(self, copy: ClusterDir) -> Status:
         return await fetch_status(copy)
 
     async def fetch_backup_info(self, production: ClusterDir) -> ProductionBackups:

@@ -44,7 +44,7 @@ async def verify_copy(copy: ClusterDir, declared: Collection[str], access: Disas
     status = await access.fetch_copy_status(copy)
     if lacking := list_health_problems(status):
         raise DisasterDrillFailed(f"the copy is not healthy: {'; '.join(lacking)}")
-    primary = str(status["writes"])
+    primary = str(status.writes)
     async with access.connect_to_hosts(copy, [e for e in wanted_host_states(copy) if e.name == primary]) as remotes:
         server = SuperuserPsql(copy.config, primary, remotes[primary])
         try:

@@ -4,24 +4,22 @@ import time
 from pathlib import Path
 
 from flightmode.errors import DirectoryUnwritable, RequestWrong, shell_quote
-from flightmode.model.status import Status
-from flightmode.operations.clients.api import ClusterClient
+from flightmode.operations.clients.api import ClusterClient, fetch_statuses
 from flightmode.operations.clients.best_answer import choose_best_status
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.parts.history.operations.incident import fetch_uptimes
 from flightmode.parts.history.rules.status_page import current_verdict, first_day_start_s, render_status_page
 from flightmode.pki.passwords import read_secret
 from flightmode.repository.status_page_bucket import StatusBucket, read_access_key
-from flightmode.store import codec
 
 
 async def fetch_and_render_page(here: ClusterDir, cluster: ClusterClient) -> str:
     """Return the page as a steward would push it now.  Raises NodeUnreachable, NoRecord."""
     section, wall_s = here.config.status_page, time.time()
     async with cluster:
-        answers, _ = await cluster.get_from_all("/status")
+        answers = await fetch_statuses(cluster)
         uptimes, _ = await fetch_uptimes(cluster, first_day_start_s(wall_s), wall_s)
-    verdict = current_verdict(codec.from_data(Status, choose_best_status(answers)))
+    verdict = current_verdict(choose_best_status(answers).status)
     return render_status_page(section.title, verdict, uptimes, wall_s, section.every_s)
 
 

@@ -1,12 +1,11 @@
 """Asks the nodes about the scheduled jobs, for `flightmode jobs` and `flightmode status`."""
 
 from collections.abc import Sequence
-from dataclasses import asdict
-from typing import Any
 
 from flightmode.errors import FlightmodeError, WrongAnswer
 from flightmode.health.finding import Finding, Level
 from flightmode.model.jobs import CachedJobRuns, JobsReport
+from flightmode.model.status import Status
 from flightmode.operations.clients.api import ClusterClient, NodeResponse, error_from_response
 from flightmode.parts.jobs.rules.findings import list_job_findings, unknown_state_finding
 from flightmode.store import codec
@@ -28,14 +27,12 @@ async def fetch_job_runs(cluster: ClusterClient, report: JobsReport, job: str) -
     return codec.from_data(CachedJobRuns, answer.body)
 
 
-async def fetch_job_findings(
-    cluster: ClusterClient, status: dict[str, Any], names: Sequence[str]
-) -> list[dict[str, Any]]:
-    """Return the findings in the form of /status.  Without etcd there are none."""
-    if not status["store_reachable"]:
+async def fetch_job_findings(cluster: ClusterClient, status: Status, names: Sequence[str]) -> list[Finding]:
+    """Return the findings.  Without etcd there are none."""
+    if not status.store_reachable:
         return []
     try:
-        found = list_job_findings(*parse_jobs_report(await cluster.get(status["node"], "/jobs")), names)
+        found = list_job_findings(*parse_jobs_report(await cluster.get(status.node, "/jobs")), names)
     except FlightmodeError as failure:
         found = [unknown_state_finding(failure.message)]
-    return [asdict(Finding(Level.WARNING, each.code, each.text, each.remedy)) for each in found]
+    return [Finding(Level.WARNING, each.code, each.text, each.remedy) for each in found]

@@ -19,6 +19,7 @@ from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.apps import make_app
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.unit.asgi import call
+from tests.unit.statuses import status_of
 from tests.unit.views import NOW_S, view
 
 STATUS = build_cluster_status(view("ams"), None, NOW_S).model_dump(mode="json")
@@ -55,17 +56,17 @@ class Node:
 
 async def status(*nodes: Node | NodeResponse) -> dict[str, Any]:
     answers = [each if isinstance(each, NodeResponse) else await each.answer() for each in nodes]
-    return STATUS | compare_releases(answers, STATUS["nodes"])
+    return STATUS | compare_releases(answers, status_of(STATUS).nodes)
 
 
 def said(seen: dict[str, Any]) -> list[str]:
-    return [text for _, text, _ in describe_outdated(seen)]
+    return [text for _, text, _ in describe_outdated(status_of(seen))]
 
 
 async def test_nothing_is_said_when_every_process_is_current() -> None:
     seen = await status(Node("ams"), Node("fra"), await Node("wit").asked_by("flightmode/new"))
     assert (seen["release"], len(seen["processes"])) == ("new", 12)
-    assert (said(seen), list_concerns(seen)) == ([], list_concerns(STATUS))
+    assert (said(seen), list_concerns(status_of(seen))) == ([], list_concerns(status_of(STATUS)))
 
 
 async def test_a_process_that_is_behind_is_shown_and_fails_a_strict_status() -> None:
@@ -77,7 +78,7 @@ async def test_a_process_that_is_behind_is_shown_and_fails_a_strict_status() -> 
         "the release of the steward of wit is unknown: the process was not seen",
         "the proxy of web runs an older release, not new",
     ]
-    assert set(said(seen)) <= set(list_concerns(seen))
+    assert set(said(seen)) <= set(list_concerns(status_of(seen)))
     console = Console(record=True, width=120)
     console.print(render_status(seen))
     shown = "- the fence of ams runs old, not new\n    next: flightmode upgrade\n"
@@ -93,7 +94,7 @@ async def test_a_replaced_proxy_is_shown_and_is_no_concern() -> None:
     fra = await Node("fra").asked_by("flightmode/old")
     seen = await status(Node("ams"), fra, await Node("wit").asked_by("flightmode/new"))
     assert said(seen) == ["web has a second proxy, of old: it exits after its last client"]
-    assert list_concerns(seen) == list_concerns(STATUS)
+    assert list_concerns(status_of(seen)) == list_concerns(status_of(STATUS))
 
 
 async def test_a_silent_proxy_is_unknown_only_if_every_node_answers() -> None:
@@ -117,7 +118,7 @@ async def test_the_releases_are_unknown_when_no_node_could_be_asked() -> None:
     seen = await status(NodeResponse("ams", 503, None), NodeResponse("fra", 404, None))
     assert seen["release"] is None
     assert said(seen) == ["the release of the agent of ams is unknown: the node did not report it"]
-    assert set(said(seen)) <= set(list_concerns(seen))
+    assert set(said(seen)) <= set(list_concerns(status_of(seen)))
 
 
 async def test_releases_are_not_for_strangers() -> None:

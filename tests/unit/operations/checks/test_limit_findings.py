@@ -1,15 +1,17 @@
 """`flightmode status` is not green about limits that nobody has ever measured."""
 
 from dataclasses import dataclass
-from typing import Any, cast
+from typing import cast
 
 import pytest
 
 from flightmode.errors import NodeUnreachable
+from flightmode.health.finding import Finding
 from flightmode.model.resource_limits import LimitsReport
 from flightmode.operations.checks.resource_limits import fetch_limit_findings
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.store import codec
+from tests.unit.statuses import status_of
 
 NOW_S, LONG_S = 1e6, 301.0
 
@@ -33,7 +35,7 @@ class Nodes:
         return NodeResponse(node, 200, {"wall_s": NOW_S, "reports": reports, **own})
 
 
-async def found(nodes: Nodes, term_s: float = LONG_S) -> list[dict[str, Any]]:
+async def found(nodes: Nodes, term_s: float = LONG_S) -> list[Finding]:
     status = {
         "node": "wit",
         "wall_s": NOW_S,
@@ -41,12 +43,12 @@ async def found(nodes: Nodes, term_s: float = LONG_S) -> list[dict[str, Any]]:
         "state": {"leader": "ams", "since_wall_s": NOW_S - term_s},
         "nodes": [{"name": name, "heard": name != "fra"} for name in ("ams", "fra", "wit")],
     }
-    return await fetch_limit_findings(cast("ClusterClient", nodes), status)
+    return await fetch_limit_findings(cast("ClusterClient", nodes), status_of(status))
 
 
 async def test_each_missing_report_of_a_long_running_cluster_is_unknown() -> None:
     findings = await found(Nodes(("ams",), {"running_s": LONG_S}))
-    assert [(each["code"], each["node"]) for each in findings] == [
+    assert [(each.code, each.node) for each in findings] == [
         ("FM988", None),
         ("FM988", "wit"),
     ]

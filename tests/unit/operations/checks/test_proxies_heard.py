@@ -10,6 +10,7 @@ from flightmode.operations.checks.health import list_health_problems
 from flightmode.operations.checks.wait_for_proxies import describe_missing_proxies
 from flightmode.provision.rollout.host_order import list_new_problems
 from tests.unit.health.test_customers import BUSY, WAITING, WEB, heard, status
+from tests.unit.statuses import status_of
 from tests.unit.views import WALL_S
 
 JUST_NOW = replace(WEB, provisioned_wall_s=WALL_S - 600)
@@ -43,9 +44,9 @@ CASES: dict[str, tuple[CustomerEvidence, str, bool]] = {
 @pytest.mark.parametrize("case", CASES)
 def test_a_rollout_neither_rings_nor_stops_for_a_proxy(case: str) -> None:
     evidence, customers, is_awaited = CASES[case]
-    well = status(heard(WEB, Heard("web", 1, BUSY))).model_dump(mode="json")
-    now = status(evidence).model_dump(mode="json")
-    assert now["customers"] == customers
+    well = status_of(status(heard(WEB, Heard("web", 1, BUSY))).model_dump(mode="json"))
+    now = status_of(status(evidence).model_dump(mode="json"))
+    assert now.customers == customers
     assert bool(describe_missing_proxies([well, now], ["web"])) == is_awaited
     assert describe_missing_proxies([now], ["web2"]) == []
     assert (list_health_problems(now), list_new_problems(well, now)) == ((), ())

@@ -6,10 +6,12 @@ import pytest
 
 from flightmode.api.routes.status import build_cluster_status
 from flightmode.errors import RequestRefused, RequestUnfinished
-from flightmode.operations.clients.api import NodeResponse
-from flightmode.operations.clients.requests import DecisionReporter, await_all_requests, freshness_rank
+from flightmode.model.status import Status
+from flightmode.operations.clients.api import StatusAnswer, freshness_rank
+from flightmode.operations.clients.requests import DecisionReporter, await_all_requests
 from flightmode.operations.local.progress import News
 from flightmode.operations.switchover import refuse_if_leader_silent
+from tests.unit.statuses import status_of
 from tests.unit.views import NOW_S, member, seen, store, view
 
 
@@ -43,27 +45,27 @@ async def test_nothing_is_raised_when_all_is_done() -> None:
 
 def test_a_switchover_is_refused_while_nobody_could_hand_over() -> None:
     with pytest.raises(RequestRefused, match="ams is silent"):
-        refuse_if_leader_silent(status("wit", leader_silent_s=60))
+        refuse_if_leader_silent(status_of(status("wit", leader_silent_s=60)))
 
 
 def test_a_switchover_is_asked_for_while_the_leader_may_hear_it() -> None:
-    refuse_if_leader_silent(status("wit", leader_silent_s=0))
-    refuse_if_leader_silent(status("ams", leader_silent_s=60))
-    refuse_if_leader_silent(status("fra", leader_silent_s=60, reachable=False))
+    refuse_if_leader_silent(status_of(status("wit", leader_silent_s=0)))
+    refuse_if_leader_silent(status_of(status("ams", leader_silent_s=60)))
+    refuse_if_leader_silent(status_of(status("fra", leader_silent_s=60, reachable=False)))
 
 
 def test_nodes_that_are_heard_in_turns_say_each_thing_once() -> None:
     said: list[News] = []
     followed = DecisionReporter(said.append)
     for node in ("fra", "wit") * 5:
-        followed.report_new_decision({"node": node, "rule": "waits", "why": f"{node} waits"})
-    followed.report_new_decision({"node": "fra", "rule": "claims", "why": "fra claims"})
+        followed.report_new_decision(Status(node, rule="waits", why=f"{node} waits"))
+    followed.report_new_decision(Status("fra", rule="claims", why="fra claims"))
     assert len(said) == 3
 
 
 def test_the_last_picture_of_a_leader_that_hangs_is_not_the_best() -> None:
-    def answer(node: str, age_s: float) -> NodeResponse:
-        return NodeResponse(node, 200, {**status(node, leader_silent_s=0), "age_s": age_s})
+    def answer(node: str, age_s: float) -> StatusAnswer:
+        return StatusAnswer(node, status_of({**status(node, leader_silent_s=0), "age_s": age_s}), {})
 
     witness = answer("wit", 0.1)
     assert min(answer("ams", 2.0), witness, key=freshness_rank).node == "ams"

@@ -96,7 +96,7 @@ def test_a_copy_that_has_missed_any_stage_is_refused(
 async def test_status_names_the_next_command_until_the_change_is_finished(here: ClusterDir, cluster: Cluster) -> None:
     async def remedies() -> list[str]:
         node = cast("Any", Node(here.path.parents[1] / "web"))
-        found = [each["remedy"] for each in await fetch_password_findings(node, ["ams", "fra"])]
+        found = [each.remedy for each in await fetch_password_findings(node, ["ams", "fra"])]
         assert all(map(is_a_command, found))
         return found
 
@@ -119,7 +119,7 @@ async def test_a_node_that_does_not_tell_its_passwords_is_unknown_unless_it_is_o
         NodeResponse("c", 404, {}),
     ]
     found = await fetch_password_findings(nodes, ["a", "b", "c"])
-    assert [(each["code"], each["node"]) for each in found] == [("FM680", "a"), ("FM680", "b")]
+    assert [(each.code, each.node) for each in found] == [("FM680", "a"), ("FM680", "b")]
 
 
 def test_a_list_that_can_not_be_read_is_refused_and_a_missing_one_is_not(tmp_path: Path) -> None:

@@ -10,7 +10,8 @@ import pytest
 
 from flightmode.api.server.auth import CallerKind
 from flightmode.errors import NodeTooOld, NodeUnreachable, NotAllowed, PortTaken
-from flightmode.operations.clients.api import NodeResponse
+from flightmode.model.status import Status
+from flightmode.operations.clients.api import StatusAnswer
 from flightmode.operations.clients.https import HttpsReply, RequestNotSent
 from flightmode.parts.dashboard.operations.browser_session import TOKEN_S, BrowserSession
 from flightmode.parts.dashboard.operations.forwarder import BUTTONS, build_forwarder_app
@@ -185,9 +186,8 @@ async def test_the_browser_hears_that_no_node_answers() -> None:
 
 
 def test_a_node_that_knows_nothing_new_is_left() -> None:
-    def status(node: str, age_s: float = 0.0, store: bool = True) -> NodeResponse:
-        body = {"node": node, "age_s": age_s, "store_reachable": store, "state": None}
-        return NodeResponse(node, 200, body)
+    def status(node: str, age_s: float = 0.0, store: bool = True) -> StatusAnswer:
+        return StatusAnswer(node, Status(node, age_s, store), {})
 
     nodes = Port().nodes
     nodes.skip_stale_node([status("b"), status("a", 1.0)])

@@ -10,6 +10,7 @@ import pytest
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import CertificateInvalid, HostUnfit, HostUnreachable, RequestRefused, RequestWrong
 from flightmode.model.member import NodeKind
+from flightmode.model.status import Status, StatusFinding
 from flightmode.operations.checks import health
 from flightmode.operations.checks.locales import plan_locales
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
@@ -506,9 +507,10 @@ async def test_an_unfit_application_machine_changes_nothing(has_successor: bool,
 async def test_the_end_waits_until_no_node_calls_the_new_member_unstable(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    calm, doubting = (Mock(body={"findings": [{"code": each}]}) for each in ("FM664", "FM661"))
-    cluster = AsyncMock(**{"get_from_all.side_effect": [([calm, doubting], []), ([calm, calm], [])]})
-    monkeypatch.setattr(health, "operator_client", lambda *_: nullcontext(cluster))
+    calm, doubting = (Mock(status=Status(findings=(StatusFinding(each),))) for each in ("FM664", "FM661"))
+    fetch = AsyncMock(side_effect=[[calm, doubting], [calm, calm]])
+    monkeypatch.setattr(health, "fetch_statuses", fetch)
+    monkeypatch.setattr(health, "operator_client", lambda *_: nullcontext())
     monkeypatch.setattr(health, "_POLL_S", 0.0)
     await health.wait_for_new_member(Mock(), 300)
-    assert cluster.get_from_all.await_count == 2
+    assert fetch.await_count == 2

@@ -13,6 +13,8 @@ from flightmode.config import parse_config
 from flightmode.errors import AppChangeFailed, BuildFailed, DeployUnfinished, ReleaseUnhealthy
 from flightmode.model.app_paths import WEB_UNIT
 from flightmode.model.entry_settings import HAPROXY
+from flightmode.model.status import Status
+from flightmode.operations.clients.api import StatusAnswer
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News
 from flightmode.operations.rollout import provision, rolling_update
@@ -239,6 +241,7 @@ async def test_provision_brings_the_application_and_says_what_is_next(
     monkeypatch.setattr(provision, "require_no_flight", nobody_flies)
     for name in WAITS:
         monkeypatch.setattr(provision, name, returning(0))
+    monkeypatch.setattr(provision, "wait_until_healthy", returning(StatusAnswer("ams", Status(), {})))
     monkeypatch.setattr(provision, "tunnel_to_etcd", lambda *_: store())
     await provision.provision(
         HERE,
@@ -256,7 +259,7 @@ async def test_provision_brings_the_application_and_says_what_is_next(
 WAITS = (
     "wait_for_new_member",
     *("_reload_and_await_health", "wait_until_serving", "close_etcd_to_apps", "_finish_release", "wait_for_proxies"),
-    *("wait_until_healthy", "promote_learners"),
+    "promote_learners",
 )
 
 

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from flightmode.config import parse_config
+from flightmode.model.status import Status
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import ignore_progress
 from flightmode.operations.rollout import apply_config, create_databases, provision
@@ -33,7 +34,7 @@ async def planned(*_: object) -> AsyncIterator[SimpleNamespace]:
 @pytest.fixture
 def told(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     events: list[str] = []
-    monkeypatch.setattr(create_databases, "wait_until_stable", noting([], "", {"writes": "ams"}))
+    monkeypatch.setattr(create_databases, "wait_until_stable", noting([], "", Status(writes="ams")))
     monkeypatch.setattr(create_databases, "_connect_database_nodes", planned)
     monkeypatch.setattr(create_databases, "create_on_primary", noting(events, "databases"))
     return events
@@ -79,7 +80,7 @@ async def test_config_apply_creates_them_once(
         find_healthy_primary=noting([], ""),
         order_machines=lambda _: [],
         update_all=noting(told, "machines"),
-        fetch_status=noting([], "", {"nodes": []}),
+        fetch_status=noting([], "", Status()),
         removed=SimpleNamespace(raise_if_unfinished=lambda _: None),
     )
     monkeypatch.setattr(create_databases, "_find_healthy_primary", noting([], "", primary))

@@ -5,11 +5,12 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import NoReturn
 
 import pytest
 
 from flightmode.errors import RequestRefused
+from flightmode.model.status import Status, StatusNode
 from flightmode.operations.checks.extensions import UNLOADABLE
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress import ignore_progress
@@ -60,9 +61,9 @@ async def test_only_an_error_that_the_primary_lacks_stops_it(
 ) -> None:
     nodes = {"ams": Node(primary), "fra": Node(standby)}
 
-    async def status(_: object) -> dict[str, Any]:
+    async def status(_: object) -> Status:
         names = ("ams", "fra", "wit")
-        return {"nodes": [{"name": n, "heard": True, "streaming": n == "fra"} for n in names]}
+        return Status(nodes=tuple(StatusNode(n, heard=True, streaming=n == "fra") for n in names))
 
     @asynccontextmanager
     async def remotes(_: object, hosts: Sequence[DesiredHost]) -> AsyncIterator[Mapping[str, Node]]:

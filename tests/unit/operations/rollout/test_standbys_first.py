@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.model.status import Status
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.rollout import provision, restarts
 from flightmode.provision.step import HostPlan, ProvisionStep
@@ -30,8 +31,8 @@ async def test_only_a_serving_cluster_takes_turns(
 ) -> None:
     seen: list[str] = []
 
-    async def status(*_: object, **__: object) -> dict[str, str | None]:
-        return {"writes": primary}
+    async def status(*_: object, **__: object) -> Status:
+        return Status(writes=primary)
 
     async def does(plans: Sequence[HostPlan]) -> None:
         seen.append("; ".join(f"{each.name}: {' '.join(each.step_titles)}" for each in plans))

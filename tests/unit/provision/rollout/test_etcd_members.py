@@ -29,6 +29,7 @@ from flightmode.provision.rollout.etcd_members import (
 from flightmode.store.etcd_members import EtcdHealth, EtcdMember, EtcdMembers
 from tests.unit.provision.test_plan import CONFIG, TEXT
 from tests.unit.provision.test_uninstall import SYSTEMCTL
+from tests.unit.statuses import status_of
 from tests.wait import WAIT_S
 
 AWAY = parse_config(TEXT.replace("10.0.0.2", "10.0.0.77"), name="it")
@@ -316,13 +317,13 @@ def test_a_node_that_is_heard_of_is_replaced_only_by_force() -> None:
     nodes = [{"name": "ams", "heard": True}, node]
     status = {"writes": "ams", "route": "", "store_reachable": True, "nodes": nodes}
     with pytest.raises(RequestWrong, match="fra still responds"):
-        check_replaceable(status, "fra", force=False)
-    check_replaceable(status, "fra", force=True)
+        check_replaceable(status_of(status), "fra", force=False)
+    check_replaceable(status_of(status), "fra", force=True)
     node["heard"] = False
-    check_replaceable(status, "fra", force=False)
+    check_replaceable(status_of(status), "fra", force=False)
     for force in (True, False):
         with pytest.raises(RequestWrong, match="ams is the primary"):
-            check_replaceable(status, "ams", force=force)
+            check_replaceable(status_of(status), "ams", force=force)
 
 
 def test_a_primary_that_is_gone_is_replaced_only_after_another_one_leads() -> None:
@@ -330,5 +331,5 @@ def test_a_primary_that_is_gone_is_replaced_only_after_another_one_leads() -> No
     nodes = [{"name": "ams", "heard": False}, {"name": "fra", "heard": True}]
     status = {"writes": "ams", "route": "", "store_reachable": True, "nodes": nodes}
     with pytest.raises(RequestWrong, match="is the primary and is silent") as refused:
-        check_replaceable(status, "ams", force=True)
+        check_replaceable(status_of(status), "ams", force=True)
     assert refused.value.hint_text == "flightmode failover --help"

@@ -11,6 +11,7 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.errors import FlightmodeError, HostUnreachable, RequestUnfinished, StepFailed
+from flightmode.model.status import Status
 from flightmode.provision.plan import HostPlan, agent_restart_step, proxy_takeover_step
 from flightmode.provision.restart_commands import NOT_YET, TAKEN_OVER_S
 from flightmode.provision.rollout.host_order import (
@@ -24,6 +25,7 @@ from flightmode.provision.rollout.host_order import (
 from flightmode.provision.systemd_units import PROGRAM
 from tests.unit.provision.test_plan import BARE, CONFIG, TEXT, done, planned, want
 from tests.unit.provision.test_service_check import node, status, with_node
+from tests.unit.statuses import status_of
 from tests.wait import WAIT_S
 
 AGENT = "restart flightmode-agent.service"
@@ -191,34 +193,34 @@ async def test_after_a_restart_that_fails_nothing_restarts_either(
     ],
 )
 def test_what_the_cluster_had_it_has_again(now: dict[str, Any], words: tuple[str, ...]) -> None:
-    assert list_new_problems(status(), now) == words
+    assert list_new_problems(status_of(status()), status_of(now)) == words
 
 
 def test_what_it_lacked_before_is_not_waited_for() -> None:
     without = with_node("fra", heard=False, streaming=False, sync=False)
-    assert list_new_problems(without, without) == ()
+    assert list_new_problems(status_of(without), status_of(without)) == ()
     both = with_node("fra", heard=False, streaming=False, sync=False)
     both["nodes"][2]["heard"] = False
-    assert list_new_problems(without, both) == ("wit is silent",)
-    for before in (None, status(writes=None)):
-        assert list_new_problems(before, status(writes=None)) == ()
+    assert list_new_problems(status_of(without), status_of(both)) == ("wit is silent",)
+    for before in (None, Status()):
+        assert list_new_problems(before, status_of(status(writes=None))) == ()
 
 
 def test_after_a_failover_the_old_primary_follows_before_the_next_one_restarts() -> None:
     over = status(writes="fra")
-    assert list_new_problems(status(), over) == (
+    assert list_new_problems(status_of(status()), status_of(over)) == (
         "ams is not streaming",
         "no standby holds every commit",
     )
     over["nodes"][0] = node("ams", streaming=True, sync=True)
-    assert list_new_problems(status(), over) == ()
+    assert list_new_problems(status_of(status()), status_of(over)) == ()
 
 
 def test_a_machine_that_is_just_coming_is_not_waited_for() -> None:
     """The new node may be unable to join until the others have restarted."""
     now = status()
     now["nodes"].append(node("ber", heard=False))
-    assert list_new_problems(status(), now) == ()
+    assert list_new_problems(status_of(status()), status_of(now)) == ()
 
 
 # -------------------------------------------------------------------- replacing a proxy

@@ -26,6 +26,7 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.repository import MemoryArchive
 from simulator.memory.store import MemoryStore
+from tests.unit.statuses import status_of
 from tests.unit.steward.test_duties import DAY, SIZE, Stage, stage
 
 __all__ = ["stage"]
@@ -67,7 +68,7 @@ async def test_a_deleted_segment_is_a_gap_and_an_alarm_until_it_is_back(old: Sta
     assert await alarms(old) == ["FM978"]
     found = await old.answer()
     assert found["spans"][-1]["from_wall_s"] > found["backups"][-1]["ended_wall_s"]
-    assert list_concerns({"findings": [], "backups": found}) == ["stored WAL is missing or damaged"]
+    assert list_concerns(status_of({"findings": [], "backups": found})) == ["stored WAL is missing or damaged"]
     assert any("flightmode explain FM978" in line.plain for line in render_backup_status(found))
     assert len(old.repository.copies) == 2, "the newest backup does not need that segment"
     old.repository.stored[name(3)] = taken
@@ -269,4 +270,4 @@ async def test_backups_that_keep_failing_are_a_warning_although_the_wal_is_store
         found = backup_signals(stored, await stage.kept(), None, HOUR, stage.world.now)
         assert [each.code for each in found] == codes
     status = {"findings": [], "backups": await stage.answer()}
-    assert list_concerns(status) == ["no backup has succeeded for two days"]
+    assert list_concerns(status_of(status)) == ["no backup has succeeded for two days"]

@@ -13,6 +13,7 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryStore
 from tests.unit.operations.backups.test_backup import Person
+from tests.unit.statuses import status_of
 from tests.unit.steward.test_duties import DAY, SIZE, Stage, stage
 
 __all__ = ["stage"]
@@ -30,7 +31,7 @@ async def test_backup_now_fails_and_the_good_backup_stays(stage: Stage) -> None:
     restorable, damage = (line.plain for line in render_backup_status(found))
     assert "the latest restorable point" in restorable
     assert "has damaged pages" in damage
-    assert list_concerns({"findings": [], "backups": found}) == ["the database has damaged pages"]
+    assert list_concerns(status_of({"findings": [], "backups": found})) == ["the database has damaged pages"]
 
 
 async def test_backup_now_fails_on_a_release_that_hides_the_damage(stage: Stage) -> None:
