@@ -16,11 +16,14 @@ from flightmode.daemon.factories import archive_config, postgres_config
 from flightmode.errors import FlightmodeError
 from flightmode.model.damaged_pages import PAGES_DUTY
 from flightmode.model.replication_origins import ORIGINS_DUTY
+from flightmode.model.resource_limits import LIMITS_DUTY
 from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.health.activity import PrimarySessions
 from flightmode.postgres.health.page_checksums import PageChecksums
 from flightmode.postgres.health.reindex_advisories import record_outdated_indexes
 from flightmode.postgres.health.vacuum_freeze import freeze_oldest_tables
+from flightmode.postgres.limits.database import DatabaseLimits
+from flightmode.postgres.limits.server import measure_server_limits
 from flightmode.postgres.major_upgrade.search_indexes import rebuild_marked_indexes
 from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.wal.logical_slots import LogicalSlots
@@ -32,7 +35,7 @@ from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.steward.backups import user_wal_archive
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.first_aid import EVERY_S, NAME, FirstAidDependencies, FirstAidDuty
-from flightmode.steward.monitors import damaged_pages
+from flightmode.steward.monitors import damaged_pages, resource_limits
 from flightmode.store import codec, keys
 from flightmode.store.port import Store
 
@@ -55,6 +58,9 @@ def build_database_duties(config: "Config", node: str, store: Store) -> Iterator
     yield Duty(logical_slots.NAME, DutyPlacement.EVERYWHERE, logical_slots.EVERY_S, slots.work)
     foreign = user_wal_archive.UserArchiveDuty(cluster, store, UserArchive(server))
     yield Duty(user_wal_archive.NAME, DutyPlacement.EVERYWHERE, user_wal_archive.EVERY_S, foreign.work)
+    measure, open_database = partial(measure_server_limits, server), partial(DatabaseLimits, server)
+    limits = resource_limits.DatabaseLimitsDuty(measure, open_database, SystemClock().now_s)
+    yield Duty(LIMITS_DUTY, DutyPlacement.LEADER, resource_limits.EVERY_S, limits.work)
     files_of = None
     if backups and config.backup.kind is not None:
         files_of = PgBackRest(archive_config(config, node)).list_damaged_files

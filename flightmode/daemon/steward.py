@@ -3,7 +3,9 @@
 import asyncio
 import contextlib
 import signal
+from collections.abc import Iterable, Iterator
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import structlog
@@ -14,18 +16,17 @@ from flightmode.config import locations_of
 from flightmode.daemon.alert_duties import build_alert_duties
 from flightmode.daemon.factories import build_key_reader, open_store, postgres_config
 from flightmode.daemon.libpq_variables import drop_libpq_variables
-from flightmode.daemon.resource_limit_duties import build_limit_duties
 from flightmode.daemon.service_proof_duty import build_proof_duty
 from flightmode.hooks import load_hooks
 from flightmode.machine.debian import DebianMachine
-from flightmode.model.member import NodeKind
+from flightmode.model.resource_limits import FILES_DUTY
 from flightmode.pki.tls_contexts import fast_client_context
+from flightmode.postgres.limits.inodes_and_temp_files import measure_file_limits
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.hooks import StewardHooks, StewardSetup
 from flightmode.steward.loop import Steward, StewardClocks
 from flightmode.steward.major_version_watch import read_data_major, run_until_upgraded
-from flightmode.steward.monitors import machine_load as measuring
-from flightmode.steward.monitors.machine_load import MachineReadingsDuty
+from flightmode.steward.monitors import machine_load, resource_limits
 from flightmode.store.port import Store
 from flightmode.store.signed_store import SignedStore
 
@@ -75,33 +76,32 @@ async def _run_until_major_upgrade(config: "Config", node: str) -> None:
 
 def build_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
     """Build this node's duties: those of the core, and those of the parts that flightmode.toml uses."""
-    setup = _build_setup(config, node, store)
-    return (
-        *build_alert_duties(config, node, store),
-        *_build_database_duties(setup),
-        *build_limit_duties(config, node, store),
-        *(duty for part in load_hooks(StewardHooks, config) for duty in part.build_duties(setup)),
-        _build_readings_duty(config, node, store),
-        build_proof_duty(config, node, store),
-    )
+    setup, of_parts = _build_setup(config, node, store), [x.build_duties for x in load_hooks(StewardHooks, config)]
+    builders = (_build_database_duties, _build_machine_duties, *of_parts)
+    others = (duty for build in builders for duty in build(setup))
+    return (*build_alert_duties(config, node, store), *others, build_proof_duty(config, node, store))
 
 
 def _build_setup(config: "Config", node: str, store: Store) -> StewardSetup:
     return StewardSetup(config, node, store, partial(postgres_config, config, node))
 
 
-def _build_database_duties(setup: StewardSetup) -> tuple[Duty, ...]:
+def _build_database_duties(setup: StewardSetup) -> Iterable[Duty]:
     if not setup.has_database:
         return ()
     # A witness has little memory, and does not need these modules.
     from flightmode.daemon.database_duties import build_database_duties
 
-    return tuple(build_database_duties(setup.config, setup.node, setup.store))
+    return build_database_duties(setup.config, setup.node, setup.store)
 
 
-def _build_readings_duty(config: "Config", node: str, store: Store) -> Duty:
-    places = locations_of(config, node)
-    is_witness = config.nodes[node].kind is NodeKind.WITNESS
-    machine = DebianMachine(places.state_dir if is_witness else places.data_dir.parent)
-    one = MachineReadingsDuty(node, config.cluster.name, store, machine, SystemClock().wall_s)
-    return Duty(measuring.NAME, DutyPlacement.EVERYWHERE, measuring.EVERY_S, one.work)
+def _build_machine_duties(setup: StewardSetup) -> Iterator[Duty]:
+    places, cluster = locations_of(setup.config, setup.node), setup.config.cluster.name
+    measure = partial(
+        measure_file_limits, (Path("/"), places.state_dir), places.data_dir if setup.has_database else None
+    )
+    files = resource_limits.FileLimitsDuty(cluster, setup.store, measure)
+    yield Duty(FILES_DUTY, DutyPlacement.EVERYWHERE, resource_limits.EVERY_S, files.work)
+    machine = DebianMachine(places.data_dir.parent if setup.has_database else places.state_dir)
+    readings = machine_load.MachineReadingsDuty(setup.node, cluster, setup.store, machine, SystemClock().wall_s)
+    yield Duty(machine_load.NAME, DutyPlacement.EVERYWHERE, machine_load.EVERY_S, readings.work)
