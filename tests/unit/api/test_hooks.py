@@ -4,14 +4,21 @@ import json
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from flightmode.api.hooks import ApiContext
+from flightmode.api.routes.alerts import AlertSources
 from flightmode.api.server.auth import AccessControl
+from flightmode.api.state.report_inbox import ReportInbox
+from flightmode.health.customer_evidence import ExpectedReporters
+from flightmode.parts.app.hooks.api import HOOKS as APP
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.apps import ENDPOINTS, make_app
 from tests.unit.api.test_app import NAMES, Face
 from tests.unit.asgi import call
+from tests.unit.views import view
 
 TOML = """
 [cluster]
@@ -59,3 +66,11 @@ async def test_a_node_without_an_entry_checks_the_body_and_then_refuses(body: ob
     reply = await call(app, "POST", "/entry/drain", body, certificate="operator")
     assert reply.status == status
     assert words in reply.json["error"]["message"]
+
+
+def test_the_status_has_the_section_of_a_part_that_was_started() -> None:
+    inbox = ReportInbox(lambda: 0.0, ExpectedReporters(app_machines=("web",)))
+    api = ApiContext(Face(), AlertSources(MemoryStore(MemoryCluster()), "main"), inbox)
+    assert api.build_status(view()).app is None
+    api.parts.append(APP.start(api, Mock()))
+    assert [each.name for each in api.build_status(view()).app or ()] == ["web"]
