@@ -4,6 +4,7 @@ The core imports no part.  Each place that a part can extend defines a dataclass
 for them here.  A part answers with `HOOKS` in its module `hooks/<place>.py`.
 """
 
+from collections.abc import Container
 from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, ClassVar, Protocol, TypeVar
@@ -30,6 +31,11 @@ def load_hooks(kind: type[H], config: "Config") -> tuple[H, ...]:
 def load_all_hooks(kind: type[H]) -> tuple[H, ...]:
     """Return the hooks of every part.  A host may still have a part that flightmode.toml has dropped."""
     return _import_hooks(kind, list(import_module("flightmode.parts").PARTS))
+
+
+def load_table_hooks(kind: type[H], tables: Container[str]) -> tuple[H, ...]:
+    """Return the hooks of the parts that are named like these tables of flightmode.toml.  It needs no Config."""
+    return _import_hooks(kind, [name for name in import_module("flightmode.parts").PARTS if name in tables])
 
 
 def _import_hooks(kind: type[H], parts: list[str]) -> tuple[H, ...]:

@@ -1,10 +1,14 @@
 """`flightmode status`: combines what the agents see with what the stewards report."""
 
 import asyncio
-from typing import Any
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, ClassVar
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.status import FullStatus
+from flightmode.health.finding import Finding
+from flightmode.hooks import load_table_hooks
+from flightmode.model.status import FullStatus, Status
 from flightmode.operations.backups.backup import fetch_backups
 from flightmode.operations.checks.outdated_processes import fetch_process_releases
 from flightmode.operations.checks.pending_updates import fetch_pending_updates
@@ -15,6 +19,16 @@ from flightmode.operations.clients.api import ClusterClient, decode_status, fetc
 from flightmode.operations.clients.best_answer import choose_best_status
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.store import codec
+
+
+@dataclass(frozen=True, slots=True)
+class StatusHooks:
+    """What a part adds to `status`.  It is apart from `ReportHooks`, because `status` must start quickly."""
+
+    PLACE: ClassVar[str] = "status"
+
+    fetch_findings: Callable[[ClusterClient, Status, QuickConfig], Awaitable[Sequence[Finding]]]
+    """Return the findings that no agent sees."""
 
 
 async def fetch_full_status(here: QuickConfig, cluster: ClusterClient) -> dict[str, Any]:
@@ -35,11 +49,8 @@ async def fetch_full_status(here: QuickConfig, cluster: ClusterClient) -> dict[s
     if status.findings is not None:
         added = [*await fetch_limit_findings(cluster, status), *await fetch_password_findings(cluster, nodes)]
         seen |= await fetch_pending_updates(cluster, status)
-        if here.jobs:
-            # Imported here, because `status` must start quickly, and most clusters have no jobs.
-            from flightmode.parts.jobs.operations.job_status import fetch_job_findings
-
-            added += await fetch_job_findings(cluster, status, here.jobs)
+        for part in load_table_hooks(StatusHooks, here.tables):
+            added += await part.fetch_findings(cluster, status, here)
         seen["findings"] = [*seen["findings"], *map(codec.to_data, added)]
     if here.makes_backups:
         try:

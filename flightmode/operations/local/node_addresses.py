@@ -51,6 +51,7 @@ class QuickConfig:
             self.makes_backups = "kind" in data.get("backup", {})
             self.calls_people = bool(data.get("people"))
             self.jobs: tuple[str, ...] = tuple(data.get("jobs", {}).keys())
+            self.tables = {name for name, table in data.items() if table}
             directory = Path(data.get("tls", {}).get("directory", TLS_DIRECTORY))
             self._tls = None if "{" in str(directory) else path.absolute().parent / directory
             self._login = _make_ssh_arguments(data.get("provision", {}), Path(os.path.abspath(path)).parent)
@@ -59,7 +60,7 @@ class QuickConfig:
             self.contacts, self._tls, self._login = whole.contacts, None, whole.ssh_arguments
             self.makes_backups = whole.config.backup.kind is not None
             self.calls_people = bool(whole.config.people)
-            self.jobs = tuple(whole.config.jobs)
+            self.jobs, self.tables = tuple(whole.config.jobs), whole.config.model_fields_set
 
     def _load_full_config(self) -> "ClusterDir":
         """Parse and validate the whole file.  Raises ConfigInvalid."""

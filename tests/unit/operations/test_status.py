@@ -63,7 +63,7 @@ class Nodes:
 
 
 async def seen_on(nodes: Nodes) -> tuple[Body, str]:
-    here = cast("QuickConfig", SimpleNamespace(makes_backups=True, calls_people=True, jobs=()))
+    here = cast("QuickConfig", SimpleNamespace(makes_backups=True, calls_people=True, tables=()))
     seen = await fetch_full_status(here, cast("ClusterClient", nodes))
     with out.capture() as shown:
         out.print(render_status(seen))

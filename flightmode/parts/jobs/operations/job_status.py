@@ -29,7 +29,7 @@ async def fetch_job_runs(cluster: ClusterClient, report: JobsReport, job: str) -
 
 async def fetch_job_findings(cluster: ClusterClient, status: Status, names: Sequence[str]) -> list[Finding]:
     """Return the findings.  Without etcd there are none."""
-    if not status.store_reachable:
+    if not (names and status.store_reachable):
         return []
     try:
         found = list_job_findings(*parse_jobs_report(await cluster.get(status.node, "/jobs")), names)
