@@ -32,7 +32,7 @@ apt_install() {
     apt-get install -q -y --no-install-recommends -o DPkg::Lock::Timeout=120 "$@"
     # The units that came with these packages must not start at the next boot either.
     for try in postgresql etcd pgbouncer haproxy nginx knot bird redis-server; do
-        if [ "${known#* $try }" = "$known" ] && command -v systemctl >/dev/null; then
+        if [ "${known#* "$try" }" = "$known" ] && command -v systemctl >/dev/null; then
             systemctl disable --quiet "$try.service" 2>/dev/null || true
         fi
     done
@@ -58,7 +58,7 @@ missing_python() {
 }
 
 missing_servers() {
-    [ -x $PG_BIN/postgres ] || echo postgresql-15
+    [ -x "$PG_BIN/postgres" ] || echo postgresql-15
     command -v etcd >/dev/null || echo etcd-server
     command -v ip >/dev/null || echo iproute2
     command -v nft >/dev/null || echo nftables
@@ -70,7 +70,10 @@ missing_servers() {
     command -v pebble >/dev/null || echo pebble
     command -v rclone >/dev/null || echo rclone
     missing_cache
+    missing_shellcheck
 }
+
+missing_shellcheck() { command -v shellcheck >/dev/null || echo shellcheck; }
 
 missing_router() { command -v bird >/dev/null || echo bird2; }
 
@@ -232,7 +235,7 @@ need_bare_proxy() {
 
 # Apart from the tests, whose time is limited: the first time it takes minutes.
 need_image() {
-    cd "$ROOT"
+    cd "$ROOT" || exit
     step "see to the image that hosts start from" "can debootstrap and apt-get reach a mirror?" \
         python -m hosts image
 }

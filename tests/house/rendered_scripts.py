@@ -1,0 +1,246 @@
+"""Renders the shell scripts that the product sends to hosts.  Nothing here runs them."""
+
+import asyncio
+import base64
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+from flightmode.config import Config, parse_config
+from flightmode.config.staging_config import derive_staging_config
+from flightmode.daemon.cache import build_respawn_argv
+from flightmode.operations.checks import locales
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.logs import sources
+from flightmode.operations.nodes import destroy
+from flightmode.operations.rollout import initial_os_updates, rolling_update
+from flightmode.parts.app.operations import deploy_scripts, lock_scripts, one_off_scripts, staging_install
+from flightmode.parts.app.project.build_plan import BuildPlan, PackageInstaller
+from flightmode.parts.app.project.python_version import PythonRange
+from flightmode.parts.app.provision import commands as app_commands
+from flightmode.parts.app.provision.removal import plan_app_removal
+from flightmode.parts.drills.disaster import provision_steps, spare_checks
+from flightmode.parts.entry.operations import remove_entries
+from flightmode.parts.entry.provision.nginx_unit import render_nginx_unit
+from flightmode.parts.entry.provision.plan import plan_entry_removal
+from flightmode.parts.history.bundle.collect_logs import CollectedLogs, read_secrets_and_logs
+from flightmode.postgres.restore import wal_spool
+from flightmode.provision import (
+    apt_upgrade,
+    from_backup,
+    port_probe,
+    postgres_packages,
+    proxy_socket_dir,
+    psql_commands,
+    service_check,
+    user_separation,
+)
+from flightmode.provision.desired_state import DesiredFile, DesiredHost
+from flightmode.provision.desired_with_parts import build_desired_host
+from flightmode.provision.from_backup import BackupStartPoint
+from flightmode.provision.host_facts import DebianCluster, UnitState, render_facts_script
+from flightmode.provision.plan import ProvisionStep, plan_host_steps
+from flightmode.provision.release import host_build, install
+from flightmode.provision.release.binaries import HostPlatform
+from flightmode.provision.rollout import etcd_members
+from flightmode.provision.supported_distros import SYSTEMS
+from flightmode.provision.uninstall import plan_uninstall
+from flightmode.remote.port import RemoteCommandResult
+from flightmode.remote.ssh import SshHost
+from flightmode.repository import upload
+from tests.unit.provision import golden
+from tests.unit.provision.disaster import production
+from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, TEXT, done
+
+ALL_PARTS = f"""{TEXT}
+[entry]
+{golden.ENTRY}machines = ["ams", "web"]
+[cache]
+memory_mb = 64
+[jobs.bills]
+schedule = "0 4 * * *"
+command = "bill"
+{golden.APP}migrate = "migrate"
+[app.staging]
+domain = "staging.example.org"
+"""
+CONFIG = parse_config(ALL_PARTS, name="it")
+_TOKEN = "0123abcd"
+
+
+def render_scripts() -> Iterator[str]:
+    """Yield each script, and the text of each unit."""
+    for name in ("ams", "wit", "web"):
+        yield from _render_provision(name)
+    yield from _render_adoption()
+    yield from _render_release()
+    yield from _render_user_separation()
+    yield from _render_disaster_drill()
+    yield from _render_deploy(CONFIG)
+    yield from _render_staging_site()
+    yield from _render_run()
+    yield from _render_logs_and_bundle()
+    yield _render_file_upload()
+    yield from _render_small_commands()
+
+
+def _desired_host(config: Config, name: str) -> DesiredHost:
+    accounts = dict.fromkeys(("tls/peer.pem", "default", "node", "sentinel", "watcher"), b"word")
+    return build_desired_host(config, name, replace(golden.bundle(ALL_PARTS), cache=accounts))
+
+
+def _scripts_of_files(files: Iterable[DesiredFile]) -> Iterator[str]:
+    for file in files:
+        text = file.content.decode()
+        if text.startswith(("#!/bin/sh", "#!/bin/bash")) or file.path.endswith(".sh") or "[Service]" in text:
+            yield text
+
+
+def _scripts_of_steps(steps: Iterable[ProvisionStep]) -> Iterator[str]:
+    for step in steps:
+        yield step.command
+        yield from _scripts_of_files(step.files)
+        if step.meets and step.stdin:
+            yield step.stdin.decode()
+
+
+def _render_provision(name: str) -> Iterator[str]:
+    """A bare host gets all parts, a running one gets them, and then it loses everything."""
+    host, plain = _desired_host(CONFIG, name), parse_config(TEXT, name="it")
+    without_parts = _desired_host(plain, name)
+    plans = (
+        plan_host_steps(CONFIG, host, BARE, RELEASE, NOW_S),
+        plan_host_steps(CONFIG, host, done(without_parts), "0.2.0-def", NOW_S),
+        plan_host_steps(CONFIG, host, replace(done(host), held={}), RELEASE, NOW_S),
+        plan_host_steps(plain, without_parts, done(host), RELEASE, NOW_S),
+        plan_app_removal(host),
+        plan_entry_removal(host),
+        plan_uninstall(host),
+    )
+    for plan in plans:
+        assert not plan.unfit
+        yield from _scripts_of_steps(plan.steps)
+    yield from _scripts_of_files((*host.files, *host.app_files))
+    yield render_facts_script(host)
+    yield service_check.render_service_check(CONFIG, host)
+    yield apt_upgrade.render_outdated_script(host)
+    yield apt_upgrade.render_stale_units_script(tuple(host.units))
+
+
+def _render_adoption() -> Iterator[str]:
+    data_dir = "/var/lib/postgresql/15/main"
+    config = parse_config(f'{TEXT}\n[postgres]\ndata_dir = "{data_dir}"\n', name="it")
+    host, old = _desired_host(config, "ams"), DebianCluster("15", "main", "auto", True, data_dir)
+    units = dict.fromkeys(host.units, UnitState("", "inactive"))
+    facts = replace(done(host), units=units, clusters=(old,), has_data=True, serves=None)
+    yield from _scripts_of_steps(plan_host_steps(config, host, facts, RELEASE, NOW_S).steps)
+
+
+def _render_release() -> Iterator[str]:
+    builder = host_build.BuildHost("ams", HostPlatform("12", "x86_64", "3.11"), 2, 2048, 0, 10_000)
+    yield host_build.LOOK
+    yield host_build._render_build_script(SYSTEMS["12"], "release", 2)
+    yield host_build._start_build_command(builder, "/var/cache/build", "build.service")
+    yield install.unpack_command(RELEASE)
+
+
+def _render_user_separation() -> Iterator[str]:
+    """A running node still has the directories of the time before its users were separated."""
+    host = _desired_host(CONFIG, "ams")
+    facts = done(host)
+    held = {path: replace(state, mode=0o700, owner="postgres:postgres") for path, state in facts.held.items()}
+    yield from _scripts_of_steps(user_separation.plan_secrets_lockdown(CONFIG, host, replace(facts, held=held)))
+    yield user_separation.render_proxy_user_change(CONFIG, host)
+    yield proxy_socket_dir.render_socket_dir_script(Path("/run/pg/.s.PGSQL.6432"), "proxy", [Path("/run")], "postgres")
+
+
+def _render_disaster_drill() -> Iterator[str]:
+    copy = production.COPY
+    hosts = [_desired_host(copy, name) for name in copy.nodes]
+    plans = [plan_host_steps(copy, host, BARE, RELEASE, NOW_S) for host in hosts]
+    plans = provision_steps.add_drill_steps(production.PRODUCTION, copy, {}, BackupStartPoint(None), plans)
+    yield from _scripts_of_steps((*plans[0].steps, *provision_steps.plan_copy_removal(hosts[0]).steps))
+    yield provision_steps.claim_command(production.NAME)
+    yield spare_checks.build_facts_script(copy, hosts[0].name)
+
+
+def _render_deploy(config: Config) -> Iterator[str]:
+    at = config.app.instance
+    plans = [BuildPlan("requirements.txt", PythonRange(">=3.12"), each) for each in PackageInstaller]
+    plans += [
+        replace(each, is_package=True, needs_git=True, additions=("gunicorn",), locked=("flask==3.0",))
+        for each in plans[:3]
+    ]
+    steps = (
+        *(deploy_scripts.build_release(config, RELEASE, plan) for plan in (None, *plans)),
+        deploy_scripts.find_changed_files({"/etc/one": b"text"})[0],
+        deploy_scripts.save_record(at, "{}"),
+        deploy_scripts.prune_releases(at, [RELEASE]),
+        deploy_scripts.free_disk_space(at, [RELEASE], 1000),
+        deploy_scripts.receive_archive(at, RELEASE, "0" * 64),
+        deploy_scripts.run_migration(config, RELEASE, "1"),
+        deploy_scripts.switch_release(config, RELEASE),
+        deploy_scripts.stop_app(config),
+        deploy_scripts.check_health(config, within_s=5, is_steady=False),
+    )
+    yield from (lock_scripts.wrap_in_lock(at, _TOKEN, step) for step in steps)
+    yield deploy_scripts.inspect_machine(config)
+    yield deploy_scripts.hash_archives(at)
+    yield lock_scripts.acquire_lock(at, _TOKEN, "somebody")
+    yield lock_scripts.renew_lock(at, _TOKEN)
+    yield lock_scripts.release_lock(at, _TOKEN)
+    yield lock_scripts.find_leftover_step(at)
+
+
+def _render_staging_site() -> Iterator[str]:
+    site = derive_staging_config(CONFIG)
+    yield from (staging_install.RESET, staging_install.LOAD, staging_install.IS_PROVISIONED)
+    yield staging_install.render_cache_command(site, 6400)
+    yield staging_install.log_in_to_copy(site)
+
+
+def _render_run() -> Iterator[str]:
+    run = one_off_scripts.OneOffRun(CONFIG.app.instance, RELEASE, _TOKEN)
+    yield one_off_scripts.hold_lease(run)
+    yield "#!/bin/bash\n" + base64.b64decode(one_off_scripts.encode_command(run, [b"ls"])).decode()
+    yield one_off_scripts.start_command(CONFIG, run, has_terminal=False)
+
+
+def _render_logs_and_bundle() -> list[str]:
+    scripts = []
+    for source in (sources.find_source(CONFIG, name) for name in ("agent", "postgres")):
+        scripts.append(sources.past_lines_command(CONFIG, source, "ams", sources.LogPeriod(10)))
+        scripts.append(sources.follow_command(CONFIG, source, "ams", "cursor"))
+
+    async def record(script: str) -> RemoteCommandResult:
+        scripts.append(script)
+        return RemoteCommandResult(0, "", "")
+
+    here = ClusterDir(CONFIG, Path("/nowhere/flightmode.toml"))
+    asyncio.run(read_secrets_and_logs(record, here, "ams", (NOW_S, NOW_S + 60), CollectedLogs()))
+    return scripts
+
+
+def _render_file_upload() -> str:
+    host = Mock(run=AsyncMock(return_value=RemoteCommandResult(0, "", "")))
+    asyncio.run(SshHost.put(host, "/etc/one", b"", mode=0o600, owner="root:root"))
+    return str(host.run.call_args.args[0])
+
+
+def _render_small_commands() -> Iterator[str]:
+    port = port_probe.ProbedPort(5432)
+    yield port_probe.start_watcher_command("probe", 61056, [port])
+    yield port_probe.send_probes_command("probe", 61056, 0, [("10.0.0.2", port)])
+    yield port_probe.collect_results_command("probe")
+    yield from (app_commands.BEGIN, app_commands.RESTART, app_commands.END)
+    yield app_commands.install_files_command("/etc/next")
+    yield app_commands.remove_workers(["one.service"])
+    yield from (locales.MISSING, initial_os_updates.IS_FRESH, etcd_members.OFFERED, etcd_members.HELD)
+    yield from _scripts_of_steps(etcd_members.plan_data_cleanup("ams", 42).steps)
+    yield from (destroy._AUTHORITY_THERE, destroy._PARTS_THERE, remove_entries._LOOK, upload._WRITE)
+    yield rolling_update._render_wait_for_units(("one.service", "two.service"))
+    yield postgres_packages.simulate_install_command(postgres_packages.required_packages(CONFIG))
+    yield psql_commands.interactive_psql_command(CONFIG, "ams", "app", "app", [])
+    yield from_backup.restore_step(CONFIG, "ams", BackupStartPoint(None)).command
+    yield from (render_nginx_unit(), wal_spool.COMMAND, build_respawn_argv(1)[2])
