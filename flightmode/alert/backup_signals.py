@@ -8,9 +8,10 @@ from flightmode.backup.page_damage import describe_page_damage, is_page_check_pe
 from flightmode.backup.read_back import describe_unreadable
 from flightmode.backup.wal_gaps import describe_reported_damage
 from flightmode.errors import BackupsDamaged, BackupsLate, BackupsUnsound, PagesDamaged
-from flightmode.model.backup_archive import FAILING_S, BackupReport, RehearsalReport, WalReport
+from flightmode.model.backup_archive import BackupReport, RehearsalReport, WalReport
 from flightmode.model.damaged_pages import PageReport
 from flightmode.model.duration import humanize_duration
+from flightmode.model.status import BACKUPS_FAILING_S
 
 _NOTHING: Final = "Your customers notice nothing."
 _FIRST_S: Final = 3600.0
@@ -69,7 +70,7 @@ def _late_backup_signals(
     elif wall_s - newest_s > late_s:
         after_s = 0.0
         cause = f"The latest restorable point is {humanize_duration(wall_s - newest_s)} old"
-    elif (age_s := _last_good_backup_age_s(kept, wall_s)) > FAILING_S:
+    elif (age_s := _last_good_backup_age_s(kept, wall_s)) > BACKUPS_FAILING_S:
         cause, after_s = f"The last backup that succeeded is {humanize_duration(age_s)} old", 0.0
     else:
         return ()

@@ -15,9 +15,6 @@ BACKUP_DUTY: Final = "backups"
 REHEARSAL_DUTY: Final = "rehearsal"
 """The duties that publish a `WalReport`, a `BackupReport` and a `RehearsalReport`."""
 
-FAILING_S: Final = 2 * 86400.0
-"""Failing backups are a warning once the last good one is this old."""
-
 AT_ONCE: Final = 4
 """How many segments are uploaded in parallel, because an upload mostly waits for the storage. The
 next batch starts only when the whole batch is stored."""

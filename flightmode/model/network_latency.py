@@ -2,10 +2,12 @@
 
 import math
 from collections.abc import Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from flightmode.model.heartbeat import RoundTrip
-from flightmode.model.policy import Policy
+
+if TYPE_CHECKING:
+    from flightmode.model.policy import Policy
 
 NEAR_S: Final = 0.005
 """Below this round trip, nodes count as being in one place."""
@@ -26,7 +28,7 @@ def packet_loss_delay_s(round_trip_s: float) -> float:
     return round_trip_s + _RETRANSMIT_S
 
 
-def find_too_short_timings(policy: Policy, round_trip_s: float) -> dict[str, float]:
+def find_too_short_timings(policy: "Policy", round_trip_s: float) -> dict[str, float]:
     """Return the settings of [timing] that don't fit the round trip, each with its least value.
 
     A call to etcd takes two round trips: one to its leader, and one from there to a majority.

@@ -8,6 +8,9 @@ import math
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+BACKUPS_FAILING_S: Final = 2 * 86400.0
+"""Failing backups are a warning once the last good one is this old."""
+
 OPTIONAL_KEYS: Final = frozenset(
     {"green", "headline", "findings", "hurts", "customers", "entry", "app", "major_upgrade"}
     | {"certificate_ends_wall_s", "round_trips_ms"}

@@ -11,7 +11,7 @@ import operator
 from collections.abc import Callable
 from enum import StrEnum
 from functools import lru_cache
-from typing import Any, Final, TypeVar, get_args, get_origin
+from typing import TYPE_CHECKING, Any, Final, TypeVar, get_args, get_origin
 
 from cattrs import BaseConverter, Converter
 from cattrs.strategies import configure_tagged_union
@@ -19,7 +19,9 @@ from cattrs.strategies import configure_tagged_union
 from flightmode.errors import PostgresError, RecordUnreadable
 from flightmode.model.action import Action
 from flightmode.model.lsn import Lsn
-from flightmode.store.port import StoreSnapshot
+
+if TYPE_CHECKING:
+    from flightmode.store.port import StoreSnapshot
 
 VERSION: Final = 1
 """Raised when the meaning of a field changes; a new field with a default does not need it."""
@@ -72,7 +74,7 @@ def load_if_readable(kind: type[T], record: bytes | str) -> T | None:
         return None
 
 
-def load_from_snapshot(kind: type[T], taken: StoreSnapshot, key: str) -> T | None:
+def load_from_snapshot(kind: type[T], taken: "StoreSnapshot", key: str) -> T | None:
     """Like `load_if_readable`, for the record under `key`.  Also returns None if the key is missing."""
     entry = taken.entries.get(key)
     return None if entry is None else load_if_readable(kind, entry.value)

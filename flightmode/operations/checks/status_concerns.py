@@ -2,9 +2,8 @@
 
 from typing import Any, Final
 
-from flightmode.model.backup_archive import FAILING_S
 from flightmode.model.customer_verdict import CustomerVerdict
-from flightmode.model.status import FullStatus, Status
+from flightmode.model.status import BACKUPS_FAILING_S, FullStatus, Status
 from flightmode.operations.checks.outdated_processes import REPLACED, describe_outdated
 
 
@@ -69,7 +68,7 @@ def _list_backup_concerns(found: dict[str, Any]) -> list[str]:
     if found["rehearsal_problem"] is not None:
         return ["the backups could not be restored"]
     last = found["backups"][-1:] if found.get("problem") else ()
-    if any(abs(found["wall_s"] - each["ended_wall_s"]) > FAILING_S for each in last):
+    if any(abs(found["wall_s"] - each["ended_wall_s"]) > BACKUPS_FAILING_S for each in last):
         return ["no backup has succeeded for two days"]
     late = found["wall_s"] - found["newest_wall_s"] > _LATE_S
     return ["changes of the last ten minutes can't be restored"] if late else []

@@ -12,6 +12,7 @@ from flightmode.model.status import Status
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import ignore_progress
 from flightmode.operations.rollout import apply_config, create_databases, provision
+from flightmode.operations.rollout.hooks import Rollout
 from tests.unit.config.test_parsing import GOOD
 from tests.unit.operations.fake_cluster import Cut
 
@@ -81,7 +82,7 @@ async def test_config_apply_creates_them_once(
         order_machines=lambda _: [],
         update_all=noting(told, "machines"),
         fetch_status=noting([], "", Status()),
-        removed=SimpleNamespace(raise_if_unfinished=lambda _: None),
+        rollout=Rollout(HERE, [], 1.0, ignore_progress),
     )
     monkeypatch.setattr(create_databases, "_find_healthy_primary", noting([], "", primary))
     monkeypatch.setattr(apply_config, "config_only_rollout", lambda *_, **__: rolling)
