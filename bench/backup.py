@@ -28,13 +28,13 @@ import clean_exit
 import typer
 
 from chaos.cpu_throttle import Slow
+from chaos.direct_workload import DirectWorkload
 from flightmode.api.routes.backups import Backups, build_backups_answer
 from flightmode.config import etcd_endpoints
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.run_commands import run
-from flightmode.demo.load.direct_workload import DirectWorkload
 from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome, check_ledger
 from flightmode.pki import client_context
 from flightmode.postgres.system.os_user import look_up_system_user

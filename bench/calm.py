@@ -24,6 +24,7 @@ import distance_options as far
 import failover_timeline
 import typer
 
+from chaos.direct_workload import DirectWorkload
 from chaos.lab import ChaosLab
 from flightmode.agent.clock import SystemClock
 from flightmode.demo.cluster.cluster import DemoCluster
@@ -31,7 +32,6 @@ from flightmode.demo.cluster.host_names import APP, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.demo.lab.port import Lab
-from flightmode.demo.load.direct_workload import DirectWorkload
 from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome, LedgerVerdict, WriteGap, check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 from flightmode.model.cluster_state import ClusterState, CommitMode

@@ -33,6 +33,7 @@ import typer
 from rich.console import Console
 from rich.table import Table
 
+from chaos.direct_workload import DirectWorkload
 from chaos.lab import ChaosLab
 from flightmode.agent.clock import SystemClock
 from flightmode.demo.cluster.cluster import DemoCluster
@@ -54,7 +55,6 @@ from flightmode.demo.failure_scenarios import (
 )
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.port import Lab
-from flightmode.demo.load.direct_workload import DirectWorkload
 from flightmode.demo.load.lost_commit_check import LedgerVerdict, check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
 

@@ -17,6 +17,7 @@ from typing import Any, Self, cast
 
 import psycopg
 
+from chaos.find_primary import PrimaryFinder
 from chaos.history import Final, Recorder, Txn, Way
 from chaos.transactions import (
     ACCOUNTS,
@@ -34,8 +35,7 @@ from chaos.transactions import (
 from flightmode.agent.clock import Clock
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import DATABASES
-from flightmode.demo.load.connection import DeadlineConnection
-from flightmode.demo.load.find_primary import PrimaryFinder, close_if_open
+from flightmode.demo.load.connection import DeadlineConnection, close_if_open
 from flightmode.errors import RehearsalFailed
 
 _CONNECT_S = 1.0

@@ -1,6 +1,6 @@
 """The clients' transactions, and how each client classifies their outcome.
 
-As in `flightmode.demo.load.direct_workload`, a COMMIT that is answered without a warning is acknowledged.
+As in `chaos.direct_workload`, a COMMIT that is answered without a warning is acknowledged.
 An error before the COMMIT was sent is rejected, and so is one that says "rolled back" (class 40).
 Anything else, above all silence, is unknown.
 
@@ -15,10 +15,10 @@ from typing import Any
 
 import psycopg
 
+from chaos.find_primary import TIMELINE
 from chaos.history import Txn, Way, What
 from flightmode.agent.clock import Clock
 from flightmode.demo.load.connection import DeadlineConnection
-from flightmode.demo.load.find_primary import TIMELINE
 from flightmode.demo.load.lost_commit_check import CommitOutcome
 
 ACCOUNTS = 12

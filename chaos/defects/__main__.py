@@ -21,6 +21,7 @@ import typer
 from chaos import disks
 from chaos.defects.causes import ALL, Defect
 from chaos.defects.cluster import Ward
+from chaos.direct_workload import DirectWorkload
 from chaos.lab import KIND, ChaosLab, tear_down
 from chaos.no_apt import none_to_look_for
 from chaos.restart_dead import start_what_died
@@ -28,7 +29,6 @@ from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, NODES
 from flightmode.demo.lab.namespace_lab import NamespaceLab
 from flightmode.demo.lab.sweep import remove_dead_runs
-from flightmode.demo.load.direct_workload import DirectWorkload
 from flightmode.errors import FlightmodeError
 from flightmode.signals import reset_signals
 

@@ -51,7 +51,7 @@ class ScenarioResult:
 
 
 class WritingClients(Protocol):
-    """Clients that write: `DirectWorkload` on the nodes themselves, `ProxiedWorkload` behind the proxy."""
+    """Clients that write, such as `ProxiedWorkload`."""
 
     @property
     def history(self) -> list[CommitAttempt]: ...

@@ -23,12 +23,12 @@ import psycopg
 import pytest
 from rich.console import Console
 
+from chaos.direct_workload import DirectWorkload
 from flightmode.cli.output import render_status
 from flightmode.config.derived_values import api_url
 from flightmode.demo.cluster.cluster import DemoCluster, DemoClusterState
 from flightmode.demo.cluster.host_names import NODES
 from flightmode.demo.lab.port import Lab
-from flightmode.demo.load.direct_workload import DirectWorkload
 from flightmode.demo.load.lost_commit_check import CommitOutcome, LedgerVerdict, check_ledger
 from flightmode.errors import FlightmodeError
 from flightmode.operations.clients.requests import operator_client

@@ -18,8 +18,8 @@ import psycopg
 import pytest
 from ports import free_port
 
+from chaos.direct_workload import DirectWorkload
 from flightmode.demo.load.connection import DeadlineConnection
-from flightmode.demo.load.direct_workload import DirectWorkload
 from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome, check_ledger, longest_write_gap
 from flightmode.errors import RehearsalFailed
 from tests.integration.server_dirs import room

@@ -79,3 +79,10 @@ class DeadlineConnection:
         # Severity in English whatever lc_messages says: since PostgreSQL 9.6, field V.
         if notice.severity_nonlocalized == "WARNING":
             self.warned = True
+
+
+async def close_if_open(link: DeadlineConnection | None) -> None:
+    """Close a connection, if there is one."""
+    if link is not None:
+        link.abort()
+        await link.close()

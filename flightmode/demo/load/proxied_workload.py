@@ -1,6 +1,7 @@
 """An application behind the proxy, which records what its clients see during a failover.
 
-Writers keep the same ledger as in `direct.py`, on connections that the proxy promises to keep open.
+Each transaction of a writer inserts one row into the ledger, and moves money between two accounts.
+The proxy promises to keep their connections open.
 Other clients are always between transactions: some idle on an open connection, some just
 connecting.  Those must notice nothing.
 """
@@ -16,9 +17,7 @@ from typing import Self, cast
 import psycopg
 
 from flightmode.agent.clock import Clock, SystemClock
-from flightmode.demo.load.connection import DeadlineConnection
-from flightmode.demo.load.direct_workload import ACCOUNTS, FILL, SCHEMA, WRITE
-from flightmode.demo.load.find_primary import close_if_open
+from flightmode.demo.load.connection import DeadlineConnection, close_if_open
 from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome, LedgerRow
 
 DEADLINE_S = 45.0
@@ -27,6 +26,27 @@ _IDLE_S = 0.4
 _NEW_EVERY_S = 0.15
 ROLLED_BACK = "40001"
 NOT_KNOWN = "08007"
+ACCOUNTS = 10
+"""Accounts a client: its own, so that no client waits for the row locks of another."""
+SCHEMA = """
+CREATE TABLE IF NOT EXISTS ledger (client integer NOT NULL, sequence bigint NOT NULL);
+CREATE TABLE IF NOT EXISTS account (
+    client integer, number integer, balance bigint NOT NULL, PRIMARY KEY (client, number)
+);
+"""
+FILL = """
+INSERT INTO account SELECT client, number, 1000
+FROM generate_series(0, %s - 1) AS client, generate_series(0, %s - 1) AS number
+ON CONFLICT DO NOTHING;
+"""
+# One round trip up to the COMMIT.  No primary key on the ledger: a row that is written twice
+# must be found, not prevented.
+WRITE = """
+BEGIN;
+INSERT INTO ledger (client, sequence) VALUES (%s, %s);
+UPDATE account SET balance = balance - %s WHERE client = %s AND number = %s;
+UPDATE account SET balance = balance + %s WHERE client = %s AND number = %s;
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +108,7 @@ def summarize_errors(faults: Iterable[ObservedClientError]) -> ClientErrorSummar
 
 
 class ProxiedWorkload:
-    """Clients behind a proxy, from `start` to `stop`, with the same interface as `DirectWorkload`."""
+    """Clients behind a proxy, from `start` to `stop`."""
 
     def __init__(
         self,

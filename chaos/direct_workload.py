@@ -19,14 +19,13 @@ from typing import Self, cast
 
 import psycopg
 
+from chaos.find_primary import PrimaryFinder
 from flightmode.agent.clock import Clock, SystemClock
-from flightmode.demo.load.connection import DeadlineConnection
-from flightmode.demo.load.find_primary import PrimaryFinder, close_if_open
+from flightmode.demo.load.connection import DeadlineConnection, close_if_open
 from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome, LedgerRow
+from flightmode.demo.load.proxied_workload import ACCOUNTS, FILL, SCHEMA, WRITE
 from flightmode.errors import RehearsalFailed
 
-ACCOUNTS = 10
-"""Accounts a client: its own, so that no client waits for the row locks of another."""
 CONNECT_DEADLINE_S = 1.0
 STATEMENT_DEADLINE_S = 5.0
 STALL_S = 0.25
@@ -37,26 +36,6 @@ LOGINS_AT_A_TIME = 3
 """Concurrent logins per node, like psycopg_pool's three workers.  A login costs this process
 milliseconds (TLS, SCRAM).  Sixteen interleaved ones would all finish last, and no client could
 write before that."""
-
-SCHEMA = """
-CREATE TABLE IF NOT EXISTS ledger (client integer NOT NULL, sequence bigint NOT NULL);
-CREATE TABLE IF NOT EXISTS account (
-    client integer, number integer, balance bigint NOT NULL, PRIMARY KEY (client, number)
-);
-"""
-FILL = """
-INSERT INTO account SELECT client, number, 1000
-FROM generate_series(0, %s - 1) AS client, generate_series(0, %s - 1) AS number
-ON CONFLICT DO NOTHING;
-"""
-# One round trip up to the COMMIT.  No primary key on the ledger: a row that is written twice
-# must be found, not prevented.
-WRITE = """
-BEGIN;
-INSERT INTO ledger (client, sequence) VALUES (%s, %s);
-UPDATE account SET balance = balance - %s WHERE client = %s AND number = %s;
-UPDATE account SET balance = balance + %s WHERE client = %s AND number = %s;
-"""
 
 
 class DirectWorkload:

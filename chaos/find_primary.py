@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 
 import psycopg
 
-from flightmode.demo.load.connection import DeadlineConnection
+from flightmode.demo.load.connection import DeadlineConnection, close_if_open
 
 PROBE_EVERY_S = 0.025
 PROBE_DEADLINE_S = 0.5
@@ -103,10 +103,3 @@ async def read_write_timeline(link: DeadlineConnection) -> int:
     cursor = await link.execute(TIMELINE, deadline_s=PROBE_DEADLINE_S)
     row = await cursor.fetchone()
     return int(str(row[0])) if row else 0
-
-
-async def close_if_open(link: DeadlineConnection | None) -> None:
-    """Close a connection, if there is one."""
-    if link is not None:
-        link.abort()
-        await link.close()
