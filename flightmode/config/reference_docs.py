@@ -1,17 +1,17 @@
-"""The reference page and the commented sample, made from the schema: one source of truth."""
+"""The commented sample of flightmode.toml, made from the schema."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum
 from pathlib import Path
 from textwrap import wrap
-from typing import Any, get_origin
+from typing import Any
 
 import tomlkit
 from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 from pydantic_core import PydanticUndefined
 
-from flightmode.config.describe_fields import describe_allowed_values, section_model_of, unwrap_annotation
+from flightmode.config.describe_fields import section_model_of
 from flightmode.config.schema import Config
 from flightmode.model.printable import escape_unprintable
 
@@ -114,9 +114,9 @@ def _render_given_subtables(name: str, key: str, value: Any) -> str:
 
 def _render_setting(key: str, field: FieldInfo, values: Mapping[str, Any]) -> str:
     if key in values:
-        return f"{key} = {_toml_literal(values[key])}"
-    default = _field_default(field)
-    return f"#{key} = {'…' if default is None else _toml_literal(default)}"
+        return f"{key} = {toml_literal(values[key])}"
+    default = field_default(field)
+    return f"#{key} = {'…' if default is None else toml_literal(default)}"
 
 
 def _render_comment(text: str) -> str:
@@ -127,62 +127,15 @@ def _docstring_first_line(section: type[BaseModel]) -> str:
     return (section.__doc__ or "").strip().splitlines()[0]
 
 
-def _field_default(field: FieldInfo) -> Any:
+def field_default(field: FieldInfo) -> Any:
     if field.default is PydanticUndefined:
         return None
     return field.default
 
 
-def _toml_literal(value: Any) -> str:
+def toml_literal(value: Any) -> str:
     if isinstance(value, Enum):
         value = value.value
     if isinstance(value, tuple):
         value = list(value)
     return tomlkit.item(str(value) if isinstance(value, Path) else value).as_string()
-
-
-# ------------------------------------------------------------------------- the page
-
-
-def render_reference_page() -> str:
-    """Render docs/reference/configuration.md."""
-    parts = [
-        "# flightmode.toml\n\n"
-        "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->\n\n"
-        "One file for the whole cluster, the same on every node. `flightmode init` writes it with "
-        "every setting explained, and `flightmode check` reports mistakes in it. An unknown key "
-        "is an error. Times are in seconds. Relative paths start at the directory "
-        "of the file; `{node}` in a path stands for the name of the node that reads it. "
-        "[`provision` copies the files](../how-to/files.md) that the machines need."
-    ]
-    for name, field in Config.model_fields.items():
-        section = section_model_of(field)
-        assert section is not None
-        title = _table_heading(name, unwrap_annotation(field.annotation))
-        parts.append(f"## `{title}`\n\n{_section_docstring(section)}\n\n{_render_setting_rows(section)}")
-        for key, inner in section.model_fields.items():
-            many = section_model_of(inner)
-            if many is not None:
-                title = _table_heading(f"{name}.{key}", unwrap_annotation(inner.annotation))
-                parts.append(f"## `{title}`\n\n{_section_docstring(many)}\n\n{_render_setting_rows(many)}")
-    return "\n\n".join(parts) + "\n"
-
-
-def _table_heading(path: str, kind: Any) -> str:
-    if get_origin(kind) is tuple:
-        return f"[[{path}]]"
-    return f"[{path}.NAME]" if get_origin(kind) is dict else f"[{path}]"
-
-
-def _section_docstring(section: type[BaseModel]) -> str:
-    return " ".join((section.__doc__ or "").split())
-
-
-def _render_setting_rows(section: type[BaseModel]) -> str:
-    lines = []
-    for key, field in section.model_fields.items():
-        default = _field_default(field)
-        shown = "" if default in (None, (), {}) else f" = `{_toml_literal(default)}`"
-        must = "required; " if field.is_required() else ""
-        lines.append(f"- `{key}`{shown} ({must}{describe_allowed_values(field)}): {field.description}")
-    return "\n".join(lines)

@@ -11,9 +11,10 @@ from hypothesis import strategies as st
 
 from flightmode.config import parse_config
 from flightmode.config.entry_site import find_dns_zone, site_of
-from flightmode.config.reference_docs import render_reference_page, render_sample_config
+from flightmode.config.reference_docs import render_sample_config
 from flightmode.errors import ConfigInvalid
 from flightmode.model.entry import EntrySite
+from tests.house.config_reference import render_reference_page
 from tests.unit.config.test_parsing import GOOD, changed, problems
 
 ADDRESSES = {"ams": ["203.0.113.1", "2001:DB8:0::1"], "fra": ["203.0.113.2"]}

@@ -2,7 +2,7 @@
 
 import re
 
-from flightmode.proxy.metrics import render_metrics_docs
+from tests.house.proxy_metrics_reference import render_metrics_docs
 
 
 def test_the_page_has_each_metric_with_its_labels():

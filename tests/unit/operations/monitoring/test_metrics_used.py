@@ -9,8 +9,8 @@ import yaml
 from flightmode.operations.explain import read_runbook_page
 from flightmode.operations.monitoring.grafana import build_dashboard
 from flightmode.operations.monitoring.prometheus import render_alert_rules
-from flightmode.proxy import metrics as of_proxy
 from tests.house import metrics_reference
+from tests.house import proxy_metrics_reference as of_proxy
 from tests.house.typable import is_a_command
 
 RULES = yaml.safe_load(render_alert_rules())["groups"][0]["rules"]
