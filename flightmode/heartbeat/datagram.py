@@ -14,8 +14,6 @@ from typing import Any, Final
 from flightmode.heartbeat.last_heard import HeartbeatChannel
 
 MAX_BYTES: Final = 1024
-KEY_MIN: Final = 16
-"""The shortest key.  The fence has the same limit."""
 _LIVES: Final = 8
 _PROCESSES: Final = {
     HeartbeatChannel.AGENT_UDP.value: HeartbeatChannel.AGENT_UDP,

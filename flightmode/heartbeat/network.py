@@ -27,7 +27,6 @@ _log = structlog.get_logger("pulse")
 
 TICK_S: Final = 0.1
 _BEAT_TICKS: Final = 2
-BEAT_S: Final = _BEAT_TICKS * TICK_S
 _AGAIN_S: Final = 0.2
 _OPEN_AGAIN_S: Final = 5.0
 _RESOLVE_S: Final = 30.0

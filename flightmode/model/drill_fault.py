@@ -29,8 +29,6 @@ LONGEST_S: Final = 300
 MOST_IN_A_DAY: Final = 12
 """A machine refuses further faults, so that a stolen account can't keep it down."""
 DRILL_ID: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
-END_BY_HAND: Final = "systemctl stop 'flightmode-fault*@*'"
-"""Ends a fault at once, as root on its machine.  No fault blocks SSH."""
 NODE_RUNNER: Final = "flightmode-fault"
 ENTRY_RUNNER: Final = "flightmode-fault-entry"
 """The names of the runners' units, without their endings."""

@@ -15,7 +15,6 @@ class DistroRelease:
     """`ID` in os-release(5)."""
     version: str
     """`VERSION_ID` in os-release(5)."""
-    codename: str
     postgres: int
     pgbackrest: str
     python: str
@@ -33,10 +32,10 @@ class DistroRelease:
 SYSTEMS: Final = {
     each.version: each
     for each in (
-        DistroRelease("debian", "12", "bookworm", 15, "2.45", "3.11", 36, ("cargo-web", "rustc-web")),
-        DistroRelease("debian", "13", "trixie", 17, "2.55.1", "3.13", 41),
-        DistroRelease("ubuntu", "24.04", "noble", 16, "2.50", "3.12", 39, ("cargo-1.85", "rustc-1.85"), "-1.85"),
-        DistroRelease("ubuntu", "26.04", "resolute", 18, "2.58.0", "3.14", 43),
+        DistroRelease("debian", "12", 15, "2.45", "3.11", 36, ("cargo-web", "rustc-web")),
+        DistroRelease("debian", "13", 17, "2.55.1", "3.13", 41),
+        DistroRelease("ubuntu", "24.04", 16, "2.50", "3.12", 39, ("cargo-1.85", "rustc-1.85"), "-1.85"),
+        DistroRelease("ubuntu", "26.04", 18, "2.58.0", "3.14", 43),
     )
 }
 """By version, which no two of them share."""

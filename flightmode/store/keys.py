@@ -278,12 +278,6 @@ def _build_kind_node_key(below: str, kind: str, node: str | None) -> str:
     return key if node is None else f"{key}/{_validate_name('node', node)}"
 
 
-def parse_history_term(cluster: str, key: str) -> int | None:
-    """The term of a `history` key; None if it is another key."""
-    rest = key.removeprefix(history_prefix(cluster))
-    return int(rest) if rest != key and rest.isascii() and rest.isdigit() else None
-
-
 def parse_member_node(cluster: str, key: str) -> str | None:
     """The node of a `members` key; None if it is another key."""
     rest = key.removeprefix(members_prefix(cluster))

@@ -12,7 +12,7 @@ from shlex import quote
 
 import pytest
 
-from flightmode.model.drill_fault import END_BY_HAND, NODE_RUNNER, fault_runner_socket
+from flightmode.model.drill_fault import NODE_RUNNER, fault_runner_socket
 from hosts.commands import HostsFailed
 from tests.hosts.machines import NODES, Founder, missing
 from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage
@@ -83,7 +83,7 @@ def every_way_back_holds(me: Founder) -> None:
     assert orders(me, "wit", "flightmode", **short, id="hung") == {"made": True}
     signals_the_runner(me, "wit", "STOP")
     me.hosts.until_true("wit", f"! {IS_CUT}", within_s=GENEROUS_S)
-    me.hosts.ssh("wit", f"{END_BY_HAND} && {NO_RULES}")
+    me.hosts.ssh("wit", f"systemctl stop 'flightmode-fault*@*' && {NO_RULES}")
     me.until_whole(GENEROUS_S)
 
 

@@ -130,13 +130,3 @@ def longest_write_gap(history: Iterable[CommitAttempt], *, fault_s: float, until
     after = [moment for moment in times if moment > fault_s]
     moments = [before[-1] if before else fault_s, *after, until_s]
     return max((WriteGap(a, b) for a, b in pairwise(moments)), key=lambda gap: gap.length_s)
-
-
-def write_gaps_by_client(history: Iterable[CommitAttempt], *, fault_s: float, until_s: float) -> dict[int, WriteGap]:
-    """The write gap of each client by itself: how long the unluckiest one had to wait."""
-    by_client: dict[int, list[CommitAttempt]] = {}
-    for attempt in history:
-        by_client.setdefault(attempt.row.client, []).append(attempt)
-    return {
-        client: longest_write_gap(own, fault_s=fault_s, until_s=until_s) for client, own in sorted(by_client.items())
-    }

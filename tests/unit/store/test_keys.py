@@ -32,16 +32,12 @@ def test_the_history_is_in_the_order_of_terms() -> None:
     terms = [0, 1, 9, 10, 99, 100, 10**9]
     names = [keys.term_history("main", term) for term in terms]
     assert names == sorted(names)
-    assert [keys.parse_history_term("main", name) for name in names] == terms
 
 
 def test_names_are_found_again_in_keys_and_only_there() -> None:
     assert keys.parse_member_node("main", keys.member("main", "ams")) == "ams"
     assert keys.parse_member_node("main", keys.state("main")) is None
     assert keys.parse_member_node("main", keys.members_prefix("main")) is None
-    assert keys.parse_history_term("main", keys.state("main")) is None
-    assert keys.parse_history_term("main", keys.history_prefix("main") + "x") is None
-    assert keys.parse_history_term("other", keys.term_history("main", 1)) is None
 
 
 @pytest.mark.parametrize("name", ["", "a/b", "..", ".", "A", "-a", "a-", "ä", "a b", "a" * 64, "a\n"])

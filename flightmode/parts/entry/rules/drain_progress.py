@@ -49,12 +49,6 @@ def find_app_state(report: EntryReport, machine: str) -> AppState | None:
     return next((each for each in report.apps if each.machine == machine), None)
 
 
-def can_others_serve(seen: EntryOverview, machine: str) -> bool:
-    """Whether an entry sees a healthy application that is neither this one nor drained."""
-    apps = (app for report in classify_entries(seen).living.values() for app in report.apps)
-    return any(app.is_up and app.machine != machine and find_drain(seen, app.machine) is None for app in apps)
-
-
 def is_out_of_dns(seen: EntryOverview, machine: str) -> bool:
     """Whether the ledger shows that no domain has an address of this machine."""
     return not any(_waits_for_dns_removal(seen, machine))

@@ -13,7 +13,6 @@ from flightmode.demo.load.lost_commit_check import (
     WriteGap,
     check_ledger,
     longest_write_gap,
-    write_gaps_by_client,
 )
 
 OK, NO, MAYBE = CommitOutcome.ACKNOWLEDGED, CommitOutcome.REJECTED, CommitOutcome.UNKNOWN
@@ -114,12 +113,3 @@ def test_answers_of_unknown_outcome_do_not_end_a_gap() -> None:
 def test_writes_that_never_come_back_are_a_gap_to_the_end() -> None:
     assert longest_write_gap(acknowledged_at([1.0]), fault_s=1.5, until_s=9.0) == WriteGap(1.0, 9.0)
     assert longest_write_gap([], fault_s=1.5, until_s=9.0).length_s == pytest.approx(7.5)
-
-
-def test_each_client_has_a_gap_of_its_own() -> None:
-    history = [
-        *(attempt(1, at, at_s=moment) for at, moment in enumerate([1.0, 2.0, 2.5])),
-        *(attempt(2, at, at_s=moment) for at, moment in enumerate([1.1, 2.4])),
-    ]
-    gaps = write_gaps_by_client(history, fault_s=1.5, until_s=2.6)
-    assert gaps == {1: WriteGap(1.0, 2.0), 2: WriteGap(1.1, 2.4)}

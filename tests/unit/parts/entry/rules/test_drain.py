@@ -16,7 +16,6 @@ from flightmode.model.entry import (
 )
 from flightmode.model.floating_address import FloatingRecord, FloatingSettings
 from flightmode.parts.entry.rules.drain_progress import (
-    can_others_serve,
     list_drain_caveats,
     list_drain_waits,
     list_general_caveats,
@@ -75,13 +74,6 @@ FLOATS = replace(SITE, ttl_s=None, floating=FloatingSettings("203.0.113.9", "het
 def test_a_drain_waits_for_whatever_was_not_seen(change: dict[str, Any], left: str) -> None:
     waits = list_drain_waits(replace(QUIET, **change), WISH, REVISION)
     assert [left in each.text for each in waits] == ([True] if left else [])
-
-
-def test_a_drained_or_failing_application_does_not_serve() -> None:
-    failing = replace(WELL, entries=heard(report("web2", AppState("web1", is_up=False))))
-    assert can_others_serve(QUIET, "web1")
-    assert not can_others_serve(QUIET, "web2")
-    assert not can_others_serve(failing, "web2")
 
 
 def test_old_records_prove_nothing() -> None:
