@@ -21,10 +21,9 @@ from flightmode.notify.telegram import Telegram
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.best_answer import fetch_alerts
 from flightmode.operations.local.cluster_dir import ClusterDir, read_config_text
-from flightmode.operations.nodes.replace import replace_file_text
 from flightmode.pki.deputy_admissions import DeputyAdmission, read_admissions, write_admissions
 from flightmode.pki.deputy_certificates import issue_deputy_certificate
-from flightmode.pki.private_files import make_private_directory, read_private_text, write_private
+from flightmode.pki.private_files import make_private_directory, read_private_text, replace_file_text, write_private
 
 _POLL_S = 1.0
 

@@ -26,6 +26,11 @@ def write_public(path: Path, content: bytes | str) -> None:
     _write_atomically(path, content, 0o644)
 
 
+def replace_file_text(path: Path, text: str) -> None:
+    """Replace a file's text atomically, and keep its mode."""
+    _write_atomically(path, text, stat.S_IMODE(path.stat().st_mode))
+
+
 def _write_atomically(path: Path, content: bytes | str, mode: int) -> None:
     data = content.encode() if isinstance(content, str) else content
     handle, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")

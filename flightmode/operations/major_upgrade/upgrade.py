@@ -24,7 +24,7 @@ from flightmode.operations.major_upgrade.forecast import (
     refuse_if_obstacles,
 )
 from flightmode.operations.major_upgrade.nodes import MajorUpgradeNodes, MajorUpgradeState, PrimaryVersion
-from flightmode.operations.nodes.replace import replace_file_text
+from flightmode.pki.private_files import replace_file_text
 
 _POLL_S: Final = 0.3
 

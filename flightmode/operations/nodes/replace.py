@@ -4,7 +4,6 @@ The start is recorded in `leaving/` beside flightmode.toml,
 so that an interrupted command can resume.
 """
 
-import os
 import shutil
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -58,6 +57,7 @@ from flightmode.operations.rollout.hooks import RolloutHooks, drain_leaving, end
 from flightmode.operations.rollout.rolling_update import SWITCHOVER_WITHIN_S
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
 from flightmode.pki import CertificateAuthority
+from flightmode.pki.private_files import replace_file_text
 from flightmode.polling import Poll
 from flightmode.provision.apply import plan_all_hosts, run_plans
 from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle
@@ -436,14 +436,3 @@ def issue_node_credentials(new: ClusterDir, name: str) -> None:
     node, tls = new.config.nodes[name], home / "nodes" / name / "tls"
     CertificateAuthority.load(home / "ca").issue_node(name, [node.host]).save(tls, "node")
     copy_secrets_to_node_dir(home, name, node.kind)
-
-
-def replace_file_text(path: Path, text: str) -> None:
-    """Replace a file's text atomically, and keep its mode."""
-    beside = path.with_name(f"{path.name}.new")
-    with beside.open("w") as file:
-        file.write(text)
-        file.flush()
-        os.fsync(file.fileno())
-    shutil.copymode(path, beside)
-    os.replace(beside, path)

@@ -14,9 +14,9 @@ from flightmode.model.entry import AppState, EntryReport, EntryRequests, Machine
 from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, LatestEntryReport
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
-from flightmode.operations.nodes.replace import replace_file_text
 from flightmode.parts.entry.operations import temporary_drain
 from flightmode.parts.entry.rules import drain_requests
+from flightmode.pki.private_files import replace_file_text
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.store import codec
 from tests.unit.operations.fake_cluster import Machine, World

@@ -21,9 +21,10 @@ from flightmode.operations.local.pending_changes import (
 )
 from flightmode.operations.local.progress import Caution, News, ignore_progress
 from flightmode.operations.nodes.reinstall import begin_reinstall, load_desired_host
-from flightmode.operations.nodes.replace import NodeReplacer, replace_file_text
+from flightmode.operations.nodes.replace import NodeReplacer
 from flightmode.operations.nodes.replacement_plan import plan_replacement, plan_third_database
 from flightmode.pki import CertificateAuthority, check_certificate
+from flightmode.pki.private_files import replace_file_text
 from flightmode.provision.desired_state import FENCE
 from flightmode.provision.rollout.etcd_members import build_join_drop_in
 from flightmode.provision.rollout.node_replacement_order import NodeExchange
