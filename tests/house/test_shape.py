@@ -13,6 +13,7 @@ import grimp
 import pytest
 
 from flightmode.cli.verbs import VERBS
+from flightmode.parts import PARTS
 
 ROOT = Path(__file__).parents[2]
 ENTRY_POINTS = (
@@ -206,3 +207,19 @@ def test_the_readme_names_only_verbs_that_exist() -> None:
     verbs = set(re.findall(r"^verb_([a-z-]+)\(\)", (ROOT / "dev").read_text(), re.MULTILINE))
     assert named
     assert named <= verbs
+
+
+def test_each_module_of_hooks_is_one_that_the_core_loads() -> None:
+    """The loader skips a part that is not listed, and a module whose name is misspelt."""
+    core = [path for path in tracked("flightmode/*.py") if "parts" not in path.relative_to(ROOT).parts]
+    places = {place for path in core for place in re.findall(r'PLACE: ClassVar\[str\] = "(\w+)"', path.read_text())}
+    found = [(path.parts[-3], path.stem) for path in tracked("flightmode/parts/*/hooks/*.py")]
+    assert {part for part, _ in found} == set(PARTS)
+    assert {place for _, place in found} == {"__init__", *places}
+
+
+def test_the_architecture_names_only_paths_that_exist() -> None:
+    text = (ROOT / "ARCHITECTURE.md").read_text()
+    named = [path for path in re.findall(r"`(\w+/[\w/]+(?:\.py|\.rs|/))`", text) if "NAME" not in path]
+    homes = (ROOT, ROOT / "flightmode", ROOT / "flightmode/parts/entry")
+    assert [path for path in named if not any((home / path).exists() for home in homes)] == []
